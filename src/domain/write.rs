@@ -108,6 +108,14 @@ impl Write {
         self
     }
 
+    /// The keys of the records that the write stores or deletes one by one.
+    pub(crate) fn written_keys(&self) -> impl Iterator<Item = &Key> {
+        self.transaction.then.iter().filter_map(|operation| match operation {
+            Operation::Put { key, .. } | Operation::Delete { key } => Some(key),
+            _ => None,
+        })
+    }
+
     /// Joins another write to this one, as one transaction.
     #[must_use]
     pub(crate) fn with(mut self, other: Self) -> Self {

@@ -335,6 +335,12 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
     node.spawn_leader_job("rollback of unconfirmed changes", Arc::new(roll_back_overdue));
     node.spawn_sweep("reclaim of large messages", mesh::large::Reclaim::default());
     node.spawn_sweep("retention of messages", mesh::retention::Trim::with_marks(marks.clone()));
+    node.spawn_sweep("listing of messages", mesh::message::CompleteIndexes::default());
+    node.spawn_sweep("expiry of messages", mesh::mailbox::Expire::default());
+    node.spawn_sweep("unblocking of messages", mesh::mailbox::Unblock::default());
+    node.spawn_sweep("reclaim of publications", mesh::mailbox::topics::ReclaimPublications::default());
+    let move_mail = |view: &View| Ok(mesh::mailbox::moves::step(view)?.map(|write| (write.guards, write.transaction)));
+    node.spawn_leader_job("mail of renamed and removed nodes", Arc::new(move_mail));
     node.spawn_sweep("building of indexes", kv::index::build::Build::default());
     node.spawn_sweep("building of indexes of documents", documents::index::Build::default());
     node.spawn_sweep("migrations of collections", documents::migration::Migrate::default());

@@ -71,6 +71,7 @@ fn declaration(keyspace: Keyspace) -> Option<Erased> {
         | keyspace::LOCKS
         | keyspace::PRESENCE
         | keyspace::LINK_REPORTS
+        | keyspace::SUBSCRIPTIONS
         | keyspace::COLLECTIONS
         | keyspace::GRANTS
         | keyspace::ACCESS_REQUESTS
@@ -85,11 +86,13 @@ fn declaration(keyspace: Keyspace) -> Option<Erased> {
         keyspace::HISTORY => Erased::InStage(Stage::Versions),
         keyspace::REFERRERS | keyspace::EXPIRY => Erased::InStage(Stage::Orphans),
         keyspace::TOPOLOGY_CHANGES => Erased::InStage(Stage::Topology),
-        keyspace::UPLOADS | keyspace::MESSAGE_CHUNKS => Erased::InStage(Stage::Messages),
+        keyspace::UPLOADS | keyspace::MESSAGE_CHUNKS | keyspace::PUBLICATIONS => Erased::InStage(Stage::Messages),
         keyspace::AUDIT => Erased::InStage(Stage::Audit),
         keyspace::RESULTS => Erased::InStage(Stage::Sessions),
 
         keyspace::QUEUE_BACKFILL => Erased::By(mailbox::backfill::erase_cursor),
+        keyspace::DISCARDED_MAIL => Erased::By(mailbox::discarded::erase_unused),
+        keyspace::MAIL_MOVES => Erased::By(mailbox::moves::finish_for_erasure),
         keyspace::NAMESPACE_INDEXES => Erased::By(backfill::erase_cursors::<Namespace>),
         keyspace::COLLECTION_INDEXES => Erased::By(backfill::erase_cursors::<Collection>),
         keyspace::MIGRATIONS => Erased::By(migration::erase_cursors),

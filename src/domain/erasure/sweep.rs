@@ -7,7 +7,14 @@ use meshstore_core::{
 };
 
 use super::{Erasure, Progress, Stage, keyspaces::Cleanups, orphans::Orphans, versions::OlderVersions};
-use crate::{ages::AgeMarks, audit, documents::outdated::OutdatedDocuments, history, mesh::large::Reclaim, topology};
+use crate::{
+    ages::AgeMarks,
+    audit,
+    documents::outdated::OutdatedDocuments,
+    history,
+    mesh::{large::Reclaim, mailbox::topics::ReclaimPublications},
+    topology,
+};
 
 /// The pause while there is no work, in milliseconds.
 const IDLE_MS: u64 = 1_000;
@@ -25,6 +32,8 @@ pub struct Erase {
     orphans: Orphans,
     topology: topology::compaction::Compaction,
     messages: Reclaim,
+    publications: ReclaimPublications,
+    are_uploads_clean: bool,
     marks: AgeMarks,
 }
 
@@ -74,16 +83,25 @@ impl Erase {
             },
             Stage::Topology if erasure.keeps(topology::history::scope()) => Ok(Progress::Done),
             Stage::Topology => self.topology.step(view, erasure.until()),
-            Stage::Messages => Ok(match self.messages.examine(view)? {
-                Step::Propose(guards, transaction) => Progress::Write(guards, transaction.then),
-                Step::Next => Progress::More,
-                Step::Rest(_) => Progress::Done,
-            }),
+            Stage::Messages => self.reclaim_contents(view),
             Stage::Audit if erasure.order().audit => {
                 audit::erase::step(view, erasure, &self.marks.ages(view, context.wall_ms)?)
             }
             Stage::Audit => Ok(Progress::Done),
             Stage::Sessions | Stage::Files => Ok(Progress::Wait),
         }
+    }
+
+    /// Deletes the uploads and then the publications that no message needs any more.
+    fn reclaim_contents(&mut self, view: &View) -> Result<Progress> {
+        let step = match self.are_uploads_clean {
+            false => self.messages.examine(view)?,
+            true => self.publications.examine(view, view.revision())?,
+        };
+        Ok(match step {
+            Step::Propose(guards, transaction) => Progress::Write(guards, transaction.then),
+            Step::Rest(_) if std::mem::replace(&mut self.are_uploads_clean, true) => Progress::Done,
+            Step::Rest(_) | Step::Next => Progress::More,
+        })
     }
 }

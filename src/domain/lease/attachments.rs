@@ -30,8 +30,8 @@ const COUNTERS: ScopeId = ScopeId::new(keyspace::LEASE_LOADS, keyspace::NO_SCOPE
 pub(crate) const MAX_REFERRERS: usize = 8 * limits::LEASE_KEYS;
 
 // Each value of the storage contract may have a record of attributes. The lease and its counter are deleted, too, and so are a
-// presence and its link reports.
-const _: () = assert!(2 * limits::LEASE_KEYS + 4 <= constants::DELETES);
+// presence, its link reports, and subscriptions.
+const _: () = assert!(2 * limits::LEASE_KEYS + 4 + limits::SUBSCRIPTIONS <= constants::DELETES);
 /// Overhead of each value: three copies of its key, principals, envelopes, and what the core adds for a record.
 const OVERHEAD_BYTES: usize = 3 * limits::KEY_BYTES + 1_024;
 /// Size of its entries in all indexes of its namespace, which may also be created later. Escaping can double the bytes of a text.
@@ -158,8 +158,11 @@ pub(crate) fn set_counter(view: &View, lease: u64, count: usize) -> Result<Count
 /// The core's keys of all records that refer to a lease (its *referrers*), including those in dropped namespaces.
 pub fn keys(view: &View, lease: u64) -> Result<Vec<Key>> {
     // Two more for the counter itself and a presence, and `LEASE_KEYS` for what was attached since the last count.
-    let mut keys = view.referrers(&key(lease), MAX_REFERRERS.max(limits::ETCD_LEASE_KEYS) + limits::LEASE_KEYS + 2)?;
-    keys.retain(|key| key.scope() != COUNTERS && key.scope().keyspace != keyspace::PRESENCE);
+    let max = MAX_REFERRERS.max(limits::ETCD_LEASE_KEYS) + limits::LEASE_KEYS + 2;
+    let mut keys = view.referrers(&key(lease), max + limits::SUBSCRIPTIONS)?;
+    keys.retain(|key| {
+        !matches!(key.scope().keyspace, keyspace::LEASE_LOADS | keyspace::PRESENCE | keyspace::SUBSCRIPTIONS)
+    });
     Ok(keys)
 }
 

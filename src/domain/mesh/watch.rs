@@ -15,7 +15,10 @@ use meshstore_core::{Interest, View};
 
 use super::{
     config,
-    message::{self, Parties},
+    message::{
+        self, Parties,
+        index::{self, Selection},
+    },
     node_state, route, state,
     table::{self, Table, check_prefix, stored_json},
 };
@@ -99,7 +102,7 @@ impl WatchedMailbox {
             MessageFilter { from: Some(from), .. } => (INDEX_MESSAGE_FROM, from),
             _ => return Interest::all_of(records),
         };
-        Interest::Entries { records, index, prefix: message::names_key(&[name]).into() }
+        Interest::Entries { records, index, prefix: index::names_key(&[name]).into() }
     }
 
     fn selects(&self, record: &Record) -> bool {
@@ -131,12 +134,12 @@ impl WatchedMailbox {
     /// found in the index and sorted, many by going through all messages.
     pub(crate) fn part(&self, view: &View, all_keys: &Filter, from: &[u8]) -> Result<Part> {
         let to_change = |key: &Key, record: &Record| self.decode_change(view, key, None, Some(record), false);
-        let (index, Range { start, end }) = message::range(&self.0);
-        let entries = view.entries(index, &start, end.as_deref(), MAX_SORTED_MESSAGES + 1)?;
+        let Range { start, end } = index::range(&self.0);
+        let entries = Selection::open(view, &self.0)?.read(view, &start, end.as_deref(), MAX_SORTED_MESSAGES + 1)?;
         if entries.len() > MAX_SORTED_MESSAGES {
             return all_keys.part(view, MESSAGES.scope(), from, |key, record| to_change(&key, &record));
         }
-        let keys: BTreeSet<Key> = entries.into_iter().map(|entry| entry.record_key).collect();
+        let keys: BTreeSet<Key> = entries.into_iter().map(|(_, key)| key).collect();
         let mut part = Part::default();
         let mut bytes = 0;
         for key in keys.range(MESSAGES.scope().key(from)..) {

@@ -67,7 +67,8 @@ pub fn read(view: &View, mesh_id: &str) -> Result<Graph> {
 ///
 /// Errors: `InvalidArgument`, also if the paths do not fit into a response; `NotFound`.
 pub fn paths(view: &View, from: &str, to: &[String], options: &PathOptions) -> Result<FoundPaths> {
-    let origin = super::node_named(view, "from", from)?.value;
+    let origin = super::node_at(view, "from", from)?.value;
+    let from = origin.name.as_str();
     let tree = read(view, &origin.mesh_id)?.paths(from, options)?;
     let destinations: BTreeSet<&String> = match to {
         [] => tree.nodes().iter().filter(|name| *name != from).collect(),

@@ -26,7 +26,7 @@ use super::{Reporter, cascade};
 use crate::{
     Write,
     check::{check_count, check_name},
-    topology::{item, read::node_named},
+    topology::{item, read::node_id_in_mesh},
 };
 
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::LINK_REPORTS, keyspace::NO_SCOPE);
@@ -92,8 +92,11 @@ pub(super) fn read(view: &View, node_id: &str) -> Result<Reports> {
 /// Errors: `InvalidArgument`; `Fenced`; `NotFound` for the node or its presence, and if no peer is in the mesh; `Refused` if the node
 /// would have too many reports.
 pub fn report(view: &View, reporter: &Reporter, reported: &Links) -> Result<Reported> {
-    check(reporter, reported)?;
+    check(&reporter.node, reported)?;
     let node = reporter.check(view)?;
+    if node.name != reporter.node {
+        check(&node.name, reported)?;
+    }
     let presence = super::find(view, &node.id)?.ok_or_else(|| reporter.not_present())?;
     let Reports { mut links, mod_revision, .. } = read(view, &node.id)?;
     let mut unknown_peers = Vec::new();
@@ -116,11 +119,11 @@ pub fn report(view: &View, reporter: &Reporter, reported: &Links) -> Result<Repo
     Ok(Reported { write: Some(Write::guarded(guards, vec![put(view, &node, links)?])), unknown_peers })
 }
 
-fn check(reporter: &Reporter, reported: &Links) -> Result<()> {
+fn check(own_name: &str, reported: &Links) -> Result<()> {
     check_count("links", reported.len(), limits::LINK_REPORTS)?;
     for (peer, link) in reported {
         check_name("links.peer", peer, limits::ID_BYTES)?;
-        if *peer == reporter.node {
+        if peer == own_name {
             return Err(Error::invalid("links.peer", peer, "must be another node than the one that reports"));
         }
         if !(0.0..=1.0).contains(&link.loss) {
@@ -131,7 +134,7 @@ fn check(reporter: &Reporter, reported: &Links) -> Result<()> {
 }
 
 fn is_in_mesh_of(view: &View, node: &Node, peer: &str) -> Result<bool> {
-    Ok(node_named(view, peer)?.is_some_and(|peer| peer.value.mesh_id == node.mesh_id))
+    Ok(node_id_in_mesh(view, &node.mesh_id, peer)?.is_some())
 }
 
 fn differs_much(stored: &Link, reported: &Link) -> bool {

@@ -73,7 +73,7 @@ impl StoredPresence {
 pub struct Join {
     /// The name of the mesh.
     pub mesh: String,
-    /// The name of the node.
+    /// The address of the node.
     pub node: String,
     /// The time to live of the lease, in milliseconds.
     pub ttl_ms: u64,
@@ -84,7 +84,7 @@ pub struct Join {
 /// The node that makes a report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reporter {
-    /// Its name.
+    /// Its address.
     pub node: String,
     /// The token with which it must be present; 0: any.
     pub token: u64,
@@ -117,10 +117,10 @@ fn find(view: &View, node_id: &str) -> Result<Option<PresenceInfo>> {
     Ok(Some(stored.into_info(node_id.into(), &record)))
 }
 
-/// The node with the name in `field`. Errors: `InvalidArgument`; `NotFound`.
-fn node_named(view: &View, field: &str, name: &str) -> Result<Stored<Node>> {
-    check_name(field, name, limits::ID_BYTES)?;
-    read::node_named(view, name)?.ok_or_else(|| item::missing(ItemKind::Node, name))
+/// The node with the address in `field`. Errors: `InvalidArgument`; `NotFound`.
+fn node_at(view: &View, field: &str, address: &str) -> Result<Stored<Node>> {
+    check_name(field, address, limits::ID_BYTES)?;
+    read::node_at(view, address)?.ok_or_else(|| item::missing(ItemKind::Node, address))
 }
 
 /// Makes a node present with a new lease of this id, and ends its earlier presence. Returns the write and the node.
@@ -129,7 +129,7 @@ fn node_named(view: &View, field: &str, name: &str) -> Result<Stored<Node>> {
 pub fn join(view: &View, principal: &str, lease_id: u64, request: &Join) -> Result<(Write, Node)> {
     check_name("mesh", &request.mesh, limits::ID_BYTES)?;
     let mesh = read::by_name(view, ItemKind::Mesh, &request.mesh)?;
-    let Stored { value: node, mod_revision, .. } = node_named(view, "node", &request.node)?;
+    let Stored { value: node, mod_revision, .. } = node_at(view, "node", &request.node)?;
     if node.mesh_id != mesh.value.id() {
         return Err(item::missing(ItemKind::Node, &format!("{} in mesh {}", node.name, request.mesh)));
     }
@@ -152,7 +152,7 @@ pub fn join(view: &View, principal: &str, lease_id: u64, request: &Join) -> Resu
 
     if let Some(state_json) = &request.state_json {
         check_length("state_json", state_json.len(), limits::LEASED_VALUE_BYTES)?;
-        let mut state = node_state::save(&node.name, state_json.clone())?;
+        let mut state = node_state::save(&request.node, state_json.clone())?;
         // The lease needs no counter yet: without one, the next write that attaches something counts what is there.
         add_reference(&mut state, lease::reference(lease_id));
         write = write.with(state);
@@ -189,7 +189,7 @@ pub(crate) fn check_token(view: &View, node_id: &str, token: u64) -> Result<()> 
 impl Reporter {
     /// The node, if it is present as the reporter demands. Errors: `InvalidArgument`; `NotFound`; `Fenced`.
     fn check(&self, view: &View) -> Result<Node> {
-        let node = node_named(view, "node", &self.node)?.value;
+        let node = node_at(view, "node", &self.node)?.value;
         if self.token != 0 {
             check_token(view, &node.id, self.token)?;
         }
@@ -215,8 +215,8 @@ pub fn report_revision(view: &View, reporter: &Reporter, revision: u64, failure:
     Ok(write)
 }
 
-/// Whether the node with this name is present, and its link reports. Errors: `InvalidArgument`; `NotFound`.
+/// Whether the node with this address is present, and its link reports. Errors: `InvalidArgument`; `NotFound`.
 pub fn show(view: &View, name: &str) -> Result<Observation> {
-    let node = node_named(view, "node", name)?.value;
+    let node = node_at(view, "node", name)?.value;
     Ok(Observation { presence: find(view, &node.id)?, links: links::read(view, &node.id)?.links })
 }

@@ -15,7 +15,7 @@ use super::{
 };
 
 /// Makes a mesh match its specification. `keep`: whether nodes and routes that it does not mention stay. Errors:
-/// `InvalidArgument` with the location in the specification, like `nodes[3].port`; `Refused` if a name belongs to another mesh.
+/// `InvalidArgument` with the location in the specification, like `nodes[3].port`.
 pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, keep: KeepExisting) -> Result<()> {
     let Spec { mesh, mesh_change, regions, nodes, routes } = spec;
     let mesh_id = match draft.find_by_name(ItemKind::Mesh, &mesh)? {
@@ -70,13 +70,8 @@ fn put_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, spec: NodeS
         },
     };
     let change = NodeChange { name: None, region_id, ..change };
-    let node = match draft.find_by_name(ItemKind::Node, &name)? {
-        Some(Item::Node(node)) if node.mesh_id == mesh_id => node,
-        Some(other) => {
-            // A mistake in the specification is reported before a conflict with another mesh.
-            change.ip_address.map(|address| change::check_address("ip_address", address)).transpose()?;
-            return Err(Error::Refused(format!("the node {name:?} belongs to another mesh ({})", other.id())));
-        }
+    let node = match draft.node_named(mesh_id, &name)? {
+        Some(node) => node,
         None => {
             let ip_address = change.ip_address.clone().unwrap_or_default();
             let id = change::create_node(draft, ids, mesh_id, NewNode { name, ip_address, ..NewNode::default() })?;

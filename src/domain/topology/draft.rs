@@ -3,7 +3,7 @@
 //! Every change writes the record `head` and is guarded by its revision. So changes take effect one after the other, each decided
 //! on the result of the one before. If another change was faster, the call is decided again. There is one head for all meshes,
 //! because changes are rare and small, and a total order keeps history, rollback and confirmation simple. The core also enforces
-//! unique names, one route for each pair of nodes, and references, so that no other code can violate them.
+//! unique names and addresses, one route for each pair of nodes, and references, so that no other code can violate them.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use meshstore_api::{
     error::Fault,
     limits,
     model::{
-        Key, ScopeId,
+        Key, ScopeId, features,
+        key::unescape,
         keyspace::{self, INDEX_NODE_MESH, INDEX_NODE_REGION, INDEX_ROUTE_SOURCE, INDEX_ROUTE_TARGET},
         topology::{Cause, Edit, Item, ItemKind, Mesh, Node, Note, Pending, Region, Route},
         transaction::{Compare, Operation, Put},
@@ -24,7 +25,12 @@ use meshstore_core::{View, constants};
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-use super::{history, holds::Footprint, item};
+use super::{
+    address::{self, Addressed},
+    history,
+    holds::Footprint,
+    item, mail_moves, read,
+};
 use crate::Write;
 
 pub(crate) const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY, keyspace::NO_SCOPE);
@@ -141,6 +147,20 @@ pub fn passes_pending_change(change: &Write) -> bool {
     change.transaction.then.iter().any(writes_list)
 }
 
+/// The feature level that all members must have before a change is proposed, if it needs one.
+pub fn required_level(change: &Write) -> Option<u32> {
+    let has_qualified_address = |operation: &Operation| {
+        let Operation::Put { put, .. } = operation else { return false };
+        let key_in = |index, unique| put.entries.iter().find(|entry| entry.scope == index && entry.unique == unique);
+        let name = key_in(INDEX_NODE_MESH, false).and_then(|entry| unescape(&entry.key)).map(|(_, name)| name);
+        name.is_some() && name != key_in(keyspace::UNIQUE_NODE_NAME, true).map(|entry| entry.key.as_ref())
+    };
+    if change.transaction.then.iter().any(has_qualified_address) {
+        return Some(features::MAIL);
+    }
+    passes_pending_change(change).then_some(features::ENGINES)
+}
+
 /// Reports a stored record that cannot be valid.
 pub(super) fn corrupt(view: &View, key: &Key, error: &dyn std::fmt::Display) -> Error {
     view.fault(Fault::bug(format!("{} in the topology: {error}", redact::key(key.as_bytes()))))
@@ -153,7 +173,23 @@ pub struct Draft<'v> {
     /// Changed items by id; `None`: deleted.
     overlay: BTreeMap<String, Option<Item>>,
     /// The ids of changed items by name.
-    names: BTreeMap<(ItemKind, String), String>,
+    names: BTreeMap<ScopedName, String>,
+}
+
+/// What no two items have in common.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ScopedName {
+    kind: ItemKind,
+    /// The mesh of a node.
+    mesh_id: Option<String>,
+    name: String,
+}
+
+impl ScopedName {
+    fn of(item: &Item) -> Option<Self> {
+        let mesh_id = if let Item::Node(node) = item { Some(node.mesh_id.clone()) } else { None };
+        Some(Self { kind: item.kind(), mesh_id, name: item.name()?.into() })
+    }
 }
 
 impl<'v> Draft<'v> {
@@ -178,13 +214,12 @@ impl<'v> Draft<'v> {
 
     /// Sets or deletes an item without checks.
     fn set(&mut self, id: String, item: Option<Item>) {
-        let name_key = |item: &Item| item.name().map(|name| (item.kind(), name.to_owned()));
-        if let Some(name) = self.overlay.get(&id).and_then(Option::as_ref).and_then(name_key)
+        if let Some(name) = self.overlay.get(&id).and_then(Option::as_ref).and_then(ScopedName::of)
             && self.names.get(&name) == Some(&id)
         {
             self.names.remove(&name);
         }
-        if let Some(name) = item.as_ref().and_then(name_key) {
+        if let Some(name) = item.as_ref().and_then(ScopedName::of) {
             self.names.insert(name, id.clone());
         }
         self.overlay.insert(id, item);
@@ -263,18 +298,30 @@ impl<'v> Draft<'v> {
         }
     }
 
-    /// The item with this kind and name.
+    /// The mesh or region with this name.
     pub(super) fn find_by_name(&self, kind: ItemKind, name: &str) -> Result<Option<Item>> {
-        if let Some(id) = self.names.get(&(kind, name.to_owned())) {
+        self.find(&ScopedName { kind, mesh_id: None, name: name.into() })
+    }
+
+    /// The node of a mesh that has this name.
+    pub(super) fn node_named(&self, mesh_id: &str, name: &str) -> Result<Option<Node>> {
+        let found =
+            self.find(&ScopedName { kind: ItemKind::Node, mesh_id: Some(mesh_id.into()), name: name.into() })?;
+        Ok(nodes(found.into_iter().collect()).pop())
+    }
+
+    fn find(&self, wanted: &ScopedName) -> Result<Option<Item>> {
+        if let Some(id) = self.names.get(wanted) {
             return self.item(id);
         }
-        let Some(owner) =
-            item::unique_names(kind).map(|index| self.view.owner(index, name.as_bytes())).transpose()?.flatten()
-        else {
-            return Ok(None);
+        let owner = match (&wanted.mesh_id, item::unique_names(wanted.kind)) {
+            (Some(mesh_id), _) => read::node_id_in_mesh(self.view, mesh_id, &wanted.name)?,
+            (None, Some(index)) => self.view.owner(index, wanted.name.as_bytes())?.as_ref().map(item::id_of),
+            (None, None) => None,
         };
+        let Some(owner) = owner else { return Ok(None) };
         // The draft may have renamed it.
-        Ok(self.item(&item::id_of(&owner))?.filter(|item| item.kind() == kind && item.name() == Some(name)))
+        Ok(self.item(&owner)?.filter(|item| ScopedName::of(item).as_ref() == Some(wanted)))
     }
 
     /// The mesh with this name.
@@ -329,10 +376,11 @@ impl<'v> Draft<'v> {
 
     /// Creates or replaces an item. Errors: `Refused` if another one has its name.
     pub(super) fn put(&mut self, item: Item) -> Result<()> {
-        if let Some(name) = item.name()
-            && let Some(other) = self.find_by_name(item.kind(), name)?
+        if let Some(scoped) = ScopedName::of(&item)
+            && let Some(other) = self.find(&scoped)?
             && other.id() != item.id()
         {
+            let name = scoped.name;
             let kind = item.kind().prefix();
             return Err(Error::Refused(format!("a {kind} with the name {name:?} already exists ({})", other.id())));
         }
@@ -410,6 +458,18 @@ impl<'v> Draft<'v> {
         Ok(())
     }
 
+    /// Checks that no two nodes of a mesh have the same name. Only a rollback can get that far. Errors: `Refused`.
+    fn check_node_names(&self, edits: &[Edit]) -> Result<()> {
+        for edit in edits {
+            let Some(Item::Node(node)) = &edit.after else { continue };
+            let Some(holder) = read::node_id_in_mesh(self.view, &node.mesh_id, &node.name)? else { continue };
+            if holder != node.id && self.item(&holder)?.is_some_and(|other| other.name() == Some(&node.name)) {
+                return Err(Error::Refused(format!("a node with the name {:?} already exists ({holder})", node.name)));
+            }
+        }
+        Ok(())
+    }
+
     /// The transaction that makes the change, with its history entry; `None` if nothing changes, and no waiting for a confirmation
     /// ends. Errors: `Refused` if a change that waits holds it up, or if it deletes too much; `InvalidArgument` if it is too large.
     pub fn finish(self, note: Note, cause: Cause) -> Result<Option<Write>> {
@@ -423,7 +483,9 @@ impl<'v> Draft<'v> {
             return Ok(None);
         }
         check_deletes(&edits)?;
-        let mut operations = operations(&edits);
+        self.check_node_names(&edits)?;
+        let addresses = address::assign(self.view, &self, &edits)?;
+        let mut operations = operations(&edits, &addresses);
         operations.extend(ended.iter().map(|ended| Operation::Delete { key: ended.timer_key() }));
         if let Cause::ApplyUnconfirmed(confirm_ms) = cause {
             check_rollback_fits(&edits)?;
@@ -434,6 +496,9 @@ impl<'v> Draft<'v> {
             waiting.push(change);
         }
         operations.extend(history::entries(&note, &cause, edits));
+        if addresses.values().any(|node| node.before != node.after) && self.view.has_reached(features::MAIL)? {
+            operations.extend(mail_moves::record(addresses.values(), &cause));
+        }
         operations.push(put_head(&waiting));
         if operations.len() > limits::LAYER_OPERATIONS {
             let rule = format!("must change at most {} items at once", limits::LAYER_OPERATIONS / 2);
@@ -477,7 +542,7 @@ fn check_rollback_fits(edits: &[Edit]) -> Result<()> {
         ))
     };
     check_deletes(&inverse).map_err(|error| too_large(error.to_string()))?;
-    let mut bytes = operations(&inverse).iter().map(codec::payload_len).sum::<usize>();
+    let mut bytes = operations(&inverse, &BTreeMap::new()).iter().map(codec::payload_len).sum::<usize>();
     let note = Note { author: String::new(), reason: String::new() };
     let entries = history::entries(&note, &Cause::Unconfirmed(0), inverse);
     bytes += entries.iter().map(|entry| codec::payload_len(entry) + NOTE_BYTES).sum::<usize>();
@@ -507,19 +572,21 @@ fn routes(items: Vec<Item>) -> Vec<Route> {
 }
 
 /// The operations for these edits. The core checks unique names and references after the last one, so names may even be swapped.
-fn operations(edits: &[Edit]) -> Vec<Operation> {
-    let put = |item: &Item| Operation::Put { key: item::key(item.id()), put: item::put(item) };
+fn operations(edits: &[Edit], addresses: &BTreeMap<String, Addressed>) -> Vec<Operation> {
+    let put = |item: &Item| {
+        let address = addresses.get(item.id()).and_then(|node| node.after.as_deref());
+        Operation::Put { key: item::key(item.id()), put: item::put(item, address) }
+    };
     let mut operations: Vec<Operation> = edits.iter().filter_map(|edit| edit.after.as_ref().map(put)).collect();
+    operations.extend(addresses.values().filter_map(|node| node.unedited.clone()).map(|node| put(&Item::Node(node))));
     for edit in edits.iter().rev().filter(|edit| edit.after.is_none()) {
         operations.extend(edit.before.as_ref().map(|item| Operation::Delete { key: item::key(item.id()) }));
     }
-    // A process is present under a name, so a renamed node must join again. The deletion is blind, since a node may join between
+    // A process is present under an address, so a renamed node must join again. The deletion is blind, since a node may join between
     // this decision and its apply.
-    for edit in edits {
-        if let (Some(Item::Node(before)), Some(Item::Node(after))) = (&edit.before, &edit.after)
-            && before.name != after.name
-        {
-            operations.push(Operation::Delete { key: PRESENCES.key(after.id.as_bytes()) });
+    for Addressed { id, before, after, .. } in addresses.values() {
+        if before.is_some() && after.is_some() && before != after {
+            operations.push(Operation::Delete { key: PRESENCES.key(id.as_bytes()) });
         }
     }
     operations

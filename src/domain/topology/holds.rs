@@ -39,9 +39,11 @@ impl Footprint {
         let mut route_sources = BTreeSet::new();
         for edit in edits {
             let is_changed = edit.before != edit.after;
+            let changes_name = edit.before.as_ref().map(Item::name) != edit.after.as_ref().map(Item::name);
             let is_moved = region_of(edit.before.as_ref()) != region_of(edit.after.as_ref());
             for item in edit.before.iter().chain(&edit.after) {
-                if is_changed {
+                // Nodes of other meshes may have the same name, and are affected only if it is taken or freed.
+                if is_changed && (item.kind() != ItemKind::Node || changes_name) {
                     footprint.names.extend(item.name().map(|name| (item.kind(), name.to_owned())));
                 }
                 if is_moved {

@@ -70,13 +70,12 @@ pub(crate) fn read(view: &View, id: &str) -> Result<Option<Item>> {
     view.record(&key)?.map(|record| decode(view, &key, &record)).transpose()
 }
 
-/// The unique index for the names of a kind; routes have no names.
+/// The unique index for the names of a kind. Routes have no names, and those of nodes are unique only within their mesh.
 pub(super) fn unique_names(kind: ItemKind) -> Option<u32> {
     match kind {
         ItemKind::Mesh => Some(UNIQUE_MESH_NAME),
         ItemKind::Region => Some(UNIQUE_REGION_NAME),
-        ItemKind::Node => Some(UNIQUE_NODE_NAME),
-        ItemKind::Route => None,
+        ItemKind::Node | ItemKind::Route => None,
     }
 }
 
@@ -85,7 +84,7 @@ pub(super) fn ends(source: &str, target: &str) -> Vec<u8> {
     compound_key(source, target)
 }
 
-fn compound_key(first: &str, second: &str) -> Vec<u8> {
+pub(super) fn compound_key(first: &str, second: &str) -> Vec<u8> {
     let mut key = Vec::with_capacity(first.len() + second.len() + 2);
     escape(&mut key, first.as_bytes());
     key.extend_from_slice(second.as_bytes());
@@ -137,9 +136,10 @@ pub(super) fn ids_under(view: &View, index: u32, name: &str, chunk: usize) -> Re
     }
 }
 
-/// Encodes an item as a record.
-pub(super) fn put(item: &Item) -> Put {
-    let unique = |scope| Entry { scope, key: unique_key(item).into(), payload: Bytes::new(), unique: true };
+/// Encodes an item as a record. `address`: that of a node, where it is known.
+pub(super) fn put(item: &Item, address: Option<&str>) -> Put {
+    let unique_key = || address.map_or_else(|| unique_key(item), Vec::from);
+    let unique = |scope| Entry { scope, key: unique_key().into(), payload: Bytes::new(), unique: true };
     let index = |scope, parent: &str, child: &str| Entry {
         scope,
         key: compound_key(parent, child).into(),

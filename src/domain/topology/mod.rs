@@ -6,8 +6,10 @@
 //!   rollbacks are computed from these entries alone ([`history`]).
 //! * A whole mesh can be applied at once ([`apply()`]). A change can be made to wait for a confirmation, and is rolled back
 //!   without one ([`confirm`]). Meanwhile it holds up the changes that would get in the way of that ([`holds`]).
+//! * Names of nodes are unique within a mesh, and their [addresses](address) among all meshes.
 //! * Nodes report which revision they have applied, or could not apply ([`applied`]).
 
+pub(crate) mod address;
 pub mod applied;
 mod apply;
 pub mod change;
@@ -17,11 +19,12 @@ mod draft;
 pub mod history;
 mod holds;
 pub(crate) mod item;
+pub(crate) mod mail_moves;
 pub mod read;
 
 pub use apply::apply;
 pub(crate) use draft::PRESENCES;
-pub use draft::{Draft, passes_pending_change};
+pub use draft::{Draft, passes_pending_change, required_level};
 use meshstore_api::{Result, limits, model::topology::Note};
 
 use crate::check::check_length;

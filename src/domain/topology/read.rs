@@ -28,21 +28,46 @@ pub fn get(view: &View, field: &str, kind: ItemKind, id: &str) -> Result<Stored<
     Ok(stored(&record, item::decode(view, &key, &record)?))
 }
 
-/// Reads an item by its name. Errors: `InvalidArgument`; `NotFound`.
+/// Reads an item by its name; a node by its address, or by `MESH/NAME`. Errors: `InvalidArgument`; `NotFound`.
 pub fn by_name(view: &View, kind: ItemKind, name: &str) -> Result<Stored<Item>> {
-    match Draft::open_anyway(view)?.find_by_name(kind, name)? {
-        Some(existing) => get(view, "name", kind, existing.id()),
-        None => Err(item::missing(kind, name)),
-    }
+    let draft = Draft::open_anyway(view)?;
+    let id = match kind {
+        ItemKind::Node => node_id_for(view, &draft, name)?,
+        _ => draft.find_by_name(kind, name)?.map(|existing| existing.id().to_owned()),
+    };
+    get(view, "name", kind, &id.ok_or_else(|| item::missing(kind, name))?)
 }
 
-/// The node with this name, if there is one.
-pub(crate) fn node_named(view: &View, name: &str) -> Result<Option<Stored<Node>>> {
-    let Some(key) = view.owner(keyspace::UNIQUE_NODE_NAME, name.as_bytes())? else { return Ok(None) };
+fn node_id_for(view: &View, draft: &Draft<'_>, text: &str) -> Result<Option<String>> {
+    if let Some(node) = node_at(view, text)? {
+        return Ok(Some(node.value.id));
+    }
+    // Both names may contain slashes.
+    for (mesh, name) in text.match_indices('/').filter_map(|(at, _)| text.get(..at).zip(text.get(at + 1..))) {
+        if let Some(mesh) = draft.mesh_named(mesh)?
+            && let Some(id) = node_id_in_mesh(view, &mesh.id, name)?
+        {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
+}
+
+/// The id of the node of a mesh that has this name, if there is one.
+pub(crate) fn node_id_in_mesh(view: &View, mesh_id: &str, name: &str) -> Result<Option<String>> {
+    let mut start = Vec::new();
+    escape(&mut start, &item::compound_key(mesh_id, name));
+    let found = view.entries(INDEX_NODE_MESH, &start, prefix_end(&start).as_deref(), 1)?.pop();
+    Ok(found.map(|entry| item::id_of(&entry.record_key)))
+}
+
+/// The node with this [address](super::address), if there is one.
+pub(crate) fn node_at(view: &View, address: &str) -> Result<Option<Stored<Node>>> {
+    let Some(key) = view.owner(keyspace::UNIQUE_NODE_NAME, address.as_bytes())? else { return Ok(None) };
     let record = view.record(&key)?.ok_or_else(|| item::dangling_entry(view, &key))?;
     match item::decode(view, &key, &record)? {
         Item::Node(node) => Ok(Some(stored(&record, node))),
-        _ => Err(super::draft::corrupt(view, &key, &"it has the name of a node, and is none")),
+        _ => Err(super::draft::corrupt(view, &key, &"it has the address of a node, and is none")),
     }
 }
 

@@ -233,6 +233,15 @@ impl Node {
         }
     }
 
+    /// Raises a level that ordinary calls only benefit from, unless the operator may want to downgrade. Returns whether it is reached.
+    #[doc(hidden)]
+    pub async fn reach_unless_upgraded(&self, level: u32, deadline: Instant) -> bool {
+        if !self.has_reached(level) && !self.was_upgraded() {
+            Box::pin(self.reach_if_known(level, deadline)).await;
+        }
+        self.has_reached(level)
+    }
+
     /// Records that a level is reached, unless the records of the members have changed since a revision.
     fn record_level(&self, level: u32, since: u64) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {

@@ -13,6 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use meshstore_api::model::keyspace::{INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO, INDEX_MESSAGE_UNLISTED};
 use meshstore_api::model::{ScopeId, keyspace};
 use meshstore_core::{Change, Interest};
 
@@ -120,7 +121,13 @@ impl KeyIndex {
                     visit_prefixes(prefixes, key.as_bytes(), &mut hit);
                     if !entries.is_empty() {
                         for entry in old.iter().chain(new).flat_map(|record| &record.entries) {
-                            visit_prefixes(entries, &entry_bytes(entry.scope, &entry.key), &mut hit);
+                            // The entry of an unlisted message stands for those by receiver and by sender.
+                            if entry.scope == INDEX_MESSAGE_UNLISTED {
+                                visit_prefixes(entries, &entry_bytes(INDEX_MESSAGE_TO, &entry.key), &mut hit);
+                                visit_prefixes(entries, &entry_bytes(INDEX_MESSAGE_FROM, &entry.payload), &mut hit);
+                            } else {
+                                visit_prefixes(entries, &entry_bytes(entry.scope, &entry.key), &mut hit);
+                            }
                         }
                     }
                 }

@@ -1,10 +1,11 @@
-//! What the consumers of a queue share on the leader: a signal for new entries, and which entries each is about to take.
+//! What the consumers of a queue share on the leader: a signal for new entries, which entries each is about to take, and
+//! statistics.
 //!
 //! None of it is needed for safety, which rests on the guards of their proposals. It saves polling, and races that all but one
 //! would lose.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{HashMap, HashSet, VecDeque},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -17,6 +18,14 @@ use super::lock;
 
 /// For how long a survey of the claims of a queue is relied on.
 const SURVEY_LIFETIME: Duration = Duration::from_millis(500);
+/// For how long a queue is remembered after its last consumer.
+const MEMORY: Duration = Duration::from_secs(60);
+/// With more queues than this, none is remembered without consumers.
+const MAX_IDLE_QUEUES: usize = 10_000;
+/// The most cancelled calls that a queue remembers.
+const MAX_CANCELLED: usize = 1_024;
+/// The time constant of rates.
+const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 /// The queues that have consumers, by name.
 #[derive(Default)]
@@ -45,6 +54,48 @@ pub struct Consumers {
     /// The calls whose claim is being proposed.
     pub claiming: HashSet<u64>,
     last_survey: Option<Survey>,
+    /// The latest calls whose callers have stopped waiting.
+    cancelled: VecDeque<u64>,
+    /// Whether the next claim begins with the delayed entries.
+    is_turn_of_delayed: bool,
+    activity: Activity,
+}
+
+/// How a queue is consumed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Activity {
+    /// The receive calls in progress.
+    pub calls: u64,
+    /// Deliveries, including redeliveries.
+    pub deliveries: Rate,
+    /// Deliveries of entries that were delivered before.
+    pub redeliveries: Rate,
+    /// Acknowledged entries.
+    pub acknowledgements: Rate,
+    /// When it was last changed.
+    updated_at: Option<Instant>,
+}
+
+/// An exponential moving average of events per second.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Rate {
+    per_second: f64,
+    at: Option<Instant>,
+}
+
+impl Rate {
+    /// Counts events that have just happened.
+    pub fn add(&mut self, events: usize) {
+        if events > 0 {
+            let per_second = self.per_second() + events as f64 / RATE_WINDOW.as_secs_f64();
+            *self = Self { per_second, at: Some(Instant::now()) };
+        }
+    }
+
+    /// The current rate.
+    pub fn per_second(self) -> f64 {
+        self.at.map_or(0.0, |at| self.per_second * (-at.elapsed().div_duration_f64(RATE_WINDOW)).exp())
+    }
 }
 
 struct Survey {
@@ -62,6 +113,41 @@ impl Consumers {
     /// Whether the claims must be surveyed, because they have not been for a while, or not in this term.
     pub fn needs_survey(&self, term: u64) -> bool {
         self.last_survey.as_ref().is_none_or(|last| last.term != term || last.at.elapsed() >= SURVEY_LIFETIME)
+    }
+
+    /// Notes that nobody waits for the response to a call any more.
+    #[doc(hidden)]
+    pub fn cancel(&mut self, request_id: u64) {
+        if self.cancelled.len() == MAX_CANCELLED {
+            self.cancelled.pop_front();
+        }
+        self.cancelled.push_back(request_id);
+        self.activity.updated_at = Some(Instant::now());
+    }
+
+    /// Whether a call was cancelled.
+    #[doc(hidden)]
+    pub fn is_cancelled(&self, request_id: u64) -> bool {
+        self.cancelled.contains(&request_id)
+    }
+
+    /// Whether the next claim begins with the delayed entries. The other lane is next after each [`end_turn`](Self::end_turn).
+    #[doc(hidden)]
+    pub fn is_turn_of_delayed(&self) -> bool {
+        self.is_turn_of_delayed
+    }
+
+    /// Notes that entries were claimed.
+    #[doc(hidden)]
+    pub fn end_turn(&mut self) {
+        self.is_turn_of_delayed = !self.is_turn_of_delayed;
+    }
+
+    /// The statistics, to change them.
+    #[doc(hidden)]
+    pub fn activity(&mut self) -> &mut Activity {
+        self.activity.updated_at = Some(Instant::now());
+        &mut self.activity
     }
 
     /// Notes that the claims were surveyed now.
@@ -93,6 +179,19 @@ impl Queues {
         Arc::clone(lock(&self.by_name).entry(name.to_vec()).or_default())
     }
 
+    /// The statistics of up to `limit` queues whose names have a prefix, in order of their names.
+    #[doc(hidden)]
+    pub fn activity(&self, prefix: &[u8], limit: usize) -> Vec<(Vec<u8>, Activity)> {
+        // Copied first: a consumer may hold the lock of its queue for a while, and apply must not wait for that.
+        let mut queues: Vec<_> = lock(&self.by_name)
+            .iter()
+            .filter(|(name, _)| name.starts_with(prefix))
+            .map(|(name, queue)| (name.clone(), Arc::clone(queue)))
+            .collect();
+        queues.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        queues.into_iter().take(limit).map(|(name, queue)| (name, queue.consumers().activity)).collect()
+    }
+
     /// Wakes a consumer of a queue, if it has any.
     pub fn wake_one(&self, name: &[u8]) {
         if let Some(queue) = lock(&self.by_name).get(name) {
@@ -117,8 +216,11 @@ impl Queues {
         }
     }
 
-    /// Forgets the queues that have no consumer now.
+    /// Forgets the queues that have had no consumer for a while.
     pub(crate) fn drop_unused(&self) {
-        lock(&self.by_name).retain(|_, queue| Arc::strong_count(queue) > 1);
+        let mut by_name = lock(&self.by_name);
+        let keeps_idle = by_name.len() <= MAX_IDLE_QUEUES;
+        let is_recent = |queue: &Queue| queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < MEMORY);
+        by_name.retain(|_, queue| Arc::strong_count(queue) > 1 || (keeps_idle && is_recent(queue)));
     }
 }

@@ -14,9 +14,9 @@ use std::{
 use meshstore_api::model::{
     Entry, Record, Reference, ScopeId,
     keyspace::{
-        ATTRIBUTES, COLLECTIONS, DOCUMENTS, GRANTS, INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO, Keyspace, LEASES,
-        LINK_REPORTS, MESSAGES, NAMESPACES, NODE_STATE, PRESENCE, ROUTING_TABLE, RUNTIME_CONFIG, STATE, TOPOLOGY,
-        TOPOLOGY_CHANGES, VALUES,
+        ATTRIBUTES, COLLECTIONS, DOCUMENTS, GRANTS, INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO, INDEX_MESSAGE_UNLISTED,
+        Keyspace, LEASES, LINK_REPORTS, MESSAGES, NAMESPACES, NODE_STATE, PRESENCE, ROUTING_TABLE, RUNTIME_CONFIG,
+        STATE, TOPOLOGY, TOPOLOGY_CHANGES, VALUES,
     },
 };
 use meshstore_core::{Change, ChangedRecords as _, Commit, LargeCommit, epoch, history::EPOCH_GAP};
@@ -153,7 +153,7 @@ fn find_large(large_commits: &[LargeCommit], revision: u64) -> Option<&LargeComm
 }
 
 /// The indexes by whose entries watchers select records: the sender and the receiver of a message.
-const SELECTING_INDEXES: [u32; 2] = [INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO];
+const SELECTING_INDEXES: [u32; 3] = [INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO, INDEX_MESSAGE_UNLISTED];
 
 /// Removes from a record what watchers neither see nor select by. Returns the size of the rest.
 fn strip_record(record: &mut Option<Record>) -> usize {
@@ -163,7 +163,8 @@ fn strip_record(record: &mut Option<Record>) -> usize {
     record.references = leases;
     let selecting = record.entries.iter().filter(|entry| !entry.unique && SELECTING_INDEXES.contains(&entry.scope));
     record.entries = selecting.map(Entry::detached).collect();
-    record.value.len() + record.entries.iter().map(|entry| size_of::<Entry>() + entry.key.len()).sum::<usize>()
+    record.value.len()
+        + record.entries.iter().map(|entry| size_of::<Entry>() + entry.key.len() + entry.payload.len()).sum::<usize>()
 }
 
 /// The result of searching the ring for changes after a revision.

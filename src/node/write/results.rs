@@ -26,10 +26,7 @@ impl Node {
     /// for the operator, since the level rules out a downgrade.
     #[doc(hidden)]
     pub async fn keeps_results(&self, deadline: Instant) -> bool {
-        if !self.has_reached(features::RESULTS) && !self.was_upgraded() {
-            Box::pin(self.reach_if_known(features::RESULTS, deadline)).await;
-        }
-        self.has_reached(features::RESULTS)
+        self.reach_unless_upgraded(features::RESULTS, deadline).await
     }
 
     /// Like [`Node::propose_in`], and the session of the call keeps its result. Requires [`Node::keeps_results`].

@@ -173,6 +173,48 @@ needs! {
     AckRequest
 }
 
+/// Grants name a subject as a mailbox with this prefix.
+const SUBJECT_PREFIX: &str = "subject/";
+
+/// All subjects that a subject or a pattern of them matches.
+fn subjects(pattern: &str) -> Resource {
+    match pattern.split_once(['*', '>']) {
+        Some((beginning, _)) => Resource::beginning(Surface::Messages, &format!("{SUBJECT_PREFIX}{beginning}")),
+        None => Resource::one(Surface::Messages, &format!("{SUBJECT_PREFIX}{pattern}")),
+    }
+}
+
+fn mail_rules(mail: &v1::Mail) -> impl Iterator<Item = Rule> {
+    let subject = mail.envelope.as_ref().map(|envelope| &envelope.subject).filter(|subject| !subject.is_empty());
+    let publishing = subject.map(|subject| Rule { permission: Permission::Write, resource: subjects(subject) });
+    [sender_rule(mail.message.as_ref())].into_iter().chain(publishing)
+}
+
+needs! {
+    |request, _access| {
+        let v1::CommitMailRequest { mailbox, claims, mail, preconditions, changes, unchanged, .. } = request;
+        // A request without mail must need something, too.
+        let consuming = (!claims.is_empty() || mail.is_empty()).then(|| rule(Permission::Write, Surface::Messages, mailbox));
+        let unchanged = unchanged.iter().filter_map(|one| extent(one.extent.as_ref()?));
+        let transaction = transaction_rules(preconditions, changes).chain(unchanged);
+        consuming.into_iter().chain(mail.iter().flat_map(mail_rules)).chain(transaction).collect()
+    };
+    CommitMailRequest
+}
+
+needs! {
+    |request, _access| {
+        let v1::Subscription { mailbox, subject, .. } = request.subscription.clone().unwrap_or_default();
+        vec![rule(Permission::Write, Surface::Messages, &mailbox), Rule { permission: Permission::Read, resource: subjects(&subject) }]
+    };
+    SubscribeRequest
+}
+
+needs! {
+    |request, access| of(access, |_| messages_of(Some(&request.mailbox).filter(|name| !name.is_empty()), None));
+    ListSubscriptionsRequest
+}
+
 // These name a message by its id, so its sender and receiver are not known yet. Their handlers call `Call::require_message`.
 needs!(|_request, _access| vec![]; GetMessageRequest DeleteMessageRequest ReadLargeMessageRequest);
 

@@ -22,18 +22,16 @@ mod reclaim;
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result,
-    error::Fault,
-    limits,
+    Error, Result, limits,
     model::{
         Entry, Key, ScopeId,
         keyspace::{
             INDEX_MESSAGE_UPLOAD, NO_SCOPE, {self},
         },
+        mail::Envelope,
         mesh::{Chunk, LargeContent, Message, Stored, UploadHeader},
         transaction::{Compare, Operation, Put, Relation, ScopeField, Transaction},
     },
-    redact,
 };
 use meshstore_core::View;
 use meshstore_store::codec::{
@@ -45,7 +43,10 @@ pub use self::{
     assembly::{Assembled, Assembly},
     reclaim::Reclaim,
 };
-use super::message;
+use super::message::{
+    self, index,
+    record::{Body, ExternalContent, MessageRecord, describe_whole},
+};
 use crate::{Meaning, Write};
 
 const UPLOADS: ScopeId = ScopeId::new(keyspace::UPLOADS, NO_SCOPE);
@@ -58,24 +59,6 @@ const RETRY_AFTER_MS: u64 = 1_000;
 /// The random id of an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UploadId(pub u128);
-
-/// A message whose content is an upload. Its id is the key. Frozen (kind `LargeMessage`, version 1).
-#[derive(Serialize, Deserialize)]
-pub(super) struct StoredLargeMessage {
-    pub(super) from: String,
-    pub(super) to: String,
-    pub(super) timestamp: i64,
-    size: u64,
-    chunks: u32,
-    crc32c: u32,
-    upload: [u8; 16],
-}
-
-impl StoredLargeMessage {
-    pub(super) fn content(&self) -> LargeContent {
-        LargeContent { size: self.size, chunks: self.chunks, crc32c: self.crc32c }
-    }
-}
 
 /// An upload and the message for which it was begun. Frozen (kind `Upload`, version 1).
 #[derive(Serialize, Deserialize)]
@@ -149,14 +132,13 @@ pub fn chunk(upload: UploadId, chunk: Chunk) -> Write {
 pub fn finish(upload: UploadId, message: Message, content: LargeContent) -> Result<Write> {
     let key = message::check(&message)?;
     let Message { from, to, timestamp, .. } = message;
-    let mut entries = message::entries(&from, &to, timestamp);
-    let id = Bytes::copy_from_slice(&upload.bytes());
-    entries.push(Entry { scope: INDEX_MESSAGE_UPLOAD, key: id, payload: Bytes::new(), unique: false });
-    let LargeContent { size, chunks, crc32c } = content;
-    let stored = StoredLargeMessage { from, to, timestamp, size, chunks, crc32c, upload: upload.bytes() };
-    let value = codec::encode(Kind::LargeMessage, &stored);
+    let external = ExternalContent::new(upload.0, content);
+    let mut entries = index::entries(&from, &to, timestamp);
+    entries.push(reference(&external));
+    let value =
+        MessageRecord { from, to, timestamp, body: Body::Upload(external), envelope: Envelope::default() }.encode();
     let all_bytes_arrived =
-        Compare::Value { key: upload.open_key(), relation: Relation::Equal, to: encode_counter(size) };
+        Compare::Value { key: upload.open_key(), relation: Relation::Equal, to: encode_counter(content.size) };
     let then = vec![
         Operation::Put { key, put: Put { entries, ..Put::value(value) } },
         Operation::Delete { key: upload.open_key() },
@@ -166,6 +148,11 @@ pub fn finish(upload: UploadId, message: Message, content: LargeContent) -> Resu
         meaning: Meaning::on_failed_compare(not_open()),
         ..Write::default()
     })
+}
+
+/// The index entry by which a message keeps its upload. Only one message has it at a time, which [`Reclaim`] relies on.
+pub(super) fn reference(upload: &ExternalContent) -> Entry {
+    index::plain_entry(INDEX_MESSAGE_UPLOAD, upload.id.into())
 }
 
 /// Gives up an upload.
@@ -193,16 +180,13 @@ pub fn get(view: &View, id: &str) -> Result<(Stored<Message>, Content)> {
     let key = message::key(id)?;
     let record = message::TABLE.get(view, id)?;
     let mut stored = message::decode(view, &key, &record)?;
-    if stored.value.large.is_some() {
-        let large: StoredLargeMessage = codec::decode(Kind::LargeMessage, &record.value).map_err(|error| {
-            view.fault(Fault::new(format!("the message of {} is damaged: {error}", redact::key(key.as_bytes()))))
-        })?;
-        return Ok((stored, Content::Upload(UploadId(u128::from_be_bytes(large.upload)))));
+    if stored.value.large.is_some()
+        && let Body::Upload(upload) = MessageRecord::decode(view, &key, &record)?.body
+    {
+        return Ok((stored, Content::Upload(UploadId(u128::from_be_bytes(upload.id)))));
     }
     let content = std::mem::take(&mut stored.value.content);
-    let size = content.len() as u64;
-    let chunks = u32::from(!content.is_empty());
-    stored.value.large = Some(LargeContent { size, chunks, crc32c: crc32c::crc32c(&content) });
+    stored.value.large = Some(describe_whole(&content));
     Ok((stored, Content::Whole(content)))
 }
 

@@ -18,7 +18,7 @@ use crate::{
     Write,
     erasure_state::{Erasure, Progress},
     list::successor,
-    mesh::message::{self, Parties},
+    mesh::message::{self, index},
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::QUEUE_BACKFILL, keyspace::NO_SCOPE);
@@ -55,7 +55,7 @@ pub fn step(view: &View) -> Result<Option<Write>> {
             examined += 1;
             bytes += record.value.len();
             let mut entries = record.entries;
-            let Some(Parties { to, .. }) = Parties::of(&entries) else { continue };
+            let Some(to) = index::receiver_of(&entries) else { continue };
             if !entries.iter().any(Entry::is_queued) {
                 entries.push(QueueEntry::new(to, 0).encode());
                 guards.push(Compare::written_at(key.clone(), record.mod_revision));

@@ -7,22 +7,30 @@ use meshstore_api::{
     model::{
         keyspace::{self, INDEX_MESSAGE_DEAD},
         kind,
+        mail::DeadMail,
         mailbox::DeadLetter,
         mesh::{Page, PageRequest},
+        transaction::{Operation, Put},
     },
 };
 use meshstore_core::{View, view::IndexEntry};
 
 use super::{
     BATCH_BYTES, check_mailbox,
-    entry::{self, Deliveries, QueuedMessage, State},
+    entry::{self, Deliveries, QueueEntry, QueuedMessage, State},
+    receive::size_as_read,
+    stores_messages,
 };
-use crate::{Write, check::check_count, list::Pager, mesh::message};
+use crate::{
+    Write,
+    check::check_count,
+    list::Pager,
+    mesh::message::{self, record::MessageRecord},
+};
 
 /// A request for a page of dead letters, in the order of their arrival.
 #[derive(Debug)]
 pub struct List {
-    mailbox: String,
     pager: Pager,
 }
 
@@ -30,7 +38,7 @@ pub struct List {
 pub fn list(mailbox: String, page: &PageRequest) -> Result<List> {
     check_mailbox(&mailbox)?;
     let pager = Pager::open(keyspace::MESSAGES, &(INDEX_MESSAGE_DEAD, &mailbox), entry::whole(&mailbox), page)?;
-    Ok(List { mailbox, pager })
+    Ok(List { pager })
 }
 
 impl List {
@@ -41,16 +49,24 @@ impl List {
 
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
     pub fn read(&self, view: &View) -> Result<Page<DeadLetter>> {
+        let Page { items, next_cursor, revision } = self.read_mail(view)?;
+        Ok(Page { items: items.into_iter().map(|mail| mail.dead_letter).collect(), next_cursor, revision })
+    }
+
+    /// Like [`read`](Self::read), with the envelopes.
+    #[doc(hidden)]
+    pub fn read_mail(&self, view: &View) -> Result<Page<DeadMail>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
             let entries = view.entries(INDEX_MESSAGE_DEAD, start, end, limit)?;
             Ok(entries.into_iter().map(|found| (found.position.clone(), found)).collect())
         };
         self.pager.read(view, fetch, |_, found: IndexEntry| {
-            let message = QueuedMessage::at(view, &self.mailbox, &found)?;
-            let stored = message.decode(view)?;
+            let message = QueuedMessage::at(view, &found)?;
+            let (stored, envelope) = message.decode(view)?;
+            let bytes = message.key.as_bytes().len() + size_as_read(&message, &stored.value.content, &envelope);
             let Deliveries { count: delivery_count, reason, .. } = message.entry.deliveries;
-            let bytes = message.key.as_bytes().len() + message.record.value.len() + reason.len();
-            Ok((DeadLetter { stored, delivery_count, reason }, bytes))
+            let bytes = bytes + reason.len();
+            Ok((DeadMail::new(DeadLetter { stored, delivery_count, reason }, envelope), bytes))
         })
     }
 }
@@ -65,18 +81,35 @@ pub fn redrive(view: &View, mailbox: &str, ids: &[String]) -> Result<Write> {
         let message = QueuedMessage::find(view, mailbox, message::key(id)?)?;
         let message = message.filter(|message| message.entry.state == State::Dead);
         let message = message.ok_or_else(|| Error::NotFound { kind: kind::DEAD_LETTER, name: id.clone() })?;
-        message.change_state(&mut write, State::Ready, Deliveries::default());
+        put_back(view, &mut write, &message)?;
     }
     if ids.is_empty() {
         let mut bytes = 0;
         for found in entry::read(view, INDEX_MESSAGE_DEAD, &entry::whole(mailbox), limits::MAILBOX_BATCH)? {
-            let message = QueuedMessage::at(view, mailbox, &found)?;
-            message.change_state(&mut write, State::Ready, Deliveries::default());
+            let message = QueuedMessage::at(view, &found)?;
+            put_back(view, &mut write, &message)?;
             bytes += message.record.value.len();
-            if bytes >= BATCH_BYTES {
+            // Messages with an ordering key are written again, and so must fit into a log entry.
+            if bytes >= BATCH_BYTES || (bytes >= limits::PAGE_BYTES && stores_messages(&write)) {
                 break;
             }
         }
     }
     Ok(write)
+}
+
+/// Adds to a write that a dead letter is ready again. One with an ordering key goes to the end of the queue: in its old position it
+/// could be delivered while a later message with that key is being handled.
+fn put_back(view: &View, write: &mut Write, message: &QueuedMessage) -> Result<()> {
+    let ordering_key = MessageRecord::read(view, &message.key, &message.record)?.envelope.ordering_key;
+    if ordering_key.is_empty() {
+        message.change_state(write, State::Ready, Deliveries::default());
+        return Ok(());
+    }
+    message.guard(write);
+    let ready = QueueEntry { ordering_key, ..QueueEntry::new(message.entry.mailbox.clone(), 0) };
+    let put =
+        Put { entries: entry::with_state(&message.record.entries, &ready), ..Put::value(message.record.value.clone()) };
+    write.transaction.then.push(Operation::Put { key: message.key.clone(), put });
+    Ok(())
 }

@@ -9,7 +9,6 @@ use meshstore_api::{
         Key, features,
         isolation::UNCOMMITTED,
         keyspace::INDEX_MESSAGE_READY,
-        mailbox::{MailboxSettings, WhenFull},
         transaction::{Compare, Operation},
     },
 };
@@ -17,12 +16,12 @@ use meshstore_core::View;
 
 use super::{
     entry::{self, IndexKey, QueueEntry},
-    settings,
+    ordering, settings,
 };
 use crate::{
     Write,
     check::FULL_RETRY_AFTER_MS,
-    mesh::message::{self, Parties},
+    mesh::message::{self, index},
 };
 
 fn is_message(key: &Key) -> bool {
@@ -34,7 +33,9 @@ pub fn stores_messages(write: &Write) -> bool {
     write.transaction.then.iter().any(|operation| matches!(operation, Operation::Put { key, .. } if is_message(key)))
 }
 
-/// Gives each message that a write stores its queue entry. Errors: `ResourceExhausted` if a mailbox is full and refuses senders.
+/// Gives each message that a write stores its position in the queue. It is ready, unless the write has chosen another state.
+///
+/// Errors: `ResourceExhausted` if a mailbox is full and refuses senders.
 pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
     if !stores_messages(&write) {
         return Ok(write);
@@ -48,16 +49,15 @@ pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
     let mut arrivals: BTreeMap<String, u32> = BTreeMap::new();
     for operation in &mut write.transaction.then {
         let Operation::Put { key, put } = operation else { continue };
-        let Some(Parties { to, .. }) = is_message(key).then(|| Parties::of(&put.entries)).flatten() else { continue };
-        let earlier = arrivals.entry(to.clone()).or_default();
-        let ordinal = first_ordinal(view, &to)? + *earlier;
+        let Some(to) = is_message(key).then(|| index::receiver_of(&put.entries)).flatten() else { continue };
+        let chosen = QueueEntry::among(view, &put.entries)?.unwrap_or_else(|| QueueEntry::new(to.clone(), 0));
+        let earlier = arrivals.entry(to).or_default();
+        let ordinal = first_ordinal(view, &chosen)? + *earlier;
         *earlier += 1;
-        put.entries.push(QueueEntry::new(to, ordinal).encode());
+        put.entries = entry::with_state(&put.entries, &QueueEntry { ordinal, ..chosen });
     }
     for (mailbox, count) in arrivals {
-        if let MailboxSettings { when_full: WhenFull::Refuse, max_messages: Some(max), .. } =
-            settings::effective(view, &mailbox)?
-        {
+        if let Some(max) = settings::capacity(view, &mailbox)? {
             check_room(view, &mut write, &mailbox, count.into(), max)?;
         }
     }
@@ -65,13 +65,21 @@ pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
 }
 
 /// The ordinal of the next message to a mailbox: 0, unless an open transaction has stored some already.
-fn first_ordinal(view: &View, mailbox: &str) -> Result<u32> {
+fn first_ordinal(view: &View, arriving: &QueueEntry) -> Result<u32> {
     if !view.is_uncommitted() {
         return Ok(0);
     }
+    let QueueEntry { mailbox, ordering_key, .. } = arriving;
     let start = entry::position_at(mailbox, UNCOMMITTED);
-    let last = view.entries_back(INDEX_MESSAGE_READY, &start, entry::whole(mailbox).end.as_deref(), 1)?;
-    last.first().map_or(Ok(0), |last| Ok(IndexKey::of(view, last)?.ordinal + 1))
+    let last_ready = view.entries_back(INDEX_MESSAGE_READY, &start, entry::whole(mailbox).end.as_deref(), 1)?.pop();
+    let mut next = 0;
+    for last in last_ready.into_iter().chain(ordering::last(view, mailbox, ordering_key)?) {
+        let IndexKey { revision, ordinal, .. } = IndexKey::of(view, &last)?;
+        if revision == UNCOMMITTED {
+            next = next.max(ordinal + 1);
+        }
+    }
+    Ok(next)
 }
 
 /// Checks that a mailbox has capacity for what a write adds to it, and guards the write by that. Senders race only for the last
@@ -82,7 +90,7 @@ fn check_room(view: &View, write: &mut Write, mailbox: &str, arrivals: u64, max:
         if let Operation::Put { key, .. } | Operation::Delete { key } = operation
             && is_message(key)
             && let Some(record) = view.record(key)?
-            && QueueEntry::of(view, &record)?.is_some_and(|entry| entry.mailbox == mailbox)
+            && QueueEntry::among(view, &record.entries)?.is_some_and(|entry| entry.mailbox == mailbox)
         {
             departures += 1;
             write.guards.push(Compare::written_at(key.clone(), record.mod_revision));

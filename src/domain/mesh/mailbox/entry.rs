@@ -4,10 +4,15 @@ use bytes::Bytes;
 use meshstore_api::{
     Result,
     error::Fault,
+    limits,
     model::{
         Entry, Key, Record,
         key::{prefix_end, unescape},
-        keyspace::{INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD, INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_READY},
+        keyspace::{
+            INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD, INDEX_MESSAGE_DELAYED,
+            INDEX_MESSAGE_ORDER, INDEX_MESSAGE_READY,
+        },
+        mail::Envelope,
         mesh::{Message, Stored},
         transaction::{Compare, Operation},
     },
@@ -17,7 +22,16 @@ use meshstore_core::{View, view::IndexEntry};
 use meshstore_store::codec;
 use serde::{Deserialize, Serialize};
 
-use crate::{Write, list::Range, mesh::message};
+use super::BATCH_BYTES;
+use crate::{
+    Write,
+    list::Range,
+    mesh::message::{self, index},
+};
+
+/// The indexes of all states.
+pub(super) const ALL_STATES: [u32; 5] =
+    [INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_READY, INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD];
 
 /// The state of a message. Times are log time, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +39,7 @@ pub(super) enum State {
     Ready,
     Claimed { until_ms: u64 },
     Delayed { until_ms: u64 },
+    Blocked,
     Dead,
 }
 
@@ -64,12 +79,28 @@ pub(super) struct QueueEntry {
     /// Orders the messages that one transaction has stored.
     pub(super) ordinal: u32,
     pub(super) deliveries: Deliveries,
+    /// Empty if the message has none, or is a dead letter.
+    pub(super) ordering_key: String,
 }
 
 impl QueueEntry {
     /// The entry of a message that has just arrived.
     pub(super) fn new(mailbox: String, ordinal: u32) -> Self {
-        Self { mailbox, state: State::Ready, ordinal, deliveries: Deliveries::default() }
+        Self { mailbox, state: State::Ready, ordinal, deliveries: Deliveries::default(), ordering_key: String::new() }
+    }
+
+    /// All index entries that make up the state.
+    pub(super) fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.order_entry().into_iter().chain([self.encode()])
+    }
+
+    /// The entry among the messages with the same ordering key, if it has one.
+    pub(super) fn order_entry(&self) -> Option<Entry> {
+        (!self.ordering_key.is_empty() && self.state != State::Dead).then(|| {
+            let mut key = index::names_key(&[&self.mailbox, &self.ordering_key]);
+            key.extend(self.ordinal.to_be_bytes());
+            index::plain_entry(INDEX_MESSAGE_ORDER, key)
+        })
     }
 
     pub(super) fn encode(&self) -> Entry {
@@ -77,9 +108,13 @@ impl QueueEntry {
             State::Ready => (INDEX_MESSAGE_READY, None),
             State::Claimed { until_ms } => (INDEX_MESSAGE_CLAIMED, Some(until_ms)),
             State::Delayed { until_ms } => (INDEX_MESSAGE_DELAYED, Some(until_ms)),
+            State::Blocked => (INDEX_MESSAGE_BLOCKED, None),
             State::Dead => (INDEX_MESSAGE_DEAD, None),
         };
-        let mut key = message::names_key(&[&self.mailbox]);
+        let mut key = match self.state {
+            State::Blocked => index::names_key(&[&self.mailbox, &self.ordering_key]),
+            _ => index::names_key(&[&self.mailbox]),
+        };
         key.extend(until_ms.into_iter().flat_map(u64::to_be_bytes));
         key.extend(self.ordinal.to_be_bytes());
         let payload = match self.deliveries == Deliveries::default() {
@@ -89,7 +124,7 @@ impl QueueEntry {
         Entry { scope, key: key.into(), payload, unique: false }
     }
 
-    fn decode(view: &View, entry: &Entry) -> Result<Self> {
+    fn decode(view: &View, entry: &Entry, order_entry: Option<&Entry>) -> Result<Self> {
         let deliveries = Deliveries::decode(view, &entry.payload)?;
         let decode_key = || {
             let (mailbox, rest) = unescape(&entry.key)?;
@@ -99,18 +134,25 @@ impl QueueEntry {
                 INDEX_MESSAGE_READY => State::Ready,
                 INDEX_MESSAGE_CLAIMED => State::Claimed { until_ms: until_ms()? },
                 INDEX_MESSAGE_DELAYED => State::Delayed { until_ms: until_ms()? },
+                INDEX_MESSAGE_BLOCKED => State::Blocked,
                 INDEX_MESSAGE_DEAD => State::Dead,
                 _ => return None,
             };
             let mailbox = String::from_utf8(mailbox).ok()?;
-            Some(Self { mailbox, state, ordinal: u32::from_be_bytes(*ordinal), deliveries })
+            let ordering_key = match order_entry {
+                Some(order_entry) => index::first_name(unescape(&order_entry.key)?.1)?,
+                None => String::new(),
+            };
+            Some(Self { mailbox, state, ordinal: u32::from_be_bytes(*ordinal), deliveries, ordering_key })
         };
         decode_key().ok_or_else(|| view.fault(Fault::new("the key of a queue entry is damaged")))
     }
 
-    /// The queue entry of a message; `None` if it has none yet.
-    pub(super) fn of(view: &View, record: &Record) -> Result<Option<Self>> {
-        record.entries.iter().find(|entry| entry.is_queued()).map(|entry| Self::decode(view, entry)).transpose()
+    /// The queue entry among the index entries of a message; `None` if it has none yet.
+    pub(super) fn among(view: &View, entries: &[Entry]) -> Result<Option<Self>> {
+        let order_entry = entries.iter().find(|entry| entry.scope == INDEX_MESSAGE_ORDER);
+        let entry = entries.iter().find(|entry| entry.is_queued());
+        entry.map(|entry| Self::decode(view, entry, order_entry)).transpose()
     }
 }
 
@@ -122,26 +164,30 @@ pub(super) struct QueuedMessage {
 }
 
 impl QueuedMessage {
-    /// The message with this key, if it exists and is in the queue of this mailbox.
-    pub(super) fn find(view: &View, mailbox: &str, key: Key) -> Result<Option<Self>> {
+    /// The message with this key, if it exists and is in a queue.
+    fn read(view: &View, key: Key) -> Result<Option<Self>> {
         let Some(record) = view.record(&key)? else { return Ok(None) };
-        let entry = QueueEntry::of(view, &record)?.filter(|entry| entry.mailbox == mailbox);
-        Ok(entry.map(|entry| Self { key, record, entry }))
+        Ok(QueueEntry::among(view, &record.entries)?.map(|entry| Self { key, record, entry }))
     }
 
-    /// The message that an entry of a queue index names.
-    pub(super) fn at(view: &View, mailbox: &str, found: &IndexEntry) -> Result<Self> {
+    /// The message with this key, if it exists and is in the queue of this mailbox.
+    pub(super) fn find(view: &View, mailbox: &str, key: Key) -> Result<Option<Self>> {
+        Ok(Self::read(view, key)?.filter(|message| message.entry.mailbox == mailbox))
+    }
+
+    /// The message that an entry of an index names.
+    pub(super) fn at(view: &View, found: &IndexEntry) -> Result<Self> {
         let missing = || {
             view.fault(Fault::bug(format!(
                 "a queue entry names {}, which lacks it",
                 redact::key(found.record_key.as_bytes())
             )))
         };
-        Self::find(view, mailbox, found.record_key.clone())?.ok_or_else(missing)
+        Self::read(view, found.record_key.clone())?.ok_or_else(missing)
     }
 
-    pub(super) fn decode(&self, view: &View) -> Result<Stored<Message>> {
-        message::decode(view, &self.key, &self.record)
+    pub(super) fn decode(&self, view: &View) -> Result<(Stored<Message>, Envelope)> {
+        message::decode_with_envelope(view, &self.key, &self.record)
     }
 
     /// Where the message stands in its queue.
@@ -160,23 +206,67 @@ impl QueuedMessage {
 
     /// Adds to a write that the message gets another state, if it is still in this one.
     pub(super) fn change_state(&self, write: &mut Write, state: State, deliveries: Deliveries) {
-        self.guard(write);
-        let next = QueueEntry { state, deliveries, ..self.entry.clone() }.encode();
-        let others = self.record.entries.iter().filter(|entry| !entry.is_queued()).cloned();
-        let entries = others.chain([next]).collect();
-        write.transaction.then.push(Operation::Reindex { key: self.key.clone(), entries });
+        self.reindex(write, &self.record.entries, &QueueEntry { state, deliveries, ..self.entry.clone() });
     }
+
+    /// Like [`change_state`](Self::change_state), with the entries that are not about the state taken from `others`.
+    pub(super) fn reindex(&self, write: &mut Write, others: &[Entry], next: &QueueEntry) {
+        self.guard(write);
+        write.transaction.then.push(Operation::Reindex { key: self.key.clone(), entries: with_state(others, next) });
+    }
+
+    /// Adds to a write that the message is deleted, if it is still in this state.
+    pub(super) fn delete(&self, write: &mut Write) {
+        self.guard(write);
+        write.transaction.then.push(Operation::Delete { key: self.key.clone() });
+    }
+}
+
+/// The index entries of a message, with another state.
+pub(super) fn with_state(entries: &[Entry], state: &QueueEntry) -> Vec<Entry> {
+    entries.iter().filter(|entry| !entry.is_ordered_by_arrival()).cloned().chain(state.entries()).collect()
+}
+
+/// The messages in some states that arrived up to a revision and that `selects`, as many as fit into a transaction.
+pub(super) fn arrived_until(
+    view: &View,
+    mailbox: &str,
+    states: &[u32],
+    revision: u64,
+    selects: impl Fn(&Deliveries) -> bool,
+) -> Result<Vec<QueuedMessage>> {
+    let lengths = view.queue_lengths(mailbox.as_bytes())?;
+    let mut messages = Vec::new();
+    let mut bytes = 0;
+    for &state in states.iter().filter(|state| lengths.of(**state) > 0) {
+        let mut range = whole(mailbox);
+        if matches!(state, INDEX_MESSAGE_READY | INDEX_MESSAGE_DEAD) {
+            range.end = prefix_end(&position_at(mailbox, revision));
+        }
+        index::scan(view, state, range, |found| {
+            if messages.len() == limits::MAILBOX_BATCH || bytes >= BATCH_BYTES {
+                return Ok(false);
+            }
+            if IndexKey::of(view, &found)?.revision <= revision && selects(&Deliveries::decode(view, &found.payload)?) {
+                let message = QueuedMessage::at(view, &found)?;
+                bytes += message.record.value.len();
+                messages.push(message);
+            }
+            Ok(true)
+        })?;
+    }
+    Ok(messages)
 }
 
 /// The positions of a mailbox's entries in any of the queue indexes.
 pub(super) fn whole(mailbox: &str) -> Range {
-    message::mailbox(mailbox)
+    index::mailbox(mailbox)
 }
 
 /// The first position of a mailbox's entries whose keys continue with this number or a higher one: the revision in the index of
 /// ready messages, the end of the claim or delay in the others.
 pub(super) fn position_at(mailbox: &str, number: u64) -> Vec<u8> {
-    message::position_prefix(&[message::names_key(&[mailbox]).as_slice(), &number.to_be_bytes()].concat())
+    index::position_prefix(&[index::names_key(&[mailbox]).as_slice(), &number.to_be_bytes()].concat())
 }
 
 /// The positions of a mailbox's claims or delays that have run out at a log time.
@@ -186,7 +276,7 @@ pub(super) fn due(mailbox: &str, now_ms: u64) -> Range {
 
 /// The numbers in the key of an entry as its index has it.
 pub(super) struct IndexKey {
-    /// The end of the claim or delay; 0 in the other indexes.
+    /// The end of the claim or delay; meaningless in the other indexes.
     pub(super) until_ms: u64,
     pub(super) revision: u64,
     pub(super) ordinal: u32,
@@ -220,13 +310,20 @@ mod tests {
         let new = QueueEntry::new("m".into(), 2);
         let deliveries = Deliveries { count: 1, token: 2, lease: 3, request_id: 4, reason: "r".into() };
         let claimed = QueueEntry { state: State::Claimed { until_ms: 258 }, deliveries, ..new.clone() };
+        let blocked = QueueEntry { state: State::Blocked, ordering_key: "k".into(), ..new.clone() };
+        let order_entry = blocked.order_entry().unwrap();
+        assert_eq!((order_entry.scope, order_entry.key.as_ref()), (256, &b"m\0\x01k\0\x01\0\0\0\x02"[..]));
         for (entry, scope, key, payload) in [
             (new, 512, &b"m\0\x01\0\0\0\x02"[..], &b""[..]),
             (claimed, 513, b"m\0\x01\0\0\0\0\0\0\x01\x02\0\0\0\x02", b"\x01\x02\x03\x04\x01r"),
+            (blocked, 516, b"m\0\x01k\0\x01\0\0\0\x02", b""),
         ] {
             let encoded = entry.encode();
             assert_eq!((encoded.scope, encoded.key.as_ref(), encoded.payload.as_ref()), (scope, key, payload));
-            assert_eq!(QueueEntry::decode(&Pairs::default().view(1), &encoded), Ok(entry));
+            assert_eq!(
+                QueueEntry::decode(&Pairs::default().view(1), &encoded, entry.order_entry().as_ref()),
+                Ok(entry)
+            );
         }
     }
 }

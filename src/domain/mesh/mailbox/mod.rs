@@ -4,10 +4,12 @@
 //! is the state of the message:
 //!
 //! ```text
-//!   stored --> ready --receive--> claimed --ack--> deleted
-//!               ^ ^                 | | |
-//!               | +--nack, lost-----+ | +--too many deliveries--> dead --redrive--> ready
-//!               +------ delayed <-----+ nack with a delay
+//!   sent --> ready ----receive----> claimed --ack--> deleted
+//!    |  |     ^ ^                   ^ | | |
+//!    |  |     | +--nack, lost claim-|-+ | +--too many deliveries--> dead --redrive--> ready
+//!    |  +-> blocked                 |   | nack with a delay
+//!    +----> delayed --due, receive--+   |
+//!              ^------------------------+
 //! ```
 //!
 //! The core orders these indexes by the revision that stored the message, and counts them. A change of state is a `Reindex`,
@@ -15,27 +17,46 @@
 //! deletes or overwrites a message ends its claim, without knowing of queues.
 //!
 //! Nothing happens at the moment when a claim or a delay runs out. From then on the claim is refused, and the next consumer that
-//! looks for messages [puts the message back](receive::requeue).
+//! looks for messages [puts the message back](receive::requeue), or takes it. A message is *blocked* while an earlier one has its
+//! [ordering key](ordering).
 //!
 //! Queue entries need a feature level. Messages that were stored before it was reached get theirs from [`backfill`].
 
 pub mod backfill;
 pub mod dead_letters;
+pub mod discarded;
 mod enqueue;
 mod entry;
+mod envelope;
+mod expiry;
+pub mod moves;
+mod ordering;
+pub mod purge;
 pub mod receive;
 pub mod send;
 pub mod settings;
 pub mod settle;
 pub mod status;
+pub mod topics;
 
 pub use enqueue::{enqueue, stores_messages};
+pub use expiry::Expire;
 use meshstore_api::{Result, limits};
+pub use ordering::Unblock;
 
 use crate::check::check_name;
 
 /// The most bytes of messages that one transaction moves to another state; the last may exceed it. Apply has them in memory.
 const BATCH_BYTES: usize = 8 << 20;
+
+/// The moment at which a call is decided.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// Log time, by which claims and delays run out.
+    pub log_time_ms: u64,
+    /// Milliseconds since 1970, by which messages age and expire.
+    pub wall_ms: u64,
+}
 
 /// Checks the name of a mailbox. Errors: `InvalidArgument`.
 pub fn check_mailbox(mailbox: &str) -> Result<()> {

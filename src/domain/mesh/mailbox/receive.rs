@@ -1,4 +1,7 @@
-//! Receiving: putting back the messages whose claim or delay is over, and claiming the next ones.
+//! Receiving: putting back the messages whose claim is over, and claiming the next ones.
+//!
+//! A consumer takes turns between two lanes: the ready messages, and the delayed ones that are due. So neither can starve the other,
+//! however many messages keep coming back from a delay.
 //!
 //! Guards keep two consumers from getting the same message. So that consumers do not race for the same ones all the time, the
 //! leader tells each which messages the others are about to change (`reserved`).
@@ -10,15 +13,16 @@ use meshstore_api::{
     model::{
         Key,
         keyspace::{INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_READY},
+        mail::{ClaimedMail, Envelope},
         mailbox::{ClaimedMessage, Receive},
     },
 };
 use meshstore_core::{View, view::IndexEntry};
 
 use super::{
-    BATCH_BYTES, check_mailbox,
+    BATCH_BYTES, Now, check_mailbox,
     entry::{self, Deliveries, IndexKey, QueuedMessage, State},
-    settings,
+    expiry, ordering, settings,
     settle::give_back,
 };
 use crate::{Write, check::check_count, lease};
@@ -37,6 +41,34 @@ pub struct Selection {
     pub keys: Vec<Key>,
     /// Those of them that the caller gets.
     pub claimed: Vec<ClaimedMessage>,
+}
+
+/// One call's attempt to claim messages.
+#[derive(Clone, Copy, Debug)]
+pub struct Claiming<'a> {
+    /// What the consumer has asked for.
+    pub request: &'a Receive,
+    /// The time.
+    pub now: Now,
+    /// The token of the claims.
+    pub token: u64,
+    /// The messages that other calls are about to change.
+    pub reserved: &'a HashSet<Key>,
+    /// The messages that this call deletes in the same transaction.
+    pub acknowledged: &'a HashSet<Key>,
+    /// Whether it is the turn of the delayed messages.
+    pub delayed_first: bool,
+}
+
+/// The outcome of [`Claiming`].
+#[derive(Debug, Default)]
+pub struct Claimed {
+    /// The write. It may also block messages and delete expired ones, even if it claims none.
+    pub write: Write,
+    /// The keys of all messages that it changes.
+    pub keys: Vec<Key>,
+    /// What the caller gets, in the order of arrival.
+    pub mail: Vec<ClaimedMail>,
 }
 
 /// What a look at all claims of a mailbox has found.
@@ -99,32 +131,58 @@ pub fn survey(view: &View, mailbox: &str) -> Result<ClaimSurvey> {
     Ok(survey)
 }
 
+/// The messages whose claims `selects`, as many as one call can have taken.
+pub(super) fn claimed_by(
+    view: &View,
+    mailbox: &str,
+    selects: impl Fn(&Deliveries) -> bool,
+) -> Result<Vec<QueuedMessage>> {
+    entry::arrived_until(view, mailbox, &[INDEX_MESSAGE_CLAIMED], u64::MAX, selects)
+}
+
 /// The messages that an earlier attempt of a call has claimed, as far as the claims last. `now_ms`: log time.
 pub fn resume(view: &View, request: &Receive, now_ms: u64) -> Result<Vec<ClaimedMessage>> {
-    let mut messages = Vec::new();
-    for claim in all_claims(view, &request.mailbox)? {
-        let Deliveries { request_id, lease, .. } = Deliveries::decode(view, &claim.payload)?;
-        if request_id == request.request_id && lease == request.lease {
-            messages.push(QueuedMessage::at(view, &request.mailbox, &claim)?);
-        }
-    }
+    Ok(resume_mail(view, request, now_ms)?.into_iter().map(|mail| mail.claimed).collect())
+}
+
+/// Like [`resume`], with the envelopes.
+pub fn resume_mail(view: &View, request: &Receive, now_ms: u64) -> Result<Vec<ClaimedMail>> {
+    let is_own = |claim: &Deliveries| claim.request_id == request.request_id && claim.lease == request.lease;
+    let mut messages = claimed_by(view, &request.mailbox, is_own)?;
     messages.sort_by_key(QueuedMessage::position);
-    let mut claimed = Vec::new();
+    let mut mail = Vec::new();
     let mut bytes = 0;
     for message in messages.iter().take(max_messages(request)) {
         let State::Claimed { until_ms } = message.entry.state else { continue };
         if until_ms > now_ms && bytes < limits::PAGE_BYTES {
-            let Deliveries { token, count: delivery_count, .. } = message.entry.deliveries;
-            bytes += message.record.value.len();
-            let claim_ms = until_ms - now_ms;
-            claimed.push(ClaimedMessage { stored: message.decode(view)?, token, delivery_count, claim_ms });
+            let delivery = deliver(view, message, &message.entry.deliveries, until_ms - now_ms)?;
+            bytes += delivered_bytes(message, &delivery);
+            mail.push(delivery);
         }
     }
-    Ok(claimed)
+    Ok(mail)
 }
 
-/// Puts back the messages whose claim or delay has run out at `now_ms` (log time), and the orphans that a survey of the same view
-/// has found. Those that were delivered too often become dead letters.
+fn deliver(view: &View, message: &QueuedMessage, claim: &Deliveries, claim_ms: u64) -> Result<ClaimedMail> {
+    let (stored, envelope) = message.decode(view)?;
+    let claimed = ClaimedMessage { stored, token: claim.token, delivery_count: claim.count, claim_ms };
+    Ok(ClaimedMail { claimed, envelope })
+}
+
+fn delivered_bytes(message: &QueuedMessage, mail: &ClaimedMail) -> usize {
+    size_as_read(message, &mail.claimed.stored.value.content, &mail.envelope)
+}
+
+/// The size of a message in a response. A copy of a publication is larger than its record.
+pub(super) fn size_as_read(message: &QueuedMessage, content: &[u8], envelope: &Envelope) -> usize {
+    let Envelope { headers, origin, destination, reply_to, correlation_id, ordering_key, subject, .. } = envelope;
+    let texts = [origin, destination, reply_to, correlation_id, ordering_key, subject];
+    let envelope_bytes: usize = headers.keys().chain(headers.values()).chain(texts).map(String::len).sum();
+    message.record.value.len().max(content.len() + envelope_bytes)
+}
+
+/// Puts back the messages whose claim has run out at `now_ms` (log time), and the orphans that a survey of the same view has found.
+/// Those that were delivered too often become dead letters.
 pub fn requeue(
     view: &View,
     mailbox: &str,
@@ -132,73 +190,130 @@ pub fn requeue(
     survey: ClaimSurvey,
     reserved: &HashSet<Key>,
 ) -> Result<Selection> {
-    let lengths = view.queue_lengths(mailbox.as_bytes())?;
     let mut candidates = survey.orphans;
-    for index in [INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DELAYED] {
-        if lengths.of(index) > 0 {
-            candidates.extend(entry::read(view, index, &entry::due(mailbox, now_ms), limits::MAILBOX_BATCH)?);
-        }
+    if view.queue_lengths(mailbox.as_bytes())?.of(INDEX_MESSAGE_CLAIMED) > 0 {
+        let due = entry::due(mailbox, now_ms);
+        candidates.extend(entry::read(view, INDEX_MESSAGE_CLAIMED, &due, limits::MAILBOX_BATCH)?);
     }
     let mut selection = Selection::default();
     if candidates.is_empty() {
         return Ok(selection);
     }
-    let settings = settings::effective(view, mailbox)?;
+    let mut messages = Vec::new();
     let mut seen = HashSet::new();
     let mut bytes = 0;
-    for found in candidates.iter().filter(|found| !reserved.contains(&found.record_key)) {
-        if selection.keys.len() == limits::MAILBOX_BATCH || bytes >= BATCH_BYTES {
+    // An orphan may also have run out.
+    for found in
+        candidates.iter().filter(|found| !reserved.contains(&found.record_key) && seen.insert(&found.record_key))
+    {
+        if messages.len() == limits::MAILBOX_BATCH || bytes >= BATCH_BYTES {
             break;
         }
-        // An orphan may also have run out.
-        if !seen.insert(&found.record_key) {
-            continue;
-        }
-        let message = QueuedMessage::at(view, mailbox, found)?;
-        match message.entry.state {
-            State::Claimed { .. } => give_back(&mut selection.write, &message, &settings, State::Ready, LOST_CLAIM),
-            _ => message.change_state(&mut selection.write, State::Ready, message.entry.deliveries.clone()),
-        }
+        let message = QueuedMessage::at(view, found)?;
         bytes += message.record.value.len();
-        selection.keys.push(message.key);
+        selection.keys.push(message.key.clone());
+        messages.push(message);
     }
+    give_back(view, &mut selection.write, messages, &settings::effective(view, mailbox)?, State::Ready, LOST_CLAIM)?;
     Ok(selection)
 }
 
 /// Claims the first messages that are ready and not reserved. `now_ms`: log time. Errors: `NotFound` for the lease.
 pub fn claim(view: &View, request: &Receive, now_ms: u64, token: u64, reserved: &HashSet<Key>) -> Result<Selection> {
-    let Receive { mailbox, lease, request_id, .. } = request;
-    let mut selection = Selection::default();
-    if *lease != 0 {
-        lease::check_exists(view, *lease)?;
-        selection.write.guards.push(lease::exists_guard(*lease));
-    }
-    let lengths = view.queue_lengths(mailbox.as_bytes())?;
-    let length = |index| usize::try_from(lengths.of(index)).unwrap_or(usize::MAX);
-    let room = limits::MAILBOX_CLAIMS.saturating_sub(length(INDEX_MESSAGE_CLAIMED) + reserved.len());
-    let wanted = max_messages(request).min(room);
-    let limit = (wanted + reserved.len()).min(length(INDEX_MESSAGE_READY));
-    let ready = entry::read(view, INDEX_MESSAGE_READY, &entry::whole(mailbox), limit)?;
-    let mut free = ready.iter().filter(|found| !reserved.contains(&found.record_key)).take(wanted).peekable();
-    if free.peek().is_none() {
-        return Ok(selection);
-    }
-    let claim_ms = settings::claim_ms(&settings::effective(view, mailbox)?, request.claim_ms)?;
-    let mut bytes = 0;
-    for found in free {
-        let message = QueuedMessage::at(view, mailbox, found)?;
-        let delivery_count = message.entry.deliveries.count.saturating_add(1);
-        let deliveries =
-            Deliveries { token, lease: *lease, request_id: *request_id, ..Deliveries::counted(delivery_count) };
-        message.change_state(&mut selection.write, State::Claimed { until_ms: now_ms + claim_ms }, deliveries);
-        selection.claimed.push(ClaimedMessage { stored: message.decode(view)?, token, delivery_count, claim_ms });
-        bytes += message.record.value.len();
-        selection.keys.push(message.key);
-        if bytes >= limits::PAGE_BYTES {
-            break;
+    let now = Now { log_time_ms: now_ms, wall_ms: 0 };
+    let claiming = Claiming { request, now, token, reserved, acknowledged: &HashSet::new(), delayed_first: true };
+    let Claimed { write, keys, mail } = claiming.decide(view)?;
+    Ok(Selection { write, keys, claimed: mail.into_iter().map(|mail| mail.claimed).collect() })
+}
+
+impl Claiming<'_> {
+    /// Claims the next messages that are not reserved. Errors: `NotFound` for the lease.
+    pub fn decide(&self, view: &View) -> Result<Claimed> {
+        let Receive { mailbox, lease, request_id, claim_ms, .. } = self.request;
+        let mut claimed = Claimed::default();
+        if *lease != 0 {
+            lease::check_exists(view, *lease)?;
+            claimed.write.guards.push(lease::exists_guard(*lease));
         }
+        let candidates = self.candidates(view)?;
+        if candidates.is_empty() {
+            return Ok(claimed);
+        }
+        let settings = settings::effective(view, mailbox)?;
+        let claim_ms = settings::claim_ms(&settings, *claim_ms)?;
+        let mut deliveries = Vec::new();
+        let mut expired: Vec<QueuedMessage> = Vec::new();
+        let mut bytes = 0;
+        for found in &candidates {
+            if bytes >= limits::PAGE_BYTES {
+                break;
+            }
+            let message = QueuedMessage::at(view, found)?;
+            if expiry::is_due(&message.record, self.now.wall_ms) {
+                bytes += message.record.value.len();
+                claimed.keys.push(message.key.clone());
+                expired.push(message);
+                continue;
+            }
+            if let Some(head) = ordering::head_before(view, &message)? {
+                let is_leaving = |key| self.acknowledged.contains(key) || expired.iter().any(|gone| gone.key == *key);
+                // Behind a head that this transaction deletes, it is the next to be claimed.
+                if !is_leaving(&head.record_key) {
+                    ordering::block(view, &mut claimed.write, &message, &head)?;
+                    bytes += message.record.value.len();
+                    claimed.keys.push(message.key);
+                }
+                continue;
+            }
+            let count = message.entry.deliveries.count.saturating_add(1);
+            // A consumer that dies loses all its claims. If that made dead letters, a poison message would take others with it.
+            let is_last_delivery = settings.max_deliveries.is_some_and(|max| count >= max);
+            if is_last_delivery && !deliveries.is_empty() {
+                break;
+            }
+            let claim =
+                Deliveries { token: self.token, lease: *lease, request_id: *request_id, ..Deliveries::counted(count) };
+            let mail = deliver(view, &message, &claim, claim_ms)?;
+            bytes += delivered_bytes(&message, &mail);
+            deliveries.push((message.position(), mail));
+            message.change_state(
+                &mut claimed.write,
+                State::Claimed { until_ms: self.now.log_time_ms + claim_ms },
+                claim,
+            );
+            claimed.keys.push(message.key);
+            if is_last_delivery {
+                break;
+            }
+        }
+        expiry::discard(view, &mut claimed.write, &expired)?;
+        deliveries.sort_by_key(|(position, _)| *position);
+        claimed.mail = deliveries.into_iter().map(|(_, mail)| mail).collect();
+        Ok(claimed)
     }
-    Ok(selection)
+
+    /// As many messages as the call may claim, taken from both lanes in turn.
+    fn candidates(&self, view: &View) -> Result<Vec<IndexEntry>> {
+        let Self { request, reserved, .. } = *self;
+        let lengths = view.queue_lengths(request.mailbox.as_bytes())?;
+        let length = |index| usize::try_from(lengths.of(index)).unwrap_or(usize::MAX);
+        let claims = (length(INDEX_MESSAGE_CLAIMED) + reserved.len()).saturating_sub(self.acknowledged.len());
+        let wanted = max_messages(request).min(limits::MAILBOX_CLAIMS.saturating_sub(claims));
+        let lane = |index, range| -> Result<_> {
+            let entries = entry::read(view, index, &range, (wanted + reserved.len()).min(length(index)))?;
+            Ok(entries.into_iter().filter(|found| !reserved.contains(&found.record_key)))
+        };
+        let ready = lane(INDEX_MESSAGE_READY, entry::whole(&request.mailbox))?;
+        let due = lane(INDEX_MESSAGE_DELAYED, entry::due(&request.mailbox, self.now.log_time_ms))?;
+        let mut lanes = if self.delayed_first { [due, ready] } else { [ready, due] };
+        let in_turn = std::iter::from_fn(|| {
+            let [next, other] = &mut lanes;
+            let found = next.next().or_else(|| other.next());
+            lanes.reverse();
+            found
+        });
+        Ok(in_turn.take(wanted).collect())
+    }
 }
 
 /// The log time at which the next claim or delay of a mailbox runs out.

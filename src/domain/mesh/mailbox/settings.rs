@@ -84,6 +84,12 @@ pub fn effective(view: &View, mailbox: &str) -> Result<MailboxSettings> {
     Ok(MailboxSettings::default())
 }
 
+/// The number of messages at which a mailbox refuses senders, if it does.
+pub(super) fn capacity(view: &View, mailbox: &str) -> Result<Option<u64>> {
+    let settings = effective(view, mailbox)?;
+    Ok(settings.max_messages.filter(|_| settings.when_full == WhenFull::Refuse))
+}
+
 /// How long a claim lasts for which a consumer has asked `requested_ms`; 0: as the settings say. Errors: `InvalidArgument`.
 pub(super) fn claim_ms(settings: &MailboxSettings, requested_ms: u64) -> Result<u64> {
     if requested_ms == 0 {

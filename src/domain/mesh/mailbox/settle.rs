@@ -1,17 +1,18 @@
-//! What a consumer does with its claims: acknowledge, give back, extend. Each call takes effect for all of its claims or for none.
+//! What a consumer does with its claims: acknowledge, give back, extend. Each call takes effect for all of its claims or for none,
+//! except those of a consumer that prefetches, which skip the claims that are lost.
 //!
 //! The leader refuses a claim that has run out by its log time. What keeps a message from being settled twice is the guard on its
 //! queue entry, which has the token.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use meshstore_api::{
     Error, Result, limits,
     model::{
         Key, Refusal, kind,
+        mail::MailReceipt,
         mailbox::{Claim, MailboxSettings, Nack, SentMessage},
         mesh::Transaction,
-        transaction::Operation,
     },
 };
 use meshstore_core::{View, constants::REPLACED_BYTES};
@@ -19,6 +20,8 @@ use meshstore_core::{View, constants::REPLACED_BYTES};
 use super::{
     check_mailbox,
     entry::{Deliveries, QueuedMessage, State},
+    ordering,
+    receive::claimed_by,
     send::Outbox,
     settings,
 };
@@ -61,36 +64,76 @@ impl Claims {
         &self.mailbox
     }
 
-    /// The claimed messages. Guards the write by their leases. `now_ms`: log time.
+    /// The number of claims.
+    #[doc(hidden)]
+    pub fn count(&self) -> usize {
+        self.claims.len()
+    }
+
+    /// Sorts the claims into those that last and those that are lost. Guards the write by their leases. `now_ms`: log time.
     ///
-    /// Errors: `NotFound` if a claim is lost; `Refused` if they are too large together.
-    fn messages(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Vec<QueuedMessage>> {
-        let mut messages = Vec::with_capacity(self.claims.len());
+    /// Errors: `Refused` if the messages are too large together.
+    fn examine(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Examined> {
+        let mut examined = Examined { held: Vec::with_capacity(self.claims.len()), lost: Vec::new() };
         let mut living_leases = BTreeSet::from([0]);
         let mut bytes = 0;
         for (key, Claim { id, token }) in &self.claims {
-            let lost = || Error::NotFound { kind: kind::CLAIM, name: id.clone() };
-            let message = QueuedMessage::find(view, &self.mailbox, key.clone())?.ok_or_else(lost)?;
+            let Some(message) = QueuedMessage::find(view, &self.mailbox, key.clone())? else {
+                examined.lost.push(LostClaim { id: id.clone(), is_in_mailbox: false });
+                continue;
+            };
+            let Deliveries { lease, token: current_token, .. } = message.entry.deliveries;
             let is_running = matches!(message.entry.state, State::Claimed { until_ms } if until_ms > now_ms);
-            if !is_running || message.entry.deliveries.token != *token {
-                return Err(lost());
+            if !is_running
+                || current_token != *token
+                || !(living_leases.contains(&lease) || lease::exists(view, lease)?)
+            {
+                examined.lost.push(LostClaim { id: id.clone(), is_in_mailbox: true });
+                continue;
             }
             // Apply would refuse it, too, but only after all messages were read here.
             bytes += message.record.value.len();
             if bytes > REPLACED_BYTES {
                 return Err(Error::Refused(refusal::describe(&Refusal::TooManyBytes)));
             }
-            let lease = message.entry.deliveries.lease;
             if living_leases.insert(lease) {
-                if !lease::exists(view, lease)? {
-                    return Err(lost());
-                }
                 write.guards.push(lease::exists_guard(lease));
             }
-            messages.push(message);
+            examined.held.push(message);
         }
-        Ok(messages)
+        Ok(examined)
     }
+
+    /// The claimed messages. Errors: `NotFound` if a claim is lost; those of [`examine`](Self::examine).
+    fn messages(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Vec<QueuedMessage>> {
+        let Examined { held, lost } = self.examine(view, now_ms, write)?;
+        match lost.into_iter().next() {
+            Some(LostClaim { id, .. }) => Err(Error::NotFound { kind: kind::CLAIM, name: id }),
+            None => Ok(held),
+        }
+    }
+}
+
+struct Examined {
+    held: Vec<QueuedMessage>,
+    lost: Vec<LostClaim>,
+}
+
+struct LostClaim {
+    id: String,
+    /// False if the message is gone, perhaps because an earlier attempt has acknowledged it.
+    is_in_mailbox: bool,
+}
+
+/// An acknowledgement of the claims that still last.
+#[derive(Debug, Default)]
+pub struct Acknowledged {
+    /// The write; it does nothing if all claims are lost.
+    pub write: Write,
+    /// The keys of the messages that it deletes.
+    pub keys: HashSet<Key>,
+    /// The ids of the messages whose claims are lost, and that are still in the mailbox.
+    pub lost: Vec<String>,
 }
 
 /// The part of an acknowledgement that changes other records. Errors: `InvalidArgument`.
@@ -106,21 +149,78 @@ pub fn ack(
     changes: &Write,
     now_ms: u64,
 ) -> Result<(Write, Vec<SentMessage>)> {
-    let (sending, sent) = outbox.write(view)?;
-    let mut write = changes.clone().with(sending);
-    let written = write.transaction.then.iter().filter_map(|operation| match operation {
-        Operation::Put { key, .. } | Operation::Delete { key } => Some(key.clone()),
-        _ => None,
-    });
-    let written: BTreeSet<Key> = written.collect();
-    for message in claims.messages(view, now_ms, &mut write)? {
-        message.guard(&mut write);
+    let (write, receipts) = commit(view, Some(claims), outbox, changes, now_ms)?;
+    Ok((write, receipts.into_iter().map(Into::into).collect()))
+}
+
+/// Like [`ack`], for any mail, and with or without claims. Errors: `NotFound` if a claim is lost; those of sending.
+pub fn commit(
+    view: &View,
+    claims: Option<&Claims>,
+    outbox: &Outbox,
+    changes: &Write,
+    now_ms: u64,
+) -> Result<(Write, Vec<MailReceipt>)> {
+    let mut write = changes.clone();
+    let acknowledged = claims.map(|claims| claims.messages(view, now_ms, &mut write)).transpose()?.unwrap_or_default();
+    let (sending, receipts) = outbox.decide(view, &acknowledged, now_ms)?;
+    let mut write = write.with(sending);
+    delete(view, &mut write, &acknowledged)?;
+    Ok((write, receipts))
+}
+
+/// Deletes the messages whose claims still last. `now_ms`: log time. Errors: `Refused` if they are too large together.
+pub fn ack_held(view: &View, claims: &Claims, now_ms: u64) -> Result<Acknowledged> {
+    let mut write = Write::default();
+    let Examined { held, lost } = claims.examine(view, now_ms, &mut write)?;
+    delete(view, &mut write, &held)?;
+    let keys = held.into_iter().map(|message| message.key).collect();
+    let lost = lost.into_iter().filter(|claim| claim.is_in_mailbox).map(|claim| claim.id).collect();
+    Ok(Acknowledged { write, keys, lost })
+}
+
+fn delete(view: &View, write: &mut Write, acknowledged: &[QueuedMessage]) -> Result<()> {
+    if acknowledged.is_empty() {
+        return Ok(());
+    }
+    let written: BTreeSet<Key> = write.written_keys().cloned().collect();
+    for message in acknowledged {
         // A message that is passed on under its id is overwritten instead.
-        if !written.contains(&message.key) {
-            write.transaction.then.push(Operation::Delete { key: message.key });
+        match written.contains(&message.key) {
+            true => message.guard(write),
+            false => message.delete(write),
         }
     }
-    Ok((write, sent))
+    ordering::unblock_successors(view, write, acknowledged)
+}
+
+/// Makes messages ready as if they had not been delivered: those of the claims that still last, and all that one call has taken.
+/// `now_ms`: log time. Errors: `Refused` if they are too large together.
+pub fn release(view: &View, claims: &Claims, taken_by: Option<Claimant>, now_ms: u64) -> Result<Write> {
+    let mut write = Write::default();
+    let mut messages = claims.examine(view, now_ms, &mut write)?.held;
+    if let Some(claimant) = taken_by {
+        let selects = |claim: &Deliveries| match claimant {
+            Claimant::Request(request_id) => claim.request_id == request_id,
+            Claimant::Token(token) => claim.token == token,
+        };
+        messages.extend(claimed_by(view, &claims.mailbox, selects)?);
+    }
+    let mut released = BTreeSet::new();
+    for message in messages.iter().filter(|message| released.insert(&message.key)) {
+        let count = message.entry.deliveries.count.saturating_sub(1);
+        message.change_state(&mut write, State::Ready, Deliveries::counted(count));
+    }
+    Ok(write)
+}
+
+/// Names all claims of one receive call.
+#[derive(Clone, Copy, Debug)]
+pub enum Claimant {
+    /// By the id of the request, which its caller knows.
+    Request(u64),
+    /// By the token, which only the leader knows if the response was not delivered.
+    Token(u64),
 }
 
 /// Gives claimed messages back. `now_ms`: log time. Errors: `InvalidArgument`; `NotFound` if a claim is lost.
@@ -136,26 +236,31 @@ pub fn nack(view: &View, claims: &Claims, nack: &Nack, now_ms: u64) -> Result<Wr
     };
     let settings = settings::effective(view, &claims.mailbox)?;
     let mut write = Write::default();
-    for message in claims.messages(view, now_ms, &mut write)? {
-        give_back(&mut write, &message, &settings, state, reason);
-    }
+    let messages = claims.messages(view, now_ms, &mut write)?;
+    give_back(view, &mut write, messages, &settings, state, reason)?;
     Ok(write)
 }
 
-/// Adds to a write that a claimed message gets this state, or becomes a dead letter if it was delivered too often.
+/// Adds to a write that claimed messages get this state, or become dead letters if they were delivered too often.
 pub(super) fn give_back(
+    view: &View,
     write: &mut Write,
-    message: &QueuedMessage,
+    messages: Vec<QueuedMessage>,
     settings: &MailboxSettings,
     state: State,
     reason: &str,
-) {
-    let deliveries = Deliveries::counted(message.entry.deliveries.count);
-    if state == State::Dead || settings.max_deliveries.is_some_and(|max| deliveries.count >= max) {
-        message.change_state(write, State::Dead, Deliveries { reason: reason.into(), ..deliveries });
-    } else {
-        message.change_state(write, state, deliveries);
+) -> Result<()> {
+    let mut dead_letters = Vec::new();
+    for message in messages {
+        let deliveries = Deliveries::counted(message.entry.deliveries.count);
+        if state == State::Dead || settings.max_deliveries.is_some_and(|max| deliveries.count >= max) {
+            message.change_state(write, State::Dead, Deliveries { reason: reason.into(), ..deliveries });
+            dead_letters.push(message);
+        } else {
+            message.change_state(write, state, deliveries);
+        }
     }
+    ordering::unblock_successors(view, write, &dead_letters)
 }
 
 /// Lets claims last for `claim_ms` from `now_ms` (log time) on; 0: as the mailbox says. Errors: `InvalidArgument`; `NotFound` if a

@@ -9,40 +9,31 @@ use meshstore_api::{
     model::{
         key::prefix_end,
         keyspace::{
-            self, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD, INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_READY,
-            INDEX_MESSAGE_TO,
+            self, INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD, INDEX_MESSAGE_DELAYED,
+            INDEX_MESSAGE_READY, INDEX_MESSAGE_TO,
         },
+        mail::{MailboxReport, TotalsReport},
         mailbox::{MailboxSettings, MailboxStatus, MailboxTotals},
         mesh::{Page, PageRequest},
     },
 };
 use meshstore_core::{View, view::IndexEntry};
 
+pub use super::Now;
 use super::{
-    backfill,
+    backfill, discarded,
     entry::{self, Deliveries, IndexKey},
     receive::has_ended,
     settings,
 };
 use crate::{
     check::check_length,
-    list::{Pager, Range, successor},
-    mesh::{message, table},
+    list::{Pager, Range},
+    mesh::{message::index, table},
 };
 
 /// The most mailboxes that [`totals`] counts.
 const MAX_COUNTED_MAILBOXES: usize = 10_000;
-/// How many index entries are read at once.
-const READ_BATCH: usize = 1_000;
-
-/// The moment for which a status is made.
-#[derive(Clone, Copy, Debug)]
-pub struct Now {
-    /// Log time, by which claims and delays run out.
-    pub log_time_ms: u64,
-    /// Milliseconds since 1970, by which messages age.
-    pub wall_ms: u64,
-}
 
 /// The status of a mailbox, and the settings that apply to it. Errors: `InvalidArgument`.
 pub fn show(view: &View, mailbox: &str, now: Now) -> Result<(MailboxStatus, MailboxSettings)> {
@@ -50,11 +41,22 @@ pub fn show(view: &View, mailbox: &str, now: Now) -> Result<(MailboxStatus, Mail
     Ok((status(view, mailbox, now)?, settings))
 }
 
+/// The status of a mailbox, and what it has discarded.
+pub fn report(view: &View, mailbox: &str, now: Now) -> Result<MailboxReport> {
+    let mut report = MailboxReport::default();
+    report.status = status(view, mailbox, now)?;
+    report.blocked = view.queue_lengths(mailbox.as_bytes())?.of(INDEX_MESSAGE_BLOCKED);
+    if !mailbox.is_empty() {
+        report.discarded = discarded::of(view, mailbox)?;
+    }
+    Ok(report)
+}
+
 fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
     let mut status = MailboxStatus { mailbox: mailbox.into(), ..MailboxStatus::default() };
     let mut oldest = Oldest::default();
     if !backfill::is_done(view)? {
-        visit(view, INDEX_MESSAGE_TO, message::mailbox(mailbox), |found| {
+        visit(view, INDEX_MESSAGE_TO, index::mailbox(mailbox), |found| {
             status.ready += 1;
             oldest.add(view.record(&found.record_key)?.map_or(u64::MAX, |record| record.mod_revision), found);
             Ok(())
@@ -90,19 +92,13 @@ fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
             Ok(())
         })?;
     }
+    status.delayed += lengths.of(INDEX_MESSAGE_BLOCKED);
     Ok(MailboxStatus { oldest_age_ms: oldest.age_ms(view, now)?, ..status })
 }
 
 /// Calls `each` with all entries of an index in a range.
-fn visit(view: &View, index: u32, mut range: Range, mut each: impl FnMut(IndexEntry) -> Result<()>) -> Result<()> {
-    loop {
-        view.check()?;
-        let entries = entry::read(view, index, &range, READ_BATCH)?;
-        let next = entries.last().filter(|_| entries.len() == READ_BATCH).map(|last| successor(&last.position));
-        entries.into_iter().try_for_each(&mut each)?;
-        let Some(next) = next else { return Ok(()) };
-        range.start = next;
-    }
+fn visit(view: &View, index: u32, range: Range, mut each: impl FnMut(IndexEntry) -> Result<()>) -> Result<()> {
+    index::scan(view, index, range, |found| each(found).map(|()| true))
 }
 
 /// The message with the lowest revision so far.
@@ -128,12 +124,12 @@ fn names(view: &View, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<
         return Ok(view.queues(start, end, limit)?.into_iter().map(|(name, _)| name).collect());
     }
     let mut names = Vec::new();
-    let mut from = message::mailbox(&String::from_utf8_lossy(start)).start;
+    let mut from = index::mailbox(&String::from_utf8_lossy(start)).start;
     while names.len() < limit {
         let first = view.entries(INDEX_MESSAGE_TO, &from, None, 1)?;
-        let name = first.first().and_then(|found| message::receiver(&found.entry_key));
+        let name = first.first().and_then(|found| index::first_name(&found.entry_key));
         let Some(name) = name.filter(|name| end.is_none_or(|end| name.as_bytes() < end)) else { break };
-        from = message::mailbox(&format!("{name}\0")).start;
+        from = index::mailbox(&format!("{name}\0")).start;
         names.push(name.into());
     }
     Ok(names)
@@ -160,12 +156,21 @@ impl List {
 
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
     pub fn read(&self, view: &View, now: Now) -> Result<Page<MailboxStatus>> {
+        self.read_with(view, |mailbox| status(view, mailbox, now))
+    }
+
+    /// Like [`read`](Self::read), with what the mailboxes have discarded.
+    #[doc(hidden)]
+    pub fn read_reports(&self, view: &View, now: Now) -> Result<Page<MailboxReport>> {
+        self.read_with(view, |mailbox| report(view, mailbox, now))
+    }
+
+    fn read_with<T>(&self, view: &View, describe: impl Fn(&str) -> Result<T>) -> Result<Page<T>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
             Ok(names(view, start, end, limit)?.into_iter().map(|name| (name, ())).collect())
         };
-        self.pager.read(view, fetch, |name, ()| {
-            Ok((status(view, &table::text(view, "mailbox", name.clone())?, now)?, name.len()))
-        })
+        self.pager
+            .read(view, fetch, |name, ()| Ok((describe(&table::text(view, "mailbox", name.clone())?)?, name.len())))
     }
 }
 
@@ -187,4 +192,13 @@ pub fn totals(view: &View, now: Now) -> Result<Option<MailboxTotals>> {
         totals.oldest_age_ms = totals.oldest_age_ms.max(status.oldest_age_ms);
     }
     Ok(Some(totals))
+}
+
+/// Like [`totals`], with what all mailboxes have discarded.
+pub fn totals_report(view: &View, now: Now) -> Result<Option<TotalsReport>> {
+    let Some(totals) = totals(view, now)? else { return Ok(None) };
+    let mut report = TotalsReport::default();
+    report.totals = totals;
+    report.discarded = discarded::totals(view)?;
+    Ok(Some(report))
 }

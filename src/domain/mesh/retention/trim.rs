@@ -20,10 +20,9 @@ use meshstore_api::{
     Result,
     model::{
         Key, Record,
-        keyspace::INDEX_MESSAGE_TO,
         mailbox::WhenFull,
         mesh::Retention,
-        transaction::{Compare, Operation, Transaction},
+        transaction::{Compare, Operation},
     },
 };
 use meshstore_core::{
@@ -37,9 +36,16 @@ use super::{
     oldest::{Arrival, MAX_QUEUED, Queue, Search},
 };
 use crate::{
+    Write,
     ages::{AgeMarks, Ages},
     list::{Range, successor},
-    mesh::{mailbox::settings, message},
+    mesh::{
+        mailbox::{
+            discarded::{Cause, Discards},
+            settings,
+        },
+        message::{self, index},
+    },
 };
 
 /// The shortest pause after a pass, and between checks whether a pass is needed, in milliseconds.
@@ -144,6 +150,7 @@ struct Batch {
     compares: Vec<Compare>,
     operations: Vec<Operation>,
     bytes: usize,
+    discards: Discards,
 }
 
 impl Trim {
@@ -252,11 +259,11 @@ impl Pass {
         let mut batch = Batch::default();
         while self.examined < enough && !batch.is_full() {
             if self.mailbox.is_none() && !self.open_next(context)? {
-                return Ok(batch.into_proposal());
+                return batch.into_proposal(context);
             }
             self.advance(context, &mut batch)?;
         }
-        Ok(batch.into_proposal().or(Some(Step::Next)))
+        Ok(batch.into_proposal(context)?.or(Some(Step::Next)))
     }
 
     /// Opens the next mailbox. Returns whether there is one.
@@ -315,8 +322,8 @@ impl Pass {
             let next = self.rules.range(self.from.clone()..).next();
             return Ok(next.map(|(name, rule)| Mailbox::open(name.clone(), rule, false, view, ages)));
         };
-        let first = view.entries(INDEX_MESSAGE_TO, &message::mailbox(&self.from).start, None, 1)?;
-        let name = first.first().and_then(|entry| message::receiver(&entry.entry_key));
+        let first = index::by_receiver(&view, &index::mailbox(&self.from).start, None, 1)?;
+        let name = first.first().and_then(|entry| index::first_name(&entry.entry_key));
         Ok(name.map(|name| match self.rules.get(&name) {
             Some(rule) => Mailbox::open(name, rule, false, view, ages),
             None => Mailbox::open(name, common, true, view, ages),
@@ -334,7 +341,7 @@ impl Mailbox {
         } else {
             vec![Compare::written_at(own_key, rule.revision)]
         };
-        let range = message::mailbox(&name);
+        let range = index::mailbox(&name);
         Self {
             name,
             view,
@@ -379,7 +386,7 @@ impl Mailbox {
 
     /// The next index entries, and whether these are the last.
     fn page(&self, batch_size: usize) -> Result<(Vec<IndexEntry>, bool)> {
-        let page = self.view.entries(INDEX_MESSAGE_TO, &self.range.start, self.range.end.as_deref(), batch_size)?;
+        let page = index::by_receiver(&self.view, &self.range.start, self.range.end.as_deref(), batch_size)?;
         let is_last_page = page.len() < batch_size;
         Ok((page, is_last_page))
     }
@@ -405,6 +412,7 @@ impl Mailbox {
                 continue;
             }
             batch.add(entry.record_key, &record);
+            batch.discards.count(Cause::Expired, &self.name);
             if batch.is_full() {
                 return Ok(false);
             }
@@ -436,6 +444,7 @@ impl Mailbox {
                 || newest.record(&arrival.key)?.is_some_and(|record| record.mod_revision == arrival.revision);
             if is_unchanged {
                 batch.add(arrival.key, &record);
+                batch.discards.count(Cause::Dropped, &self.name);
             }
             if batch.is_full() || excess == 0 {
                 break;
@@ -448,7 +457,7 @@ impl Mailbox {
     /// Reads some records in search of the next arrivals. Returns true once the search is complete and has refilled the queue.
     fn refill(&mut self, examined: &mut u64) -> Result<bool> {
         let mut search = self.search.take().unwrap_or_else(|| {
-            self.range = message::mailbox(&self.name);
+            self.range = index::mailbox(&self.name);
             Search::new(self.last_dequeued.clone(), MAX_QUEUED)
         });
         let (page, is_last_page) = self.page(RECORDS_PER_READ)?;
@@ -480,7 +489,12 @@ impl Batch {
         self.operations.len() >= MAX_BATCH_MESSAGES || self.bytes >= MAX_BATCH_BYTES
     }
 
-    fn into_proposal(self) -> Option<Step> {
-        (!self.operations.is_empty()).then(|| Step::Propose(self.compares, Transaction::blind(self.operations)))
+    fn into_proposal(self, context: &SweepContext<'_>) -> Result<Option<Step>> {
+        if self.operations.is_empty() {
+            return Ok(None);
+        }
+        let mut write = Write::guarded(self.compares, self.operations);
+        self.discards.add_to(&(context.view)()?, &mut write)?;
+        Ok(Some(Step::Propose(write.guards, write.transaction)))
     }
 }

@@ -1,6 +1,7 @@
 //! `/metrics`: everything that a node counts and measures, in Prometheus' text format. `docs/guides/monitoring.md` explains the metrics;
 //! the dashboard in `docs/grafana.json` shows them.
 
+use meshstore_api::model::mail::TotalsReport;
 use meshstore_domain::mesh::mailbox;
 use meshstore_node::{Counts, Node, Status, WatchCounts};
 use meshstore_platform::metrics::{Text, resident_bytes};
@@ -202,8 +203,8 @@ fn write_watches(node: &Node, text: &mut Text) {
 
 /// Totals only: the names of mailboxes are user data, and their cardinality is unbounded.
 fn write_mailboxes(node: &Node, text: &mut Text) {
-    let totals = blocking(|| mailbox::status::totals(&node.local_view()?, services::mailbox::now(node)));
-    let totals = totals.ok().flatten().unwrap_or_default();
+    let report = blocking(|| mailbox::status::totals_report(&node.local_view()?, services::mailbox::now(node)));
+    let TotalsReport { totals, discarded, .. } = report.ok().flatten().unwrap_or_default();
     text.head("mailbox_messages", "gauge", "Messages in all mailboxes, by their state.");
     let by_state = [
         ("ready", totals.ready),
@@ -224,6 +225,20 @@ fn write_mailboxes(node: &Node, text: &mut Text) {
         "How long ago the oldest ready or claimed message arrived.",
         totals.oldest_age_ms,
     );
+    let rows = [
+        ("mailbox_dropped_total", "Messages deleted because their mailbox was full.", discarded.dropped),
+        (
+            "mailbox_expired_total",
+            "Messages deleted because they expired or exceeded a maximum age.",
+            discarded.expired,
+        ),
+        (
+            "mailbox_missed_total",
+            "Publications not stored for a subscriber because its mailbox was full.",
+            discarded.missed,
+        ),
+    ];
+    counters(text, rows);
 }
 
 fn write_members(status: &Status, text: &mut Text) {

@@ -6,10 +6,12 @@ mod receive;
 use std::sync::Arc;
 
 use meshstore_api::{
-    Result,
+    Error, Result, limits,
     model::{
-        mailbox::{Nack, OutgoingMessage},
+        mail::{Mail, MailReceipt, MailTransaction, MailboxActivity},
+        mailbox::{Ack, Nack, OutgoingMessage, Receive, SentMessage},
         mesh::PageRequest,
+        trace::{TRACEPARENT, TRACESTATE, TraceParent},
         update_mask::UpdateMask,
     },
     proto::{
@@ -19,18 +21,26 @@ use meshstore_api::{
     },
 };
 use meshstore_core::View;
-use meshstore_domain::mesh::mailbox::{
-    dead_letters,
-    settle::Claims,
-    status::{self, Now},
+use meshstore_domain::{
+    WriteResult,
+    mesh::mailbox::{
+        self, Now, dead_letters,
+        purge::{Purge, Purged},
+        send::TraceContext,
+        settings,
+        settle::Claims,
+        status,
+        topics::subscriptions,
+    },
 };
 use meshstore_node::Node;
 use tonic::{Request, Response};
 
+use self::{operations::MailRequest, receive::Received};
 use super::handlers::{self, Answer};
 use crate::{
     door::call::{Call, write_response},
-    execution::searches::Searches,
+    execution::{blocking, searches::Searches, transactions::Target},
 };
 
 /// The `Mailbox` service.
@@ -43,39 +53,149 @@ impl Mailbox {
     pub(super) fn new(node: Arc<Node>, searches: Searches) -> Self {
         Self { node, searches }
     }
+
+    /// Commits the mail of `Send` or `Ack`, whose sessions keep the result in its released form.
+    async fn commit_plain(
+        &self,
+        call: Call,
+        attempt: Option<v1::Attempt>,
+        request: MailRequest,
+    ) -> Result<(WriteResult, Vec<v1::SentMessage>)> {
+        let target = Target::Store(self.node.as_ref());
+        let (result, sent) =
+            operations::commit::<SentMessage>(&self.node, &target, call.caller(attempt)?, request).await?;
+        Ok((result, list::convert(sent)))
+    }
+
+    /// The activity of the mailboxes whose names have a prefix.
+    fn activity(&self, prefix: &str) -> Result<Vec<MailboxActivity>> {
+        let view = self.node.local_view()?;
+        let mut mailboxes = Vec::new();
+        for (name, observed) in self.node.watches().queues().activity(prefix.as_bytes(), limits::PAGE_MAX) {
+            let mut activity = MailboxActivity::default();
+            activity.mailbox = String::from_utf8_lossy(&name).into_owned();
+            activity.consumers =
+                observed.calls + mailbox::receive::survey(&view, &activity.mailbox)?.request_ids.len() as u64;
+            activity.deliveries_per_second = observed.deliveries.per_second();
+            activity.acknowledgements_per_second = observed.acknowledgements.per_second();
+            activity.redeliveries_per_second = observed.redeliveries.per_second();
+            mailboxes.push(activity);
+        }
+        Ok(mailboxes)
+    }
 }
 
-/// The time for the status of mailboxes.
+/// The time by which claims run out and messages age.
 pub(crate) fn now(node: &Node) -> Now {
     Now { log_time_ms: node.log_time_ms(), wall_ms: node.wall_ms() }
 }
 
+/// The trace context of a request whose caller is in a span.
+fn trace_of<T>(request: &Request<T>) -> Option<TraceContext> {
+    let metadata = request.metadata();
+    let parent = TraceParent::parse(metadata.get(TRACEPARENT)?.as_bytes()).filter(TraceParent::has_span)?;
+    let state = metadata.get(TRACESTATE).and_then(|state| state.to_str().ok()).map(Into::into);
+    Some(TraceContext { parent, state })
+}
+
 impl handlers::Mailbox for Mailbox {
     async fn send(self: Arc<Self>, request: Request<v1::SendRequest>) -> Answer<v1::SendResponse> {
+        let trace = trace_of(&request);
         let (call, v1::SendRequest { attempt, messages }) = Call::open(request).await?;
-        let messages = messages.into_iter().map(OutgoingMessage::try_from).collect::<Result<_>>()?;
-        let (revision, sent) = operations::send(&self.node, call.caller(attempt)?, messages).await?;
-        Ok(Response::new(v1::SendResponse { revision, leader_id: self.node.id(), sent: list::convert(sent) }))
+        let mail = messages.into_iter().map(|message| OutgoingMessage::try_from(message).map(Mail::from));
+        let content = mail.collect::<Result<Vec<_>>>()?.into();
+        let request = MailRequest { field: "messages", mailbox: None, mesh: String::new(), trace, content };
+        let (WriteResult { revision, .. }, sent) = self.commit_plain(call, attempt, request).await?;
+        Ok(Response::new(v1::SendResponse { revision, leader_id: self.node.id(), sent }))
     }
 
-    async fn receive(self: Arc<Self>, request: Request<v1::ReceiveRequest>) -> Answer<v1::ReceiveResponse> {
+    async fn receive(self: Arc<Self>, request: Request<v1::ReceiveRequest>) -> Answer<latest::ReceiveResponse> {
         let (call, request) = Call::open(request).await?;
-        let (revision, claimed) = receive::receive(&self.node, call.caller(None)?, &request.into()).await?;
-        let deliveries = list::convert(claimed);
-        Ok(Response::new(v1::ReceiveResponse { revision, leader_id: self.node.id(), deliveries }))
+        let request = Receive { max_messages: request.max_messages.max(1), ..request.into() };
+        let Received { revision, mail, .. } = receive::receive(&self.node, call.caller(None)?, &request, None).await?;
+        Ok(Response::new(latest::ReceiveResponse {
+            revision,
+            leader_id: self.node.id(),
+            deliveries: list::convert(mail),
+        }))
     }
 
     async fn ack(self: Arc<Self>, request: Request<v1::AckRequest>) -> Answer<v1::AckResponse> {
+        let trace = trace_of(&request);
         let (call, mut request) = Call::open(request).await?;
-        let caller = call.caller(request.attempt.take())?;
-        let mailbox = std::mem::take(&mut request.mailbox);
-        let (result, sent) = operations::ack(&self.node, caller, mailbox, request.try_into()?).await?;
-        Ok(Response::new(v1::AckResponse {
-            revision: result.revision,
-            leader_id: self.node.id(),
-            succeeded: result.succeeded,
-            sent: list::convert(sent),
-        }))
+        let attempt = request.attempt.take();
+        let mailbox = Some(std::mem::take(&mut request.mailbox));
+        let content = Ack::try_from(request)?.into();
+        let request = MailRequest { field: "send", mailbox, mesh: String::new(), trace, content };
+        let (WriteResult { revision, succeeded }, sent) = self.commit_plain(call, attempt, request).await?;
+        Ok(Response::new(v1::AckResponse { revision, leader_id: self.node.id(), succeeded, sent }))
+    }
+
+    async fn commit(self: Arc<Self>, request: Request<v1::CommitMailRequest>) -> Answer<v1::CommitMailResponse> {
+        let trace = trace_of(&request);
+        let (call, mut request) = Call::open(request).await?;
+        if call.is_in_transaction() && !request.claims.is_empty() {
+            let rule =
+                "must be empty in an open transaction; acknowledge with a call of its own, which can have changes";
+            return Err(Error::invalid("claims", "", rule).into());
+        }
+        let attempt = request.attempt.take();
+        let mailbox = (!request.claims.is_empty()).then(|| std::mem::take(&mut request.mailbox));
+        let mesh = std::mem::take(&mut request.mesh);
+        let request = MailRequest { field: "mail", mailbox, mesh, trace, content: MailTransaction::try_from(request)? };
+        let target = call.enter(self.node.as_ref()).await?;
+        let committing = operations::commit::<MailReceipt>(&self.node, &target, call.caller(attempt)?, request);
+        let (WriteResult { revision, succeeded }, receipts) = committing.await?;
+        let receipts = list::convert(receipts);
+        Ok(Response::new(v1::CommitMailResponse { revision, leader_id: self.node.id(), succeeded, receipts }))
+    }
+
+    async fn consume(self: Arc<Self>, request: Request<v1::ConsumeRequest>) -> Answer<latest::ConsumeResponse> {
+        let (call, v1::ConsumeRequest { mailbox, acknowledge, max_messages, wait_ms, claim_ms, lease, request_id }) =
+            Call::open(request).await?;
+        let claims = Claims::new(mailbox.clone(), list::convert(acknowledge))?;
+        let request = Receive { mailbox, max_messages, wait_ms, claim_ms, lease, request_id };
+        let to_acknowledge = Some(&claims).filter(|claims| claims.count() > 0);
+        let Received { revision, mail, lost } =
+            receive::receive(&self.node, call.caller(None)?, &request, to_acknowledge).await?;
+        let deliveries = list::convert(mail);
+        Ok(Response::new(latest::ConsumeResponse { revision, leader_id: self.node.id(), deliveries, lost }))
+    }
+
+    async fn release(self: Arc<Self>, request: Request<v1::ReleaseClaimsRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::ReleaseClaimsRequest { mailbox, claims, request_id }) = Call::open(request).await?;
+        let claims = Claims::new(mailbox, list::convert(claims))?;
+        Ok(write_response(&self.node, receive::release(&self.node, call.caller(None)?, &claims, request_id).await?))
+    }
+
+    async fn purge(self: Arc<Self>, request: Request<v1::PurgeMailboxRequest>) -> Answer<v1::PurgeMailboxResponse> {
+        let (call, v1::PurgeMailboxRequest { attempt, mailbox, until_revision, dead_letters_only }) =
+            Call::open(request).await?;
+        let purge = Purge { mailbox, until_revision, dead_letters_only };
+        let (revision, Purged { count, until_revision }) =
+            operations::purge(&self.node, call.caller(attempt)?, &purge).await?;
+        Ok(Response::new(v1::PurgeMailboxResponse { revision, leader_id: self.node.id(), count, until_revision }))
+    }
+
+    async fn subscribe(self: Arc<Self>, request: Request<v1::SubscribeRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::SubscribeRequest { attempt, subscription }) = Call::open(request).await?;
+        let subscription = required("subscription", subscription)?.into();
+        Ok(write_response(&self.node, operations::subscribe(&self.node, call.caller(attempt)?, &subscription).await?))
+    }
+
+    async fn unsubscribe(self: Arc<Self>, request: Request<v1::UnsubscribeRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::UnsubscribeRequest { attempt, mailbox, subject }) = Call::open(request).await?;
+        call.write(&self.node, attempt, subscriptions::unsubscribe(&mailbox, &subject)?).await
+    }
+
+    async fn list_subscriptions(
+        self: Arc<Self>,
+        request: Request<v1::ListSubscriptionsRequest>,
+    ) -> Answer<v1::ListSubscriptionsResponse> {
+        let (call, v1::ListSubscriptionsRequest { read, mailbox, page }) = Call::open(request).await?;
+        let page = PageRequest::from(page);
+        let list = subscriptions::list(&mailbox, &page)?;
+        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn nack(self: Arc<Self>, request: Request<v1::NackRequest>) -> Answer<v1::WriteResponse> {
@@ -95,11 +215,11 @@ impl handlers::Mailbox for Mailbox {
     async fn list_dead_letters(
         self: Arc<Self>,
         request: Request<v1::ListDeadLettersRequest>,
-    ) -> Answer<v1::ListDeadLettersResponse> {
+    ) -> Answer<latest::ListDeadLettersResponse> {
         let (call, v1::ListDeadLettersRequest { read, mailbox, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = dead_letters::list(mailbox, &page)?;
-        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
+        call.list(&self.node, read, list.revision(), page.limit, |view| list.read_mail(view)).await
     }
 
     async fn redrive(self: Arc<Self>, request: Request<v1::RedriveRequest>) -> Answer<v1::RedriveResponse> {
@@ -120,30 +240,49 @@ impl handlers::Mailbox for Mailbox {
         Ok(write_response(&self.node, revision))
     }
 
-    async fn show(self: Arc<Self>, request: Request<v1::ShowMailboxRequest>) -> Answer<v1::ShowMailboxResponse> {
+    async fn show(self: Arc<Self>, request: Request<v1::ShowMailboxRequest>) -> Answer<latest::ShowMailboxResponse> {
         let (call, v1::ShowMailboxRequest { read, mailbox }) = Call::open(request).await?;
         let node = Arc::clone(&self.node);
-        let show = move |view: &View| status::show(view, &mailbox, now(&node));
+        let show = move |view: &View| {
+            let settings = settings::effective(view, &mailbox)?;
+            Ok((status::report(view, &mailbox, now(&node))?, settings))
+        };
         let (header, shown) = call.scan(&self.node, &self.searches, read, show).await?;
         Ok(Response::new(ReadResponse::with_header(header, shown)))
     }
 
-    async fn list(self: Arc<Self>, request: Request<v1::ListMailboxesRequest>) -> Answer<v1::ListMailboxesResponse> {
+    async fn list(
+        self: Arc<Self>,
+        request: Request<v1::ListMailboxesRequest>,
+    ) -> Answer<latest::ListMailboxesResponse> {
         let (call, v1::ListMailboxesRequest { read, prefix, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = status::list(&prefix, &page)?;
         let revision = list.revision();
         let node = Arc::clone(&self.node);
-        let read_page = move |view: &View| list.read(view, now(&node));
+        let read_page = move |view: &View| list.read_reports(view, now(&node));
         let (header, page) = call.scan_page(&self.node, &self.searches, read, revision, page.limit, read_page).await?;
         Ok(Response::new(ReadResponse::with_header(header, page)))
     }
 
-    async fn count(self: Arc<Self>, request: Request<v1::CountMailboxesRequest>) -> Answer<v1::CountMailboxesResponse> {
+    async fn count(
+        self: Arc<Self>,
+        request: Request<v1::CountMailboxesRequest>,
+    ) -> Answer<latest::CountMailboxesResponse> {
         let (call, v1::CountMailboxesRequest { read }) = Call::open(request).await?;
         let node = Arc::clone(&self.node);
-        let count = move |view: &View| status::totals(view, now(&node));
+        let count = move |view: &View| status::totals_report(view, now(&node));
         let (header, totals) = call.scan(&self.node, &self.searches, read, count).await?;
-        Ok(Response::new(v1::CountMailboxesResponse { header: Some(header), totals: totals.map(Into::into) }))
+        Ok(Response::new(latest::CountMailboxesResponse { header: Some(header), totals: totals.map(Into::into) }))
+    }
+
+    async fn list_activity(
+        self: Arc<Self>,
+        request: Request<v1::ListMailboxActivityRequest>,
+    ) -> Answer<v1::ListMailboxActivityResponse> {
+        let (_, v1::ListMailboxActivityRequest { prefix }) = Call::open(request).await?;
+        self.node.check_leads()?;
+        let mailboxes = list::convert(blocking(|| self.activity(&prefix))?);
+        Ok(Response::new(v1::ListMailboxActivityResponse { mailboxes }))
     }
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use meshstore_api::{
     Error, Result,
     model::{
-        Outcome, features,
-        mailbox::{Ack, MailboxSettings, Nack, OutgoingMessage, SentMessage},
+        OperationResult, Outcome, features,
+        mail::{MailReceipt, MailTransaction, Subscription},
+        mailbox::{MailboxSettings, Nack},
         update_mask::UpdateMask,
     },
 };
@@ -15,18 +16,22 @@ use meshstore_domain::{
     Write, WriteResult,
     mesh::mailbox::{
         backfill, check_mailbox, dead_letters,
-        send::{self, Outbox},
+        purge::{self, Purge, Purged},
+        send::{self, Outbox, SendContext, TraceContext},
         settings,
         settle::{self, Claims},
+        topics::subscriptions,
     },
 };
 use meshstore_node::{Node, Request};
 use meshstore_platform::sabotage::Bug;
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, timeout_at};
 
 use crate::execution::{
     Caller, Decision, DependsOn, Done, blocking, change_depending,
     results::{Executed, Keep, change_with_result},
+    transactions::Target,
 };
 
 /// The time limit of a step of the backfill.
@@ -77,55 +82,97 @@ pub(super) async fn change_guarded<T>(
     change_depending(node, caller, DependsOn::Guards, decide).await
 }
 
-/// What a session keeps of a call that sends these messages.
-fn keep_for(outbox: &Outbox) -> Keep {
-    if outbox.deduplicates() { Keep::Found } else { Keep::Nothing }
+/// Mail to be committed, and where it goes.
+pub(super) struct MailRequest {
+    /// The name of the request's field with the mail, for errors.
+    pub(super) field: &'static str,
+    /// The mailbox of the claims; `None` for a call that has none.
+    pub(super) mailbox: Option<String>,
+    pub(super) mesh: String,
+    pub(super) trace: Option<TraceContext>,
+    pub(super) content: MailTransaction,
 }
 
-/// What became of the messages of an outbox. If an earlier attempt has sent them and its result was not kept, it is derived again.
-fn sent_messages(node: &Node, outbox: &Outbox, found: Option<Vec<SentMessage>>) -> Result<Vec<SentMessage>> {
-    found.map_or_else(|| Ok(outbox.write(&node.local_view()?)?.1), Ok)
-}
-
-/// Sends messages. Returns the revision, and what became of each. Errors: `InvalidArgument`; `ResourceExhausted` if a mailbox is
-/// full; those of a write.
-pub(super) async fn send(
+/// Acknowledges, sends and changes in one transaction. Returns what became of each message, in the form `R` in which the session
+/// keeps it.
+///
+/// Errors: `InvalidArgument`; `NotFound` if a claim is lost; `ResourceExhausted` if a mailbox is full; `AlreadyExists`; those of a
+/// write.
+pub(super) async fn commit<R>(
     node: &Node,
+    target: &Target<'_, Node>,
     caller: Caller,
-    messages: Vec<OutgoingMessage>,
-) -> Result<(u64, Vec<SentMessage>)> {
+    request: MailRequest,
+) -> Result<(WriteResult, Vec<R>)>
+where
+    R: From<MailReceipt> + Serialize + DeserializeOwned,
+{
+    let MailRequest { field, mailbox, mesh, trace, content } = request;
+    let claims = mailbox.map(|mailbox| Claims::new(mailbox, content.claims)).transpose()?;
     let (wall_ms, random) = node.id_parts();
-    let outbox = Outbox::of_send(messages, send::call_id(caller.attempt, random), wall_ms)?;
+    let context =
+        SendContext { call_id: send::call_id(caller.attempt, random), wall_ms, mesh, trace, has_mail_level: false };
+    let mut outbox = Outbox::new(field, content.mail, context)?;
+    let changes = settle::changes(content.transaction)?;
     require_queues(node, caller.deadline).await?;
-    let decide = |view: &View| outbox.write(view).map(|(write, sent)| unless_empty(write, sent));
-    let Executed { done, .. } = change_with_result(node, caller, DependsOn::Guards, keep_for(&outbox), decide).await?;
-    Ok((done.revision, sent_messages(node, &outbox, done.found)?))
-}
-
-/// Acknowledges messages, with all that goes with it. Errors: `NotFound` if a claim is lost; as for [`send`].
-pub(super) async fn ack(
-    node: &Node,
-    caller: Caller,
-    mailbox: String,
-    ack: Ack,
-) -> Result<(WriteResult, Vec<SentMessage>)> {
-    let claims = Claims::new(mailbox, ack.claims)?;
-    let (wall_ms, random) = node.id_parts();
-    let outbox = Outbox::of_ack(ack.send, send::call_id(caller.attempt, random), wall_ms)?;
-    let changes = settle::changes(ack.transaction)?;
+    if outbox.needs_mail_level() {
+        node.require(features::MAIL, caller.deadline).await?;
+    }
+    if node.reach_unless_upgraded(features::MAIL, caller.deadline).await {
+        outbox.set_mail_level();
+    }
     let decide = |view: &View| {
-        let (write, sent) = match settle::ack(view, &claims, &outbox, &changes, node.log_time_ms()) {
-            Err(Error::NotFound { .. }) if Bug::ClaimNotChecked.is_on() => outbox.write(view)?,
+        let now_ms = node.log_time_ms();
+        let (write, receipts) = match settle::commit(view, claims.as_ref(), &outbox, &changes, now_ms) {
+            Err(Error::NotFound { .. }) if Bug::ClaimNotChecked.is_on() => {
+                settle::commit(view, None, &outbox, &Write::default(), now_ms)?
+            }
             decided => decided?,
         };
-        Ok(unless_empty(write, sent))
+        // Conditions must be checked, and in an open transaction so must the absence of subscribers.
+        let is_needed = !write.transaction.compares.is_empty() || (outbox.publishes() && view.is_uncommitted());
+        let found = receipts.into_iter().map(R::from).collect();
+        Ok(if is_needed { Decision { write: Some(write), found } } else { unless_empty(write, found) })
     };
     // The counters of leases are not guarded against all that they were decided on.
     let depends_on = if changes.attached.is_empty() { DependsOn::Guards } else { DependsOn::View };
-    let Executed { done, .. } = change_with_result(node, caller, depends_on, keep_for(&outbox), decide).await?;
+    let keep = if outbox.deduplicates() || outbox.publishes() { Keep::Found } else { Keep::Nothing };
+    let Executed { done, .. } = change_with_result(target, caller, depends_on, keep, decide).await?;
     let result = done.decided();
-    let sent = if result.succeeded { sent_messages(node, &outbox, done.found)? } else { Vec::new() };
-    Ok((result, sent))
+    if !result.succeeded {
+        return Ok((result, Vec::new()));
+    }
+    if let Some(claims) = &claims {
+        let queue = node.watches().queues().open(claims.mailbox().as_bytes());
+        queue.consumers().activity().acknowledgements.add(claims.count());
+        // Unblocking a message is no event, so apply wakes nobody.
+        if matches!(&done.outcome, Some(Outcome::Applied { results, .. }) if results.contains(&OperationResult::Changed(true)))
+        {
+            queue.wake_one();
+        }
+    }
+    let receipts = match done.found {
+        Some(receipts) => receipts,
+        None => outbox.receipts(&node.local_view()?)?.into_iter().map(R::from).collect(),
+    };
+    Ok((result, receipts))
+}
+
+/// Deletes some messages of a mailbox. Returns the revision, and what was deleted. Errors: `InvalidArgument`; those of a write.
+pub(super) async fn purge(node: &Node, caller: Caller, request: &Purge) -> Result<(u64, Purged)> {
+    check_mailbox(&request.mailbox)?;
+    require_queues(node, caller.deadline).await?;
+    let decide = |view: &View| purge::step(view, request).map(|(write, purged)| unless_empty(write, purged));
+    let Executed { done, .. } = change_with_result(node, caller, DependsOn::View, Keep::Found, decide).await?;
+    Ok((done.revision, done.found.unwrap_or_default()))
+}
+
+/// Creates or replaces a subscription. Returns the revision. Errors: `InvalidArgument`; `NotFound`; `Refused`; those of a write.
+pub(super) async fn subscribe(node: &Node, caller: Caller, subscription: &Subscription) -> Result<u64> {
+    subscriptions::check(subscription)?;
+    require_queues(node, caller.deadline).await?;
+    node.require(features::MAIL, caller.deadline).await?;
+    Ok(change_guarded(node, caller, |view| Ok((subscriptions::subscribe(view, subscription)?, ()))).await?.revision)
 }
 
 /// Gives messages back. Returns the revision. Errors: `InvalidArgument`; `NotFound` if a claim is lost; those of a write.

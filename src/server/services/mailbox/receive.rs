@@ -4,29 +4,35 @@
 //! delay runs out. A new message wakes one call; whoever takes something, or leaves, wakes the next. Before a call reports that
 //! there is nothing, it looks at the newest state.
 //!
-//! Calls reserve what they are about to propose, so many of them can be in the log at once without racing.
+//! Calls reserve what they are about to propose, so many of them can be in the log at once without racing. A call that ends while
+//! its claim is being proposed gives the messages back, since nobody will get them.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use meshstore_api::{
     Result, limits,
-    model::{
-        Key,
-        mailbox::{ClaimedMessage, Receive},
-    },
+    model::{Key, mail::ClaimedMail, mailbox::Receive, transaction::Transaction},
+    redact,
 };
 use meshstore_core::View;
 use meshstore_domain::{
     Write,
-    mesh::mailbox::receive::{self, ClaimSurvey, Selection},
+    mesh::mailbox::{
+        moves,
+        receive::{self, ClaimSurvey, Claimed, Claiming, Selection},
+        settle::{self, Acknowledged, Claimant, Claims},
+    },
 };
-use meshstore_node::{Consumers, Node, Queue};
+use meshstore_node::{Consumers, Node, Queue, Request};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::operations::{change_guarded, require_queues};
+use super::{
+    now,
+    operations::{change_guarded, require_queues},
+};
 use crate::{
     execution::{Caller, permissions::Permit},
     services::lock::operations::wait_deadline_within,
@@ -36,111 +42,242 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a repeated call looks whether its earlier attempt has ended, or a call whether overdue messages were put back.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
+/// The time limit for giving back what a call has claimed after it has ended.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Claims the next messages, and waits for them if necessary. Returns the revision, and the messages.
+/// The result of a call.
+#[derive(Default)]
+pub(super) struct Received {
+    pub(super) revision: u64,
+    pub(super) mail: Vec<ClaimedMail>,
+    /// The ids of the messages that could not be acknowledged.
+    pub(super) lost: Vec<String>,
+}
+
+/// Acknowledges the claims that still last, then claims up to `max_messages` messages, and waits for them if necessary.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the lease; `PermissionDenied`, also for another principal's lease; those of a write.
-pub(super) async fn receive(node: &Node, caller: Caller, request: &Receive) -> Result<(u64, Vec<ClaimedMessage>)> {
+pub(super) async fn receive(
+    node: &Arc<Node>,
+    caller: Caller,
+    request: &Receive,
+    mut to_acknowledge: Option<&Claims>,
+) -> Result<Received> {
     receive::check(request)?;
     let wait = Duration::from_millis(request.wait_ms.min(limits::RECEIVE_WAIT_MAX_MS));
     let until = wait_deadline_within(caller.deadline, wait);
     require_queues(node, caller.deadline).await?;
     let queue = node.watches().queues().open(request.mailbox.as_bytes());
-    let consumer = Consumer { node, queue: &queue, request, permit: caller.permit.as_ref() };
+    let consumer = Consumer::new(node, &queue, request, caller.permit.as_ref());
+    let mut received = Received::default();
     let mut may_requeue = true;
     loop {
         node.watches().check_open()?;
         node.check_leads()?;
         let view = node.local_view_until(caller.deadline)?;
-        let (write, step) = consumer.next_step(&view, may_requeue)?;
-        if matches!(step, Step::AwaitEarlierAttempt) {
-            drop(view);
-            // Waiting for the queue's signal would take it from a call that can claim. This case is rare, and lasts one proposal.
-            sleep(BUSY_INTERVAL).await;
-            continue;
-        }
+        let (write, plan) = consumer.plan(&view, to_acknowledge, may_requeue)?;
         let is_time_over = Instant::now() >= until;
-        if matches!(step, Step::Wait) && !is_time_over {
-            let wake_at = consumer.next_look(&view)?.min(until);
-            drop(view);
-            // Either way the loop looks again.
-            let _ = timeout_at(wake_at, queue.woken()).await;
-            may_requeue = true;
-            continue;
+        match plan.step {
+            Step::AwaitEarlierAttempt => {
+                drop(view);
+                // Waiting for the queue's signal would take it from a call that can claim. This case is rare, and lasts one proposal.
+                sleep(BUSY_INTERVAL).await;
+                continue;
+            }
+            Step::Wait if !is_time_over && to_acknowledge.is_none() => {
+                let wake_at = consumer.next_look(&view)?.min(until);
+                drop(view);
+                // Either way the loop looks again.
+                let _ = timeout_at(wake_at, queue.woken()).await;
+                may_requeue = true;
+                continue;
+            }
+            _ => drop(view),
         }
-        drop(view);
-        let first_decision = Mutex::new(Some((write, step)));
+        // A plan without a write has no guards, so it is made again on the view that is known to be current.
+        let first_plan = Mutex::new(Some((write, plan)).filter(|(write, _)| !write.transaction.then.is_empty()));
         let decide = |view: &View| {
-            let first = first_decision.lock().unwrap_or_else(PoisonError::into_inner).take();
-            first.map_or_else(|| consumer.next_step(view, may_requeue), Ok)
+            let first = lock(&first_plan).take();
+            first.map_or_else(|| consumer.plan(view, to_acknowledge, may_requeue), Ok)
         };
         let done = change_guarded(node, caller.clone(), decide).await?;
-        match done.found {
-            Some(Step::Deliver { claimed, .. }) => return Ok((done.revision, claimed)),
-            // Delays that keep running out must not keep this call from claiming.
-            Some(Step::Requeue { .. }) => may_requeue = false,
-            Some(Step::Wait) | None if is_time_over => return Ok((done.revision, Vec::new())),
-            Some(Step::Wait | Step::AwaitEarlierAttempt) | None => {}
+        consumer.end_claiming();
+        received.revision = done.revision;
+        let Some(Plan { step, acknowledged, lost }) = done.found else { continue };
+        if !matches!(step, Step::AwaitEarlierAttempt) && to_acknowledge.take().is_some() {
+            queue.consumers().activity().acknowledgements.add(acknowledged);
+            received.lost = lost;
+        }
+        match step {
+            Step::Deliver { mail, .. } => {
+                consumer.count_deliveries(&mail);
+                return Ok(Received { mail, ..received });
+            }
+            // Claims that keep running out must not keep this call from claiming.
+            Step::Requeue { .. } => may_requeue = false,
+            Step::Return => return Ok(received),
+            // An acknowledgement may have unblocked a message.
+            Step::Wait if is_time_over && acknowledged == 0 => return Ok(received),
+            Step::Tidy { .. } | Step::Wait | Step::AwaitEarlierAttempt => {}
         }
     }
 }
 
+/// Gives back claims without counting their deliveries, and all that the call `request_id` has claimed (0: none), which it ends.
+/// Returns the revision. Errors: those of a write.
+pub(super) async fn release(node: &Node, caller: Caller, claims: &Claims, request_id: u64) -> Result<u64> {
+    let queue = node.watches().queues().open(claims.mailbox().as_bytes());
+    let claimant = (request_id != 0).then_some(Claimant::Request(request_id));
+    if claimant.is_some() {
+        queue.consumers().cancel(request_id);
+        while queue.consumers().claiming.contains(&request_id) && Instant::now() < caller.deadline {
+            sleep(BUSY_INTERVAL).await;
+        }
+    }
+    let decide = |view: &View| Ok((settle::release(view, claims, claimant, node.log_time_ms())?, ()));
+    let done = change_guarded(node, caller, decide).await?;
+    queue.wake_one();
+    Ok(done.revision)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// One call.
 struct Consumer<'a> {
-    node: &'a Node,
-    queue: &'a Queue,
+    node: &'a Arc<Node>,
+    queue: &'a Arc<Queue>,
     request: &'a Receive,
     /// `None` if the caller may do everything.
     permit: Option<&'a Permit>,
+    /// The token of all its claims.
+    token: u64,
+    /// Set from the decision to claim until the outcome is known.
+    claim_in_flight: Mutex<Option<ClaimInFlight>>,
 }
 
-/// What a call does next.
+/// What a call does in its next transaction.
+struct Plan<'a> {
+    step: Step<'a>,
+    /// The number of messages that it acknowledges.
+    acknowledged: usize,
+    /// The ids of those that it cannot.
+    lost: Vec<String>,
+}
+
+/// What a call does about receiving.
 enum Step<'a> {
-    /// Puts messages back whose claim or delay is over.
+    /// Puts messages back whose claim is over.
     Requeue { _reservation: Reservation<'a> },
+    /// Clears the way: blocks messages, deletes expired ones, or moves the mail of a renamed node.
+    Tidy { _reservation: Option<Reservation<'a>> },
     /// Returns these messages. Those that an earlier attempt has claimed need no reservation.
-    Deliver { claimed: Vec<ClaimedMessage>, _reservation: Option<Reservation<'a>> },
+    Deliver { mail: Vec<ClaimedMail>, _reservation: Option<Reservation<'a>> },
     /// An earlier attempt of this call is about to claim messages. This one must return those, not with later ones.
     AwaitEarlierAttempt,
-    /// There is nothing to do.
+    /// There is nothing to claim.
     Wait,
+    /// The caller wants no messages, or no longer.
+    Return,
 }
 
 impl<'a> Consumer<'a> {
-    /// Decides on the next step, and reserves its messages.
-    fn next_step(&self, view: &View, may_requeue: bool) -> Result<(Write, Step<'a>)> {
-        let Self { node, request, permit, .. } = *self;
-        if let Some(permit) = permit {
-            permit.check_with_lease(view, request.lease)?;
+    fn new(node: &'a Arc<Node>, queue: &'a Arc<Queue>, request: &'a Receive, permit: Option<&'a Permit>) -> Self {
+        queue.consumers().activity().calls += 1;
+        let token = receive::generate_token(node.id_parts().1);
+        Self { node, queue, request, permit, token, claim_in_flight: Mutex::default() }
+    }
+
+    /// Decides on the next transaction, and reserves its messages.
+    fn plan(&self, view: &View, to_acknowledge: Option<&Claims>, may_requeue: bool) -> Result<(Write, Plan<'a>)> {
+        // An earlier plan has lost its race.
+        self.end_claiming();
+        if let Some(permit) = self.permit {
+            permit.check_with_lease(view, self.request.lease)?;
         }
-        let now_ms = node.log_time_ms();
+        let acknowledge = |claims| settle::ack_held(view, claims, self.node.log_time_ms());
+        let acknowledged = to_acknowledge.map(acknowledge).transpose()?.unwrap_or_default();
+        let (write, step) = self.next_step(view, &acknowledged, may_requeue)?;
+        let Acknowledged { write: mut whole, keys, lost } = acknowledged;
+        if matches!(step, Step::AwaitEarlierAttempt) {
+            whole = Write::default();
+        }
+        whole.guards.extend(write.guards);
+        whole.transaction.then.extend(write.transaction.then);
+        Ok((whole, Plan { step, acknowledged: keys.len(), lost }))
+    }
+
+    fn next_step(&self, view: &View, acknowledged: &Acknowledged, may_requeue: bool) -> Result<(Write, Step<'a>)> {
+        let Self { node, request, token, .. } = *self;
+        let Receive { mailbox, request_id, .. } = request;
+        let now = now(node);
         let mut consumers = self.queue.consumers();
-        if request.request_id != 0 && consumers.claiming.contains(&request.request_id) {
+        if request.max_messages == 0 || consumers.is_cancelled(*request_id) {
+            return Ok((Write::default(), Step::Return));
+        }
+        if *request_id != 0 && consumers.claiming.contains(request_id) {
             return Ok((Write::default(), Step::AwaitEarlierAttempt));
         }
+        if moves::concern(view, mailbox)? {
+            // A move may change the acknowledged messages, too, so it waits for the next transaction.
+            let write = moves::step(view)?.filter(|_| acknowledged.keys.is_empty()).unwrap_or_default();
+            return Ok((write, Step::Tidy { _reservation: None }));
+        }
         let survey = if may_requeue { self.survey_if_due(view, &mut consumers)? } else { ClaimSurvey::default() };
-        if request.request_id != 0 && consumers.request_ids.contains(&request.request_id) {
-            let claimed = receive::resume(view, request, now_ms)?;
-            if !claimed.is_empty() {
-                return Ok((Write::default(), Step::Deliver { claimed, _reservation: None }));
+        if *request_id != 0 && consumers.request_ids.contains(request_id) {
+            let mail = receive::resume_mail(view, request, now.log_time_ms)?;
+            if !mail.is_empty() {
+                return Ok((Write::default(), Step::Deliver { mail, _reservation: None }));
             }
         }
         if may_requeue {
             let Selection { write, keys, .. } =
-                receive::requeue(view, &request.mailbox, now_ms, survey, &consumers.reserved)?;
+                receive::requeue(view, mailbox, now.log_time_ms, survey, &consumers.reserved)?;
+            if keys.iter().any(|key| acknowledged.keys.contains(key)) {
+                // That claim has run out a moment after the acknowledgement was decided on.
+                return Ok((Write::default(), Step::Tidy { _reservation: None }));
+            }
             if !keys.is_empty() {
                 return Ok((write, Step::Requeue { _reservation: self.reserve(&mut consumers, keys, None) }));
             }
         }
-        let token = receive::generate_token(node.id_parts().1);
-        let Selection { write, keys, claimed } = receive::claim(view, request, now_ms, token, &consumers.reserved)?;
-        if claimed.is_empty() {
+        let claiming = Claiming {
+            request,
+            now,
+            token,
+            reserved: &consumers.reserved,
+            acknowledged: &acknowledged.keys,
+            delayed_first: consumers.is_turn_of_delayed(),
+        };
+        let Claimed { write, keys, mail } = claiming.decide(view)?;
+        if keys.is_empty() {
             return Ok((Write::default(), Step::Wait));
         }
-        consumers.claiming.insert(request.request_id);
-        consumers.add_holder(request.request_id, request.lease);
+        if mail.is_empty() {
+            return Ok((write, Step::Tidy { _reservation: Some(self.reserve(&mut consumers, keys, None)) }));
+        }
+        consumers.end_turn();
+        consumers.claiming.insert(*request_id);
+        consumers.add_holder(*request_id, request.lease);
+        let in_flight =
+            ClaimInFlight { queue: Arc::clone(self.queue), request_id: *request_id, term: node.applied_term() };
+        *lock(&self.claim_in_flight) = Some(in_flight);
         self.queue.wake_one();
-        Ok((write, Step::Deliver { claimed, _reservation: Some(self.reserve(&mut consumers, keys, Some(request))) }))
+        Ok((write, Step::Deliver { mail, _reservation: Some(self.reserve(&mut consumers, keys, Some(request))) }))
+    }
+
+    /// Notes that no claim of this call is being proposed.
+    fn end_claiming(&self) {
+        let in_flight = lock(&self.claim_in_flight).take();
+        drop(in_flight);
+    }
+
+    fn count_deliveries(&self, mail: &[ClaimedMail]) {
+        let mut consumers = self.queue.consumers();
+        let activity = consumers.activity();
+        activity.deliveries.add(mail.len());
+        activity.redeliveries.add(mail.iter().filter(|mail| mail.claimed.delivery_count > 1).count());
     }
 
     /// Looks at all claims, unless that was done a moment ago and none of their leases has ended since.
@@ -183,7 +320,48 @@ impl<'a> Consumer<'a> {
 impl Drop for Consumer<'_> {
     /// The call may have been woken for a message that it has not taken, or have made a claim whose end others must wait for.
     fn drop(&mut self) {
+        self.queue.consumers().activity().calls -= 1;
         self.queue.wake_one();
+        let Some(in_flight) = lock(&self.claim_in_flight).take() else { return };
+        // There is no runtime if the node is being stopped.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        runtime.spawn(in_flight.abandon(Arc::clone(self.node), self.request.mailbox.clone(), self.token));
+    }
+}
+
+/// A claim that may or may not be applied. Until this is dropped, other attempts of its call wait, and so cannot take it over.
+struct ClaimInFlight {
+    queue: Arc<Queue>,
+    request_id: u64,
+    term: u64,
+}
+
+impl ClaimInFlight {
+    /// Gives the messages back if the claim is applied. If that fails, the claims run out as those of a dead consumer do.
+    async fn abandon(self, node: Arc<Node>, mailbox: String, token: u64) {
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        let release = async {
+            // Proposals are applied in order, so after this one the fate of the claim is known.
+            node.propose(Request::own(Vec::new(), Transaction::default()), deadline).await?;
+            let view = node.local_view_until(deadline)?;
+            let write = settle::release(&view, &Claims::new(mailbox, Vec::new())?, Some(Claimant::Token(token)), 0)?;
+            drop(view);
+            // Under another leader, a retry may have returned these messages.
+            if !write.transaction.then.is_empty() {
+                node.propose_in(Some(self.term), Request::own(write.guards, write.transaction), deadline).await?;
+                self.queue.wake_one();
+            }
+            Result::<()>::Ok(())
+        };
+        if let Err(error) = release.await {
+            tracing::debug!(error = redact::error(&error), "the claims of a call that has ended were not released");
+        }
+    }
+}
+
+impl Drop for ClaimInFlight {
+    fn drop(&mut self) {
+        self.queue.consumers().claiming.remove(&self.request_id);
     }
 }
 
@@ -202,7 +380,6 @@ impl Drop for Reservation<'_> {
             consumers.reserved.remove(key);
         }
         if let Some(request) = self.claimant {
-            consumers.claiming.remove(&request.request_id);
             // A survey since the proposal has not seen these claims yet.
             consumers.add_holder(request.request_id, request.lease);
         }

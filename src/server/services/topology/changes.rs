@@ -8,7 +8,7 @@ use std::{
 use meshstore_api::{
     Error, Result,
     model::{
-        Key, OperationResult, Outcome, ReadMode, features,
+        Key, OperationResult, Outcome, ReadMode,
         proposal::Guards,
         topology::{Cause, Edit, ItemKind, KeepExisting, MeshChange, Note, Selector, Spec},
     },
@@ -74,16 +74,16 @@ pub(super) struct Done {
 
 /// What must be done before a change can be proposed.
 enum Prerequisite {
-    /// The change passes one that waits for its confirmation. The level is raised only now, since that rules out a downgrade.
-    FeatureLevel,
+    /// The change needs this feature level. It is raised only now, since that rules out a downgrade.
+    FeatureLevel(u32),
     /// The change removes too many nodes that are present; this write ends some of the presences.
     EndPresences(Box<Write>),
 }
 
 impl Prerequisite {
-    fn of(view: &View, change: &Write, has_level: bool) -> Result<Option<Self>> {
-        if !has_level && topology::passes_pending_change(change) {
-            return Ok(Some(Self::FeatureLevel));
+    fn of(view: &View, change: &Write, known_level: u32) -> Result<Option<Self>> {
+        if let Some(level) = topology::required_level(change).filter(|level| *level > known_level) {
+            return Ok(Some(Self::FeatureLevel(level)));
         }
         Ok(presence::end_before(view, change)?.map(Box::new).map(Self::EndPresences))
     }
@@ -117,13 +117,13 @@ impl Topology {
             // A transaction admits only one call at a time.
             Target::Inside(_) => None,
         };
-        let mut has_level = false;
+        let mut known_level = 0;
         let done = loop {
             let missing = Mutex::new(None);
             let decide = |view: &View| {
                 let write = decide(view, note)?;
                 if let Some(write) = &write
-                    && let Some(prerequisite) = Prerequisite::of(view, write, has_level)?
+                    && let Some(prerequisite) = Prerequisite::of(view, write, known_level)?
                 {
                     *missing.lock().unwrap_or_else(PoisonError::into_inner) = Some(prerequisite);
                     // The session does not remember an error of this kind, so the call can be decided again.
@@ -133,9 +133,9 @@ impl Topology {
             };
             let result = execution::change(target, caller.clone(), decide).await;
             match (result, missing.into_inner().unwrap_or_else(PoisonError::into_inner)) {
-                (Err(Error::Conflict(_)), Some(Prerequisite::FeatureLevel)) => {
-                    target.require(features::ENGINES, caller.deadline).await?;
-                    has_level = true;
+                (Err(Error::Conflict(_)), Some(Prerequisite::FeatureLevel(level))) => {
+                    target.require(level, caller.deadline).await?;
+                    known_level = level;
                 }
                 (Err(Error::Conflict(_)), Some(Prerequisite::EndPresences(write))) => {
                     self.end_presences(change, *write).await?;

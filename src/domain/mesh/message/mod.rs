@@ -1,67 +1,66 @@
 //! Messages between the nodes of the mesh.
 //!
-//! A message owns one entry in each of four indexes: by time, by sender and time, by receiver and time, and by both and time. So
-//! whether a list names sender, receiver, both or neither, its messages are one contiguous range of one index, ordered by time,
-//! then id. In the entry keys the names are escaped, and the timestamp is encoded so that its bytes keep the order (sign bit
-//! flipped, big-endian).
-//!
-//! The core escapes the entry key once more when it stores it (`escape(entry key) | record key`), and ranges are given in that
-//! form. Escaping works byte by byte, apart from the terminator at the end. So the escaped prefix is a prefix of the escaped key,
-//! and all bounds here are made that way.
+//! A message is one record, whose key is its id. [`record`] has the forms of its value, and [`index`] the entries by which it is
+//! listed and watched.
 
-use bytes::Bytes;
+mod deferred;
+pub(super) mod index;
+pub(super) mod record;
+
+pub use deferred::CompleteIndexes;
+pub use index::Parties;
 use meshstore_api::{
     Error, Result,
     error::Fault,
     limits,
     model::{
-        Entry, Key, Record,
-        key::{escape, prefix_end, unescape},
-        keyspace::{self, INDEX_MESSAGE_FROM, INDEX_MESSAGE_PAIR, INDEX_MESSAGE_TIME, INDEX_MESSAGE_TO},
-        kind,
+        Key, Record, keyspace, kind,
+        mail::Envelope,
         mesh::{Message, MessageFilter, Page, PageRequest, Stored},
         transaction::{Compare, Operation, Put},
     },
     redact,
 };
 use meshstore_core::View;
-use meshstore_store::codec::{self, Kind};
-use serde::{Deserialize, Serialize};
 
-use super::{large::StoredLargeMessage, table::Table};
+use self::{
+    index::Selection,
+    record::{Body, MessageRecord},
+};
+use super::table::Table;
 use crate::{
     Write,
     check::{check_name, stored},
-    list::{Pager, Range},
+    list::Pager,
 };
 
 pub(super) const TABLE: Table =
     Table { keyspace: keyspace::MESSAGES, kind: kind::MESSAGE, key_field: "id", key_bytes: limits::ID_BYTES };
 
-/// A message with its content. Its id is the key. For larger ones see [`super::large`]. Frozen (kind `Message`, version 1).
-#[derive(Serialize, Deserialize)]
-struct StoredMessage {
-    from: String,
-    to: String,
-    content: Bytes,
-    timestamp: i64,
-}
-
 /// Stores a message; one with the same id is overwritten. Errors: `InvalidArgument`.
 pub fn store(message: Message) -> Result<Write> {
     let key = check(&message)?;
+    check_inline(&message)?;
     let Message { id: _, from, to, content, timestamp, large: _ } = message;
-    if content.len() > limits::VALUE_BYTES {
-        let rule = format!(
-            "must be at most {} bytes long, is {}; a larger message is sent in chunks, by StoreLargeMessage",
-            limits::VALUE_BYTES,
-            content.len()
-        );
-        return Err(Error::invalid("content", "", rule));
-    }
-    let entries = entries(&from, &to, timestamp);
-    let value = codec::encode(Kind::Message, &StoredMessage { from, to, content, timestamp });
+    let entries = index::entries(&from, &to, timestamp);
+    let value =
+        MessageRecord { from, to, timestamp, body: Body::Inline(content), envelope: Envelope::default() }.encode();
     Ok(Write::always(vec![Operation::Put { key, put: Put { entries, ..Put::value(value) } }]))
+}
+
+/// Checks that a message has its content with it, and that this fits into a record. Errors: `InvalidArgument`.
+pub(super) fn check_inline(message: &Message) -> Result<()> {
+    check_not_large(message)?;
+    let content = &message.content;
+    if content.len() <= limits::VALUE_BYTES {
+        return Ok(());
+    }
+    let rule = format!(
+        "must be at most {} bytes long, is {}; a larger message is sent in chunks, by StoreLargeMessage",
+        limits::VALUE_BYTES,
+        content.len()
+    );
+    Err(Error::invalid("content", "", rule))
 }
 
 /// Checks a message apart from its content, and returns its key. Errors: `InvalidArgument`.
@@ -69,11 +68,16 @@ pub(super) fn check(message: &Message) -> Result<Key> {
     let key = TABLE.key(&message.id)?;
     check_name("from", &message.from, limits::ID_BYTES)?;
     check_name("to", &message.to, limits::ID_BYTES)?;
+    check_not_large(message)?;
+    Ok(key)
+}
+
+fn check_not_large(message: &Message) -> Result<()> {
     if message.large.is_some() {
         let rule = "must not be set: content that is not part of the message is sent in chunks, by StoreLargeMessage";
         return Err(Error::invalid("large", "", rule));
     }
-    Ok(key)
+    Ok(())
 }
 
 /// Reads a message. Errors: `InvalidArgument`, `NotFound`.
@@ -95,7 +99,7 @@ pub fn delete(id: &str) -> Result<Write> {
 /// A request for a page of messages.
 #[derive(Debug)]
 pub struct List {
-    index: u32,
+    filter: MessageFilter,
     pager: Pager,
 }
 
@@ -103,8 +107,8 @@ pub struct List {
 pub fn list(filter: &MessageFilter, page: &PageRequest) -> Result<List> {
     check_filter(filter)?;
     let MessageFilter { from, to, since, until } = filter;
-    let (index, range) = range(filter);
-    Ok(List { index, pager: Pager::open(keyspace::MESSAGES, &(from, to, since, until), range, page)? })
+    let pager = Pager::open(keyspace::MESSAGES, &(from, to, since, until), index::range(filter), page)?;
+    Ok(List { filter: filter.clone(), pager })
 }
 
 /// Checks the names in a filter. Errors: `InvalidArgument`.
@@ -125,70 +129,38 @@ impl List {
 
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
     pub fn read(&self, view: &View) -> Result<Page<Stored<Message>>> {
-        let index = self.index;
-        let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
-            let entries = view.entries(index, start, end, limit)?;
-            Ok(entries.into_iter().map(|entry| (entry.position, entry.record_key)).collect())
-        };
+        let selection = Selection::open(view, &self.filter)?;
+        let fetch = |start: &[u8], end: Option<&[u8]>, limit| selection.read(view, start, end, limit);
         self.pager.read(view, fetch, |_, key: Key| {
-            let Some(record) = view.record(&key)? else {
-                return Err(view.fault(Fault::bug(format!(
-                    "an entry of index {index} names {}, which is missing",
-                    redact::key(key.as_bytes())
-                ))));
-            };
-            Ok((decode(view, &key, &record)?, key.as_bytes().len() + record.value.len()))
+            let record = indexed(view, &key)?;
+            let stored = decode(view, &key, &record)?;
+            let bytes = key.as_bytes().len() + record.value.len().max(stored.value.content.len());
+            Ok((stored, bytes))
         })
     }
 }
 
+/// The record of a message that an index names.
+pub(super) fn indexed(view: &View, key: &Key) -> Result<Record> {
+    let missing = || format!("an index of messages names {}, which is missing", redact::key(key.as_bytes()));
+    view.record(key)?.ok_or_else(|| view.fault(Fault::bug(missing())))
+}
+
 /// Decodes a message from its record.
 pub(super) fn decode(view: &View, key: &Key, record: &Record) -> Result<Stored<Message>> {
-    let corrupt = |what: &dyn std::fmt::Display| {
-        view.fault(Fault::new(format!("the message of {} is damaged: {what}", redact::key(key.as_bytes()))))
+    Ok(decode_with_envelope(view, key, record)?.0)
+}
+
+/// Decodes a message and its envelope from its record.
+pub(super) fn decode_with_envelope(view: &View, key: &Key, record: &Record) -> Result<(Stored<Message>, Envelope)> {
+    let id = String::from_utf8(key.user_bytes().into()).map_err(|error| record::damaged(view, key, &error))?;
+    let MessageRecord { from, to, timestamp, body, envelope } = MessageRecord::read(view, key, record)?;
+    let message = Message { id, from, to, timestamp, ..Message::default() };
+    let message = match body {
+        Body::Inline(content) => Message { content, ..message },
+        Body::Upload(content) | Body::Published(content) => Message { large: Some(content.describe()), ..message },
     };
-    let id = String::from_utf8(key.user_bytes().into()).map_err(|error| corrupt(&error))?;
-    let message = if codec::kind(&record.value) == Some(Kind::LargeMessage as u8) {
-        let message: StoredLargeMessage =
-            codec::decode(Kind::LargeMessage, &record.value).map_err(|error| corrupt(&error))?;
-        let large = Some(message.content());
-        let StoredLargeMessage { from, to, timestamp, .. } = message;
-        Message { id, from, to, content: Bytes::new(), timestamp, large }
-    } else {
-        let message: StoredMessage = codec::decode(Kind::Message, &record.value).map_err(|error| corrupt(&error))?;
-        let StoredMessage { from, to, content, timestamp } = message;
-        Message { id, from, to, content, timestamp, large: None }
-    };
-    Ok(stored(record, message))
-}
-
-/// The positions of all messages to a receiver in the index by receiver, ordered by time, then id.
-pub(super) fn mailbox(to: &str) -> Range {
-    let start = position_prefix(&names_key(&[to]));
-    let end = prefix_end(&start);
-    Range { start, end }
-}
-
-/// The receiver in an entry key of the index by receiver.
-pub(super) fn receiver(entry_key: &[u8]) -> Option<String> {
-    let (name, _) = unescape(entry_key)?;
-    String::from_utf8(name).ok()
-}
-
-/// The sender and the receiver of a message.
-pub struct Parties {
-    /// The sender.
-    pub from: String,
-    /// The receiver.
-    pub to: String,
-}
-
-impl Parties {
-    /// Reads them from the index entries of a message, which is cheaper than decoding it.
-    pub(super) fn of(entries: &[Entry]) -> Option<Self> {
-        let name = |index| receiver(&entries.iter().find(|entry| entry.scope == index)?.key);
-        Some(Self { from: name(INDEX_MESSAGE_FROM)?, to: name(INDEX_MESSAGE_TO)? })
-    }
+    Ok((stored(record, message), envelope))
 }
 
 /// Calls `check` with the parties of each existing message that a write overwrites or deletes, and guards the write by these
@@ -208,60 +180,9 @@ pub fn check_replaced(view: &View, write: &mut Write, check: impl Fn(&Parties) -
     Ok(())
 }
 
-/// The index entries of a message.
-pub(super) fn entries(from: &str, to: &str, timestamp: i64) -> Vec<Entry> {
-    let entry = |scope, names: &[&str]| {
-        let key = [names_key(names).as_slice(), &time_key(timestamp)].concat().into();
-        Entry { scope, key, payload: Bytes::new(), unique: false }
-    };
-    vec![
-        entry(INDEX_MESSAGE_TIME, &[]),
-        entry(INDEX_MESSAGE_FROM, &[from]),
-        entry(INDEX_MESSAGE_TO, &[to]),
-        entry(INDEX_MESSAGE_PAIR, &[from, to]),
-    ]
-}
-
-/// The index in which the selected messages are contiguous, and their range in it.
-pub(super) fn range(filter: &MessageFilter) -> (u32, Range) {
-    let (index, names) = match (&filter.from, &filter.to) {
-        (None, None) => (INDEX_MESSAGE_TIME, names_key(&[])),
-        (Some(from), None) => (INDEX_MESSAGE_FROM, names_key(&[from])),
-        (None, Some(to)) => (INDEX_MESSAGE_TO, names_key(&[to])),
-        (Some(from), Some(to)) => (INDEX_MESSAGE_PAIR, names_key(&[from, to])),
-    };
-    let at = |time: i64| position_prefix(&[names.as_slice(), &time_key(time)].concat());
-    let whole = position_prefix(&names);
-    let end = match filter.until {
-        Some(until) => Some(at(until).into()),
-        None => prefix_end(&whole),
-    };
-    (index, Range { start: filter.since.map_or(whole, at), end })
-}
-
-pub(super) fn names_key(names: &[&str]) -> Vec<u8> {
-    let mut key = Vec::new();
-    for name in names {
-        escape(&mut key, name.as_bytes());
-    }
-    key
-}
-
-/// The timestamp as bytes that have the same order.
-fn time_key(timestamp: i64) -> [u8; 8] {
-    (timestamp.cast_unsigned() ^ (1 << 63)).to_be_bytes()
-}
-
-/// The common prefix of the positions of all entries whose key begins with `entry_key`: its escaped form without the terminator.
-pub(super) fn position_prefix(entry_key: &[u8]) -> Vec<u8> {
-    let mut escaped = Vec::with_capacity(entry_key.len() + 2);
-    escape(&mut escaped, entry_key);
-    escaped.truncate(escaped.len().saturating_sub(2));
-    escaped
-}
-
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use meshstore_api::model::transaction::Transaction;
     use proptest::prelude::*;
 

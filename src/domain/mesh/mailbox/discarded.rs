@@ -1,0 +1,111 @@
+//! Counts the messages that no consumer will get, in the transactions that discard them.
+
+use std::collections::BTreeMap;
+
+use meshstore_api::{
+    Result,
+    error::Fault,
+    limits,
+    model::{
+        Key, Record, ScopeId, features, keyspace,
+        mail::DiscardedMail,
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::View;
+
+use crate::{
+    Write,
+    erasure_state::{Erasure, Progress},
+    list::successor,
+};
+
+const SCOPE: ScopeId = ScopeId::new(keyspace::DISCARDED_MAIL, keyspace::NO_SCOPE);
+/// The name under which all mailboxes are counted together.
+const ALL_MAILBOXES: &str = "";
+
+/// Why a message was discarded. The numbers are frozen.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::mesh) enum Cause {
+    Dropped = 1,
+    Expired = 2,
+    Missed = 3,
+}
+
+fn key(cause: Cause, mailbox: &str) -> Key {
+    SCOPE.key(&[&[cause as u8], mailbox.as_bytes()].concat())
+}
+
+/// What one transaction discards.
+#[derive(Debug, Default)]
+pub(in crate::mesh) struct Discards(BTreeMap<Key, i64>);
+
+impl Discards {
+    /// Counts one message.
+    pub(in crate::mesh) fn count(&mut self, cause: Cause, mailbox: &str) {
+        for name in [mailbox, ALL_MAILBOXES] {
+            *self.0.entry(key(cause, name)).or_default() += 1;
+        }
+    }
+
+    /// Adds the changes of the counters to a write, if the cluster has counters yet.
+    pub(in crate::mesh) fn add_to(self, view: &View, write: &mut Write) -> Result<()> {
+        if self.0.is_empty() || !view.has_reached(features::MAIL)? {
+            return Ok(());
+        }
+        for (key, delta) in self.0 {
+            if !view.is_uncommitted() {
+                write.transaction.then.push(Operation::Add { key, delta, min: 0, max: i64::MAX });
+                continue;
+            }
+            // A blind addition cannot wait for the commit.
+            let record = view.record(&key)?;
+            let sum = value(view, record.as_ref())?.saturating_add_signed(delta);
+            write.guards.push(Compare::written_at(key.clone(), record.map_or(0, |record| record.mod_revision)));
+            write.transaction.then.push(Operation::Put { key, put: Put::value(sum.to_be_bytes().to_vec()) });
+        }
+        Ok(())
+    }
+}
+
+fn value(view: &View, counter: Option<&Record>) -> Result<u64> {
+    let Some(counter) = counter else { return Ok(0) };
+    let bytes = counter.value.as_ref().try_into();
+    bytes.map(u64::from_be_bytes).map_err(|_| view.fault(Fault::new("a counter of discarded mail is damaged")))
+}
+
+/// The counters of a mailbox.
+pub(super) fn of(view: &View, mailbox: &str) -> Result<DiscardedMail> {
+    let read = |cause| value(view, view.record(&key(cause, mailbox))?.as_ref());
+    let mut discarded = DiscardedMail::default();
+    discarded.dropped = read(Cause::Dropped)?;
+    discarded.expired = read(Cause::Expired)?;
+    discarded.missed = read(Cause::Missed)?;
+    Ok(discarded)
+}
+
+/// The counters of all mailboxes together.
+pub(super) fn totals(view: &View) -> Result<DiscardedMail> {
+    of(view, ALL_MAILBOXES)
+}
+
+/// For an erasure: deletes the counters of empty mailboxes, since they may be all that is left of a name.
+pub(crate) fn erase_unused(view: &View, erasure: &Erasure) -> Result<Progress> {
+    let mut start = Vec::new();
+    loop {
+        let counters = view.records(SCOPE, &start, None, limits::MAILBOX_BATCH)?;
+        let Some((last, _)) = counters.last() else { return Ok(Progress::Done) };
+        start = successor(&last.user_bytes());
+        let mut deletions = Vec::new();
+        for (key, record) in counters {
+            let name = key.user_bytes().slice(1..);
+            if !name.is_empty() && record.create_revision <= erasure.until() && view.queue_lengths(&name)?.total() == 0
+            {
+                deletions.push(Operation::Delete { key });
+            }
+        }
+        if !deletions.is_empty() {
+            return Ok(Progress::Write(Vec::new(), deletions));
+        }
+    }
+}

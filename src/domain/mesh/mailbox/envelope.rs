@@ -1,0 +1,92 @@
+//! The rules of envelopes: what a sender may put into one, and what forwarding does to it.
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        mail::Envelope,
+        trace::{TRACEPARENT, TRACESTATE},
+    },
+};
+
+use super::{send::TraceContext, topics};
+use crate::check::{check_count, check_length};
+
+/// Checks the envelope of a new message. Errors: `InvalidArgument`.
+pub(super) fn check(envelope: &Envelope) -> Result<()> {
+    let texts = [
+        ("envelope.origin", &envelope.origin),
+        ("envelope.destination", &envelope.destination),
+        ("envelope.reply_to", &envelope.reply_to),
+        ("envelope.correlation_id", &envelope.correlation_id),
+        ("envelope.ordering_key", &envelope.ordering_key),
+    ];
+    for (field, text) in texts {
+        check_length(field, text.len(), limits::ID_BYTES)?;
+    }
+    if !envelope.subject.is_empty() {
+        topics::subject::check("envelope.subject", &envelope.subject)?;
+    }
+    check_headers(envelope)
+}
+
+/// Checks the envelope with which a message is forwarded. Errors: `InvalidArgument`.
+pub(super) fn check_for_forwarding(envelope: &Envelope) -> Result<()> {
+    let mut rest = envelope.clone();
+    rest.headers.clear();
+    if !rest.is_empty() {
+        return Err(Error::invalid("envelope", "", "may only have headers, since forwarded mail keeps its envelope"));
+    }
+    check_headers(envelope)
+}
+
+fn check_headers(envelope: &Envelope) -> Result<()> {
+    check_count("envelope.headers", envelope.headers.len(), limits::MESSAGE_HEADERS)?;
+    if envelope.headers.contains_key("") {
+        return Err(Error::invalid("envelope.headers", "", "must not have an empty name"));
+    }
+    let bytes = envelope.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+    check_length("envelope.headers", bytes, limits::MESSAGE_HEADER_BYTES)
+}
+
+/// Fills in the defaults of a new message from `sender`.
+pub(super) fn complete(envelope: &mut Envelope, sender: &str) {
+    if envelope.destination.is_empty() {
+        return;
+    }
+    if envelope.origin.is_empty() {
+        envelope.origin = sender.into();
+    }
+    if envelope.hop_limit == 0 {
+        envelope.hop_limit = limits::HOP_LIMIT_DEFAULT;
+    }
+}
+
+/// The envelope of a message from `sender` after one more hop, with the headers of `added`. Errors: `InvalidArgument`.
+pub(super) fn forward(mut envelope: Envelope, sender: &str, added: &Envelope) -> Result<Envelope> {
+    if envelope.origin.is_empty() {
+        envelope.origin = sender.into();
+    }
+    envelope.hops = envelope.hops.saturating_add(1);
+    envelope.headers.extend(added.headers.clone());
+    check_headers(&envelope)?;
+    Ok(envelope)
+}
+
+/// Adds the trace context of a request, unless the envelope has one, or no space for it.
+pub(super) fn add_trace(envelope: &mut Envelope, trace: &TraceContext) {
+    if envelope.headers.contains_key(TRACEPARENT) {
+        return;
+    }
+    let mut traced = envelope.clone();
+    traced.headers.insert(TRACEPARENT.into(), trace.parent.to_string());
+    traced.headers.extend(trace.state.clone().map(|state| (TRACESTATE.into(), state)));
+    if check_headers(&traced).is_ok() {
+        *envelope = traced;
+    }
+}
+
+/// Why a message must not be delivered although it has arrived, if it has made too many hops.
+pub(super) fn exceeded_hop_limit(envelope: &Envelope) -> Option<String> {
+    let Envelope { hop_limit, hops, .. } = *envelope;
+    (hop_limit > 0 && hops > hop_limit).then(|| format!("it exceeded its limit of {hop_limit} hops"))
+}

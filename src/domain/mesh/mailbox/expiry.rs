@@ -1,0 +1,93 @@
+//! Messages that expire. A consumer never gets one that has expired, and [`Expire`] deletes those that nobody asks for.
+//!
+//! The core's expiry would be simpler, but it could neither count them nor unblock their successors.
+
+use meshstore_api::{
+    Result, limits,
+    model::{
+        Entry, Record, ScopeId,
+        keyspace::{self, INDEX_MESSAGE_EXPIRY},
+    },
+};
+use meshstore_core::{
+    View,
+    sweep::{Step, Sweep, SweepContext},
+};
+
+use super::{
+    BATCH_BYTES,
+    discarded::{Cause, Discards},
+    entry::{QueuedMessage, State},
+    ordering,
+    receive::has_ended,
+};
+use crate::{Write, list::successor, mesh::message::index};
+
+const EXPIRING: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_EXPIRY);
+/// The pause between two passes, in milliseconds.
+const PAUSE_MS: u64 = 1_000;
+
+/// The index entry of a message that expires at this time; 0: never.
+pub(super) fn entry(expires_at_ms: u64) -> Option<Entry> {
+    (expires_at_ms > 0).then(|| index::plain_entry(INDEX_MESSAGE_EXPIRY, expires_at_ms.to_be_bytes().into()))
+}
+
+/// Whether a message has expired by this time.
+pub(super) fn is_due(record: &Record, wall_ms: u64) -> bool {
+    let now = wall_ms.to_be_bytes();
+    record.entries.iter().any(|entry| entry.scope == INDEX_MESSAGE_EXPIRY && entry.key.as_ref() <= now.as_slice())
+}
+
+/// Adds to a write that expired messages are deleted and counted.
+pub(super) fn discard(view: &View, write: &mut Write, expired: &[QueuedMessage]) -> Result<()> {
+    let mut discards = Discards::default();
+    for message in expired {
+        message.delete(write);
+        discards.count(Cause::Expired, &message.entry.mailbox);
+    }
+    ordering::unblock_successors(view, write, expired)?;
+    discards.add_to(view, write)
+}
+
+/// Deletes expired messages. Those that a consumer is working on stay.
+#[derive(Debug, Default)]
+pub struct Expire {
+    /// The first position that was not examined yet.
+    from: Vec<u8>,
+}
+
+impl Sweep for Expire {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        if (context.account)(EXPIRING).count == 0 {
+            self.from.clear();
+            return Ok(Step::Rest(PAUSE_MS));
+        }
+        let view = (context.view)()?;
+        let end = index::with_prefix(&context.wall_ms.to_be_bytes()).end;
+        let due = view.entries(INDEX_MESSAGE_EXPIRY, &self.from, end.as_deref(), limits::MAILBOX_BATCH)?;
+        if due.is_empty() {
+            self.from.clear();
+            return Ok(Step::Rest(PAUSE_MS));
+        }
+        let mut expired = Vec::new();
+        let mut bytes = 0;
+        for found in due {
+            self.from = successor(&found.position);
+            let message = QueuedMessage::at(&view, &found)?;
+            bytes += message.record.value.len();
+            let is_claimed = matches!(message.entry.state, State::Claimed { .. });
+            if !is_claimed || has_ended(&view, message.entry.deliveries.lease)? {
+                expired.push(message);
+            }
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        let mut write = Write::default();
+        discard(&view, &mut write, &expired)?;
+        Ok(if expired.is_empty() { Step::Next } else { Step::Propose(write.guards, write.transaction) })
+    }
+
+    /// A step fails if a consumer has met one of its messages. The next pass finds the others.
+    fn begin_anew(&mut self) {}
+}

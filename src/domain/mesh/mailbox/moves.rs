@@ -1,0 +1,105 @@
+//! Carries out the [moves](crate::topology::mail_moves) that changes of the topology have left: mail and durable subscriptions
+//! follow a renamed node, and the mail of a removed one becomes dead letters.
+//!
+//! Moves are carried out one after the other. A consumer does not receive while a move concerns its mailbox, and helps instead. A
+//! message keeps its position, so it stays ahead of those that were sent to the new name.
+
+use meshstore_api::{
+    Result, limits,
+    model::{
+        keyspace::INDEX_MESSAGE_DEAD,
+        transaction::{Compare, Operation},
+    },
+};
+use meshstore_core::View;
+
+use super::{
+    entry::{self, ALL_STATES, Deliveries, QueueEntry, QueuedMessage, State},
+    topics::subscriptions,
+};
+use crate::{
+    Write,
+    erasure_state::{Erasure, Progress},
+    mesh::message::{index, record::MessageRecord},
+    topology::mail_moves::{self, MailMove, PendingMove},
+};
+
+/// Whether a move of mail from or to this mailbox is not finished.
+pub fn concern(view: &View, mailbox: &str) -> Result<bool> {
+    let concerns = |pending: &PendingMove| match &pending.action {
+        MailMove::Rename { from, to } => from == mailbox || to == mailbox,
+        MailMove::Abandon { address, .. } | MailMove::Restore { address, .. } => address == mailbox,
+    };
+    Ok(mail_moves::pending(view)?.iter().any(concerns))
+}
+
+/// The next step; `None` if all moves are finished.
+pub fn step(view: &View) -> Result<Option<Write>> {
+    let mut write = Write::default();
+    for pending in mail_moves::pending(view)?.into_iter().take(limits::MAILBOX_BATCH) {
+        write.guards.push(Compare::Exists { key: pending.key.clone(), exists: true });
+        let work = next_work(view, &pending)?;
+        if !work.transaction.then.is_empty() {
+            return Ok(Some(write.with(work)));
+        }
+        write.transaction.then.push(Operation::Delete { key: pending.key });
+    }
+    Ok(Some(write).filter(|write| !write.transaction.then.is_empty()))
+}
+
+/// For an erasure: finishes the moves, which name nodes that are gone.
+pub(crate) fn finish_for_erasure(view: &View, _: &Erasure) -> Result<Progress> {
+    Ok(step(view)?.map_or(Progress::Done, |write| Progress::Write(write.guards, write.transaction.then)))
+}
+
+/// The next part of a move; empty if it is finished.
+fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
+    let waiting = |mailbox: &str, states: &[u32], selects: &dyn Fn(&Deliveries) -> bool| {
+        entry::arrived_until(view, mailbox, states, pending.revision, selects)
+    };
+    let mut write = Write::default();
+    match &pending.action {
+        MailMove::Rename { from, to } => {
+            subscriptions::hand_over(view, &mut write, from, Some(to), pending.revision)?;
+            for message in waiting(from, &ALL_STATES, &|_| true)? {
+                move_to(view, &mut write, &message, to)?;
+            }
+        }
+        MailMove::Abandon { address, node_id } => {
+            subscriptions::hand_over(view, &mut write, address, None, pending.revision)?;
+            let deliverable: Vec<u32> = ALL_STATES.into_iter().filter(|state| *state != INDEX_MESSAGE_DEAD).collect();
+            for message in waiting(address, &deliverable, &|_| true)? {
+                let count = message.entry.deliveries.count;
+                let deliveries = Deliveries { reason: removal_reason(node_id), ..Deliveries::counted(count) };
+                message.change_state(&mut write, State::Dead, deliveries);
+            }
+        }
+        MailMove::Restore { address, node_id } => {
+            let reason = removal_reason(node_id);
+            for message in waiting(address, &[INDEX_MESSAGE_DEAD], &|deliveries| deliveries.reason == reason)? {
+                let ordering_key = message.decode(view)?.1.ordering_key;
+                let deliveries = Deliveries::counted(message.entry.deliveries.count);
+                let restored = QueueEntry { state: State::Ready, deliveries, ordering_key, ..message.entry.clone() };
+                message.reindex(&mut write, &message.record.entries, &restored);
+            }
+        }
+    }
+    Ok(write)
+}
+
+/// The reason of the dead letters of a removed node. Frozen, since a rollback finds them by it.
+fn removal_reason(node_id: &str) -> String {
+    format!("its receiver {node_id} was removed")
+}
+
+/// Adds to a write that a message is in another mailbox. Its claim ends.
+fn move_to(view: &View, write: &mut Write, message: &QueuedMessage, to: &str) -> Result<()> {
+    let MessageRecord { from, timestamp, .. } = MessageRecord::decode(view, &message.key, &message.record)?;
+    let mut moved = QueueEntry { mailbox: to.into(), ..message.entry.clone() };
+    if matches!(moved.state, State::Claimed { .. }) {
+        moved.state = State::Ready;
+        moved.deliveries = Deliveries::counted(moved.deliveries.count);
+    }
+    message.reindex(write, &index::relist(&message.record.entries, &from, to, timestamp), &moved);
+    Ok(())
+}

@@ -1,0 +1,186 @@
+//! Ordering keys: of the messages with one key in a mailbox, only the earliest is delivered.
+//!
+//! Each such message has an entry in an index by mailbox, key and arrival, until it is deleted or a dead letter. The first entry
+//! of a key is its *head*. Order rests on one rule: a consumer claims only heads. Nothing ever gets in front of a head, since a
+//! dead letter that is put back goes to the end.
+//!
+//! The rest is for speed. A message behind the head is *blocked*: it is not among the ready ones, so consumers need not step over
+//! it. Its sender blocks it if that is safe, and otherwise the first consumer that meets it does. The write that removes a head
+//! unblocks its successor. Deletions that know nothing of queues cannot, and [`Unblock`] makes up for those.
+
+use std::collections::BTreeSet;
+
+use meshstore_api::{
+    Result,
+    model::{
+        Key, ScopeId,
+        keyspace::{self, INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_ORDER},
+        transaction::Compare,
+    },
+};
+use meshstore_core::{
+    View,
+    sweep::{Step, Sweep, SweepContext},
+    view::IndexEntry,
+};
+
+use super::{
+    BATCH_BYTES,
+    entry::{self, QueueEntry, QueuedMessage, State},
+};
+use crate::{
+    Write,
+    list::{self, Range},
+    mesh::message::index,
+};
+
+const ORDER: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_ORDER);
+const BLOCKED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_BLOCKED);
+/// The shortest pause between two passes, in milliseconds.
+const PAUSE_MS: u64 = 1_000;
+/// The pause is a millisecond longer for each so many keys that were examined.
+const KEYS_PER_PAUSE_MS: u64 = 5;
+/// How many keys a step examines.
+const STEP_KEYS: u64 = 200;
+
+fn with_key(mailbox: &str, ordering_key: &str) -> Range {
+    index::with_prefix(&index::names_key(&[mailbox, ordering_key]))
+}
+
+/// The latest message with a key; `None` for the empty key.
+pub(super) fn last(view: &View, mailbox: &str, ordering_key: &str) -> Result<Option<IndexEntry>> {
+    if ordering_key.is_empty() {
+        return Ok(None);
+    }
+    let Range { start, end } = with_key(mailbox, ordering_key);
+    Ok(view.entries_back(INDEX_MESSAGE_ORDER, &start, end.as_deref(), 1)?.pop())
+}
+
+/// The head of a message's key, if that is another message.
+pub(super) fn head_before(view: &View, message: &QueuedMessage) -> Result<Option<IndexEntry>> {
+    let QueueEntry { mailbox, ordering_key, .. } = &message.entry;
+    if ordering_key.is_empty() {
+        return Ok(None);
+    }
+    let head = entry::read(view, INDEX_MESSAGE_ORDER, &with_key(mailbox, ordering_key), 1)?.pop();
+    Ok(head.filter(|head| head.record_key != message.key))
+}
+
+/// Adds to a write that a message is blocked, if its head is still there.
+pub(super) fn block(view: &View, write: &mut Write, message: &QueuedMessage, head: &IndexEntry) -> Result<()> {
+    let QueuedMessage { key, entry, .. } = QueuedMessage::at(view, head)?;
+    write.guards.extend(entry.order_entry().map(|entry| Compare::HasEntry { key, entry }));
+    message.change_state(write, State::Blocked, message.entry.deliveries.clone());
+    Ok(())
+}
+
+/// Whether a message can arrive blocked. If so, guards the write by the reason.
+///
+/// It can if its predecessor is not claimed: whoever acknowledges that later will see the new message. An acknowledgement that is
+/// already on its way would not.
+pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arriving: &QueueEntry) -> Result<bool> {
+    // An open transaction would depend on the predecessor until its commit.
+    if view.is_uncommitted() {
+        return Ok(false);
+    }
+    let last = last(view, &arriving.mailbox, &arriving.ordering_key)?;
+    let Some(last) = last.filter(|last| last.record_key != *key) else { return Ok(false) };
+    let predecessor = QueuedMessage::at(view, &last)?;
+    if matches!(predecessor.entry.state, State::Claimed { .. }) {
+        return Ok(false);
+    }
+    predecessor.guard(write);
+    Ok(true)
+}
+
+/// Adds to a write that the next message of each key is unblocked. `leaving`: the messages that the write deletes, overwrites or
+/// makes dead letters.
+pub(super) fn unblock_successors(view: &View, write: &mut Write, leaving: &[QueuedMessage]) -> Result<()> {
+    let keyed = || leaving.iter().filter(|message| !message.entry.ordering_key.is_empty());
+    let leaving_keys: BTreeSet<&Key> = keyed().map(|message| &message.key).collect();
+    let groups: BTreeSet<_> = keyed().map(|message| (&message.entry.mailbox, &message.entry.ordering_key)).collect();
+    let mut bytes = 0;
+    for (mailbox, ordering_key) in groups {
+        let mut range = with_key(mailbox, ordering_key);
+        let successor = loop {
+            match entry::read(view, INDEX_MESSAGE_ORDER, &range, 1)?.pop() {
+                Some(found) if leaving_keys.contains(&found.record_key) => {
+                    range.start = list::successor(&found.position);
+                }
+                next => break next,
+            }
+        };
+        let Some(successor) = successor else { continue };
+        let successor = QueuedMessage::at(view, &successor)?;
+        bytes += successor.record.value.len();
+        match successor.entry.state {
+            State::Blocked if !is_written(write, &successor.key) => unblock(write, &successor),
+            // A consumer may be about to block it.
+            State::Ready => successor.guard(write),
+            _ => {}
+        }
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn is_written(write: &Write, key: &Key) -> bool {
+    write.written_keys().any(|written| written == key)
+}
+
+fn unblock(write: &mut Write, message: &QueuedMessage) {
+    message.change_state(write, State::Ready, message.entry.deliveries.clone());
+}
+
+/// Unblocks the messages that have become heads without being unblocked.
+#[derive(Debug, Default)]
+pub struct Unblock {
+    /// The first position that was not examined yet.
+    from: Vec<u8>,
+    examined_keys: u64,
+    /// The last change of any message with a key when the last pass began.
+    last_change: Option<u64>,
+}
+
+impl Sweep for Unblock {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        if self.from.is_empty() {
+            let changed = |scope| (context.account)(scope).last_revision;
+            let last_change = changed(ORDER).max(changed(BLOCKED));
+            if (context.account)(BLOCKED).count == 0 || self.last_change.replace(last_change) == Some(last_change) {
+                return Ok(Step::Rest(PAUSE_MS));
+            }
+        }
+        let view = (context.view)()?;
+        let mut write = Write::default();
+        let mut bytes = 0;
+        for _ in 0..STEP_KEYS {
+            let Some(found) = view.entries(INDEX_MESSAGE_BLOCKED, &self.from, None, 1)?.pop() else { break };
+            let first_blocked = QueuedMessage::at(&view, &found)?;
+            let next_key = with_key(&first_blocked.entry.mailbox, &first_blocked.entry.ordering_key).end;
+            self.from = next_key.unwrap_or_default().into();
+            self.examined_keys += 1;
+            if head_before(&view, &first_blocked)?.is_none() {
+                unblock(&mut write, &first_blocked);
+            }
+            bytes += first_blocked.record.value.len();
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        if !write.transaction.then.is_empty() {
+            return Ok(Step::Propose(write.guards, write.transaction));
+        }
+        if bytes > 0 {
+            return Ok(Step::Next);
+        }
+        self.from.clear();
+        Ok(Step::Rest(PAUSE_MS + std::mem::take(&mut self.examined_keys) / KEYS_PER_PAUSE_MS))
+    }
+
+    fn begin_anew(&mut self) {
+        *self = Self::default();
+    }
+}

@@ -1,0 +1,56 @@
+//! Purging: deletes the messages of a mailbox, a transaction at a time.
+
+use meshstore_api::{
+    Result,
+    model::{
+        keyspace::INDEX_MESSAGE_DEAD,
+        transaction::{Compare, NumberField, Operation, Relation},
+    },
+};
+use meshstore_core::View;
+use serde::{Deserialize, Serialize};
+
+use super::{check_mailbox, entry};
+use crate::Write;
+
+/// A request to purge a mailbox.
+#[derive(Clone, Debug)]
+pub struct Purge {
+    /// The mailbox.
+    pub mailbox: String,
+    /// Messages that arrived later stay, so that a purge ends although senders go on. 0: the current revision.
+    pub until_revision: u64,
+    /// Whether only dead letters are deleted.
+    pub dead_letters_only: bool,
+}
+
+/// What a step of a purge has done. Frozen, since sessions keep it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Purged {
+    /// The number of deleted messages.
+    pub count: u64,
+    /// The revision up to which messages were deleted.
+    pub until_revision: u64,
+}
+
+/// Deletes as many messages as fit into a transaction. Errors: `InvalidArgument`.
+pub fn step(view: &View, purge: &Purge) -> Result<(Write, Purged)> {
+    check_mailbox(&purge.mailbox)?;
+    let until_revision = if purge.until_revision == 0 { view.revision() } else { purge.until_revision };
+    let states: &[u32] = if purge.dead_letters_only { &[INDEX_MESSAGE_DEAD] } else { &entry::ALL_STATES };
+    let messages = entry::arrived_until(view, &purge.mailbox, states, until_revision, |_| true)?;
+    let mut write = Write::default();
+    for message in &messages {
+        if purge.dead_letters_only {
+            message.delete(&mut write);
+            continue;
+        }
+        // Only a message that overwrites this one may make the purge race. Consumers would do so all the time.
+        let key = message.key.clone();
+        let to = message.record.mod_revision;
+        let field = NumberField::ModRevision;
+        write.guards.push(Compare::Number { key: key.clone(), field, relation: Relation::LessOrEqual, to });
+        write.transaction.then.push(Operation::Delete { key });
+    }
+    Ok((write, Purged { count: messages.len() as u64, until_revision }))
+}

@@ -1,0 +1,124 @@
+//! Stores the messages that one call sends: chooses the state in which each arrives, and its index entries.
+
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+
+use meshstore_api::{
+    Result,
+    model::{
+        Key,
+        mail::Envelope,
+        transaction::{Operation, Put},
+    },
+};
+use meshstore_core::View;
+
+use crate::{
+    Write,
+    mesh::{
+        large,
+        mailbox::{
+            entry::{QueueEntry, State},
+            envelope, expiry, ordering, settings,
+        },
+        message::{
+            index,
+            record::{Body, MessageRecord},
+        },
+    },
+};
+
+/// A message behind so many others will not be consumed at once, so it is listed from the start.
+const UNLISTED_DEPTH: u64 = 1_024;
+
+/// The messages that a write has stored so far.
+pub(super) struct Arrivals<'v> {
+    view: &'v View,
+    /// Log time.
+    now_ms: u64,
+    may_be_unlisted: bool,
+    mailboxes: BTreeMap<String, Filling>,
+}
+
+/// A mailbox with what the write has added to it.
+struct Filling {
+    length: u64,
+    ordering_keys: BTreeSet<String>,
+}
+
+impl<'v> Arrivals<'v> {
+    pub(super) fn new(view: &'v View, now_ms: u64, may_be_unlisted: bool) -> Self {
+        Self { view, now_ms, may_be_unlisted, mailboxes: BTreeMap::new() }
+    }
+
+    fn mailbox(&mut self, name: &str) -> Result<&mut Filling> {
+        Ok(match self.mailboxes.entry(name.into()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let length = self.view.queue_lengths(name.as_bytes())?.total();
+                new.insert(Filling { length, ordering_keys: BTreeSet::new() })
+            }
+        })
+    }
+
+    /// Whether a mailbox has fewer than `max` messages, and would not refuse another.
+    pub(super) fn has_capacity(&mut self, mailbox: &str, max: u64) -> Result<bool> {
+        let capacity = settings::capacity(self.view, mailbox)?.unwrap_or(u64::MAX);
+        Ok(self.mailbox(mailbox)?.length < capacity.min(max))
+    }
+
+    /// Adds a message to a write. `envelope` is the one that applies, which a copy of a publication does not hold itself.
+    pub(super) fn add(
+        &mut self,
+        write: &mut Write,
+        key: Key,
+        message: MessageRecord,
+        envelope: &Envelope,
+        delay_ms: u64,
+    ) -> Result<()> {
+        let MessageRecord { from, to, timestamp, body, .. } = &message;
+        let mailbox = self.mailbox(to)?;
+        mailbox.length += 1;
+        let is_shallow = mailbox.length <= UNLISTED_DEPTH;
+        let queued = self.queue_entry(write, &key, to, envelope, delay_ms)?;
+        let mut entries = match self.may_be_unlisted && is_shallow && queued.state == State::Ready {
+            true => vec![index::unlisted_entry(from, to, *timestamp)],
+            false => index::entries(from, to, *timestamp),
+        };
+        if let Body::Upload(upload) = body {
+            entries.push(large::reference(upload));
+        }
+        entries.extend(expiry::entry(envelope.expires_at_ms));
+        // Without queues a message gets its entry from the backfill, so the usual one is left to `enqueue`.
+        if queued != QueueEntry::new(to.clone(), 0) {
+            entries.extend(queued.entries());
+        }
+        write.transaction.then.push(Operation::Put { key, put: Put { entries, ..Put::value(message.encode()) } });
+        Ok(())
+    }
+
+    /// The state in which a message arrives. Its ordinal is set later, by [`enqueue`](crate::mesh::mailbox::enqueue()).
+    fn queue_entry(
+        &mut self,
+        write: &mut Write,
+        key: &Key,
+        to: &str,
+        envelope: &Envelope,
+        delay_ms: u64,
+    ) -> Result<QueueEntry> {
+        let mut entry = QueueEntry::new(to.into(), 0);
+        if let Some(reason) = envelope::exceeded_hop_limit(envelope) {
+            entry.state = State::Dead;
+            entry.deliveries.reason = reason;
+            return Ok(entry);
+        }
+        entry.ordering_key.clone_from(&envelope.ordering_key);
+        let follows_own =
+            !entry.ordering_key.is_empty() && !self.mailbox(to)?.ordering_keys.insert(entry.ordering_key.clone());
+        if delay_ms > 0 {
+            entry.state = State::Delayed { until_ms: self.now_ms + delay_ms };
+        } else if follows_own || ordering::arrives_blocked(self.view, write, key, &entry)? {
+            entry.state = State::Blocked;
+        }
+        Ok(entry)
+    }
+}

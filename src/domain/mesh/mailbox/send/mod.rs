@@ -1,0 +1,376 @@
+//! Sending, forwarding and publishing: turns the mail of one call into a write.
+//!
+//! An [`Outbox`] checks the mail and chooses its ids once. Its write is made on a view, and made again if its guards fail.
+
+mod arrivals;
+mod dedup;
+
+use std::collections::BTreeSet;
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        Key, kind,
+        mail::{Envelope, Mail, MailReceipt},
+        mailbox::{OutgoingMessage, SentMessage},
+        mesh::Message,
+        session::Attempt,
+        trace::TraceParent,
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec;
+use xxhash_rust::xxh3::xxh3_128;
+
+use self::{arrivals::Arrivals, dedup::Deduplication};
+use super::{
+    discarded::{Cause, Discards},
+    entry::QueuedMessage,
+    envelope,
+    topics::{self, subscriptions},
+};
+use crate::{
+    Write,
+    check::{check_count, check_length, check_name, check_range},
+    mesh::{
+        message::{
+            self, Parties,
+            record::{Body, ExternalContent, MessageRecord, PUBLICATIONS, describe_whole},
+        },
+        transaction::locate_error,
+    },
+    topology::address,
+};
+
+/// The circumstances of a call that sends.
+#[derive(Clone, Debug, Default)]
+pub struct SendContext {
+    /// The same in all attempts of the call, and different for every other call; see [`call_id`].
+    pub call_id: u128,
+    /// Milliseconds since 1970.
+    pub wall_ms: u64,
+    /// The mesh in which receivers are names of nodes. Empty: they are addresses.
+    pub mesh: String,
+    /// The span in which the sender is.
+    pub trace: Option<TraceContext>,
+    /// Whether the cluster has reached the feature level `MAIL`. Until then, plain messages are stored as every release does.
+    pub has_mail_level: bool,
+}
+
+/// A W3C trace context.
+#[derive(Clone, Debug)]
+pub struct TraceContext {
+    /// The header `traceparent`.
+    pub parent: TraceParent,
+    /// The header `tracestate`.
+    pub state: Option<String>,
+}
+
+/// The mail that one call sends, checked and with its ids.
+#[derive(Clone, Debug)]
+pub struct Outbox {
+    /// The name of the request's field, for errors.
+    field: &'static str,
+    context: SendContext,
+    mail: Vec<Prepared>,
+}
+
+/// Mail with its id, timestamp and expiry.
+#[derive(Clone, Debug)]
+struct Prepared {
+    mail: Mail,
+    /// Unique. It is the id, unless the sender has chosen another or forwards a message under its own.
+    generated_id: u128,
+    has_chosen_id: bool,
+}
+
+/// Identifies a call: by its position in its session if it has one, otherwise by a random number.
+pub fn call_id(attempt: Option<Attempt>, random: u128) -> u128 {
+    let Some(Attempt { session, sequence, request, .. }) = attempt else { return random };
+    xxh3_128(&codec::encode_payload(&[session, sequence, request.unwrap_or_default()]))
+}
+
+impl Outbox {
+    /// Prepares the mail in a field of a request. Errors: `InvalidArgument`.
+    #[doc(hidden)]
+    pub fn new(field: &'static str, mail: Vec<Mail>, context: SendContext) -> Result<Self> {
+        check_count(field, mail.len(), limits::MAILBOX_BATCH)?;
+        check_length("mesh", context.mesh.len(), limits::ID_BYTES)?;
+        let prepare = |(index, mail)| {
+            let generated_id = context.call_id.wrapping_add(index as u128);
+            Prepared::new(mail, generated_id, context.wall_ms).map_err(|error| locate_error(field, index, error))
+        };
+        let mail = mail.into_iter().enumerate().map(prepare).collect::<Result<_>>()?;
+        Ok(Self { field, context, mail })
+    }
+
+    /// Prepares the messages of a call that only sends. Errors: `InvalidArgument`.
+    pub fn of_send(messages: Vec<OutgoingMessage>, call_id: u128, wall_ms: u64) -> Result<Self> {
+        Self::of_plain("messages", messages, SendContext { call_id, wall_ms, ..SendContext::default() })
+    }
+
+    /// Prepares the messages that go with an acknowledgement. Errors: `InvalidArgument`.
+    pub fn of_ack(messages: Vec<OutgoingMessage>, call_id: u128, wall_ms: u64) -> Result<Self> {
+        Self::of_plain("send", messages, SendContext { call_id, wall_ms, ..SendContext::default() })
+    }
+
+    fn of_plain(field: &'static str, messages: Vec<OutgoingMessage>, context: SendContext) -> Result<Self> {
+        Self::new(field, messages.into_iter().map(Mail::from).collect(), context)
+    }
+
+    /// Notes that the cluster has reached the feature level `MAIL`.
+    #[doc(hidden)]
+    pub fn set_mail_level(&mut self) {
+        self.context.has_mail_level = true;
+    }
+
+    /// Whether the write needs the feature level `MAIL`.
+    #[doc(hidden)]
+    pub fn needs_mail_level(&self) -> bool {
+        self.mail.iter().any(|prepared| !prepared.mail.is_plain())
+    }
+
+    /// Whether a message has a deduplication key.
+    pub fn deduplicates(&self) -> bool {
+        self.mail.iter().any(|prepared| !prepared.mail.dedup_key.is_empty())
+    }
+
+    /// Whether there is a publication. If there is none and no message deduplicates, all attempts of the call have the same result.
+    #[doc(hidden)]
+    pub fn publishes(&self) -> bool {
+        self.mail.iter().any(Prepared::is_publication)
+    }
+
+    /// The write that stores the plain messages that are no duplicates, and what becomes of each message.
+    pub fn write(&self, view: &View) -> Result<(Write, Vec<SentMessage>)> {
+        let (write, receipts) = self.decide(view, &[], 0)?;
+        Ok((write, receipts.into_iter().map(Into::into).collect()))
+    }
+
+    /// What has become of the mail in an attempt whose result is not known, as far as the state still tells.
+    #[doc(hidden)]
+    pub fn receipts(&self, view: &View) -> Result<Vec<MailReceipt>> {
+        let mut deduplication = Deduplication::new(self.context.call_id);
+        let receipt = |Prepared { mail, .. }: &Prepared| {
+            let to = address::resolve(view, &self.context.mesh, &mail.message.to)?;
+            let earlier = deduplication.check(view, &mut Write::default(), mail, &to)?;
+            Ok(earlier.unwrap_or_else(|| SentMessage { id: mail.message.id.clone(), duplicate: false }).into())
+        };
+        self.mail.iter().map(receipt).collect()
+    }
+
+    /// The write that stores the mail, and what becomes of each item. `acknowledged`: the messages that the same transaction
+    /// deletes. `now_ms`: log time.
+    ///
+    /// Errors: `InvalidArgument`; `AlreadyExists` for the id of a message between other parties; `Refused` for too many subscribers.
+    pub(super) fn decide(
+        &self,
+        view: &View,
+        acknowledged: &[QueuedMessage],
+        now_ms: u64,
+    ) -> Result<(Write, Vec<MailReceipt>)> {
+        let mut sending = Sending {
+            view,
+            context: &self.context,
+            acknowledged,
+            write: Write::default(),
+            arrivals: Arrivals::new(view, now_ms, self.context.has_mail_level),
+            deduplication: Deduplication::new(self.context.call_id),
+            discards: Discards::default(),
+            forwarded: BTreeSet::new(),
+            copies: 0,
+        };
+        let mut receipts = Vec::with_capacity(self.mail.len());
+        for (index, prepared) in self.mail.iter().enumerate() {
+            receipts.push(sending.add(prepared).map_err(|error| locate_error(self.field, index, error))?);
+        }
+        let Sending { mut write, discards, .. } = sending;
+        write.guards.extend(self.publishes().then(|| subscriptions::guard(view)));
+        discards.add_to(view, &mut write)?;
+        Ok((write, receipts))
+    }
+}
+
+impl Prepared {
+    fn new(mut mail: Mail, generated_id: u128, wall_ms: u64) -> Result<Self> {
+        check(&mail)?;
+        let has_chosen_id = !mail.message.id.is_empty();
+        if !has_chosen_id {
+            let keeps_id = !mail.forwards.is_empty() && !mail.replaces_content;
+            mail.message.id = if keeps_id { mail.forwards.clone() } else { topics::id_text(generated_id) };
+        }
+        if mail.message.timestamp == 0 {
+            mail.message.timestamp = wall_ms.cast_signed();
+        }
+        if mail.ttl_ms > 0 {
+            mail.envelope.expires_at_ms = wall_ms.saturating_add(mail.ttl_ms);
+        }
+        envelope::complete(&mut mail.envelope, &mail.message.from);
+        Ok(Self { mail, generated_id, has_chosen_id })
+    }
+
+    fn is_publication(&self) -> bool {
+        !self.mail.envelope.subject.is_empty()
+    }
+}
+
+/// Errors: `InvalidArgument`.
+fn check(mail: &Mail) -> Result<()> {
+    let Mail { message, dedup_key, envelope, delay_ms, ttl_ms, forwards, replaces_content, .. } = mail;
+    let forbid =
+        |is_set: bool, field: &str, rule: &str| if is_set { Err(Error::invalid(field, "", rule)) } else { Ok(()) };
+    check_length("dedup_key", dedup_key.len(), limits::ID_BYTES)?;
+    check_length("id", message.id.len(), limits::ID_BYTES)?;
+    check_name("from", &message.from, limits::ID_BYTES)?;
+    if envelope.subject.is_empty() {
+        check_name("to", &message.to, limits::ID_BYTES)?;
+    } else {
+        forbid(!message.to.is_empty(), "to", "must be empty for a publication, which goes to its subscribers")?;
+        forbid(!message.id.is_empty(), "id", "must be empty for a publication; to avoid duplicates, set dedup_key")?;
+    }
+    message::check_inline(message)?;
+    check_range("delay_ms", *delay_ms, 0..=limits::DELAY_MAX_MS)?;
+    if forwards.is_empty() {
+        forbid(*replaces_content, "replaces_content", "may only be set for forwarded mail")?;
+        forbid(*ttl_ms > 0 && envelope.expires_at_ms > 0, "ttl_ms", "must not be set together with expires_at_ms")?;
+        return envelope::check(envelope);
+    }
+    forbid(*ttl_ms > 0, "ttl_ms", "must not be set, since forwarded mail keeps its expiry")?;
+    let is_content_ignored = !replaces_content && !message.content.is_empty();
+    forbid(is_content_ignored, "content", "must be empty for forwarded mail, unless replaces_content is set")?;
+    envelope::check_for_forwarding(envelope)
+}
+
+/// A write that is being made of an outbox.
+struct Sending<'a> {
+    view: &'a View,
+    context: &'a SendContext,
+    acknowledged: &'a [QueuedMessage],
+    write: Write,
+    arrivals: Arrivals<'a>,
+    deduplication: Deduplication,
+    discards: Discards,
+    /// The messages whose content was passed on.
+    forwarded: BTreeSet<&'a Key>,
+    /// The number of copies of publications so far.
+    copies: usize,
+}
+
+impl Sending<'_> {
+    fn add(&mut self, prepared: &Prepared) -> Result<MailReceipt> {
+        let Prepared { mail, has_chosen_id, .. } = prepared;
+        let Message { id, from, to, content, timestamp, .. } = &mail.message;
+        let to = address::resolve(self.view, &self.context.mesh, to)?;
+        if let Some(earlier) = self.deduplication.check(self.view, &mut self.write, mail, &to)? {
+            return Ok(earlier.into());
+        }
+        let body = Body::Inline(content.clone());
+        let mut record =
+            MessageRecord { from: from.clone(), to, timestamp: *timestamp, body, envelope: mail.envelope.clone() };
+        if !mail.forwards.is_empty() {
+            self.continue_forwarded(mail, &mut record)?;
+        }
+        if let Some(trace) = self.context.trace.as_ref().filter(|_| self.context.has_mail_level) {
+            envelope::add_trace(&mut record.envelope, trace);
+        }
+        if prepared.is_publication() {
+            return self.publish(prepared, record);
+        }
+        let key = message::key(id)?;
+        if *has_chosen_id {
+            self.check_may_overwrite(&key, id, from)?;
+        }
+        let envelope = record.envelope.clone();
+        self.arrivals.add(&mut self.write, key, record, &envelope, mail.delay_ms)?;
+        Ok(SentMessage { id: id.clone(), duplicate: false }.into())
+    }
+
+    /// Gives a message the envelope and the content of the one that it forwards. Errors: `InvalidArgument`.
+    fn continue_forwarded(&mut self, mail: &Mail, record: &mut MessageRecord) -> Result<()> {
+        let invalid = |rule| Error::invalid("forwards", &mail.forwards, rule);
+        let key = message::TABLE.scope().key(mail.forwards.as_bytes());
+        let received = self.acknowledged.iter().find(|message| message.key == key);
+        let received = received.ok_or_else(|| invalid("must be the id of one of the request's claims"))?;
+        let original = MessageRecord::read(self.view, &received.key, &received.record)?;
+        record.envelope = envelope::forward(original.envelope, &original.from, &mail.envelope)?;
+        if !mail.replaces_content {
+            if !self.forwarded.insert(&received.key) {
+                return Err(invalid("must not be forwarded twice with its content; publish it to reach many"));
+            }
+            record.body = original.body;
+        }
+        Ok(())
+    }
+
+    /// Checks that a message with this id, if there is one, is the sender's own business. Errors: `AlreadyExists`.
+    fn check_may_overwrite(&mut self, key: &Key, id: &str, sender: &str) -> Result<()> {
+        if self.acknowledged.iter().any(|message| message.key == *key) {
+            return Ok(());
+        }
+        let existing = self.view.record(key)?;
+        let parties = existing.as_ref().and_then(|record| Parties::of(&record.entries));
+        if parties.is_some_and(|Parties { from, to }| from != sender && to != sender) {
+            return Err(Error::AlreadyExists { kind: kind::MESSAGE, name: id.into() });
+        }
+        self.write.guards.push(Compare::written_at(key.clone(), existing.map_or(0, |record| record.mod_revision)));
+        Ok(())
+    }
+
+    /// Stores a publication, and a copy for each subscriber that has capacity. Errors: `Refused` if there are too many.
+    fn publish(
+        &mut self,
+        Prepared { mail, generated_id, .. }: &Prepared,
+        shared: MessageRecord,
+    ) -> Result<MailReceipt> {
+        let subject = &shared.envelope.subject;
+        let subscribers = subscriptions::subscribers(self.view, subject)?;
+        self.copies += subscribers.len();
+        if self.copies > limits::PUBLISHED_COPIES {
+            return Err(Error::Refused(format!(
+                "with the subscribers of {subject}, the request would send more than {} messages; publish fewer at once",
+                limits::PUBLISHED_COPIES
+            )));
+        }
+        let content = ExternalContent::new(*generated_id, describe_whole(&mail.message.content));
+        let mut receipt = MailReceipt::from(SentMessage { id: mail.message.id.clone(), duplicate: false });
+        for (mailbox, max_pending) in subscribers {
+            if !self.arrivals.has_capacity(&mailbox, max_pending)? {
+                self.discards.count(Cause::Missed, &mailbox);
+                receipt.missed += 1;
+                continue;
+            }
+            let key = message::key(&format!("{}-{}", receipt.id, receipt.subscribers))?;
+            let copy = MessageRecord {
+                from: shared.from.clone(),
+                to: mailbox,
+                timestamp: shared.timestamp,
+                body: Body::Published(content),
+                envelope: Envelope::default(),
+            };
+            self.arrivals.add(&mut self.write, key, copy, &shared.envelope, mail.delay_ms)?;
+            receipt.subscribers += 1;
+        }
+        if receipt.subscribers > 0 {
+            let put = Put::value(shared.encode());
+            self.write.transaction.then.push(Operation::Put { key: PUBLICATIONS.key(&content.id), put });
+        }
+        Ok(receipt)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Pairs;
+
+    #[test]
+    fn a_deduplication_key_has_exactly_these_bytes() {
+        let message = OutgoingMessage::new("f", "t", "").with_id("i").with_dedup_key("k");
+        let (write, _) = Outbox::of_send(vec![message], 7, 1).unwrap().write(&Pairs::default().view(1)).unwrap();
+        let Some(Operation::Put { key, put }) = write.transaction.then.first() else { panic!("{write:?}") };
+        assert_eq!(key.as_bytes().as_ref(), b"\x1D\0\0\0\0t\0\x01f\0\x01k");
+        assert_eq!((codec::kind(&put.value), put.ttl_ms), (Some(83), Some(120_000)));
+        assert_eq!(put.value.slice(codec::HEADER_BYTES..).as_ref(), b"\x01i\x07");
+    }
+}

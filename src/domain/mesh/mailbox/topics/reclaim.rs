@@ -1,0 +1,127 @@
+//! Deletes the publications of which no copy is left. Copies are made only together with their publication, so none can appear.
+
+use meshstore_api::{
+    Result,
+    model::{
+        Key,
+        key::prefix_end,
+        transaction::{Operation, Transaction},
+    },
+};
+use meshstore_core::{
+    View,
+    sweep::{Step, Sweep, SweepContext},
+};
+
+use crate::{
+    list::successor,
+    mesh::{
+        mailbox::BATCH_BYTES,
+        message::{
+            self,
+            record::{Body, MessageRecord, PUBLICATIONS},
+        },
+    },
+};
+
+/// The shortest pause between two passes, in milliseconds. A publication stays for at least this long, so that watchers see it.
+const PAUSE_MS: u64 = 2_000;
+/// The pause is a millisecond longer for each so many publications that are still in use.
+const PUBLICATIONS_PER_PAUSE_MS: u64 = 10;
+/// How many publications a step examines.
+const STEP_PUBLICATIONS: usize = 512;
+/// How many are read at once.
+const READ_BATCH: usize = 8;
+
+/// Garbage collection of publications.
+#[derive(Debug, Default)]
+pub struct ReclaimPublications {
+    /// The first key that was not examined yet.
+    from: Vec<u8>,
+    is_in_pass: bool,
+    /// The revision at which the previous pass ended. Later publications stay.
+    old_revision: u64,
+    /// The last change of any message when the last pass began.
+    last_change: u64,
+    /// Whether that pass kept a publication only because it was recent.
+    has_kept_recent: bool,
+    /// How many publications with copies this pass has seen.
+    in_use: u64,
+}
+
+impl Sweep for ReclaimPublications {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        if !self.is_in_pass {
+            let last_change = (context.account)(message::TABLE.scope()).last_revision;
+            let is_settled = last_change == self.last_change && !self.has_kept_recent;
+            if is_settled || (context.account)(PUBLICATIONS).count == 0 {
+                return Ok(Step::Rest(PAUSE_MS));
+            }
+            self.last_change = last_change;
+            self.has_kept_recent = false;
+        }
+        let view = (context.view)()?;
+        let step = self.examine(&view, self.old_revision)?;
+        self.is_in_pass = !matches!(step, Step::Rest(_));
+        if !self.is_in_pass {
+            self.old_revision = view.revision();
+        }
+        Ok(step)
+    }
+
+    fn begin_anew(&mut self) {
+        *self = Self::default();
+    }
+}
+
+impl ReclaimPublications {
+    /// Examines the next publications, and deletes the unused ones up to a revision. It rests once it has seen all.
+    pub(crate) fn examine(&mut self, view: &View, until_revision: u64) -> Result<Step> {
+        let first = self.from.clone();
+        let mut deletions = Vec::new();
+        let mut examined = 0;
+        let mut bytes = 0;
+        while examined < STEP_PUBLICATIONS && bytes < BATCH_BYTES {
+            let publications = view.records(PUBLICATIONS, &self.from, None, READ_BATCH)?;
+            if publications.is_empty() {
+                break;
+            }
+            for (key, record) in publications {
+                self.from = successor(&key.user_bytes());
+                examined += 1;
+                bytes += record.value.len();
+                if record.mod_revision > until_revision {
+                    self.has_kept_recent = true;
+                } else if has_copies(view, &key)? {
+                    self.in_use += 1;
+                } else {
+                    deletions.push(Operation::Delete { key });
+                }
+            }
+        }
+        if examined == 0 {
+            self.from.clear();
+            return Ok(Step::Rest(PAUSE_MS + std::mem::take(&mut self.in_use) / PUBLICATIONS_PER_PAUSE_MS));
+        }
+        if deletions.is_empty() {
+            return Ok(Step::Next);
+        }
+        // The same range is examined again, since an erasure must not pass a deletion that has failed.
+        self.from = first;
+        Ok(Step::Propose(Vec::new(), Transaction::blind(deletions)))
+    }
+}
+
+fn has_copies(view: &View, publication: &Key) -> Result<bool> {
+    let Ok(id) = publication.user_bytes().as_ref().try_into() else { return Ok(false) };
+    let mut start = super::id_text(u128::from_be_bytes(id)).into_bytes();
+    let end = prefix_end(&start);
+    // The id of a copy may have gone to a message with content of its own, as it does when the copy is forwarded.
+    while let Some((key, record)) = view.records(message::TABLE.scope(), &start, end.as_deref(), 1)?.pop() {
+        if matches!(MessageRecord::decode(view, &key, &record)?.body, Body::Published(_)) {
+            return Ok(true);
+        }
+        start = successor(&key.user_bytes());
+    }
+    Ok(false)
+}

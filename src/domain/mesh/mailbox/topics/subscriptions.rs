@@ -1,0 +1,308 @@
+//! Subscriptions, and finding those that match a subject.
+//!
+//! Their keys begin with the pattern, so the keyspace is a trie of tokens. A publication walks it along its own tokens and the
+//! wildcards, and never reads a subscription that does not match.
+
+use std::collections::BTreeMap;
+
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    limits,
+    model::{
+        Key, Record, ScopeId,
+        key::prefix_end,
+        keyspace::{self, INDEX_SUBSCRIPTION_MAILBOX},
+        kind,
+        mail::Subscription,
+        mesh::{Page, PageRequest},
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec;
+use serde::{Deserialize, Serialize};
+
+use super::subject::{self, ANY_REST, ANY_TOKEN, SEPARATOR};
+use crate::{
+    Write, lease,
+    list::{Pager, Range},
+    mesh::{
+        mailbox::{check_mailbox, entry},
+        message::{self, index},
+    },
+    topology::mail_moves::{self, MailMove, PendingMove},
+};
+
+const SCOPE: ScopeId = ScopeId::new(keyspace::SUBSCRIPTIONS, keyspace::NO_SCOPE);
+/// Ends the pattern in a key. No pattern contains it.
+const END_OF_PATTERN: char = '\0';
+
+/// The value of a subscription. Frozen.
+#[derive(Serialize, Deserialize)]
+struct StoredSubscription {
+    max_pending: u64,
+    /// The revision since which the subscriber has had this mailbox, if a move has brought it there; otherwise 0.
+    moved_at: u64,
+}
+
+/// A subscription that was read.
+struct Found {
+    key: Key,
+    subscription: Subscription,
+    /// The revision since which the subscriber has had this mailbox.
+    since: u64,
+}
+
+impl Found {
+    fn decode(view: &View, key: Key, record: &Record) -> Result<Self> {
+        let damaged = || view.fault(Fault::new("a subscription is damaged"));
+        let name = String::from_utf8(key.user_bytes().into()).map_err(|_| damaged())?;
+        let (subject, mailbox) = name.split_once(END_OF_PATTERN).ok_or_else(damaged)?;
+        let StoredSubscription { max_pending, moved_at } =
+            codec::decode_payload(&record.value).map_err(|_| damaged())?;
+        let subscription = Subscription::new(mailbox, subject)
+            .with_max_pending(max_pending)
+            .with_lease(lease::of_record(record).unwrap_or_default());
+        Ok(Self { key, subscription, since: if moved_at == 0 { record.mod_revision } else { moved_at } })
+    }
+
+    fn read(view: &View, key: Key) -> Result<Self> {
+        let record = message::indexed(view, &key)?;
+        Self::decode(view, key, &record)
+    }
+
+    /// The mailbox in which its mail belongs once these moves are finished; `None` if its node was removed.
+    fn mailbox_after(self, moves: &[PendingMove]) -> Option<String> {
+        let mut mailbox = self.subscription.mailbox;
+        for pending in moves.iter().filter(|pending| self.subscription.lease == 0 && self.since <= pending.revision) {
+            match &pending.action {
+                MailMove::Rename { from, to } if *from == mailbox => mailbox.clone_from(to),
+                MailMove::Abandon { address, .. } if *address == mailbox => return None,
+                _ => {}
+            }
+        }
+        Some(mailbox)
+    }
+}
+
+fn key(mailbox: &str, pattern: &str) -> Key {
+    SCOPE.key(format!("{pattern}{END_OF_PATTERN}{mailbox}").as_bytes())
+}
+
+fn put(subscription: &Subscription, moved_at: u64) -> Operation {
+    let Subscription { mailbox, subject, lease, max_pending, .. } = subscription;
+    let put = Put {
+        entries: vec![index::plain_entry(INDEX_SUBSCRIPTION_MAILBOX, index::names_key(&[mailbox]))],
+        references: (*lease != 0).then(|| lease::reference(*lease)).into_iter().collect(),
+        ..Put::value(codec::encode_payload(&StoredSubscription { max_pending: *max_pending, moved_at }))
+    };
+    Operation::Put { key: key(mailbox, subject), put }
+}
+
+/// Guards that no subscription has changed since a view. That includes those which the view does not have.
+pub(in crate::mesh::mailbox) fn guard(view: &View) -> Compare {
+    Compare::unchanged_since(SCOPE, view.revision())
+}
+
+/// Checks a subscription. Errors: `InvalidArgument`.
+pub fn check(subscription: &Subscription) -> Result<()> {
+    check_mailbox(&subscription.mailbox)?;
+    subject::check_pattern("subject", &subscription.subject)
+}
+
+/// Creates or replaces a subscription. Errors: `InvalidArgument`; `NotFound` for the lease; `Refused` if there are too many.
+pub fn subscribe(view: &View, subscription: &Subscription) -> Result<Write> {
+    check(subscription)?;
+    let Subscription { mailbox, subject, lease, .. } = subscription;
+    let own_key = key(mailbox, subject);
+    let check_limit = |owner: String, existing: Vec<Key>| {
+        if existing.iter().filter(|key| **key != own_key).count() < limits::SUBSCRIPTIONS {
+            return Ok(());
+        }
+        let max = limits::SUBSCRIPTIONS;
+        Err(Error::Refused(format!("{owner} has {max} subscriptions, which is the limit; end one, or use wildcards")))
+    };
+    check_limit(format!("the mailbox {mailbox}"), keys_of(view, mailbox)?)?;
+    // Many engines subscribe at once. Guarding the counts would make them race, so concurrent calls may exceed the limit.
+    let mut write = Write::always(vec![put(subscription, 0)]);
+    if *lease != 0 {
+        lease::check_exists(view, *lease)?;
+        let of_lease = view.referrers_in(&lease::reference(*lease).key, SCOPE, None, limits::SUBSCRIPTIONS + 1)?;
+        check_limit(format!("lease {lease}"), of_lease)?;
+        write.guards.push(lease::exists_guard(*lease));
+    }
+    Ok(write)
+}
+
+/// Ends a subscription; `NotFound` if there is none. Errors: `InvalidArgument`.
+pub fn unsubscribe(mailbox: &str, pattern: &str) -> Result<Write> {
+    check(&Subscription::new(mailbox, pattern))?;
+    let key = key(mailbox, pattern);
+    let missing = Error::NotFound { kind: kind::SUBSCRIPTION, name: format!("{pattern} of {mailbox}") };
+    Ok(Write::if_exists(key.clone(), vec![Operation::Delete { key }], missing))
+}
+
+fn keys_of(view: &View, mailbox: &str) -> Result<Vec<Key>> {
+    let entries = entry::read(view, INDEX_SUBSCRIPTION_MAILBOX, &index::mailbox(mailbox), 2 * limits::SUBSCRIPTIONS)?;
+    Ok(entries.into_iter().map(|found| found.record_key).collect())
+}
+
+/// Adds to a write that the durable subscriptions which a mailbox had at a revision go to another one, or end.
+pub(in crate::mesh::mailbox) fn hand_over(
+    view: &View,
+    write: &mut Write,
+    from: &str,
+    to: Option<&str>,
+    revision: u64,
+) -> Result<()> {
+    for key in keys_of(view, from)? {
+        let record = message::indexed(view, &key)?;
+        let Found { key, mut subscription, since } = Found::decode(view, key, &record)?;
+        if subscription.lease != 0 || since > revision {
+            continue;
+        }
+        write.guards.push(Compare::written_at(key.clone(), record.mod_revision));
+        write.transaction.then.push(Operation::Delete { key });
+        if let Some(to) = to {
+            subscription.mailbox = to.into();
+            write.transaction.then.push(put(&subscription, revision));
+        }
+    }
+    Ok(())
+}
+
+/// The mailboxes that subscribe to a subject, each with the number of messages at which it misses publications. It may stop once it
+/// has found more than a publication may reach.
+pub(in crate::mesh::mailbox) fn subscribers(view: &View, subject: &str) -> Result<BTreeMap<String, u64>> {
+    let moves = mail_moves::pending(view)?;
+    let mut subscribers = BTreeMap::new();
+    for pattern in candidate_patterns(view, subject)? {
+        for (key, record) in with_prefix(view, &format!("{pattern}{END_OF_PATTERN}"), limits::PUBLISHED_COPIES + 1)? {
+            let found = Found::decode(view, key, &record)?;
+            let max_pending = match found.subscription.max_pending {
+                0 => limits::SUBSCRIPTION_PENDING_DEFAULT,
+                max_pending => max_pending,
+            };
+            if let Some(mailbox) = found.mailbox_after(&moves) {
+                let greatest = subscribers.entry(mailbox).or_default();
+                *greatest = max_pending.max(*greatest);
+            }
+        }
+        if subscribers.len() > limits::PUBLISHED_COPIES {
+            break;
+        }
+    }
+    Ok(subscribers)
+}
+
+/// The patterns that match a subject, without those whose beginning no subscription has.
+fn candidate_patterns(view: &View, subject: &str) -> Result<Vec<String>> {
+    let mut patterns = Vec::new();
+    let mut prefixes = vec![String::new()];
+    let mut tokens = subject.split(SEPARATOR).peekable();
+    while let Some(token) = tokens.next() {
+        for prefix in std::mem::take(&mut prefixes) {
+            patterns.push(format!("{prefix}{ANY_REST}"));
+            for next in [token, ANY_TOKEN] {
+                if tokens.peek().is_none() {
+                    patterns.push(format!("{prefix}{next}"));
+                    continue;
+                }
+                let longer = format!("{prefix}{next}{SEPARATOR}");
+                if !with_prefix(view, &longer, 1)?.is_empty() {
+                    prefixes.push(longer);
+                }
+            }
+        }
+    }
+    Ok(patterns)
+}
+
+fn with_prefix(view: &View, prefix: &str, limit: usize) -> Result<Vec<(Key, Record)>> {
+    view.records_without_entries(SCOPE, prefix.as_bytes(), prefix_end(prefix.as_bytes()).as_deref(), limit)
+}
+
+/// A request for a page of subscriptions, ordered by mailbox and subject.
+#[derive(Debug)]
+pub struct List {
+    pager: Pager,
+}
+
+/// Requests a page of the subscriptions of a mailbox; of all mailboxes if the name is empty. Errors: `InvalidArgument`.
+pub fn list(mailbox: &str, page: &PageRequest) -> Result<List> {
+    let range = if mailbox.is_empty() {
+        Range { start: Vec::new(), end: None }
+    } else {
+        check_mailbox(mailbox)?;
+        index::mailbox(mailbox)
+    };
+    Ok(List { pager: Pager::open(keyspace::SUBSCRIPTIONS, &mailbox, range, page)? })
+}
+
+impl List {
+    /// The revision at which the page must be read, if it continues a list; `None` for the first page.
+    pub fn revision(&self) -> Option<u64> {
+        self.pager.revision()
+    }
+
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    pub fn read(&self, view: &View) -> Result<Page<Subscription>> {
+        let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
+            let entries = view.entries(INDEX_SUBSCRIPTION_MAILBOX, start, end, limit)?;
+            Ok(entries.into_iter().map(|found| (found.position, found.record_key)).collect())
+        };
+        self.pager.read(view, fetch, |_, key: Key| {
+            let Found { key, subscription, .. } = Found::read(view, key)?;
+            Ok((subscription, key.as_bytes().len()))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::testing::Pairs;
+
+    #[test]
+    fn a_subscription_has_exactly_these_bytes() {
+        let Operation::Put { key, put } = put(&Subscription::new("m", "a.*").with_max_pending(7), 9) else { panic!() };
+        assert_eq!((key.as_bytes().as_ref(), put.value.as_ref()), (&b"\x55\0\0\0\0a.*\0m"[..], &[7, 9][..]));
+        assert_eq!((put.entries[0].scope, put.entries[0].key.as_ref()), (12, &b"m\0\x01"[..]));
+    }
+
+    fn matches(pattern: &[&str], subject: &[&str]) -> bool {
+        match (pattern, subject) {
+            ([], []) | ([">"], [_, ..]) => true,
+            ([first, pattern @ ..], [token, subject @ ..]) => {
+                (*first == "*" || first == token) && matches(pattern, subject)
+            }
+            _ => false,
+        }
+    }
+
+    fn tokens(choices: &'static [&'static str]) -> impl Strategy<Value = Vec<&'static str>> {
+        prop::collection::vec(prop::sample::select(choices), 1..4)
+    }
+
+    proptest! {
+        #[test]
+        fn exactly_the_matching_subscriptions_are_found(
+            patterns in prop::collection::vec((0..4u8, tokens(&["a", "ab", "b", "*", ">"])), 0..16),
+            subject in tokens(&["a", "ab", "b"]),
+        ) {
+            let mut pairs = Pairs::default();
+            let mut expected = std::collections::BTreeSet::new();
+            for (mailbox, pattern) in patterns {
+                let subscription = Subscription::new(mailbox.to_string(), pattern.join("."));
+                let Ok(write) = subscribe(&pairs.view(1), &subscription) else { continue };
+                pairs.put(write);
+                expected.extend(matches(&pattern, &subject).then_some(subscription.mailbox));
+            }
+            let found = subscribers(&pairs.view(1), &subject.join(".")).unwrap();
+            prop_assert!(found.keys().eq(&expected), "{found:?} instead of {expected:?}");
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The address of a node: the name of its mailbox, state, presence and grants, which is unique among all meshes.
+//!
+//! It is the node's name, unless another node has that as its address; then it is `MESH/NAME`. It is chosen when the node is created
+//! or renamed, and is kept as the key of its unique entry. So a node keeps its address when its namesake is removed, and never
+//! inherits a mailbox.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        keyspace::UNIQUE_NODE_NAME,
+        mail::qualified_address,
+        topology::{Edit, Item, Node},
+    },
+};
+use meshstore_core::View;
+
+use super::{Draft, item, read};
+
+/// A node whose address a change of the topology may affect.
+pub(super) struct Addressed {
+    pub(super) id: String,
+    /// `None` for a new node.
+    pub(super) before: Option<String>,
+    /// `None` for a node that is removed.
+    pub(super) after: Option<String>,
+    /// The node, if only the name of its mesh changes, so that it is not among the edits.
+    pub(super) unedited: Option<Node>,
+}
+
+/// A node that needs a new address.
+struct Unaddressed {
+    node: Node,
+    /// False if only its mesh is renamed: its address stays qualified.
+    may_use_name: bool,
+}
+
+/// The address that `name` stands for in a mesh. Without such a mesh or node, that is the name itself.
+pub(crate) fn resolve(view: &View, mesh: &str, name: &str) -> Result<String> {
+    if mesh.is_empty() || name.is_empty() {
+        return Ok(name.into());
+    }
+    let qualified = qualified_address(mesh, name);
+    // A node of another mesh may have this very text as its name.
+    let is_qualified = read::node_at(view, &qualified)?.is_some_and(|node| node.value.name == name);
+    Ok(if is_qualified { qualified } else { name.into() })
+}
+
+/// The address of a node, if it exists.
+fn stored(view: &View, node_id: &str) -> Result<Option<String>> {
+    let entries = view.record(&item::key(node_id))?.map(|record| record.entries).unwrap_or_default();
+    let entry = entries.iter().find(|entry| entry.unique && entry.scope == UNIQUE_NODE_NAME);
+    Ok(entry.map(|entry| String::from_utf8_lossy(&entry.key).into_owned()))
+}
+
+/// The addresses of the nodes that edits affect, by their ids. Errors: `Refused` if no address is left for one.
+pub(super) fn assign(view: &View, draft: &Draft<'_>, edits: &[Edit]) -> Result<BTreeMap<String, Addressed>> {
+    let mut affected = BTreeMap::new();
+    let mut unaddressed = BTreeMap::new();
+    for Edit { before, after } in edits {
+        let Some(Item::Node(Node { id, .. })) = after.as_ref().or(before.as_ref()) else { continue };
+        let address = stored(view, id)?;
+        let keeps_name = before.as_ref().map(Item::name) == after.as_ref().map(Item::name);
+        if let (false, Some(Item::Node(node))) = (keeps_name, after) {
+            unaddressed.insert(id.clone(), Unaddressed { node: node.clone(), may_use_name: true });
+        }
+        let after = address.clone().filter(|_| keeps_name);
+        affected.insert(id.clone(), Addressed { id: id.clone(), before: address, after, unedited: None });
+    }
+    for edit in edits {
+        let (Some(Item::Mesh(before)), Some(Item::Mesh(mesh))) = (&edit.before, &edit.after) else { continue };
+        if before.name == mesh.name {
+            continue;
+        }
+        for node in draft.nodes_of(&mesh.id)? {
+            let address = stored(view, &node.id)?;
+            if unaddressed.contains_key(&node.id) || address.as_ref() == Some(&node.name) {
+                continue;
+            }
+            let unedited =
+                Addressed { id: node.id.clone(), before: address, after: None, unedited: Some(node.clone()) };
+            affected.entry(node.id.clone()).or_insert(unedited).after = None;
+            unaddressed.insert(node.id.clone(), Unaddressed { node, may_use_name: false });
+        }
+    }
+    let released = affected.values().filter(|node| node.after.is_none());
+    let mut space = AddressSpace {
+        view,
+        released: released.filter_map(|node| node.before.clone()).collect(),
+        taken: BTreeSet::new(),
+    };
+    for (id, Unaddressed { node, may_use_name }) in unaddressed {
+        let address = match may_use_name && space.take(&node.name)? {
+            true => node.name,
+            false => space.take_qualified(&draft.mesh(&node.mesh_id)?.name, &node.name)?,
+        };
+        affected.entry(id).and_modify(|affected| affected.after = Some(address));
+    }
+    Ok(affected)
+}
+
+/// The addresses that are in use, with the changes so far.
+struct AddressSpace<'v> {
+    view: &'v View,
+    released: BTreeSet<String>,
+    taken: BTreeSet<String>,
+}
+
+impl AddressSpace<'_> {
+    /// Takes an address if it is free. Returns whether it was.
+    fn take(&mut self, address: &str) -> Result<bool> {
+        let was_free =
+            self.released.contains(address) || self.view.owner(UNIQUE_NODE_NAME, address.as_bytes())?.is_none();
+        Ok(was_free && self.taken.insert(address.into()))
+    }
+
+    /// Errors: `Refused`.
+    fn take_qualified(&mut self, mesh: &str, name: &str) -> Result<String> {
+        let address = qualified_address(mesh, name);
+        let problem = if address.len() > limits::ID_BYTES {
+            format!("is longer than {} bytes", limits::ID_BYTES)
+        } else if self.take(&address)? {
+            return Ok(address);
+        } else {
+            "is taken as well".into()
+        };
+        Err(Error::Refused(format!(
+            "a node of another mesh has the name {name:?}, and the address {address:?} {problem}; choose another name"
+        )))
+    }
+}

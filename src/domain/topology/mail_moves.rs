@@ -1,0 +1,91 @@
+//! Records what must happen to the mail of nodes that a change renames, removes or restores.
+//!
+//! A mailbox can be too large for the transaction of the change. So that only stores a *move*, under its own revision. The messages
+//! up to that revision are the node's, and the mailbox layer takes care of them afterwards.
+
+use std::collections::BTreeSet;
+
+use meshstore_api::{
+    Result,
+    error::Fault,
+    model::{
+        Key, ScopeId, keyspace,
+        topology::Cause,
+        transaction::{Operation, Put},
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec;
+use serde::{Deserialize, Serialize};
+
+use super::address::Addressed;
+
+const SCOPE: ScopeId = ScopeId::new(keyspace::MAIL_MOVES, keyspace::NO_SCOPE);
+
+/// What happens to the mail of a node. Frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum MailMove {
+    /// It goes to the node's new address.
+    Rename { from: String, to: String },
+    /// It becomes dead letters, since the node is removed.
+    Abandon { address: String, node_id: String },
+    /// These dead letters are ready again, since a rollback has restored the node.
+    Restore { address: String, node_id: String },
+}
+
+/// A move that is not finished.
+pub(crate) struct PendingMove {
+    pub(crate) key: Key,
+    /// The revision of the change.
+    pub(crate) revision: u64,
+    pub(crate) action: MailMove,
+}
+
+/// The operations that store the moves of a change, in the order in which they must be carried out.
+pub(super) fn record<'a>(nodes: impl Iterator<Item = &'a Addressed> + Clone, cause: &Cause) -> Vec<Operation> {
+    let is_rollback = matches!(cause, Cause::Rollback(_) | Cause::Unconfirmed(_));
+    let changed = nodes.filter(|node| node.before != node.after);
+    let released: BTreeSet<&String> = changed.clone().filter_map(|node| node.before.as_ref()).collect();
+    // Every mailbox is emptied before another's mail comes in. Where addresses are swapped, mail waits under the id of its node.
+    let mut departures = Vec::new();
+    let mut arrivals = Vec::new();
+    for Addressed { id, before, after, .. } in changed {
+        match (before.clone(), after.clone()) {
+            (Some(from), Some(to)) if released.contains(&to) => {
+                departures.push(MailMove::Rename { from, to: id.clone() });
+                arrivals.push(MailMove::Rename { from: id.clone(), to });
+            }
+            (Some(from), Some(to)) => departures.push(MailMove::Rename { from, to }),
+            (Some(address), None) => departures.push(MailMove::Abandon { address, node_id: id.clone() }),
+            (None, Some(address)) if is_rollback => arrivals.push(MailMove::Restore { address, node_id: id.clone() }),
+            (None, _) => {}
+        }
+    }
+    let put =
+        |action| Operation::PutStamped { prefix: SCOPE.key(&[]), put: Put::value(codec::encode_payload(&action)) };
+    departures.into_iter().chain(arrivals).map(put).collect()
+}
+
+/// All moves that are not finished, the oldest first.
+pub(crate) fn pending(view: &View) -> Result<Vec<PendingMove>> {
+    let damaged = |error| view.fault(Fault::new(format!("a move of mail is damaged: {error}")));
+    let mut moves = Vec::new();
+    for (key, record) in view.records(SCOPE, &[], None, usize::MAX)? {
+        let action = codec::decode_payload(&record.value).map_err(damaged)?;
+        moves.push(PendingMove { key, revision: record.mod_revision, action });
+    }
+    Ok(moves)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moves_have_exactly_these_bytes() {
+        let bytes = |action: MailMove| codec::encode_payload(&action);
+        assert_eq!(bytes(MailMove::Rename { from: "a".into(), to: "b".into() }), b"\0\x01a\x01b");
+        assert_eq!(bytes(MailMove::Abandon { address: "a".into(), node_id: "n".into() }), b"\x01\x01a\x01n");
+        assert_eq!(bytes(MailMove::Restore { address: "a".into(), node_id: "n".into() }), b"\x02\x01a\x01n");
+    }
+}

@@ -234,6 +234,7 @@ impl Builder {
             jitter: Jitter::new(self.seed),
             trace_ids: Jitter::new(self.seed.map(u64::reverse_bits)),
             failed_writes: Default::default(),
+            cleanups: Default::default(),
             exactly_once: self.exactly_once,
             strict_namespaces: self.strict_namespaces,
             deadline: self.deadline,

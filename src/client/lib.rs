@@ -9,6 +9,7 @@
 //! | key-value code that runs on any backend | [`storage`] | `storage/` |
 //! | JSON documents | [`Client::broker`], [`Documents`], [`Client::migrations`] | `documents/` |
 //! | the records of a mesh | [`Messages`], [`State`], [`NodeStates`], [`Routes`], [`Config`], [`Topology`] | `mesh/` |
+//! | work queues, topics | [`Client::mailbox`], [`mailbox`] | `mesh/mailbox/` |
 //! | presence, link reports, paths | [`Client::presence`], [`Paths`] | `mesh/` |
 //! | transactions, compare-and-set | [`transaction`], [`Client::commit`] | `transaction/` |
 //! | watches (change streams) | [`Client::watch`] | `watch/` |
@@ -29,6 +30,7 @@ pub mod transaction;
 
 mod admin;
 mod builder;
+mod cleanups;
 mod compat;
 mod coordination;
 mod credentials;
@@ -460,15 +462,18 @@ impl Client {
 
     /// Closes the session now, instead of letting it expire. The client can still be used: its next write opens a new session.
     ///
+    /// It also waits, up to the deadline, until cancelled receives and dropped consumers have given their messages back. So call it
+    /// before the process exits.
+    ///
     /// Errors: as for [any call](crate::Client#errors); the session then expires on its own.
     pub async fn close_session(&self) -> Result<()> {
-        match self.shared.session.take() {
-            None => Ok(()),
-            Some(session) => {
-                let request = v1::CloseSessionRequest { session };
-                self.outside().call(Preference::Leader, request).await.map(drop)
-            }
-        }
+        let cleanups = tokio::time::timeout(self.deadline, self.shared.cleanups.finished());
+        let close = async {
+            let Some(session) = self.shared.session.take() else { return Ok(()) };
+            self.outside().call(Preference::Leader, v1::CloseSessionRequest { session }).await.map(drop)
+        };
+        let (_, closed) = tokio::join!(cleanups, close);
+        closed
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::{
     Client, builder,
+    cleanups::Cleanups,
     coordination::clock,
     credentials::CredentialProvider,
     transport::{backoff, endpoints::Endpoints, session::Session},
@@ -34,6 +35,7 @@ pub(crate) struct Shared {
     /// Generates the trace ids of calls. Separate from `jitter`, so that ids do not change the waits that follow from a seed.
     pub(crate) trace_ids: backoff::Jitter,
     pub(crate) failed_writes: crate::transaction::FailedWrites,
+    pub(crate) cleanups: Cleanups,
     pub(crate) exactly_once: bool,
     pub(crate) strict_namespaces: bool,
     pub(crate) deadline: Duration,

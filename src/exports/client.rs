@@ -40,6 +40,7 @@
 //! | key-value code that runs on any backend | [`contract`](crate::contract) |
 //! | JSON documents | [`Client::broker`], [`Documents`], [`Client::migrations`] |
 //! | the records of a mesh | [`Messages`], [`State`], [`NodeStates`], [`Routes`], [`Config`], [`Topology`] |
+//! | work queues, topics | [`Client::mailbox`], [`mailbox`] |
 //! | presence, link reports, paths | [`Client::presence`], [`Paths`] |
 //! | transactions, compare-and-set | [`transaction`], [`Client::commit`] |
 //! | watches (change streams) | [`Client::watch`] |
@@ -131,10 +132,19 @@ pub mod mailbox {
     //! # Ok(())
     //! # }
     //! ```
+    //!
+    //! | for | start with |
+    //! |---|---|
+    //! | headers, destination, expiry, ordering key, delay | [`Mailbox::mail_to`], [`Mailbox::send_mail`], [`Delivery::envelope`] |
+    //! | passing a message on | [`Delivery::relay`] |
+    //! | topics | [`Mailbox::subscribe`], [`Mailbox::publish`] |
+    //! | several of these in one transaction | [`MailTransaction`], [`Delivery::commit_mail`] |
+    //! | throughput with a handler that takes one message at a time | [`Mailbox::consumer`] |
 
     pub use meshstore_client::mailbox::{
-        Ack, Claim, ClaimedMessage, DeadLetter, Delivery, Mailbox, MailboxSettings, MailboxStatus, MailboxTotals,
-        Mailboxes, Nack, OutgoingMessage, Sent, SentMessage, WhenFull,
+        Ack, Claim, ClaimedMessage, Committed, Consumer, DeadLetter, DeadMail, Delivery, DiscardedMail, Envelope, Mail,
+        MailReceipt, MailTransaction, Mailbox, MailboxActivity, MailboxReport, MailboxSettings, MailboxStatus,
+        MailboxTotals, Mailboxes, Nack, OutgoingMessage, Sent, SentMessage, Subscription, TotalsReport, WhenFull,
     };
 }
 

@@ -1,4 +1,4 @@
-//! A mesh engine: the [`Presence`] of a node, and the [`Mailbox`] with the node's name, tied together.
+//! A mesh engine: the [`Presence`] of a node, and the [`Mailbox`] with the node's address, tied together.
 //!
 //! The mailbox writes with the presence's fence and claims with its lease. So a process that was replaced can neither send nor
 //! acknowledge, and the messages that a dead one had claimed go to its successor immediately.
@@ -9,7 +9,10 @@ use bytes::Bytes;
 use meshstore_api::{Error, Result, model::kind};
 
 use super::presence::{Link, Paths, Presence, PresenceBuilder};
-use crate::{Client, Delivery, Mailbox};
+use crate::{
+    Client, Delivery, Mailbox, Written,
+    mailbox::{MailReceipt, Subscription},
+};
 
 /// The settings of an engine; see [`Client::engine`].
 #[derive(Clone, Debug)]
@@ -29,7 +32,7 @@ impl EngineBuilder {
         Self { presence: self.presence.ttl(ttl), ..self }
     }
 
-    /// Stores this JSON text as the node state under the node's name, for as long as it is present.
+    /// Stores this JSON text as the node state under the node's address, for as long as it is present.
     pub fn state_json(self, json_text: impl Into<String>) -> Self {
         Self { presence: self.presence.state_json(json_text), ..self }
     }
@@ -44,7 +47,8 @@ impl EngineBuilder {
     /// Errors: those of [`PresenceBuilder::join`].
     pub async fn join(self) -> Result<Engine> {
         let presence = self.presence.join().await?;
-        let mut mailbox = presence.client().mailbox(presence.node()).with_lease(presence.lease());
+        let mut mailbox =
+            presence.client().mailbox(presence.address()).in_mesh(presence.mesh()).with_lease(presence.lease());
         if let Some(claim_time) = self.claim_time {
             mailbox = mailbox.with_claim_time(claim_time);
         }
@@ -80,9 +84,14 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// The name of the node, and of its mailbox.
+    /// The name of the node in its mesh.
     pub fn name(&self) -> &str {
         self.presence.node()
+    }
+
+    /// The name of its mailbox; see [`Presence::address`].
+    pub fn address(&self) -> &str {
+        self.presence.address()
     }
 
     /// The presence: its state, reports about revisions of the topology, and whether it is lost.
@@ -90,7 +99,7 @@ impl Engine {
         &self.presence
     }
 
-    /// The mailbox: batches, dead letters, settings.
+    /// The mailbox: envelopes, batches, dead letters, settings. A receiver's name stands for the node of this engine's mesh.
     pub fn mailbox(&self) -> &Mailbox {
         &self.mailbox
     }
@@ -110,11 +119,26 @@ impl Engine {
         self.presence.paths().await
     }
 
-    /// Puts a message into the mailbox of a node, whether that is present or not. Returns its id.
+    /// Puts a message into the mailbox of a node of this mesh, whether that is present or not. Returns its id.
     ///
     /// Errors: `Fenced`; those of [`Mailbox::send`].
     pub async fn send(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<String> {
         self.mailbox.send(to, content).await
+    }
+
+    /// Sends a message to each mailbox that subscribes to the subject, in any mesh.
+    ///
+    /// Errors: `Fenced`; those of [`Mailbox::publish`].
+    pub async fn publish(&self, subject: impl Into<String>, content: impl Into<Bytes>) -> Result<MailReceipt> {
+        self.mailbox.publish(subject, content).await
+    }
+
+    /// Subscribes to a subject for as long as this engine is present. [`Mailbox::subscribe`] subscribes durably.
+    ///
+    /// Errors: `Fenced`; those of [`Mailboxes::subscribe`](crate::Mailboxes::subscribe).
+    pub async fn subscribe(&self, subject: impl Into<String>) -> Result<Written> {
+        let subscription = Subscription::new(self.address(), subject).with_lease(self.presence.lease());
+        self.client().mailboxes().subscribe(subscription).await
     }
 
     /// Claims the next message. It waits for as long as there is none, also through a change of the leader. Returns `None` once the

@@ -12,7 +12,7 @@ pub use meshstore_api::model::{
 };
 use meshstore_api::{
     Error, Result, limits,
-    model::{lease::Fence, millis},
+    model::{lease::Fence, mail::qualified_address, millis},
     proto::{
         convert::{expected, presence::link_reports},
         v1,
@@ -45,7 +45,7 @@ impl PresenceBuilder {
         Self { ttl, ..self }
     }
 
-    /// Stores this JSON text as the node state under the node's name, for as long as it is present. It can have up to 56 KiB.
+    /// Stores this JSON text as the node state under the node's address, for as long as it is present. It can have up to 56 KiB.
     pub fn state_json(self, json_text: impl Into<String>) -> Self {
         Self { state_json: Some(json_text.into()), ..self }
     }
@@ -56,12 +56,9 @@ impl PresenceBuilder {
     /// Errors: `InvalidArgument`; `NotFound` if the mesh has no node of this name; `Refused` while a member of the cluster runs a
     /// release without presence.
     pub async fn join(self) -> Result<Presence> {
-        let Self { client, mesh, node, ttl, state_json } = self;
-        // On the wire 0 means the default, so a time below a millisecond is sent as one, and refused.
-        let ttl_ms = millis(ttl).max(1);
-        let request = v1::JoinPresenceRequest { attempt: None, mesh, node: node.clone(), ttl_ms, state_json };
-        let sent_at = Timestamp::now(&client.shared.clock);
-        let joined = client.execute(request).await?;
+        let sent_at = Timestamp::now(&self.client.shared.clock);
+        let (address, joined) = self.join_under_either_address().await?;
+        let Self { client, mesh, node, ttl, .. } = self;
         let v1::Fence { lock, token } = expected("fence", joined.fence)?;
         let fence = Fence { lock, token };
         Ok(Presence {
@@ -70,9 +67,42 @@ impl PresenceBuilder {
             fence,
             mesh_id: joined.mesh_id,
             node_id: joined.node_id,
+            mesh,
             node,
+            address,
             paths: Mutex::default(),
         })
+    }
+
+    /// Joins under the node's name, or else under `MESH/NAME`. A process need not be allowed to read the topology, so it cannot
+    /// look up which of the two is the address. Returns that with the response.
+    async fn join_under_either_address(&self) -> Result<(String, v1::JoinPresenceResponse)> {
+        let first_error = match self.join_under(&self.node).await {
+            Err(error @ (Error::NotFound { .. } | Error::PermissionDenied(_))) => error,
+            outcome => return Ok((self.node.clone(), outcome?)),
+        };
+        let qualified = qualified_address(&self.mesh, &self.node);
+        match (first_error, self.join_under(&qualified).await) {
+            (Error::PermissionDenied(first), Err(Error::PermissionDenied(second))) => {
+                Err(Error::PermissionDenied(format!("{first}; and under the address {qualified}: {second}")))
+            }
+            (first_error, Err(Error::NotFound { .. } | Error::PermissionDenied(_))) => Err(first_error),
+            // Two valid names can be too long for an address.
+            (first_error, Err(Error::InvalidArgument { field, .. })) if field == "node" => Err(first_error),
+            (_, outcome) => Ok((qualified, outcome?)),
+        }
+    }
+
+    async fn join_under(&self, address: &str) -> Result<v1::JoinPresenceResponse> {
+        let request = v1::JoinPresenceRequest {
+            attempt: None,
+            mesh: self.mesh.clone(),
+            node: address.into(),
+            // On the wire 0 means the default, so a time below a millisecond is sent as one, and refused.
+            ttl_ms: millis(self.ttl).max(1),
+            state_json: self.state_json.clone(),
+        };
+        self.client.execute(request).await
     }
 }
 
@@ -105,7 +135,9 @@ pub struct Presence {
     lease: LeaseHandle,
     mesh_id: String,
     node_id: String,
+    mesh: String,
     node: String,
+    address: String,
     /// `None` until they are first asked for, so that an engine without use for paths costs no watch.
     paths: Mutex<Option<Paths>>,
 }
@@ -123,6 +155,17 @@ impl Presence {
     /// The name of the node.
     pub fn node(&self) -> &str {
         &self.node
+    }
+
+    /// The address of the node, which names its mailbox, node state and grants. It is the node's name, or `MESH/NAME` if a node of
+    /// another mesh had that name first.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The name of its mesh.
+    pub(super) fn mesh(&self) -> &str {
+        &self.mesh
     }
 
     /// The id of the node.
@@ -172,7 +215,7 @@ impl Presence {
     /// Errors: `Fenced` if not; its `newest` is the token of the process that is present instead, or 0.
     pub async fn check(&self) -> Result<()> {
         let topology = self.client.topology().with_read(ReadMode::Linearizable);
-        let newest = match topology.observe(&self.node).await {
+        let newest = match topology.observe(&self.address).await {
             Ok(observation) => observation.presence.map_or(0, |presence| presence.token),
             Err(Error::NotFound { .. }) => 0,
             Err(error) => return Err(error),
@@ -197,7 +240,7 @@ impl Presence {
         links: impl IntoIterator<Item = (impl Into<String>, Link)>,
     ) -> Result<ReportedLinks> {
         let links = links.into_iter().map(|(peer, link)| (peer.into(), link)).collect();
-        report_links(&self.client, &self.node, self.token(), links).await
+        report_links(&self.client, &self.address, self.token(), links).await
     }
 
     /// Reports that the node has applied a revision of the topology.
@@ -216,7 +259,7 @@ impl Presence {
     }
 
     async fn report_revision(&self, revision: u64, failure: Option<String>) -> Result<Written> {
-        let node = self.node.clone();
+        let node = self.address.clone();
         self.client
             .write(v1::ReportRevisionRequest { attempt: None, node, token: self.token(), revision, failure })
             .await
@@ -226,7 +269,7 @@ impl Presence {
     ///
     /// Errors: `InvalidArgument`; `Fenced`.
     pub async fn set_state(&self, state: &(impl Serialize + ?Sized)) -> Result<Written> {
-        self.client.with_lease(self.lease()).node_state().save(&self.node, state).await
+        self.client.with_lease(self.lease()).node_state().save(&self.address, state).await
     }
 
     /// The paths from this node, which follow every change. The first call starts a watch, and returns once it has the whole graph,

@@ -387,7 +387,7 @@ impl Topology {
         self.show_node(node_id, "").await
     }
 
-    /// A node by name.
+    /// A node by its [address](crate::Presence::address), which is usually its name, or by `MESH/NAME`.
     ///
     /// Errors: `NotFound`.
     pub async fn node_by_name(&self, name: &str) -> Result<Stored<Node>> {
@@ -489,7 +489,7 @@ impl Topology {
         self.client.write(v1::ReportAppliedRequest { attempt: None, node_id: node_id.into(), revision }).await
     }
 
-    /// Reports that the node with this name could not apply a revision, and why. The node need not be present.
+    /// Reports that the node with this address could not apply a revision, and why. The node need not be present.
     ///
     /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn report_failure(&self, node: &str, revision: u64, reason: &str) -> Result<Written> {
@@ -507,14 +507,14 @@ impl Topology {
         Ok(response.nodes.into_iter().filter_map(v1::AppliedInfo::into_failure).collect())
     }
 
-    /// Reports links of the node with this name, whichever process keeps it present.
+    /// Reports links of the node with this address, whichever process keeps it present.
     ///
     /// Errors: `InvalidArgument`; `NotFound` if the node is not present, or none of the peers is in its mesh.
     pub async fn report_links(&self, node: &str, links: Links) -> Result<ReportedLinks> {
         presence::report_links(&self.client, node, 0, links).await
     }
 
-    /// Whether the node with this name is present, and its link reports.
+    /// Whether the node with this address is present, and its link reports.
     ///
     /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn observe(&self, node: &str) -> Result<Observation> {
@@ -529,7 +529,7 @@ impl Topology {
         self.client.read(request).await?.try_into()
     }
 
-    /// The shortest paths from the node with this name to those named in `to`; to all others of its mesh if there are none.
+    /// The shortest paths from the node with this address to those named in `to`; to all others of its mesh if there are none.
     ///
     /// Errors: `NotFound` for a node or route; `InvalidArgument`, also if the paths have more than 4 MiB.
     pub async fn paths(&self, from: &str, to: &[&str], options: PathOptions) -> Result<FoundPaths> {
@@ -537,12 +537,12 @@ impl Topology {
         self.client.read(v1::PathsRequest::new(from.into(), to, options)).await?.try_into()
     }
 
-    /// The paths from the node with this name, which are kept current by a watch and served locally.
+    /// The paths from the node with this address, which are kept current by a watch and served locally.
     ///
     /// Errors: `NotFound`; those of [`WatchBuilder::start`](crate::WatchBuilder::start).
     pub async fn follow_paths(&self, from: &str) -> Result<Paths> {
-        let mesh_id = self.node_by_name(from).await?.value.mesh_id;
-        Paths::start(&self.client, &mesh_id, from).await
+        let node = self.node_by_name(from).await?.value;
+        Paths::start(&self.client, &node.mesh_id, &node.name).await
     }
 
     /// Which nodes have applied the last change of their mesh.

@@ -3,6 +3,7 @@
 mod cluster;
 mod frozen;
 mod locks;
+mod mailboxes;
 mod network;
 mod searches;
 mod streams;

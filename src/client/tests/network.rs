@@ -18,6 +18,7 @@ use meshstore_api::{
         cluster_server::ClusterServer,
         lease_server::LeaseServer,
         lock_server::LockServer,
+        mailbox_server::MailboxServer,
         mesh_server::MeshServer,
         session_server::SessionServer,
         watch_server::WatchServer,
@@ -117,6 +118,7 @@ impl Network {
             .add_service(SessionServer::new(node.clone()))
             .add_service(LeaseServer::new(node.clone()))
             .add_service(LockServer::new(node.clone()))
+            .add_service(MailboxServer::new(node.clone()))
             .add_service(WatchServer::new(node.clone()))
             .add_service(BrokerServer::new(node.clone()))
             .add_service(ClusterServer::new(node));

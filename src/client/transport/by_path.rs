@@ -12,7 +12,7 @@ use prost::Message;
 use super::{
     call::Call,
     endpoints::Preference,
-    requests::min_revision,
+    requests::{if_implemented, min_revision},
     rpc::{InjectedField, Kind, Method},
     unary::{EncodedRequest, decode, encode_field},
 };
@@ -22,6 +22,11 @@ static METHODS: &[Method] = include!(concat!(env!("GENERATED"), "/paths.rs"));
 
 static BY_PATH: LazyLock<HashMap<&str, &Method>> =
     LazyLock::new(|| METHODS.iter().map(|method| (method.path, method)).collect());
+
+fn method(path: &str) -> Result<&'static Method> {
+    let unknown = || Error::invalid("path", path, "must name a unary call, like /meshstore.v1.Storage/Get");
+    BY_PATH.get(path).copied().ok_or_else(unknown)
+}
 
 /// The first field of the response to each read. The build checks that, and that write responses begin like a `WriteResponse`.
 #[derive(Message)]
@@ -50,9 +55,24 @@ impl Client {
         outcome
     }
 
+    /// Like [`call_encoded`](Self::call_encoded), for a write with a fallback. Returns `None` if a node does not implement it; it
+    /// was then not executed.
+    #[doc(hidden)] // For the bindings.
+    pub async fn write_encoded_if_implemented(&self, path: &str, message: Bytes) -> Result<Option<Bytes>> {
+        let method = method(path)?;
+        let call = Call::new(self, method.name, Preference::Leader).optional();
+        if_implemented(self.write_by_path(call, EncodedRequest { method, message }).await)
+    }
+
+    async fn write_by_path(&self, call: Call<'_>, request: EncodedRequest) -> Result<Bytes> {
+        let response = request.write_in(call).await?;
+        let v1::WriteResponse { revision, leader_id } = decode(response.clone())?;
+        self.observe_write(Written { revision, leader_id });
+        Ok(response)
+    }
+
     async fn send_by_path(&self, path: &str, message: Bytes) -> Result<Bytes> {
-        let unknown = || Error::invalid("path", path, "must name a unary call, like /meshstore.v1.Storage/Get");
-        let method = *BY_PATH.get(path).ok_or_else(unknown)?;
+        let method = method(path)?;
         if self.lease != 0 {
             return Err(Error::invalid(
                 "lease",
@@ -63,10 +83,7 @@ impl Client {
         let call = |preference| Call::new(self, method.name, preference);
         match method.injected_field {
             InjectedField::Attempt(_) => {
-                let response = EncodedRequest { method, message }.write(self).await?;
-                let v1::WriteResponse { revision, leader_id } = decode(response.clone())?;
-                self.observe_write(Written { revision, leader_id });
-                Ok(response)
+                self.write_by_path(call(Preference::Leader), EncodedRequest { method, message }).await
             }
             InjectedField::ReadOptions(number) => {
                 let options = self.read_options();

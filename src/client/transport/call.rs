@@ -21,7 +21,7 @@ use meshstore_api::{
     proto::{
         error_from_status,
         lease::{FENCE, fence_header},
-        status::{CA, ENDPOINT, is_endpoint_error},
+        status::{CA, ENDPOINT, UNKNOWN_CALL, is_endpoint_error},
     },
     telemetry,
 };
@@ -86,6 +86,8 @@ pub(crate) struct Call<'a> {
     pub(crate) may_have_applied: bool,
     /// Whether a retry is safe even if `may_have_applied` is set. True for a write only if the session deduplicates it.
     pub(crate) is_idempotent: bool,
+    /// Whether the caller can do without this call, so that it ends at the first node that does not implement it.
+    is_optional: bool,
     /// Whether the last attempt was refused during a rotation of the credentials.
     pub(crate) failed_by_rotation: bool,
     /// The trace id that all attempts of this call share on all nodes.
@@ -109,6 +111,7 @@ impl<'a> Call<'a> {
             may_take_long: false,
             may_have_applied: false,
             is_idempotent: true,
+            is_optional: false,
             failed_by_rotation: false,
             trace: client.shared.trace_ids.trace(),
         }
@@ -131,6 +134,11 @@ impl<'a> Call<'a> {
     /// Sets the revision that a node must have applied to serve this call.
     pub(crate) fn with_min_revision(self, min_revision: u64) -> Self {
         Self { min_revision, ..self }
+    }
+
+    /// Ends the call at the first node that does not implement it, instead of trying others until the deadline.
+    pub(super) fn optional(self) -> Self {
+        Self { is_optional: true, ..self }
     }
 
     pub(crate) fn client(&self) -> &'a Client {
@@ -290,6 +298,10 @@ impl<'a> Call<'a> {
         let session_gone = matches!(error, Error::SessionExpired { .. });
         self.may_have_applied |= is_write && !session_gone && error.may_have_applied();
         self.stale_responses += usize::from(matches!(error, Error::TooStale { .. }));
+        if self.gives_up_on(error) {
+            // The caller's other call can go to the same node.
+            return;
+        }
         if let Error::Unavailable { leader, .. } = error {
             endpoints.forget_leader(endpoint);
             if let Some(leader) = leader {
@@ -301,11 +313,18 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Whether this error ends an optional call. After an attempt that may have been executed, the caller must not fall back to
+    /// another call.
+    fn gives_up_on(&self, error: &Error) -> bool {
+        self.is_optional && !self.may_have_applied && is_unimplemented(error)
+    }
+
     /// Waits until the next attempt is due. Errors: the final error of the call, if it must not or cannot be attempted again.
     pub(crate) async fn wait_to_retry(&mut self, error: Error) -> Result<()> {
         let failed_by_rotation = std::mem::take(&mut self.failed_by_rotation);
         let is_final = match &error {
             _ if failed_by_rotation => false,
+            error if self.gives_up_on(error) => true,
             // Asking the same node again, or all of them, will not make the data fresher soon.
             Error::TooStale { .. } => {
                 matches!(self.preference, Preference::Only(_))
@@ -408,6 +427,11 @@ pub(crate) fn with_address(error: Error, address: &str) -> Error {
         }
         error => error,
     }
+}
+
+/// Whether a node did not know the call, because it runs an earlier release.
+pub(super) fn is_unimplemented(error: &Error) -> bool {
+    matches!(error, Error::Unavailable { reason, .. } if reason == UNKNOWN_CALL)
 }
 
 fn timed_out(status: &tonic::Status) -> bool {

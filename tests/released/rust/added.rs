@@ -8,3 +8,15 @@
 #![allow(warnings)]
 use meshstore::operations::policy as _;
 use meshstore::operations::storage as _;
+use meshstore::client::mailbox::Committed as _;
+use meshstore::client::mailbox::Consumer as _;
+use meshstore::client::mailbox::DeadMail as _;
+use meshstore::client::mailbox::DiscardedMail as _;
+use meshstore::client::mailbox::Envelope as _;
+use meshstore::client::mailbox::Mail as _;
+use meshstore::client::mailbox::MailReceipt as _;
+use meshstore::client::mailbox::MailTransaction as _;
+use meshstore::client::mailbox::MailboxActivity as _;
+use meshstore::client::mailbox::MailboxReport as _;
+use meshstore::client::mailbox::Subscription as _;
+use meshstore::client::mailbox::TotalsReport as _;

@@ -1,0 +1,397 @@
+//! A prefetching consumer: one message at a time for the handler, and one round trip for many.
+//!
+//! The next batch is requested only when the previous one is used up, and the request carries the acknowledgements. So a last
+//! delivery, which the node sends alone, is never held together with other messages.
+//!
+//! Each batch is *due* shortly after its arrival. Then a background task releases what the handler has not taken, and sends the
+//! acknowledgements, so that a slow handler keeps no message from other consumers. A fast one never lets it come to that.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::millis,
+    proto::{convert::list, latest, v1},
+};
+use tokio::{
+    sync::{Mutex as AsyncMutex, Notify, watch},
+    task::AbortHandle,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+use super::{
+    Claim, Delivery, Mailbox,
+    receive::{POLL, PendingReceive, claim_ms},
+};
+use crate::{Written, transport::endpoints::Preference};
+
+/// The longest time for which prefetched messages and acknowledgements are held back.
+const MAX_HOLD: Duration = Duration::from_millis(250);
+/// The pause after the acknowledgements could not be sent in the background.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Mailbox {
+    /// A consumer that claims up to `prefetch` messages (1 to 1,000) at a time, and hands them out one by one. If in doubt, pass
+    /// [`Consumer::DEFAULT_PREFETCH`]. Must be called within a tokio runtime.
+    ///
+    /// Errors: `InvalidArgument`.
+    pub fn consumer(&self, prefetch: u32) -> Result<Consumer> {
+        if !(1..=limits::MAILBOX_BATCH).contains(&(prefetch as usize)) {
+            let rule = format!("must be from 1 to {}", limits::MAILBOX_BATCH);
+            return Err(Error::invalid("prefetch", prefetch.to_string(), rule));
+        }
+        let inner = Arc::new(Inner::new(self.clone(), prefetch));
+        let timers = tokio::spawn(Arc::clone(&inner).run_timers()).abort_handle();
+        Ok(Consumer { inner, timers })
+    }
+}
+
+/// Hands out the messages of a mailbox one at a time, and receives and acknowledges them in batches; see [`Mailbox::consumer`].
+///
+/// It begins with one message per batch, and doubles that while the handler gets through each within 250 ms. Messages that have
+/// waited here for so long are released. If it is dropped, it [closes](Self::close) in the background.
+///
+/// ```no_run
+/// use meshstore::client::mailbox::Consumer;
+///
+/// # async fn example(client: meshstore::Client) -> meshstore::Result<()> {
+/// let consumer = client.mailbox("billing").consumer(Consumer::DEFAULT_PREFETCH)?;
+/// while let Some(delivery) = consumer.next().await? {
+///     println!("{:?}", delivery.message().content);
+///     consumer.ack(delivery.claim());
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Consumer {
+    inner: Arc<Inner>,
+    timers: AbortHandle,
+}
+
+impl Consumer {
+    /// A bound on the batches that suits most handlers.
+    pub const DEFAULT_PREFETCH: u32 = 64;
+
+    /// The next message. It waits for as long as there is none, and returns `None` once the consumer is closed. Cancel-safe.
+    ///
+    /// Errors: as for [`Mailbox::receive`]. The consumer can still be used, and has lost no acknowledgement.
+    pub async fn next(&self) -> Result<Option<Delivery>> {
+        self.next_within(Duration::MAX).await
+    }
+
+    /// Like [`next`](Self::next), and also returns `None` if no message has arrived after `wait`.
+    pub async fn next_within(&self, wait: Duration) -> Result<Option<Delivery>> {
+        if let Some(delivery) = self.try_next() {
+            return Ok(Some(delivery));
+        }
+        let mut closed = self.inner.closed.subscribe();
+        tokio::select! {
+            biased;
+            _ = closed.wait_for(|closed| *closed) => Ok(None),
+            received = self.inner.receive(wait) => received,
+        }
+    }
+
+    /// The next message, if one is prefetched.
+    #[doc(hidden)] // For the Python package, where waiting is much more expensive than this.
+    pub fn try_next(&self) -> Option<Delivery> {
+        self.inner.state().take()
+    }
+
+    /// Acknowledges a message with the request for the next batch, or within 250 ms. If the process dies before that, the message
+    /// is delivered again. To know that it is deleted, call [`Delivery::ack`] instead.
+    pub fn ack(&self, claim: Claim) {
+        self.inner.defer([claim]);
+    }
+
+    /// How many acknowledgements came after their claims were lost. Those messages are delivered again.
+    pub fn lost(&self) -> u64 {
+        self.inner.state().lost
+    }
+
+    /// Sends the acknowledgements, releases the prefetched messages, and ends any wait in [`next`](Self::next). Messages that were
+    /// handed out stay claimed, and can still be acknowledged.
+    ///
+    /// Errors: as for [any call](crate::Client#errors). It can be called again.
+    pub async fn close(&self) -> Result<()> {
+        self.inner.close().await
+    }
+}
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        self.timers.abort();
+        let inner = Arc::clone(&self.inner);
+        self.inner.mailbox.client.shared.cleanups.spawn(async move { inner.close().await });
+    }
+}
+
+/// What a consumer shares with its background task.
+#[derive(Debug)]
+struct Inner {
+    mailbox: Mailbox,
+    state: Mutex<State>,
+    /// Held while messages are received or released, so that no later message overtakes those that are being released.
+    receiving: AsyncMutex<()>,
+    has_messages: Notify,
+    has_acks: Notify,
+    closed: watch::Sender<bool>,
+}
+
+impl Inner {
+    fn new(mailbox: Mailbox, prefetch: u32) -> Self {
+        Self {
+            mailbox,
+            state: Mutex::new(State::new(prefetch)),
+            receiving: AsyncMutex::default(),
+            has_messages: Notify::new(),
+            has_acks: Notify::new(),
+            closed: watch::Sender::new(false),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues acknowledgements for the next call.
+    fn defer(&self, claims: impl IntoIterator<Item = Claim>) {
+        let mut state = self.state();
+        state.acks.extend(claims);
+        if !state.acks.is_empty() {
+            self.has_acks.notify_one();
+        }
+    }
+
+    /// Takes the next message from the buffer, which it fills if necessary.
+    async fn receive(&self, wait: Duration) -> Result<Option<Delivery>> {
+        let began = Instant::now();
+        let left = || wait.saturating_sub(began.elapsed());
+        // Another caller may be waiting for longer. A release in the background takes one round trip.
+        let Ok(_receiving) = timeout(wait.max(MAX_HOLD), self.receiving.lock()).await else { return Ok(None) };
+        if let Some(delivery) = self.state().take() {
+            return Ok(Some(delivery));
+        }
+        self.release_if_due().await?;
+        let window = self.state().next_window();
+        loop {
+            let mut deliveries = self.consume(window, left().min(POLL)).await?.into_iter();
+            if let Some(first) = deliveries.next() {
+                self.state().begin_batch(first.claim_time(), deliveries.collect());
+                self.has_messages.notify_one();
+                return Ok(Some(first));
+            }
+            if millis(left()) == 0 {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Sends the acknowledgements, and waits for up to `max_messages`.
+    async fn consume(&self, max_messages: u32, wait: Duration) -> Result<Vec<Delivery>> {
+        let mailbox = &self.mailbox;
+        let (acks, request) = PendingAcks::begin(self);
+        let pending = PendingReceive::begin(mailbox);
+        let request = v1::ConsumeRequest {
+            max_messages,
+            wait_ms: millis(wait),
+            claim_ms: claim_ms(mailbox.claim_time),
+            lease: mailbox.lease,
+            request_id: pending.request_id,
+            ..request
+        };
+        let response = pending.finish(mailbox.client.long_poll(wait, request).await)?;
+        acks.confirm(&response);
+        mailbox.deliveries(response.deliveries)
+    }
+
+    /// Sends the acknowledgements on their own.
+    async fn flush(&self) -> Result<()> {
+        loop {
+            let (acks, request) = PendingAcks::begin(self);
+            if request.acknowledge.is_empty() {
+                return Ok(());
+            }
+            let response = self.mailbox.client.call(Preference::Leader, request).await?;
+            acks.confirm(&response);
+        }
+    }
+
+    /// Releases the rest of a batch that is due.
+    async fn release_if_due(&self) -> Result<()> {
+        let claims = self.state().overdue_claims();
+        if claims.is_empty() {
+            return Ok(());
+        }
+        // They stay in the buffer until then, so that they are not forgotten if this call fails or is cancelled.
+        self.mailbox.release(claims).await?;
+        self.state().buffer.clear();
+        Ok(())
+    }
+
+    /// It does not wait for a running `receive`, which its caller may have suspended, and so repeats that one's acknowledgements.
+    async fn close(&self) -> Result<()> {
+        self.state().close();
+        self.closed.send_replace(true);
+        let (flushed, released) = tokio::join!(self.flush(), self.release_if_due());
+        flushed.and(released)
+    }
+
+    async fn run_timers(self: Arc<Self>) {
+        tokio::join!(self.release_when_due(), self.flush_when_due());
+    }
+
+    async fn release_when_due(&self) {
+        loop {
+            self.has_messages.notified().await;
+            self.sleep_until_due().await;
+            // With an empty buffer, `receiving` may be held for as long as no message arrives.
+            if self.state().buffer.is_empty() {
+                continue;
+            }
+            let _receiving = self.receiving.lock().await;
+            if let Err(error) = self.release_if_due().await {
+                tracing::debug!(%error, "prefetched messages were not released");
+            }
+        }
+    }
+
+    async fn flush_when_due(&self) {
+        loop {
+            self.has_acks.notified().await;
+            self.sleep_until_due().await;
+            while let Err(error) = self.flush().await {
+                tracing::debug!(%error, "acknowledgements were not sent");
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Waits until a batch is still the latest when it is due.
+    async fn sleep_until_due(&self) {
+        while !self.state().is_due() {
+            let due_at = self.state().due_at;
+            sleep_until(due_at).await;
+        }
+    }
+}
+
+#[derive(Debug)]
+struct State {
+    /// The messages of the latest batch that the handler has not taken.
+    buffer: VecDeque<Delivery>,
+    /// The number of messages in that batch; 0 once the window has been adapted to it.
+    batch_size: usize,
+    due_at: Instant,
+    /// The most messages in a batch, from 1 to `prefetch`.
+    window: u32,
+    prefetch: u32,
+    /// The acknowledgements that no call is sending.
+    acks: Vec<Claim>,
+    /// The others, by the number of their call.
+    acks_in_flight: BTreeMap<u64, Vec<Claim>>,
+    last_call: u64,
+    lost: u64,
+    is_closed: bool,
+}
+
+impl State {
+    fn new(prefetch: u32) -> Self {
+        Self {
+            buffer: VecDeque::new(),
+            batch_size: 0,
+            due_at: Instant::now(),
+            window: 1,
+            prefetch,
+            acks: Vec::new(),
+            acks_in_flight: BTreeMap::new(),
+            last_call: 0,
+            lost: 0,
+            is_closed: false,
+        }
+    }
+
+    /// Begins a batch whose first message goes straight to the handler.
+    fn begin_batch(&mut self, claim_time: Duration, rest: VecDeque<Delivery>) {
+        self.due_at = Instant::now() + MAX_HOLD.min(claim_time / 2);
+        self.batch_size = 1 + rest.len();
+        self.buffer = rest;
+    }
+
+    fn is_due(&self) -> bool {
+        self.is_closed || self.due_at <= Instant::now()
+    }
+
+    fn close(&mut self) {
+        self.is_closed = true;
+        let in_flight = std::mem::take(&mut self.acks_in_flight);
+        self.acks.extend(in_flight.into_values().flatten());
+    }
+
+    /// The next message, unless the batch is due: then it is being released, or its claim may have run out.
+    fn take(&mut self) -> Option<Delivery> {
+        if self.is_due() { None } else { self.buffer.pop_front() }
+    }
+
+    fn overdue_claims(&self) -> Vec<Claim> {
+        if self.is_due() { self.buffer.iter().map(Delivery::claim).collect() } else { Vec::new() }
+    }
+
+    /// Adapts the window to the time that the handler took for the latest batch. One that did not fill the window is no reason to
+    /// widen it.
+    fn next_window(&mut self) -> u32 {
+        match std::mem::take(&mut self.batch_size) {
+            0 => {}
+            _ if self.is_due() => self.window = (self.window / 2).max(1),
+            size if size == self.window as usize => self.window = (self.window * 2).min(self.prefetch),
+            _ => {}
+        }
+        self.window
+    }
+}
+
+/// Acknowledgements that a call is sending. If they are dropped without a response, they are sent again, which is harmless.
+struct PendingAcks<'a> {
+    consumer: &'a Inner,
+    call: u64,
+}
+
+impl<'a> PendingAcks<'a> {
+    /// Takes as many as fit into one call, and returns them with a request that sends them and receives nothing.
+    fn begin(consumer: &'a Inner) -> (Self, v1::ConsumeRequest) {
+        let mut state = consumer.state();
+        let count = state.acks.len().min(limits::MAILBOX_BATCH);
+        let claims: Vec<Claim> = state.acks.drain(..count).collect();
+        let request = v1::ConsumeRequest {
+            mailbox: consumer.mailbox.name.clone(),
+            acknowledge: list::convert(claims.clone()),
+            ..Default::default()
+        };
+        state.last_call += 1;
+        let call = state.last_call;
+        state.acks_in_flight.insert(call, claims);
+        (Self { consumer, call }, request)
+    }
+
+    fn confirm(self, response: &latest::ConsumeResponse) {
+        let written = Written { revision: response.revision, leader_id: response.leader_id };
+        self.consumer.mailbox.client.observe_write(written);
+        let mut state = self.consumer.state();
+        // Otherwise `close` has repeated them, and counts.
+        if state.acks_in_flight.remove(&self.call).is_some() {
+            state.lost += response.lost.len() as u64;
+        }
+    }
+}
+
+impl Drop for PendingAcks<'_> {
+    fn drop(&mut self) {
+        let unconfirmed = self.consumer.state().acks_in_flight.remove(&self.call);
+        self.consumer.defer(unconfirmed.unwrap_or_default());
+    }
+}

@@ -1,0 +1,159 @@
+//! A claimed message, and the calls that settle it.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result,
+    model::{
+        kind,
+        mail::ClaimedMail,
+        millis,
+        trace::{TRACEPARENT, TRACESTATE},
+    },
+    telemetry,
+};
+use opentelemetry::{Context, trace::FutureExt};
+
+use super::{
+    Ack, Claim, ClaimedMessage, Committed, Envelope, Mail, MailReceipt, MailTransaction, Mailbox, Nack,
+    OutgoingMessage, Sent,
+};
+use crate::{Message, ReadMode, Stored, Transaction, Written};
+
+/// A message that this consumer has claimed. If it is dropped, the message is delivered again when the claim runs out.
+///
+/// All of its calls fail with `NotFound` of the kind `claim` once the claim is lost, and then change nothing. They belong to the
+/// [message's trace](Self::trace_context), unless the caller is in a span of its own.
+#[derive(Clone, Debug)]
+#[must_use = "a message that is not acknowledged is delivered again"]
+pub struct Delivery {
+    mailbox: Arc<Mailbox>,
+    claimed: ClaimedMessage,
+    envelope: Envelope,
+}
+
+impl Delivery {
+    pub(super) fn new(mailbox: Arc<Mailbox>, ClaimedMail { claimed, envelope }: ClaimedMail) -> Self {
+        Self { mailbox, claimed, envelope }
+    }
+
+    /// The message. Content of more than 1 MiB is missing; see [`content`](Self::content).
+    pub fn message(&self) -> &Message {
+        &self.claimed.stored.value
+    }
+
+    /// The message with its position in the queue (`mod_revision`) and the time of its arrival (`updated_at_ms`).
+    pub fn stored(&self) -> &Stored<Message> {
+        &self.claimed.stored
+    }
+
+    /// What the message carries besides its content. It is empty if the sender gave none.
+    pub fn envelope(&self) -> &Envelope {
+        &self.envelope
+    }
+
+    /// The OpenTelemetry context in which the message was sent, as the parent for a handler's span. It is empty if the message has
+    /// no valid header `traceparent`.
+    pub fn trace_context(&self) -> Context {
+        let header = |name: &str| self.envelope.headers.get(name).map(String::as_str);
+        telemetry::context_of_headers(header(TRACEPARENT), header(TRACESTATE))
+    }
+
+    /// The content of the message, which is fetched if it has more than 1 MiB.
+    ///
+    /// Errors: those of [`Messages::get_large`](crate::Messages::get_large).
+    pub async fn content(&self) -> Result<Bytes> {
+        if self.message().large.is_none() {
+            return Ok(self.message().content.clone());
+        }
+        let messages = self.mailbox.client.messages().with_read(ReadMode::AtLeast(self.stored().mod_revision));
+        let stored = messages.get_large(&self.message().id).await?;
+        if stored.mod_revision != self.stored().mod_revision {
+            return Err(Error::NotFound { kind: kind::CLAIM, name: stored.value.id });
+        }
+        Ok(stored.value.content)
+    }
+
+    /// How many times the message was delivered, including this one: 1 at first.
+    pub fn delivery_count(&self) -> u32 {
+        self.claimed.delivery_count
+    }
+
+    /// For how long the claim lasted when the message was received.
+    pub fn claim_time(&self) -> Duration {
+        Duration::from_millis(self.claimed.claim_ms)
+    }
+
+    /// The claim, to settle several messages in one call of [`Mailbox`].
+    pub fn claim(&self) -> Claim {
+        self.claimed.claim()
+    }
+
+    /// Deletes the message.
+    pub async fn ack(&self) -> Result<Sent> {
+        self.in_trace(self.mailbox.ack([self.claim()])).await
+    }
+
+    /// Deletes the message and passes it on in the same transaction, with its id, envelope and content. The content may have any
+    /// size, and is not sent again.
+    pub async fn relay(&self, to: impl Into<String>) -> Result<MailReceipt> {
+        self.commit_mail(vec![self.relayed(to)]).await?.into_receipt()
+    }
+
+    /// The mail that [`relay`](Self::relay) sends. Add headers or a delay, and pass it to [`commit_mail`](Self::commit_mail).
+    pub fn relayed(&self, to: impl Into<String>) -> Mail {
+        Mail::forwarding(self.message(), to)
+    }
+
+    /// Deletes the message and sends another in the same transaction, so that the hop happens exactly once. The new message gets
+    /// this one's envelope. Its content can have up to 1 MiB, unless it is that of this message.
+    pub async fn forward(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<Sent> {
+        let content = content.into();
+        let mail = if self.has_large_content(&content) {
+            self.relayed(to)
+        } else if self.envelope.is_empty() {
+            return self.commit(vec![self.mailbox.message_to(to, content)], Transaction::default()).await;
+        } else {
+            self.relayed(to).with_content(content)
+        };
+        Ok(self.commit_mail(vec![mail]).await?.into_sent())
+    }
+
+    /// Whether the message is a large one, and has this content.
+    fn has_large_content(&self, content: &[u8]) -> bool {
+        let size = content.len() as u64;
+        self.message().large.is_some_and(|large| large.size == size && large.crc32c == crc32c::crc32c(content))
+    }
+
+    /// Deletes the message, sends others and changes records, in one transaction; see [`Mailbox::commit`].
+    pub async fn commit(&self, send: Vec<OutgoingMessage>, transaction: Transaction) -> Result<Sent> {
+        self.in_trace(self.mailbox.commit(Ack { claims: vec![self.claim()], send, transaction })).await
+    }
+
+    /// Deletes the message in a transaction that also sends, forwards or publishes mail; see [`Mailbox::commit_mail`].
+    pub async fn commit_mail(&self, transaction: impl Into<MailTransaction>) -> Result<Committed> {
+        self.in_trace(self.mailbox.commit_mail(transaction.into().ack(self.claim()))).await
+    }
+
+    /// Gives the message back, to be delivered again after a delay.
+    pub async fn nack(&self, delay: Duration) -> Result<Written> {
+        let nack = Nack { delay_ms: millis(delay), ..Nack::default() };
+        self.in_trace(self.mailbox.nack([self.claim()], nack)).await
+    }
+
+    /// Makes the message a dead letter.
+    pub async fn reject(&self, reason: impl Into<String>) -> Result<Written> {
+        let nack = Nack { dead_letter: true, reason: reason.into(), ..Nack::default() };
+        self.in_trace(self.mailbox.nack([self.claim()], nack)).await
+    }
+
+    /// Lets the claim last for `claim_time` from now.
+    pub async fn extend(&self, claim_time: Duration) -> Result<Written> {
+        self.in_trace(self.mailbox.extend([self.claim()], Some(claim_time))).await
+    }
+
+    fn in_trace<F: Future>(&self, call: F) -> impl Future<Output = F::Output> + use<F> {
+        call.with_context(telemetry::current().unwrap_or_else(|| self.trace_context()))
+    }
+}

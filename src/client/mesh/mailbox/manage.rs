@@ -1,0 +1,202 @@
+//! What an operator does with mailboxes: status, settings, dead letters and purging.
+
+use meshstore_api::{
+    Result,
+    model::update_mask::UpdateMask,
+    proto::{
+        convert::{expected, list},
+        latest, v1,
+    },
+};
+
+use super::{
+    DeadLetter, DeadMail, Mailbox, MailboxActivity, MailboxReport, MailboxSettings, MailboxStatus, MailboxTotals,
+    Mailboxes, TotalsReport,
+};
+use crate::{Page, PageRequest, Written, pages, transport::endpoints::Preference};
+
+impl Mailboxes {
+    /// One page of the mailboxes that have messages and whose names have a prefix, in order of their names.
+    ///
+    /// Errors: `InvalidArgument` if the cursor is not from this list; `ViewTooOld` if its revision can no longer be read.
+    pub async fn list(&self, prefix: &str, page: PageRequest) -> Result<Page<MailboxStatus>> {
+        Ok(pages::map(self.reports(prefix, page).await?, |report| report.status))
+    }
+
+    /// All mailboxes that have messages and whose names have a prefix, at one revision.
+    ///
+    /// Errors: as for [`list`](Self::list).
+    pub async fn list_all(&self, prefix: &str) -> Result<Vec<MailboxStatus>> {
+        pages::all(|page| self.list(prefix, page)).await
+    }
+
+    /// Like [`list`](Self::list), with blocked and discarded messages.
+    pub async fn reports(&self, prefix: &str, page: PageRequest) -> Result<Page<MailboxReport>> {
+        let request = v1::ListMailboxesRequest { read: None, prefix: prefix.into(), page: Some(page.into()) };
+        self.client.read(request).await?.try_into()
+    }
+
+    /// Like [`list_all`](Self::list_all), with blocked and discarded messages.
+    pub async fn all_reports(&self, prefix: &str) -> Result<Vec<MailboxReport>> {
+        pages::all(|page| self.reports(prefix, page)).await
+    }
+
+    /// The messages of all mailboxes together; `None` if the cluster has not used mailboxes yet.
+    ///
+    /// Errors: those of a read.
+    pub async fn totals(&self) -> Result<Option<MailboxTotals>> {
+        Ok(self.totals_report().await?.map(|report| report.totals))
+    }
+
+    /// Like [`totals`](Self::totals), with discarded messages.
+    pub async fn totals_report(&self) -> Result<Option<TotalsReport>> {
+        Ok(self.client.read(v1::CountMailboxesRequest { read: None }).await?.totals.map(Into::into))
+    }
+
+    /// The consumers and rates of the mailboxes that were consumed in the last minute and whose names have a prefix: the first
+    /// 1,000, in order of their names.
+    ///
+    /// Errors: `InvalidArgument`.
+    pub async fn activity(&self, prefix: &str) -> Result<Vec<MailboxActivity>> {
+        let request = v1::ListMailboxActivityRequest { prefix: prefix.into() };
+        Ok(list::convert(self.client.call(Preference::Leader, request).await?.mailboxes))
+    }
+
+    /// Replaces the settings of all mailboxes that have none of their own.
+    ///
+    /// Errors: `InvalidArgument`.
+    pub async fn configure(&self, settings: MailboxSettings) -> Result<Written> {
+        self.client.mailbox("").configure(settings).await
+    }
+
+    /// The settings of all mailboxes that have none of their own.
+    ///
+    /// Errors: those of a read.
+    pub async fn settings(&self) -> Result<MailboxSettings> {
+        self.client.mailbox("").settings().await
+    }
+}
+
+impl Mailbox {
+    /// One page of the dead letters, in the order of their arrival.
+    ///
+    /// Errors: `InvalidArgument` if the cursor is not from this list; `ViewTooOld` if its revision can no longer be read.
+    pub async fn dead_letters(&self, page: PageRequest) -> Result<Page<DeadLetter>> {
+        Ok(pages::map(self.dead_mail(page).await?, |mail| mail.dead_letter))
+    }
+
+    /// Like [`dead_letters`](Self::dead_letters), with their envelopes.
+    pub async fn dead_mail(&self, page: PageRequest) -> Result<Page<DeadMail>> {
+        let request = |page: PageRequest| v1::ListDeadLettersRequest {
+            read: None,
+            mailbox: self.name.clone(),
+            page: Some(page.into()),
+        };
+        pages::whole(page, async |page| self.client.read(request(page)).await?.try_into()).await
+    }
+
+    /// All dead letters, at one revision. They must fit into memory.
+    ///
+    /// Errors: as for [`dead_letters`](Self::dead_letters).
+    pub async fn all_dead_letters(&self) -> Result<Vec<DeadLetter>> {
+        pages::all(|page| self.dead_letters(page)).await
+    }
+
+    /// Like [`all_dead_letters`](Self::all_dead_letters), with their envelopes.
+    pub async fn all_dead_mail(&self) -> Result<Vec<DeadMail>> {
+        pages::all(|page| self.dead_mail(page)).await
+    }
+
+    /// Puts up to 1,000 dead letters back into the queue, all or none. Returns their number.
+    ///
+    /// Errors: `NotFound` if an id is not that of a dead letter of this mailbox.
+    pub async fn redrive(&self, ids: Vec<String>) -> Result<u64> {
+        if ids.is_empty() { Ok(0) } else { self.redrive_some(ids).await }
+    }
+
+    /// Puts the dead letters back into the queue, in as many transactions as that takes. Returns their number.
+    ///
+    /// Errors: those of a write.
+    pub async fn redrive_all(&self) -> Result<u64> {
+        // Consumers may make dead letters of them again at once, so this cannot continue until none is left.
+        let dead_letters =
+            self.client.clone().with_read(Default::default()).mailbox(&self.name).status().await?.dead_letters;
+        let mut total = 0;
+        while total < dead_letters {
+            match self.redrive_some(Vec::new()).await? {
+                0 => break,
+                count => total += count,
+            }
+        }
+        Ok(total)
+    }
+
+    async fn redrive_some(&self, ids: Vec<String>) -> Result<u64> {
+        Ok(self.client.execute(v1::RedriveRequest { attempt: None, mailbox: self.name.clone(), ids }).await?.count)
+    }
+
+    /// Deletes all messages, claimed ones and dead letters included, in as many transactions as that takes. Those that arrive
+    /// meanwhile stay. Returns their number.
+    ///
+    /// Errors: `InvalidArgument`; those of a write, after which some messages may be deleted.
+    pub async fn purge(&self) -> Result<u64> {
+        self.purge_all(v1::PurgeMailboxRequest { mailbox: self.name.clone(), ..Default::default() }).await
+    }
+
+    /// Like [`purge`](Self::purge), for the dead letters only.
+    pub async fn purge_dead_letters(&self) -> Result<u64> {
+        let mailbox = self.name.clone();
+        self.purge_all(v1::PurgeMailboxRequest { mailbox, dead_letters_only: true, ..Default::default() }).await
+    }
+
+    async fn purge_all(&self, mut request: v1::PurgeMailboxRequest) -> Result<u64> {
+        let mut total = 0;
+        loop {
+            let response = self.client.execute(request.clone()).await?;
+            if response.count == 0 {
+                return Ok(total);
+            }
+            total += response.count;
+            request.until_revision = response.until_revision;
+        }
+    }
+
+    /// Replaces the settings of the mailbox.
+    ///
+    /// Errors: `InvalidArgument`.
+    pub async fn configure(&self, settings: MailboxSettings) -> Result<Written> {
+        self.configure_masked(settings, UpdateMask::ALL).await
+    }
+
+    #[doc(hidden)] // For the CLI.
+    pub async fn configure_masked(&self, settings: MailboxSettings, mask: UpdateMask) -> Result<Written> {
+        let mailbox = self.name.clone();
+        let settings = Some(settings.into());
+        self.client
+            .write(latest::ConfigureMailboxRequest { attempt: None, mailbox, settings, update_mask: mask.0 })
+            .await
+    }
+
+    /// The settings that apply: the mailbox's own, or else those of all mailboxes.
+    ///
+    /// Errors: those of a read.
+    pub async fn settings(&self) -> Result<MailboxSettings> {
+        expected("settings", self.show().await?.settings)?.try_into()
+    }
+
+    /// How many messages the mailbox has, and how old they are.
+    ///
+    /// Errors: those of a read.
+    pub async fn status(&self) -> Result<MailboxStatus> {
+        Ok(self.report().await?.status)
+    }
+
+    /// Like [`status`](Self::status), with blocked and discarded messages.
+    pub async fn report(&self) -> Result<MailboxReport> {
+        Ok(expected("status", self.show().await?.status)?.into())
+    }
+
+    async fn show(&self) -> Result<latest::ShowMailboxResponse> {
+        self.client.read(v1::ShowMailboxRequest { read: None, mailbox: self.name.clone() }).await
+    }
+}

@@ -1,0 +1,82 @@
+//! Mailboxes: the messages to one receiver, as a work queue.
+//!
+//! The documentation for users is that of `meshstore::client::mailbox`, in `src/exports/client.rs`. The two handles are defined
+//! here, and each file adds the methods for one job.
+
+mod consumer;
+mod delivery;
+mod manage;
+mod receive;
+mod send;
+mod subscriptions;
+
+use std::time::Duration;
+
+pub use meshstore_api::model::{
+    mail::{
+        DeadMail, DiscardedMail, Envelope, Mail, MailReceipt, MailTransaction, MailboxActivity, MailboxReport,
+        Subscription, TotalsReport,
+    },
+    mailbox::{
+        Ack, Claim, ClaimedMessage, DeadLetter, MailboxSettings, MailboxStatus, MailboxTotals, Nack, OutgoingMessage,
+        SentMessage, WhenFull,
+    },
+};
+
+pub use self::{
+    consumer::Consumer,
+    delivery::Delivery,
+    send::{Committed, Sent},
+};
+use crate::Client;
+
+/// All mailboxes; see [`Client::mailboxes`].
+#[derive(Clone, Debug)]
+pub struct Mailboxes {
+    client: Client,
+}
+
+impl Mailboxes {
+    pub(crate) fn new(client: Client) -> Self {
+        Self { client }
+    }
+}
+
+/// The messages to one receiver; see [`Client::mailbox`]. It need not be created.
+#[derive(Clone, Debug)]
+pub struct Mailbox {
+    client: Client,
+    name: String,
+    claim_time: Option<Duration>,
+    lease: u64,
+    /// The mesh in which the names of receivers are looked up; empty if they are addresses.
+    mesh: String,
+}
+
+impl Mailbox {
+    pub(crate) fn new(client: Client, name: String) -> Self {
+        Self { client, name, claim_time: None, lease: 0, mesh: String::new() }
+    }
+
+    /// The name of the receiver.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns this handle with claims that last this long, instead of as long as the mailbox's settings say.
+    #[must_use]
+    pub fn with_claim_time(self, claim_time: Duration) -> Self {
+        Self { claim_time: Some(claim_time), ..self }
+    }
+
+    /// Returns this handle with claims that also end when a lease does, so that a dead consumer's messages do not wait.
+    #[must_use]
+    pub fn with_lease(self, lease: u64) -> Self {
+        Self { lease, ..self }
+    }
+
+    /// Returns this handle with receivers that are nodes of this mesh, even if another mesh has nodes with the same names.
+    pub(crate) fn in_mesh(self, mesh: &str) -> Self {
+        Self { mesh: mesh.into(), ..self }
+    }
+}

@@ -42,6 +42,12 @@ pub enum Bug {
     UnboundedLog,
     /// A node uses its own clock as the cluster time.
     OwnClockTrusted,
+    /// A publication is applied although the subscriptions have changed since it was decided.
+    SubscribersNotGuarded,
+    /// A message that is claimed no longer holds up those with its ordering key.
+    OrderKeyDropped,
+    /// A message that waits for an earlier one with its ordering key is never unblocked.
+    NeverUnblocked,
 }
 
 impl Bug {
@@ -65,6 +71,9 @@ impl Bug {
             Self::StalledLeaderStays => "stalled-leader-stays",
             Self::UnboundedLog => "unbounded-log",
             Self::OwnClockTrusted => "own-clock-trusted",
+            Self::SubscribersNotGuarded => "subscribers-not-guarded",
+            Self::OrderKeyDropped => "order-key-dropped",
+            Self::NeverUnblocked => "never-unblocked",
         }
     }
 

@@ -43,6 +43,7 @@ use meshstore_platform::{
     Environment,
     config::{Config, Settings},
     net, os,
+    sabotage::Bug,
     security::{Callers, Security},
 };
 use meshstore_raft::{
@@ -337,7 +338,9 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
     node.spawn_sweep("retention of messages", mesh::retention::Trim::with_marks(marks.clone()));
     node.spawn_sweep("listing of messages", mesh::message::CompleteIndexes::default());
     node.spawn_sweep("expiry of messages", mesh::mailbox::Expire::default());
-    node.spawn_sweep("unblocking of messages", mesh::mailbox::Unblock::default());
+    if !Bug::NeverUnblocked.is_on() {
+        node.spawn_sweep("unblocking of messages", mesh::mailbox::Unblock::default());
+    }
     node.spawn_sweep("reclaim of publications", mesh::mailbox::topics::ReclaimPublications::default());
     let move_mail = |view: &View| Ok(mesh::mailbox::moves::step(view)?.map(|write| (write.guards, write.transaction)));
     node.spawn_leader_job("mail of renamed and removed nodes", Arc::new(move_mail));

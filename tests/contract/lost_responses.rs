@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::cases::leader;
 
 /// Calls of the leader that are not writes in a session.
-const ELSEWHERE: [&str; 11] = [
+const ELSEWHERE: [&str; 12] = [
     // A second one is unused, and expires.
     "Session/OpenSession",
     "Storage/BeginTransaction",
@@ -29,6 +29,7 @@ const ELSEWHERE: [&str; 11] = [
     "Session/CloseSession",
     "Storage/Rollback",
     "Cluster/ListMembers",
+    "Mailbox/ListActivity",
     // They change Raft's membership, and are repeated in `cluster::members`.
     "Cluster/AddMember",
     "Cluster/RemoveMember",
@@ -399,6 +400,20 @@ async fn mailboxes(script: &mut Script) {
     let second = claims(script.repeatable("Mailbox/Receive", receive(2)).await);
     let replies = script.batch(|_| json!({"message": {"from": "in", "to": "out"}}));
     script.write("Mailbox/Ack", json!({"mailbox": "in", "claims": second, "send": replies})).await;
+
+    script.write("Mailbox/Subscribe", json!({"subscription": {"mailbox": "in", "subject": "news.>"}})).await;
+    let publication =
+        |key| json!({"message": {"from": "a"}, "envelope": {"subject": "news.today", "headers": {"a": key, "b": "2"}}});
+    let published = script.write("Mailbox/Commit", json!({"mail": script.batch(publication)})).await;
+    assert_eq!(published["receipts"][0]["subscribers"], 1);
+    script.write("Mailbox/Unsubscribe", json!({"mailbox": "in", "subject": "news.>"})).await;
+    let consume = json!({"mailbox": "in", "maxMessages": 1_000, "requestId": 3});
+    let third = claims(script.repeatable("Mailbox/Consume", consume).await);
+    let forward = json!({"message": {"from": "in", "to": "out"}, "forwards": third[0]["id"]});
+    script.write("Mailbox/Commit", json!({"mailbox": "in", "claims": [third[0]], "mail": [forward]})).await;
+    script.repeatable("Mailbox/Release", json!({"mailbox": "in", "requestId": 3})).await;
+    let purged = script.write("Mailbox/Purge", json!({"mailbox": "in"})).await;
+    assert_eq!(number(&purged["count"]), third.len() as u64 - 1);
     tokio::time::sleep(Duration::from_secs(2)).await;
 }
 

@@ -1,13 +1,14 @@
-//! Mailboxes on clusters of their own: messages from before the first use of queues, grants for single mailboxes, and engines.
+//! Mailboxes on clusters of their own: messages from before the first use of queues, grants, engines, and the storage of publications.
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use meshstore::{
     Client, Error,
     client::{Change, Delivery, Message, MessageFilter, Target, Transaction, mailbox::OutgoingMessage},
     model::features,
 };
-use meshstore_test_support::nodes::Nodes;
+use meshstore_test_support::{nodes::Nodes, simulated};
 
 use super::harness::with_nodes;
 
@@ -146,4 +147,57 @@ async fn a_replaced_engine_is_fenced_and_its_successor_gets_its_messages() {
 
     let evict = async { admin.topology().apply(spec(vec![]), None).await.unwrap() };
     assert!(tokio::join!(second.receive(), evict).0.unwrap().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grants_cover_subjects() {
+    let nodes = Nodes::start_with_tls(1, "memory").await;
+    let admin = nodes.client().connect().await.unwrap();
+    for rule in ["write messages:de", "read messages:subject/orders.*", "write messages:subject/orders.de"] {
+        admin.policy().add_grant("service/billing", rule.parse().unwrap(), "a test", None).await.unwrap();
+    }
+    let client = nodes.client_of("service/billing").connect().await.unwrap();
+    let de = client.mailbox("de");
+    for pattern in [">", "*.de", "salaries.de", "orders"] {
+        assert_denied(de.subscribe(pattern).await);
+    }
+    assert_denied(client.mailbox("pt").subscribe("orders.>").await);
+    assert_denied(client.mailbox("pt").purge().await);
+    assert_denied(client.mailbox("pt").publish("orders.de", "").await);
+    assert_denied(client.mailboxes().all_subscriptions().await);
+    assert_denied(de.publish("orders.pt", "").await);
+    de.subscribe("orders.>").await.unwrap();
+    admin.mailbox("pt").subscribe("orders.de").await.unwrap();
+    assert_eq!(de.publish("orders.de", "").await.unwrap().subscribers, 2);
+    assert_eq!(de.all_subscriptions().await.unwrap().len(), 1);
+}
+
+#[test]
+fn a_publication_is_stored_once_for_as_long_as_it_has_copies() {
+    const SUBSCRIBERS: usize = 1_001;
+    simulated::run(async {
+        with_nodes(Nodes::start(1, "memory").await, async |client: Client| {
+            let subscribers: Vec<_> = (0..SUBSCRIBERS).map(|number| client.mailbox(number.to_string())).collect();
+            try_join_all(subscribers.iter().map(|mailbox| mailbox.subscribe("all"))).await.unwrap();
+            let content = vec![7; 64 << 10];
+            let receipt = client.mailbox("publisher").publish("all", content.clone()).await.unwrap();
+            assert_eq!(receipt.subscribers as usize, SUBSCRIBERS);
+            let stored = async |name: &str| {
+                let keyspaces = client.cluster().status(false).await.unwrap().keyspaces;
+                keyspaces.into_iter().find(|keyspace| keyspace.name == name).unwrap_or_default()
+            };
+            assert!(stored("mesh_messages").await.bytes < 500 * SUBSCRIBERS as u64);
+
+            try_join_all(subscribers[1..].iter().map(|mailbox| mailbox.purge())).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            assert_eq!(stored("mesh_publications").await.records, 1);
+            let last = subscribers[0].next().await.unwrap();
+            assert!(last.message().content == content);
+            last.ack().await.unwrap();
+            while stored("mesh_publications").await.records > 0 {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        })
+        .await;
+    });
 }

@@ -12,6 +12,7 @@ mod history;
 mod leases;
 mod lost_responses;
 mod mailboxes;
+mod meshes;
 mod patterns;
 mod policy;
 mod presence;

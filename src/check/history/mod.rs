@@ -10,7 +10,8 @@
 //! of all consistency modes), `journal` (transactions over several kinds of records), `topology` (changes and the history that
 //! the store keeps of them), `query` (index queries compared with full scans), `watch` (events of watchers), `lease` (leases and
 //! their keys), `lock` (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (documents that refer to others),
-//! `presence` (processes that replace each other). Each holds the calls, the replies, and `check`. A checker that gives up returns [`Verdict::Unknown`], which counts as a
+//! `presence` (processes that replace each other), `topics` (publications and ordering keys). Each holds the calls, the replies, and
+//! `check`. A checker that gives up returns [`Verdict::Unknown`], which counts as a
 //! failure.
 
 pub mod append;
@@ -31,6 +32,7 @@ pub mod presence;
 pub mod query;
 pub mod session;
 pub mod set;
+pub mod topics;
 pub mod topology;
 pub mod watch;
 

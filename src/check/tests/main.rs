@@ -35,6 +35,7 @@ mod recording;
 mod registers;
 mod sessions;
 mod sets;
+mod topics;
 mod topology;
 mod watches;
 

@@ -24,6 +24,7 @@ mod query;
 mod register;
 mod session;
 mod set;
+mod topics;
 mod topology;
 mod values;
 mod watch;
@@ -227,6 +228,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::new(register::Register::through_etcd()),
         Arc::<mailbox::Mailboxes>::default(),
         Arc::<past::Past>::default(),
+        Arc::<topics::Topics>::default(),
     ]
 }
 

@@ -68,6 +68,13 @@ const SURFACES: &[Surface] = &[
         delete: "m mailbox receive MARK --ack",
     },
     Surface {
+        name: "publication",
+        write: "m mailbox subscribe MARK MARK.all --max-pending 1
+            m mailbox publish --from a --subject MARK.all --header MARK=MARK MARK
+            m mailbox publish --from a --subject MARK.all missed",
+        delete: "m mailbox purge MARK; m mailbox unsubscribe MARK MARK.all",
+    },
+    Surface {
         name: "log",
         write: r#"m log append --group MARK --term 1 --index 1 '"MARK"'"#,
         delete: "m log delete --group MARK 1 1",

@@ -308,6 +308,7 @@ mod tests {
         #[test]
         fn a_list_holds_exactly_what_its_filter_selects_in_order_of_time_then_id(
             messages in prop::collection::btree_map(name(), (name(), name(), time()), 0..24),
+            listed_ones in any::<[bool; 24]>(),
             from in prop::option::of(name()),
             to in prop::option::of(name()),
             since in prop::option::of(time()),
@@ -315,11 +316,16 @@ mod tests {
         ) {
             let messages: Vec<_> = messages.iter().map(|(id, (from, to, time))| message(id, from, to, *time)).collect();
             let mut pairs = Pairs::default();
-            for message in &messages {
-                pairs.put(store(message.clone()).unwrap());
+            for (message, is_listed) in messages.iter().zip(listed_ones) {
+                let mut write = store(message.clone()).unwrap();
+                if let (false, Operation::Put { put, .. }) = (is_listed, &mut write.transaction.then[0]) {
+                    put.entries = vec![index::unlisted_entry(&message.from, &message.to, message.timestamp)];
+                }
+                pairs.put(write);
             }
-            // Half of the filters name an existing sender.
+            // Half of the filters name an existing sender, and half an existing receiver.
             let from = from.and_then(|from| messages.first().map(|first| first.from.clone()).or(Some(from)));
+            let to = to.and_then(|to| messages.first().map(|first| first.to.clone()).or(Some(to)));
             let filter = MessageFilter { from, to, since, until };
             let mut selected: Vec<_> = messages
                 .into_iter()

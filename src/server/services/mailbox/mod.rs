@@ -2,6 +2,7 @@
 
 mod operations;
 mod receive;
+mod sabotage;
 
 use std::sync::Arc;
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 use meshstore_api::{
     Error, Result,
     model::{
-        OperationResult, Outcome, features,
+        OperationResult, Outcome,
+        document::Permission,
+        features,
         mail::{MailReceipt, MailTransaction, Subscription},
         mailbox::{MailboxSettings, Nack},
         update_mask::UpdateMask,
@@ -22,12 +24,14 @@ use meshstore_domain::{
         settle::{self, Claims},
         topics::subscriptions,
     },
+    mesh::message,
 };
 use meshstore_node::{Node, Request};
 use meshstore_platform::sabotage::Bug;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, timeout_at};
 
+use super::sabotage;
 use crate::execution::{
     Caller, Decision, DependsOn, Done, blocking, change_depending,
     results::{Executed, Keep, change_with_result},
@@ -68,7 +72,8 @@ pub(super) async fn require_queues(node: &Node, deadline: Instant) -> Result<()>
 }
 
 /// A write without operations is not proposed.
-fn unless_empty<T>(write: Write, found: T) -> Decision<T> {
+fn unless_empty<T>(mut write: Write, found: T) -> Decision<T> {
+    sabotage::damage(&mut write);
     Decision { write: Some(write).filter(|write| !write.transaction.then.is_empty()), found }
 }
 
@@ -121,11 +126,20 @@ where
     if node.reach_unless_upgraded(features::MAIL, caller.deadline).await {
         outbox.set_mail_level();
     }
+    let permit = caller.permit.clone();
     let decide = |view: &View| {
         let now_ms = node.log_time_ms();
         let (write, receipts) = match settle::commit(view, claims.as_ref(), &outbox, &changes, now_ms) {
             Err(Error::NotFound { .. }) if Bug::ClaimNotChecked.is_on() => {
                 settle::commit(view, None, &outbox, &Write::default(), now_ms)?
+            }
+            Err(Error::AlreadyExists { kind, name }) => {
+                // A caller with grants for single mailboxes lacks the permission to overwrite it at all.
+                if let Some(permit) = permit.as_ref().filter(|permit| permit.is_for_some_mailboxes()) {
+                    let existing = message::get(view, &name)?.value;
+                    permit.check_message(Permission::Write, &existing.from, &existing.to)?;
+                }
+                return Err(Error::AlreadyExists { kind, name });
             }
             decided => decided?,
         };

@@ -17,28 +17,28 @@ use super::single::message;
 use crate::contract::cases::{assert_missing, cases, invalid_field, leader, session, unique};
 
 /// Longer than any case takes.
-const LONG: Duration = Duration::from_secs(600);
-const SHORTEST_CLAIM: Duration = Duration::from_millis(100);
+pub(super) const LONG: Duration = Duration::from_secs(600);
+pub(super) const SHORTEST_CLAIM: Duration = Duration::from_millis(100);
 
-fn new_mailbox(client: &Client) -> Mailbox {
+pub(super) fn new_mailbox(client: &Client) -> Mailbox {
     client.mailbox(unique("mailbox")).with_claim_time(LONG)
 }
 
-async fn send(client: &Client, to: &Mailbox, contents: &[&'static str]) {
+pub(super) async fn send(client: &Client, to: &Mailbox, contents: &[&'static str]) {
     let messages = contents.iter().map(|content| OutgoingMessage::new("sender", to.name(), *content));
     client.mailboxes().send(messages.collect()).await.unwrap();
 }
 
-async fn take_all(mailbox: &Mailbox) -> Vec<Delivery> {
+pub(super) async fn take_all(mailbox: &Mailbox) -> Vec<Delivery> {
     mailbox.receive(1_000, Duration::ZERO).await.unwrap()
 }
 
-fn contents(deliveries: &[Delivery]) -> Vec<&str> {
+pub(super) fn contents(deliveries: &[Delivery]) -> Vec<&str> {
     deliveries.iter().map(|delivery| str::from_utf8(&delivery.message().content).unwrap()).collect()
 }
 
 /// The numbers of ready, claimed, delayed and dead messages.
-async fn counts(mailbox: &Mailbox) -> [u64; 4] {
+pub(super) async fn counts(mailbox: &Mailbox) -> [u64; 4] {
     let status = mailbox.status().await.unwrap();
     [status.ready, status.claimed, status.delayed, status.dead_letters]
 }

@@ -1,0 +1,206 @@
+//! Topics and ordering keys. Clients publish packets with a few keys, and let mailboxes subscribe and unsubscribe. They consume with
+//! and without prefetching, give messages back, and let claims run out.
+
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use meshstore_api::Result;
+use meshstore_client::{Client, Delivery, Mailbox, ReadMode, mailbox::Mail};
+use rand::Rng;
+use tokio::time::Instant;
+
+use super::{Seat, Workload, number};
+use crate::history::{
+    Recorded, Recorder, Verdict,
+    topics::{self, Call, Delivered, Reply},
+};
+
+const CLAIM_TIME: Duration = Duration::from_millis(400);
+/// The claims with which mailboxes are emptied at the end. They must last on a slow machine.
+const FINAL_CLAIM_TIME: Duration = Duration::from_secs(3);
+/// A mailbox that delivers nothing for so long will not deliver the rest.
+const PATIENCE: Duration = Duration::from_secs(10);
+const KEYS: u64 = 4;
+/// The first mailboxes stay subscribed. The others come and go.
+const PERMANENT_MAILBOXES: u64 = 2;
+const MAX_MAILBOXES: u64 = 40;
+
+#[derive(Default)]
+pub(super) struct Topics {
+    recorder: Recorder<Call, Reply>,
+    packets: AtomicU64,
+    /// How many mailboxes have tried to subscribe.
+    mailboxes: AtomicU64,
+    /// Those that are to unsubscribe.
+    temporary: Mutex<Vec<u64>>,
+}
+
+fn open(client: &Client, mailbox: u64) -> Mailbox {
+    client.mailbox(format!("fan/{mailbox}")).with_claim_time(CLAIM_TIME)
+}
+
+/// Each matches all subjects of this workload.
+fn pattern(mailbox: u64) -> &'static str {
+    if mailbox.is_multiple_of(2) { "fan.*" } else { "fan.>" }
+}
+
+fn delivered(delivery: &Delivery) -> Delivered {
+    Delivered {
+        id: delivery.message().id.clone(),
+        packet: number(&delivery.message().content),
+        key: delivery.envelope().ordering_key.clone(),
+        position: delivery.stored().mod_revision,
+    }
+}
+
+fn ack_call(mailbox: u64, deliveries: &[Delivery]) -> Call {
+    Call::Ack { mailbox, packets: deliveries.iter().map(|delivery| delivered(delivery).packet).collect() }
+}
+
+impl Topics {
+    async fn publish(&self, seat: &mut Seat) {
+        let packet = self.packets.fetch_add(1, Ordering::SeqCst);
+        let key = seat.rng.random_range(0..KEYS).to_string();
+        let delay = if seat.rng.random_ratio(1, 10) { CLAIM_TIME } else { Duration::ZERO };
+        let mail = Mail::publication("fan/sender", format!("fan.{key}"), packet.to_string());
+        let mail = mail.with_ordering_key(key).with_delay(delay);
+        let publish = async {
+            Ok(Some(Reply::Done { revision: seat.client.mailboxes().commit_mail(vec![mail]).await?.revision }))
+        };
+        seat.record(&self.recorder, Call::Publish { packet }, publish).await;
+    }
+
+    async fn change_subscriptions(&self, seat: &Seat) {
+        let leaving = self.temporary.lock().unwrap().pop();
+        if let Some(mailbox) = leaving {
+            let unsubscribe = async {
+                let written = open(&seat.client, mailbox).unsubscribe(pattern(mailbox)).await?;
+                Ok(Some(Reply::Done { revision: written.revision }))
+            };
+            seat.record(&self.recorder, Call::Unsubscribe { mailbox }, unsubscribe).await;
+            return;
+        }
+        let next = |count| (count < MAX_MAILBOXES).then_some(count + 1);
+        let Ok(mailbox) = self.mailboxes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next) else { return };
+        let subscribe = async {
+            let written = open(&seat.client, mailbox).subscribe(pattern(mailbox)).await?;
+            Ok(Some(Reply::Done { revision: written.revision }))
+        };
+        seat.record(&self.recorder, Call::Subscribe { mailbox }, subscribe).await;
+        if mailbox >= PERMANENT_MAILBOXES {
+            self.temporary.lock().unwrap().push(mailbox);
+        }
+    }
+
+    /// `None` if the call has failed.
+    async fn receive(
+        &self,
+        seat: &Seat,
+        mailbox: u64,
+        receiving: impl Future<Output = Result<Vec<Delivery>>>,
+    ) -> Option<Vec<Delivery>> {
+        let mut deliveries = Vec::new();
+        let receive = async {
+            deliveries = receiving.await?;
+            Ok(Some(Reply::Received(deliveries.iter().map(delivered).collect())))
+        };
+        seat.record(&self.recorder, Call::Receive { mailbox }, receive).await.map(|_| deliveries)
+    }
+
+    async fn ack(&self, seat: &Seat, mailbox: u64, deliveries: &[Delivery]) {
+        let ack = async {
+            let sent = open(&seat.client, mailbox).ack(deliveries.iter().map(Delivery::claim)).await?;
+            Ok(Some(Reply::Done { revision: sent.revision }))
+        };
+        seat.record(&self.recorder, ack_call(mailbox, deliveries), ack).await;
+    }
+
+    async fn consume(&self, seat: &mut Seat, mailbox: u64) {
+        let max_messages = seat.rng.random_range(1..5);
+        let source = open(&seat.client, mailbox);
+        let deliveries = self.receive(seat, mailbox, source.receive(max_messages, Duration::from_millis(50))).await;
+        for delivery in deliveries.unwrap_or_default() {
+            match seat.rng.random_range(0..12) {
+                0 => {}
+                // Whether this succeeds makes no difference to what may be delivered.
+                1 => drop(delivery.nack(CLAIM_TIME * seat.rng.random_range(0..2)).await),
+                _ => self.ack(seat, mailbox, &[delivery]).await,
+            }
+        }
+    }
+
+    async fn consume_with_prefetch(&self, seat: &mut Seat, mailbox: u64) {
+        let consumer = open(&seat.client, mailbox).consumer(4).unwrap();
+        for _ in 0..seat.rng.random_range(1..8) {
+            let next = async { Ok(consumer.next_within(Duration::from_millis(50)).await?.into_iter().collect()) };
+            let deliveries = self.receive(seat, mailbox, next).await.unwrap_or_default();
+            let Some(delivery) = deliveries.first() else { break };
+            // The acknowledgement is sent later, so its outcome stays unknown.
+            self.recorder.invoke(seat.process, ack_call(mailbox, &deliveries), (seat.stage.now_ns)());
+            consumer.ack(delivery.claim());
+        }
+        drop(consumer.close().await);
+    }
+
+    /// Consumes until the mailbox is empty, or delivers nothing more.
+    async fn empty(&self, seat: &Seat, mailbox: u64) {
+        let source =
+            open(&seat.client.clone().with_read(ReadMode::Linearizable), mailbox).with_claim_time(FINAL_CLAIM_TIME);
+        let mut idle_since = Instant::now();
+        loop {
+            let received = self.receive(seat, mailbox, source.receive(100, Duration::ZERO)).await;
+            if !received.as_ref().is_some_and(Vec::is_empty) {
+                self.ack(seat, mailbox, &received.unwrap_or_default()).await;
+                idle_since = Instant::now();
+                continue;
+            }
+            let count = async { Ok(Some(Reply::Left(source.status().await?.depth()))) };
+            match seat.record(&self.recorder, Call::Count { mailbox }, count).await {
+                Some(Reply::Left(left)) if left == 0 || idle_since.elapsed() > PATIENCE => return,
+                _ => tokio::time::sleep(CLAIM_TIME / 2).await,
+            }
+        }
+    }
+}
+
+impl Workload for Topics {
+    fn name(&self) -> &'static str {
+        "topics"
+    }
+
+    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while seat.next().await {
+                let mailbox = seat.rng.random_range(0..PERMANENT_MAILBOXES);
+                match seat.rng.random_range(0..10) {
+                    0 => self.change_subscriptions(&seat).await,
+                    1..5 => self.publish(&mut seat).await,
+                    5..8 => self.consume(&mut seat, mailbox).await,
+                    _ => self.consume_with_prefetch(&mut seat, mailbox).await,
+                }
+            }
+        })
+    }
+
+    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            let mailboxes = 0..self.mailboxes.load(Ordering::SeqCst);
+            futures_util::future::join_all(mailboxes.map(|mailbox| self.empty(&seat, mailbox))).await;
+            Ok(())
+        })
+    }
+
+    fn verdict(&self) -> Verdict {
+        topics::check(&self.recorder.history())
+    }
+
+    fn histories(&self) -> Vec<&dyn Recorded> {
+        vec![&self.recorder]
+    }
+}

@@ -1,0 +1,307 @@
+//! Envelopes, forwarding and ordering keys, and that nothing jams a mailbox.
+
+use std::time::Duration;
+
+use meshstore::{
+    Client, Error,
+    client::{
+        Delivery, Isolation, Mailbox, Message, MessageFilter,
+        mailbox::{Mail, MailTransaction, MailboxSettings, Nack, OutgoingMessage},
+    },
+    proto::v1::{self, mailbox_client::MailboxClient},
+};
+
+use super::mailbox::{LONG, SHORTEST_CLAIM, contents, counts, new_mailbox, send, take_all};
+use crate::contract::cases::{assert_missing, cases, invalid_field, leader, unique};
+
+fn keyed(to: &Mailbox, key: &str, content: &'static str) -> Mail {
+    Mail::new("sender", to.name(), content).with_ordering_key(key)
+}
+
+async fn commit(client: &Client, mail: Vec<Mail>) {
+    client.mailboxes().commit_mail(mail).await.unwrap();
+}
+
+/// Waits until the leader's background work has made a condition true.
+async fn eventually(condition: impl AsyncFn() -> bool) {
+    while !condition().await {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn an_envelope_survives_forwarding_until_the_hop_limit(client: &Client) {
+    let [a, b] = [(); 2].map(|()| new_mailbox(client));
+    let mail = Mail::new("first", a.name(), "payload")
+        .with_header("tenant", "7")
+        .with_destination("far")
+        .with_hop_limit(2)
+        .with_reply_to("replies")
+        .with_correlation_id("c")
+        .with_ttl(LONG);
+    let id = a.send_mail(mail).await.unwrap().id;
+    let first = a.next().await.unwrap();
+    let mut expected = first.envelope().clone();
+    assert_eq!((expected.origin.as_str(), expected.destination.as_str(), expected.hops), ("first", "far", 0));
+    assert_eq!((expected.reply_to.as_str(), expected.correlation_id.as_str()), ("replies", "c"));
+    assert!(expected.expires_at_ms > first.stored().updated_at_ms);
+
+    first.commit_mail(vec![first.relayed(b.name()).with_header("via", "a")]).await.unwrap();
+    let second = b.next().await.unwrap();
+    expected.hops = 1;
+    expected.headers.insert("via".into(), "a".into());
+    assert_eq!(second.envelope(), &expected);
+    let Message { id: same_id, from, content, .. } = second.message();
+    assert_eq!((same_id, from.as_str(), content.as_ref()), (&id, a.name(), &b"payload"[..]));
+
+    second.forward(a.name(), "changed").await.unwrap();
+    let third = a.next().await.unwrap();
+    assert_eq!((third.envelope().hops, third.message().content.as_ref()), (2, &b"changed"[..]));
+    third.relay(b.name()).await.unwrap();
+    assert_eq!((counts(&a).await, counts(&b).await), ([0; 4], [0, 0, 0, 1]));
+    let dead = b.all_dead_mail().await.unwrap().remove(0);
+    assert_eq!((dead.dead_letter.reason.as_str(), dead.envelope.hops), ("it exceeded its limit of 2 hops", 3));
+}
+
+async fn released_calls_see_mail_as_ordinary_messages(client: &Client) {
+    let mailbox = new_mailbox(client);
+    let id = mailbox.send_mail(keyed(&mailbox, "k", "text").with_header("h", "v")).await.unwrap().id;
+    let stored = client.messages().get(&id).await.unwrap();
+    assert_eq!(stored.value.content, "text");
+    let request = v1::ReceiveRequest { mailbox: mailbox.name().into(), ..Default::default() };
+    let received = MailboxClient::new(leader(client).await).receive(request).await.unwrap().into_inner();
+    assert_eq!(Message::from(received.deliveries[0].message.clone().unwrap()), stored.value);
+}
+
+async fn the_trace_context_of_a_sender_travels_with_its_message(client: &Client) {
+    const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    let [a, b] = [(); 2].map(|()| new_mailbox(client));
+    let mail = Mail::new("sender", a.name(), "").with_destination(b.name());
+    let mut request = tonic::Request::new(v1::CommitMailRequest::new(String::new(), String::new(), vec![mail].into()));
+    request.metadata_mut().insert("traceparent", PARENT.parse().unwrap());
+    MailboxClient::new(leader(client).await).commit(request).await.unwrap();
+    a.next().await.unwrap().relay(b.name()).await.unwrap();
+    assert_eq!(b.next().await.unwrap().envelope().headers["traceparent"], PARENT);
+    b.send(b.name(), "outside of a span").await.unwrap();
+    assert!(b.next().await.unwrap().envelope().is_empty());
+}
+
+async fn a_large_message_is_forwarded_without_its_content(client: &Client) {
+    let [a, b] = [(); 2].map(|()| new_mailbox(client));
+    let content: Vec<u8> = (0..5 << 20).map(|at: u32| at.to_le_bytes()[1]).collect();
+    let large = OutgoingMessage::new("sender", a.name(), content.clone()).with_id(unique("large")).message;
+    client.messages().store_large(large).await.unwrap();
+    a.next().await.unwrap().relay(b.name()).await.unwrap();
+    let relayed = b.next().await.unwrap();
+    relayed.forward(a.name(), relayed.content().await.unwrap()).await.unwrap();
+    let back = a.next().await.unwrap();
+    assert!(back.envelope().hops == 2 && back.content().await.unwrap() == content);
+}
+
+async fn send_does_not_destroy_a_message_between_others(client: &Client) {
+    let [east, west] = [(); 2].map(|()| new_mailbox(client));
+    let id = unique("same");
+    let message = |from: &str, to: &Mailbox| OutgoingMessage::new(from, to.name(), from.to_owned()).with_id(&id);
+    let mailboxes = client.mailboxes();
+    mailboxes.send(vec![message("east", &east)]).await.unwrap();
+    let refused = mailboxes.send(vec![OutgoingMessage::new("west", west.name(), ""), message("west", &west)]).await;
+    assert_eq!(refused, Err(Error::AlreadyExists { kind: "message", name: id.clone() }));
+    assert_eq!((counts(&east).await, counts(&west).await), ([1, 0, 0, 0], [0; 4]));
+    // A sender may overwrite its own, and StoreMessage any.
+    mailboxes.send(vec![message("east", &west)]).await.unwrap();
+    client.messages().store(message("west", &east).message).await.unwrap();
+    assert_eq!(contents(&take_all(&east).await), ["west"]);
+}
+
+async fn messages_with_one_key_are_handled_in_order(client: &Client) {
+    let mailbox = new_mailbox(client);
+    commit(client, vec![keyed(&mailbox, "a", "a1"), keyed(&mailbox, "a", "a2"), keyed(&mailbox, "b", "b1")]).await;
+    commit(client, vec![keyed(&mailbox, "a", "a3")]).await;
+    send(client, &mailbox, &["free"]).await;
+    let heads = take_all(&mailbox).await;
+    assert_eq!(contents(&heads), ["a1", "b1", "free"]);
+    // Its predecessor is claimed, so it arrives ready, and the consumer has to block it.
+    commit(client, vec![keyed(&mailbox, "b", "b2")]).await;
+    assert!(take_all(&mailbox).await.is_empty());
+    let report = mailbox.report().await.unwrap();
+    assert_eq!((report.blocked, report.status.delayed, report.status.depth()), (3, 3, 6));
+
+    heads[0].nack(Duration::ZERO).await.unwrap();
+    let again = take_all(&mailbox).await;
+    assert_eq!(contents(&again), ["a1"]);
+    again[0].reject("bad").await.unwrap();
+    let second = take_all(&mailbox).await;
+    assert_eq!(contents(&second), ["a2"]);
+    // A dead letter that is put back goes to the end.
+    mailbox.redrive_all().await.unwrap();
+    assert!(take_all(&mailbox).await.is_empty());
+    mailbox.ack([second[0].claim(), heads[1].claim()]).await.unwrap();
+    let third = take_all(&mailbox).await;
+    assert_eq!(contents(&third), ["a3", "b2"]);
+    // A deletion knows nothing of keys, so the leader unblocks the successor in the background.
+    client.messages().delete(&third[0].message().id).await.unwrap();
+    assert_eq!(mailbox.next().await.unwrap().message().content, "a1");
+}
+
+async fn a_key_keeps_its_order_across_delays_and_open_transactions(client: &Client) {
+    let mailbox = new_mailbox(client);
+    let open = client.begin_interactive(Isolation::ReadCommitted).await.unwrap();
+    commit(open.client(), vec![keyed(&mailbox, "k", "1").with_delay(Duration::from_secs(2))]).await;
+    for content in ["2", "3", "4"] {
+        commit(open.client(), vec![keyed(&mailbox, "k", content)]).await;
+    }
+    open.commit().await.unwrap();
+    for expected in ["1", "2", "3", "4"] {
+        let batch = mailbox.receive(10, LONG).await.unwrap();
+        assert_eq!(contents(&batch), [expected]);
+        batch[0].ack().await.unwrap();
+    }
+}
+
+async fn returning_messages_do_not_starve_later_ones(client: &Client) {
+    let mailbox = new_mailbox(client);
+    send(client, &mailbox, &["no path"; 100]).await;
+    let briefly = Nack { delay_ms: 1, ..Nack::default() };
+    mailbox.nack(take_all(&mailbox).await.iter().map(Delivery::claim), briefly).await.unwrap();
+    eventually(async || {
+        // A follower knows only the log time of the last write.
+        client.state().put(&unique("tick"), "").await.unwrap();
+        counts(&mailbox).await == [100, 0, 0, 0]
+    })
+    .await;
+    send(client, &mailbox, &["has a path"; 100]).await;
+    let mut first_four = Vec::new();
+    for _ in 0..4 {
+        first_four.push(mailbox.next().await.unwrap());
+    }
+    let mut lanes = contents(&first_four);
+    lanes.sort_unstable();
+    assert_eq!(lanes, ["has a path", "has a path", "no path", "no path"]);
+}
+
+async fn a_poison_message_takes_no_others_with_it(client: &Client) {
+    let mailbox = new_mailbox(client).with_claim_time(Duration::from_secs(5));
+    mailbox.configure(MailboxSettings { max_deliveries: Some(2), ..MailboxSettings::default() }).await.unwrap();
+    send(client, &mailbox, &["before", "poison", "after"]).await;
+    let mut handled = Vec::new();
+    while counts(&mailbox).await[..3] != [0; 3] {
+        let batch = mailbox.receive(10, Duration::from_secs(1)).await.unwrap();
+        if !contents(&batch).contains(&"poison") {
+            mailbox.ack(batch.iter().map(Delivery::claim)).await.unwrap();
+            handled.extend(batch);
+        }
+    }
+    assert_eq!((contents(&handled), counts(&mailbox).await), (vec!["before", "after"], [0, 0, 0, 1]));
+}
+
+async fn expired_and_dropped_mail_is_counted(client: &Client) {
+    let [unread, read, full] = [(); 3].map(|()| new_mailbox(client));
+    let expiring = |to: &Mailbox| keyed(to, "k", "stale").with_ttl(SHORTEST_CLAIM);
+    commit(client, vec![expiring(&unread), expiring(&unread), keyed(&unread, "k", "fresh")]).await;
+    eventually(async || unread.report().await.unwrap().discarded.expired == 2).await;
+    assert_eq!(contents(&take_all(&unread).await), ["fresh"]);
+
+    let mut expired = keyed(&read, "k", "stale");
+    expired.envelope.expires_at_ms = 1;
+    commit(client, vec![expired, keyed(&read, "k", "fresh")]).await;
+    assert_eq!(contents(&take_all(&read).await), ["fresh"]);
+    assert_eq!(read.report().await.unwrap().discarded.expired, 1);
+
+    send(client, &full, &["1", "2", "3", "4", "5"]).await;
+    full.configure(MailboxSettings { max_messages: Some(2), ..MailboxSettings::default() }).await.unwrap();
+    eventually(async || full.report().await.unwrap().discarded.dropped == 3).await;
+    assert_eq!(contents(&take_all(&full).await), ["4", "5"]);
+    let totals = client.mailboxes().totals_report().await.unwrap().unwrap().discarded;
+    assert!(totals.dropped >= 3 && totals.expired >= 3, "{totals:?}");
+}
+
+async fn a_mailbox_is_purged_in_every_state(client: &Client) {
+    let [mailbox, other] = [(); 2].map(|()| new_mailbox(client));
+    commit(
+        client,
+        vec![keyed(&mailbox, "k", "dead"), keyed(&mailbox, "k", "claimed"), keyed(&mailbox, "k", "blocked")],
+    )
+    .await;
+    mailbox.next().await.unwrap().reject("bad").await.unwrap();
+    let claimed = mailbox.next().await.unwrap();
+    commit(client, vec![Mail::new("sender", mailbox.name(), "delayed").with_delay(LONG)]).await;
+    send(client, &mailbox, &["ready"; 1_000]).await;
+    send(client, &other, &["stays"]).await;
+    assert_eq!(mailbox.purge_dead_letters().await, Ok(1));
+    assert_eq!(mailbox.purge().await, Ok(1_003));
+    assert_eq!((counts(&mailbox).await, counts(&other).await), ([0; 4], [1, 0, 0, 0]));
+    assert_missing(claimed.ack().await, "claim", &claimed.message().id);
+}
+
+async fn lists_are_the_same_before_and_after_mail_gets_its_indexes(client: &Client) {
+    let mailbox = new_mailbox(client);
+    let sender = unique("sender");
+    let message = |timestamp: i64| Message {
+        id: format!("{sender}-{timestamp}"),
+        timestamp,
+        ..OutgoingMessage::new(&sender, mailbox.name(), "").message
+    };
+    client.messages().store(message(2)).await.unwrap();
+    let sent = client.mailboxes().send(vec![message(3).into(), message(1).into()]).await.unwrap();
+    let held = mailbox.receive(2, Duration::ZERO).await.unwrap();
+    let check_lists = async || {
+        let (from, to) = (Some(sender.clone()), Some(mailbox.name().to_owned()));
+        for (from, to) in [(from.clone(), None), (None, to.clone()), (from, to)] {
+            let listed =
+                client.messages().list_all(MessageFilter { from, to, ..MessageFilter::default() }).await.unwrap();
+            assert_eq!(listed.iter().map(|stored| stored.value.timestamp).collect::<Vec<_>>(), [1, 2, 3]);
+            assert_eq!(listed[0].mod_revision, sent.revision);
+        }
+    };
+    check_lists().await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    check_lists().await;
+    mailbox.ack(held.iter().map(Delivery::claim)).await.unwrap();
+}
+
+async fn bad_mail_is_refused_and_changes_nothing(client: &Client) {
+    let mailbox = new_mailbox(client);
+    send(client, &mailbox, &["held"]).await;
+    let held = mailbox.next().await.unwrap();
+    let valid = || Mail::new("sender", mailbox.name(), "");
+    let relayed = || held.relayed(mailbox.name());
+    let long = "x".repeat(256);
+    for (mail, field) in [
+        (valid().with_header("", "v"), "envelope.headers"),
+        (valid().with_header("h", "v".repeat(8 << 10)), "envelope.headers"),
+        ((0..65).fold(valid(), |mail, number| mail.with_header(number.to_string(), "")), "envelope.headers"),
+        (valid().with_ordering_key(&long), "envelope.ordering_key"),
+        (valid().with_destination(&long), "envelope.destination"),
+        (valid().with_delay(Duration::MAX), "delay_ms"),
+        (Mail::publication("sender", "orders.*", ""), "envelope.subject"),
+        (Mail::publication("sender", "orders", "").with_id("i"), "id"),
+        (relayed().with_hop_limit(100), "envelope"),
+        (relayed().with_ttl(LONG), "ttl_ms"),
+        (Mail::forwarding(&Message { id: "other".into(), ..held.message().clone() }, "b"), "forwards"),
+    ] {
+        assert_eq!(invalid_field(held.commit_mail(vec![valid(), mail]).await), format!("mail[1].{field}"));
+    }
+    let twice = MailTransaction::default().send(relayed()).send(relayed().with_id(unique("copy")));
+    assert_eq!(invalid_field(held.commit_mail(twice).await), "mail[1].forwards");
+    assert_eq!(counts(&mailbox).await, [0, 1, 0, 0]);
+}
+
+cases! {
+    real_time:
+    an_envelope_survives_forwarding_until_the_hop_limit,
+    released_calls_see_mail_as_ordinary_messages,
+    the_trace_context_of_a_sender_travels_with_its_message,
+    a_large_message_is_forwarded_without_its_content,
+    send_does_not_destroy_a_message_between_others,
+    a_mailbox_is_purged_in_every_state,
+    bad_mail_is_refused_and_changes_nothing,
+}
+
+cases! {
+    simulated_time:
+    messages_with_one_key_are_handled_in_order,
+    a_key_keeps_its_order_across_delays_and_open_transactions,
+    returning_messages_do_not_starve_later_ones,
+    a_poison_message_takes_no_others_with_it,
+    expired_and_dropped_mail_is_counted,
+    lists_are_the_same_before_and_after_mail_gets_its_indexes,
+}

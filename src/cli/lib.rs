@@ -96,7 +96,7 @@ enum Command {
     Mesh(Transactional<mesh::Command>),
     /// Store, read and delete messages between mesh nodes
     Message(Transactional<message::Command>),
-    /// Send, receive and acknowledge messages as a work queue
+    /// Send, publish, receive and acknowledge messages as a work queue
     #[command(subcommand)]
     Mailbox(mailbox::Command),
     /// Read and write shared state: bytes by key
@@ -192,6 +192,7 @@ impl Command {
         let transaction_args = match self {
             Self::Mesh(Transactional { transaction_args, .. }) => transaction_args,
             Self::Message(Transactional { transaction_args, .. }) => transaction_args,
+            Self::Mailbox(mailbox::Command::Publish(publish)) => &publish.transaction_args,
             Self::State(Transactional { transaction_args, .. }) => transaction_args,
             Self::Kv(Transactional { transaction_args, .. }) => transaction_args,
             Self::Doc(doc) => &doc.transaction_args,

@@ -25,7 +25,7 @@ use meshstore_test_support::{
 use regex::Regex;
 
 /// Patterns for values that differ from run to run, and the words that replace them.
-const DIFFERENT: [(&str, &str); 32] = [
+const DIFFERENT: [(&str, &str); 33] = [
     (r"\bkey [0-9a-f]{16}\b", "key ID"),
     (r"--key-id [0-9a-f]{16}\b", "--key-id ID"),
     (r"\b\d{8}T\d{6}\.\d{3}Z-r\d+-[0-9a-f]{8}\b", "NAME"),
@@ -48,7 +48,8 @@ const DIFFERENT: [(&str, &str); 32] = [
     (r#"("remaining_ms"):\d+"#, "$1:MS"),
     (r"\btoken \d+", "token N"),
     (r"(claim +[\w-]+):\d+", "$1:TOKEN"),
-    (r"(?m)(oldest +|\d  {9,})[\d.]+[mn]?s$", "${1}AGE"),
+    (r"(?m)(oldest +)[\d.]+[mn]?s$", "${1}AGE"),
+    (r"(\d  {9,})[\d.]+[mn]?s  +", "${1}AGE     "),
     (r" at \d{13}:", " at MS:"),
     (r"after \d+ ms", "after N ms"),
     (r"at offset \d+", "at offset N"),

@@ -36,6 +36,7 @@ fn list_pointer(command: &str) -> Option<&'static str> {
         | "kv history"
         | "kv query"
         | "mailbox dead-letters"
+        | "mailbox subscriptions"
         | "mesh history"
         | "mesh nodes"
         | "registry schemas"
@@ -43,6 +44,16 @@ fn list_pointer(command: &str) -> Option<&'static str> {
         other if other.ends_with(" list") => "/items",
         _ => return None,
     })
+}
+
+/// The members that the items of a command have gained since its release. They are the last columns, so that no other moves.
+fn last_columns(command: &str) -> &'static [&'static str] {
+    match command {
+        "meshstore mailbox dead-letters" => &["envelope"],
+        "meshstore mailbox list" => &["blocked", "discarded"],
+        "meshstore mesh nodes" => &["address"],
+        _ => &[],
+    }
 }
 
 // No doc comment: clap would make it the description of each command.
@@ -80,6 +91,7 @@ pub(crate) fn with_table_options(command: Command, name: &str) -> Command {
 pub(crate) struct TableFormat {
     dialect: Dialect,
     list_pointer: &'static str,
+    last_columns: &'static [&'static str],
 }
 
 impl TableFormat {
@@ -94,7 +106,11 @@ impl TableFormat {
             DecimalMark::Point => ',',
             DecimalMark::Comma => ';',
         };
-        (csv || tsv).then_some(Self { dialect: Dialect { separator, decimal }, list_pointer })
+        (csv || tsv).then_some(Self {
+            dialect: Dialect { separator, decimal },
+            list_pointer,
+            last_columns: last_columns(name),
+        })
     }
 
     /// Prints the list in a result, and says on standard error what it lacks.
@@ -108,7 +124,7 @@ impl TableFormat {
         for item in items {
             let row = match item {
                 _ if has_bare_values => json!({ "value": item }).to_string(),
-                Value::Object(members) => row(members),
+                Value::Object(members) => row(members, self.last_columns),
                 key => json!({ "key": key }).to_string(),
             };
             printer.print(&digits::restore_numbers(&row))?;
@@ -130,9 +146,10 @@ impl TableFormat {
 }
 
 /// An item as a row, with times that people can read.
-fn row(members: &Map<String, Value>) -> String {
+fn row(members: &Map<String, Value>, last_columns: &[&str]) -> String {
     let mut members: Vec<_> = members.iter().collect();
     members.sort_by_key(|(name, _)| FIRST_COLUMNS.iter().position(|first| first == name).unwrap_or(usize::MAX));
+    members.sort_by_key(|(name, _)| last_columns.iter().position(|last| last == name));
     let member = |(name, value): (&String, &Value)| match name.strip_suffix("_ms") {
         Some(stem) if stem == "at" || stem.ends_with("_at") => {
             format!("{}:{}", quote(stem), Value::from(value.as_u64().filter(|ms| *ms > 0).map(time)))

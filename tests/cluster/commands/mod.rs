@@ -6,5 +6,6 @@ mod edits;
 mod file_encodings;
 mod first_steps;
 mod long_running;
+mod mailboxes;
 pub mod pipes;
 mod runbooks;

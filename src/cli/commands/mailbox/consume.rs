@@ -1,6 +1,6 @@
-//! The commands of a consumer: receive, acknowledge, give back, extend. A claim is written `ID:TOKEN`.
+//! The commands of a consumer: receive, acknowledge, relay, give back, extend. A claim is written `ID:TOKEN`.
 
-use std::time::Duration;
+use std::{thread, time::Duration};
 
 use clap::Args;
 use meshstore_api::{
@@ -8,12 +8,21 @@ use meshstore_api::{
     model::{kind, millis},
 };
 use meshstore_client::{
-    Delivery,
-    mailbox::{self, Claim},
+    Delivery, Message,
+    mailbox::{self, Claim, Mail, MailTransaction},
 };
 use serde_json::{Value, json};
+use tokio::sync::oneshot;
 
-use crate::{commands::message, failure::Failure, input::options::duration, output, session::Session};
+use super::envelope::{self, HopArgs};
+use crate::{
+    commands::message,
+    failure::Failure,
+    input::options::duration,
+    output::{self, Output},
+    session::Session,
+    signals::Signals,
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct Receive {
@@ -43,6 +52,17 @@ pub(crate) struct Claims {
     /// The claims, as printed by `receive`
     #[arg(value_name = "ID:TOKEN", required = true, value_parser = parse_claim)]
     claims: Vec<Claim>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Relay {
+    #[command(flatten)]
+    claims: Claims,
+    /// Next receiver
+    #[arg(long, value_name = "NODE")]
+    to: String,
+    #[command(flatten)]
+    hop: HopArgs,
 }
 
 #[derive(Args, Debug)]
@@ -85,23 +105,38 @@ impl Receive {
         if let Some(claim_time) = self.claim {
             mailbox = mailbox.with_claim_time(claim_time);
         }
-        let deliveries = mailbox.receive(self.max, self.wait.unwrap_or_default()).await?;
+        let mut signals = Signals::listen()?;
+        // An interrupted call releases what it may have claimed, and the end of the session waits for that.
+        let deliveries = signals.interrupt(mailbox.receive(self.max, self.wait.unwrap_or_default())).await??;
         if deliveries.is_empty() {
             return Err(
                 Error::NotFound { kind: kind::MESSAGE, name: format!("none is ready for {}", mailbox.name()) }.into()
             );
         }
-        let items: Vec<Value> = deliveries.iter().map(object).collect();
-        session
-            .out
-            .answer(&json!({ "items": items }), || deliveries.iter().map(text).collect::<Vec<_>>().join("\n\n"))?;
+        let printing = print_in_thread(Output::chosen(&session.options), deliveries.clone());
+        if let Err(failure) = signals.interrupt(printing).await.flatten() {
+            mailbox.release_in_background(deliveries.iter().map(Delivery::claim).collect());
+            return Err(failure);
+        }
         let printed = deliveries.iter().filter(|delivery| delivery.message().large.is_none());
         let claims: Vec<Claim> = printed.map(Delivery::claim).collect();
         if self.ack && !claims.is_empty() {
-            mailbox.ack(claims).await?;
+            signals.interrupt(mailbox.ack(claims)).await??;
         }
         Ok(())
     }
+}
+
+/// Prints in a thread of its own, so that a signal is noticed while a full pipe blocks the output.
+async fn print_in_thread(out: Output, deliveries: Vec<Delivery>) -> Result<(), Failure> {
+    let (sender, printed) = oneshot::channel();
+    thread::Builder::new().spawn(move || {
+        let items: Vec<Value> = deliveries.iter().map(object).collect();
+        let as_text = || deliveries.iter().map(text).collect::<Vec<_>>().join("\n\n");
+        // After a signal nobody waits for the outcome.
+        let _ = sender.send(out.answer(&json!({ "items": items }), as_text));
+    })?;
+    printed.await.map_err(|_| Failure::Failed("the messages could not be printed".into()))?
 }
 
 fn object(delivery: &Delivery) -> Value {
@@ -110,23 +145,41 @@ fn object(delivery: &Delivery) -> Value {
         members.insert("claim".into(), claim_text(delivery).into());
         members.insert("delivery_count".into(), delivery.delivery_count().into());
     }
+    envelope::put(&mut object, delivery.envelope());
     object
 }
 
 fn text(delivery: &Delivery) -> String {
-    output::fields(&[
+    let mut fields = vec![
         ("claim", output::key(&claim_text(delivery))),
         ("from", output::key(&delivery.message().from)),
         ("delivery", delivery.delivery_count().to_string()),
-        // Further lines are indented, so that they cannot pass for another message.
-        ("content", message::content::display(delivery.message()).replace('\n', "\n          ")),
-    ])
+    ];
+    fields.extend(envelope::fields(delivery.envelope()));
+    // Further lines are indented, so that they cannot pass for another message.
+    let indent = fields.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 2;
+    let line_break = format!("\n{:indent$}", "");
+    fields.push(("content", message::content::display(delivery.message()).replace('\n', &line_break)));
+    output::fields(&fields)
 }
 
 impl Claims {
     pub(super) async fn ack(self, session: &Session) -> Result<(), Failure> {
         let revision = session.writer()?.mailbox(self.mailbox).ack(self.claims).await?.revision;
         session.out.answer(&json!({ "revision": revision }), || format!("acknowledged at revision {revision}"))
+    }
+}
+
+impl Relay {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let Self { claims: Claims { mailbox, claims }, to, hop } = self;
+        let mut transaction = MailTransaction::default();
+        for claim in claims {
+            let received = Message { id: claim.id.clone(), to: mailbox.clone(), ..Message::default() };
+            transaction = transaction.ack(claim).send(hop.apply_to(Mail::forwarding(&received, &to)));
+        }
+        let revision = session.writer()?.mailbox(mailbox).commit_mail(transaction).await?.revision;
+        session.out.answer(&json!({ "revision": revision }), || format!("relayed at revision {revision}"))
     }
 }
 

@@ -7,9 +7,10 @@ use meshstore_api::{
     limits,
     model::{millis, update_mask::UpdateMask},
 };
-use meshstore_client::mailbox::{DeadLetter, MailboxSettings, MailboxStatus, WhenFull};
+use meshstore_client::mailbox::{DeadLetter, DeadMail, DiscardedMail, MailboxReport, MailboxSettings, WhenFull};
 use serde_json::{Value, json};
 
+use super::envelope;
 use crate::{
     commands::message,
     failure::Failure,
@@ -109,26 +110,40 @@ fn time(ms: u64) -> String {
     format!("{:?}", Duration::from_millis(ms))
 }
 
-fn status_object(status: &MailboxStatus) -> Value {
+fn status_object(MailboxReport { status, blocked, discarded, .. }: &MailboxReport) -> Value {
     json!({
         "mailbox": status.mailbox, "depth": status.depth(), "ready": status.ready, "claimed": status.claimed,
         "delayed": status.delayed, "dead_letters": status.dead_letters, "oldest_age_ms": status.oldest_age_ms,
+        "blocked": blocked,
+        "discarded": { "dropped": discarded.dropped, "expired": discarded.expired, "missed": discarded.missed },
     })
 }
 
-const STATUS_COLUMNS: [&str; 7] = ["mailbox", "depth", "ready", "claimed", "delayed", "dead letters", "oldest"];
+const STATUS_COLUMNS: [&str; 9] =
+    ["mailbox", "depth", "ready", "claimed", "delayed", "dead letters", "oldest", "blocked", "discarded"];
 
-fn status_row(status: &MailboxStatus) -> Vec<String> {
+fn status_row(MailboxReport { status, blocked, discarded, .. }: &MailboxReport) -> Vec<String> {
     let counts = [status.depth(), status.ready, status.claimed, status.delayed, status.dead_letters];
     let oldest = if status.ready + status.claimed == 0 { "-".into() } else { time(status.oldest_age_ms) };
     let name = output::cell(&output::key(&status.mailbox));
-    [name].into_iter().chain(counts.map(|count| count.to_string())).chain([oldest]).collect()
+    let mut row = vec![name];
+    row.extend(counts.map(|count| count.to_string()));
+    row.extend([oldest, blocked.to_string(), discarded_text(discarded)]);
+    row
+}
+
+/// The counters that are not 0, such as `3 dropped, 1 missed`.
+fn discarded_text(discarded: &DiscardedMail) -> String {
+    let counters = [(discarded.dropped, "dropped"), (discarded.expired, "expired"), (discarded.missed, "missed")];
+    let texts: Vec<String> =
+        counters.iter().filter(|(count, _)| *count > 0).map(|(count, cause)| format!("{count} {cause}")).collect();
+    if texts.is_empty() { "0".into() } else { texts.join(", ") }
 }
 
 pub(super) async fn list(session: &Session, prefix: &str, paging: &Paging) -> Result<(), Failure> {
     let mailboxes = session.reader()?.mailboxes();
     let Listing { items: found, next_cursor, revision } =
-        paging.fetch(mailboxes.list_all(prefix), mailboxes.list(prefix, paging.request())).await?;
+        paging.fetch(mailboxes.all_reports(prefix), mailboxes.reports(prefix, paging.request())).await?;
     let items = found.iter().map(status_object).collect();
     session
         .out
@@ -137,7 +152,7 @@ pub(super) async fn list(session: &Session, prefix: &str, paging: &Paging) -> Re
 
 pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure> {
     let mailbox = session.reader()?.mailbox(name);
-    let status = mailbox.status().await?;
+    let report = mailbox.report().await?;
     let settings = mailbox.settings().await?;
     let claim_ms = settings.claim_ms.unwrap_or(limits::CLAIM_DEFAULT_MS);
     let dedup_window_ms = settings.dedup_window_ms.unwrap_or(limits::DEDUP_WINDOW_DEFAULT_MS);
@@ -145,7 +160,7 @@ pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure>
         WhenFull::DropOldest => "drop-oldest",
         WhenFull::Refuse => "refuse",
     };
-    let mut object = status_object(&status);
+    let mut object = status_object(&report);
     if let Value::Object(members) = &mut object {
         let settings = json!({
             "max_messages": settings.max_messages, "when_full": when_full, "max_age_ms": settings.max_age_ms,
@@ -155,7 +170,7 @@ pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure>
     }
     session.out.answer(&object, || {
         let limit = |limit: Option<String>| limit.unwrap_or_else(|| "-".into());
-        let mut lines: Vec<_> = STATUS_COLUMNS.into_iter().zip(status_row(&status)).collect();
+        let mut lines: Vec<_> = STATUS_COLUMNS.into_iter().zip(status_row(&report)).collect();
         lines.extend([
             ("max messages", limit(settings.max_messages.map(|max| format!("{max}, then {when_full}")))),
             ("max age", limit(settings.max_age_ms.map(time))),
@@ -170,25 +185,32 @@ pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure>
 pub(super) async fn dead_letters(session: &Session, name: String, paging: &Paging) -> Result<(), Failure> {
     let mailbox = session.reader()?.mailbox(name);
     let Listing { items: found, next_cursor, revision } =
-        paging.fetch(mailbox.all_dead_letters(), mailbox.dead_letters(paging.request())).await?;
-    let object = |DeadLetter { stored, delivery_count, reason }: &DeadLetter| {
-        let mut object = message::object(stored);
-        if let Value::Object(members) = &mut object {
-            members.insert("delivery_count".into(), (*delivery_count).into());
-            members.insert("reason".into(), reason.as_str().into());
+        paging.fetch(mailbox.all_dead_mail(), mailbox.dead_mail(paging.request())).await?;
+    let mut columns = vec!["id", "from", "deliveries", "reason", "content"];
+    let mut rows: Vec<_> = found.iter().map(|mail| dead_letter_row(&mail.dead_letter)).collect();
+    if found.iter().any(|mail| !mail.envelope.is_empty()) {
+        columns.push("envelope");
+        for (row, mail) in rows.iter_mut().zip(&found) {
+            row.push(envelope::cell(&mail.envelope));
         }
-        object
-    };
-    let row = |DeadLetter { stored, delivery_count, reason }: &DeadLetter| {
-        let cell = |text: &str| output::cell(&output::visible(text));
-        let content = output::cell(&message::content::display(&stored.value));
-        vec![cell(&stored.value.id), cell(&stored.value.from), delivery_count.to_string(), cell(reason), content]
-    };
-    let list = List {
-        items: found.iter().map(object).collect(),
-        rows: found.iter().map(row).collect(),
-        next_cursor,
-        revision,
-    };
-    session.out.list(&["id", "from", "deliveries", "reason", "content"], list)
+    }
+    let items = found.iter().map(dead_letter_object).collect();
+    session.out.list(&columns, List { items, rows, next_cursor, revision })
+}
+
+fn dead_letter_object(mail: &DeadMail) -> Value {
+    let DeadLetter { stored, delivery_count, reason } = &mail.dead_letter;
+    let mut object = message::object(stored);
+    if let Value::Object(members) = &mut object {
+        members.insert("delivery_count".into(), (*delivery_count).into());
+        members.insert("reason".into(), reason.as_str().into());
+    }
+    envelope::put(&mut object, &mail.envelope);
+    object
+}
+
+fn dead_letter_row(DeadLetter { stored, delivery_count, reason }: &DeadLetter) -> Vec<String> {
+    let cell = |text: &str| output::cell(&output::visible(text));
+    let content = output::cell(&message::content::display(&stored.value));
+    vec![cell(&stored.value.id), cell(&stored.value.from), delivery_count.to_string(), cell(reason), content]
 }

@@ -1,35 +1,39 @@
 //! `meshstore mailbox`: the messages to one receiver, as a work queue.
 
 mod consume;
+mod envelope;
 mod inspect;
+mod send;
+mod subscriptions;
 
-use clap::{Args, Subcommand};
-use meshstore_api::limits;
-use meshstore_client::mailbox::{OutgoingMessage, SentMessage};
+use clap::Subcommand;
 use serde_json::json;
 
-use crate::{
-    failure::Failure,
-    input::{self, paging::Paging},
-    output,
-    session::Session,
-};
+use crate::{failure::Failure, input::paging::Paging, session::Session};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Send a message to a mailbox
     #[command(
-        after_help = "Pass CONTENT as text, @FILE to read a file, or - to read standard input. For more than 1 MiB use `message store`.\n\nExamples:\n  meshstore mailbox send --from node-1 --to node-2 hello\n  meshstore mailbox send --from shop --to billing --dedup-key order-17 @order.json"
+        after_help = "Pass CONTENT as text, @FILE to read a file, or - to read standard input. For more than 1 MiB use `message store`.\n\nExamples:\n  meshstore mailbox send --from node-1 --to node-2 hello\n  meshstore mailbox send --from shop --to billing --dedup-key order-17 @order.json\n  meshstore mailbox send --from ams --to fra --destination lis --ttl 1m hello"
     )]
-    Send(Send),
+    Send(send::Send),
+    /// Send a message to each mailbox that subscribes to a subject
+    #[command(
+        after_help = "Pass CONTENT as text, @FILE to read a file, or - to read standard input.\n\nExample:\n  meshstore mailbox publish --from shop --subject orders.created @order.json"
+    )]
+    Publish(send::Publish),
     /// Claim the next messages of a mailbox, and print them
     #[command(
-        after_help = "A message that is not acknowledged before its claim runs out is delivered again. The command exits with 3 if no message has come.\n\nExamples:\n  meshstore mailbox receive node-2 --wait 10s\n  meshstore mailbox receive node-2 --max 100 --ack --json"
+        after_help = "A message that is not acknowledged before its claim runs out is delivered again. The command exits with 3 if no message has come. If it is interrupted or cannot print them, it gives its messages back.\n\nExamples:\n  meshstore mailbox receive node-2 --wait 10s\n  meshstore mailbox receive node-2 --max 100 --ack --json"
     )]
     Receive(consume::Receive),
     /// Acknowledge claimed messages, which deletes them
     #[command(after_help = "Example:\n  meshstore mailbox ack node-2 m-7:5629499534213")]
     Ack(consume::Claims),
+    /// Acknowledge claimed messages and pass them on, with their ids, envelopes and contents
+    #[command(after_help = "Example:\n  meshstore mailbox relay node-2 m-7:5629499534213 --to node-3")]
+    Relay(consume::Relay),
     /// Release claimed messages, or dead-letter them
     #[command(
         after_help = "Examples:\n  meshstore mailbox nack node-2 m-7:5629499534213 --delay 30s\n  meshstore mailbox nack node-2 m-7:5629499534213 --dead-letter --reason 'no such order'"
@@ -80,33 +84,48 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with = "ids")]
         all: bool,
     },
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct Send {
-    /// Sender of the message
-    #[arg(long, value_name = "NODE")]
-    from: String,
-    /// Receiver of the message
-    #[arg(long, value_name = "NODE")]
-    to: String,
-    /// Id of the message; one with the same id is overwritten [default: a new one, which is printed]
-    #[arg(long)]
-    id: Option<String>,
-    /// Drop the message if this sender recently used the key for this receiver
-    #[arg(long, value_name = "KEY")]
-    dedup_key: Option<String>,
-    /// Content of the message, at most 1 MiB [default: standard input]
-    #[arg(allow_hyphen_values = true)]
-    content: Option<String>,
+    /// Delete all messages of a mailbox, claimed ones and dead letters included
+    #[command(
+        after_help = "Messages that arrive meanwhile stay.\n\nExamples:\n  meshstore mailbox purge node-2\n  meshstore mailbox purge node-2 --dead-letters"
+    )]
+    Purge {
+        /// Name of the receiver
+        mailbox: String,
+        /// Delete only the dead letters
+        #[arg(long)]
+        dead_letters: bool,
+    },
+    /// Subscribe a mailbox to a subject, or replace that subscription
+    #[command(
+        after_help = "Examples:\n  meshstore mailbox subscribe billing 'orders.*.created'\n  meshstore mailbox subscribe audit 'orders.>' --max-pending 1000"
+    )]
+    Subscribe(subscriptions::Subscribe),
+    /// End a subscription; messages that have arrived stay
+    #[command(after_help = "Example:\n  meshstore mailbox unsubscribe audit 'orders.>'")]
+    Unsubscribe {
+        /// Name of the receiver
+        mailbox: String,
+        /// Subject, as it was subscribed to
+        subject: String,
+    },
+    /// List subscriptions
+    #[command(after_help = "Example:\n  meshstore mailbox subscriptions billing")]
+    Subscriptions {
+        /// Name of the receiver [default: all mailboxes]
+        mailbox: Option<String>,
+        #[command(flatten)]
+        paging: Paging,
+    },
 }
 
 impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Send(send) => send.run(session).await,
+            Self::Publish(publish) => publish.run(session).await,
             Self::Receive(receive) => receive.run(session).await,
             Self::Ack(claims) => claims.ack(session).await,
+            Self::Relay(relay) => relay.run(session).await,
             Self::Nack(nack) => nack.run(session).await,
             Self::Extend(extend) => extend.run(session).await,
             Self::List { prefix, paging } => inspect::list(session, &prefix, &paging).await,
@@ -118,6 +137,18 @@ impl Command {
                 let count = if all { mailbox.redrive_all().await? } else { mailbox.redrive(ids).await? };
                 session.out.answer(&json!({ "count": count }), || format!("dead letters put back: {count}"))
             }
+            Self::Purge { mailbox, dead_letters } => {
+                let mailbox = session.writer()?.mailbox(named(mailbox)?);
+                let count = if dead_letters { mailbox.purge_dead_letters().await? } else { mailbox.purge().await? };
+                session.out.answer(&json!({ "count": count }), || format!("messages deleted: {count}"))
+            }
+            Self::Subscribe(subscribe) => subscribe.run(session).await,
+            Self::Unsubscribe { mailbox, subject } => {
+                session.out.written(session.writer()?.mailbox(mailbox).unsubscribe(subject).await?)
+            }
+            Self::Subscriptions { mailbox, paging } => {
+                subscriptions::list(session, mailbox.map(named).transpose()?.unwrap_or_default(), &paging).await
+            }
         }
     }
 }
@@ -125,23 +156,4 @@ impl Command {
 /// Refuses the empty name, which stands for all other mailboxes on the wire. It usually comes from a variable that is not set.
 fn named(mailbox: String) -> Result<String, Failure> {
     if mailbox.is_empty() { Err(Failure::usage("the name of the mailbox must not be empty")) } else { Ok(mailbox) }
-}
-
-impl Send {
-    async fn run(self, session: &Session) -> Result<(), Failure> {
-        let Self { from, to, id, dedup_key, content } = self;
-        let content = input::bytes_up_to(&input::or_stdin(content)?, limits::VALUE_BYTES)?;
-        let message = OutgoingMessage::new(from, to, content)
-            .with_id(id.unwrap_or_default())
-            .with_dedup_key(dedup_key.unwrap_or_default());
-        let sent = session.writer()?.mailboxes().send(vec![message]).await?;
-        for SentMessage { id, duplicate } in sent.messages {
-            let json = json!({ "id": id, "duplicate": duplicate, "revision": sent.revision });
-            session.out.answer(&json, || match duplicate {
-                true => format!("not sent: it is a duplicate of {}", output::key(&id)),
-                false => format!("sent {} at revision {}", output::key(&id), sent.revision),
-            })?;
-        }
-        Ok(())
-    }
 }

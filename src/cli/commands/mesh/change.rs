@@ -7,7 +7,7 @@ use meshstore_api::limits;
 use meshstore_client::topology::{Changed, JoinPolicy, MeshChange, NodeChange, Topology};
 use serde_json::json;
 
-use super::{Attribution, file, item, names, policy, port, print_plan, read_join_key, render, writer};
+use super::{Attribution, address, file, item, names, policy, port, print_plan, read_join_key, render, writer};
 use crate::{
     failure::Failure,
     input::{self, options::duration},
@@ -58,7 +58,7 @@ pub(crate) enum Change {
     Seed {
         /// Name of the mesh; no other mesh may have it
         mesh: String,
-        /// Name of the first node; no other node of any mesh may have it
+        /// Name of the first node
         node: String,
         #[command(flatten)]
         new: NewNode,
@@ -79,7 +79,7 @@ pub(crate) enum Change {
     Join {
         /// Name of the mesh
         mesh: String,
-        /// Name of the node; no other node of any mesh may have it
+        /// Name of the node; no other node of this mesh may have it
         node: String,
         #[command(flatten)]
         new: NewNode,
@@ -122,7 +122,7 @@ pub(crate) enum Change {
         after_help = "Examples:\n  meshstore mesh report paris 1042\n  meshstore mesh report paris 1043 --failed 'port 8443 is in use'"
     )]
     Report {
-        /// Name of the node
+        /// Name of the node, or MESH/NAME
         node: String,
         /// Revision that the node has applied; it must exist already
         revision: u64,
@@ -186,7 +186,31 @@ pub(crate) enum Change {
 /// The ids of a mesh and of a node in it, by their names.
 async fn ids(topology: &Topology, mesh: &str, node: &str) -> Result<(String, String), Failure> {
     let mesh = topology.mesh_by_name(mesh).await?.value.id;
-    Ok((mesh, topology.node_by_name(node).await?.value.id))
+    let node = address::node_in(topology, &mesh, node).await?.id;
+    Ok((mesh, node))
+}
+
+/// A node that a command has added.
+struct AddedNode {
+    mesh: String,
+    mesh_id: String,
+    name: String,
+    id: String,
+}
+
+impl AddedNode {
+    /// Prints the ids, and the address if it is not the name.
+    async fn print(&self, session: &Session, topology: &Topology, mut text: String) -> Result<(), Failure> {
+        let mut json = json!({ "mesh_id": self.mesh_id, "node_id": self.id });
+        // The command has succeeded even if the caller may not read the topology.
+        if let Ok(address) = address::of(topology, &self.mesh, &self.id, &self.name).await
+            && address != self.name
+        {
+            text.push_str(&format!("\nanother mesh has a node of this name, so its address is {address}"));
+            address::put(&mut json, &address);
+        }
+        session.out.answer(&json, || text)
+    }
 }
 
 async fn print_change(session: &Session, topology: &Topology, done: &Changed, message: &str) -> Result<(), Failure> {
@@ -217,18 +241,16 @@ impl Change {
                 let join_key = read_join_key(join_key)?;
                 let fields = new.fields(&topology, &node).await?;
                 let (mesh_id, node_id) = topology.create_mesh(&mesh, change, join_key, fields).await?;
-                let json = json!({ "mesh_id": mesh_id, "node_id": node_id });
-                session.out.answer(&json, || {
-                    format!("mesh {mesh} has ID {mesh_id}, and its first node {node} has ID {node_id}")
-                })
+                let text = format!("mesh {mesh} has ID {mesh_id}, and its first node {node} has ID {node_id}");
+                AddedNode { mesh, mesh_id, name: node, id: node_id }.print(session, &topology, text).await
             }
             Self::Join { mesh, node, new, join_key, attribution } => {
                 let topology = writer(session, attribution)?;
                 let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
                 let fields = new.fields(&topology, &node).await?;
                 let node_id = topology.join_mesh(&mesh_id, read_join_key(join_key)?.as_deref(), fields).await?;
-                let json = json!({ "mesh_id": mesh_id, "node_id": node_id });
-                session.out.answer(&json, || format!("node {node} of mesh {mesh} has ID {node_id}"))
+                let text = format!("node {node} of mesh {mesh} has ID {node_id}");
+                AddedNode { mesh, mesh_id, name: node, id: node_id }.print(session, &topology, text).await
             }
             Self::Leave { mesh, node, attribution } => {
                 let topology = writer(session, attribution)?;
@@ -246,7 +268,9 @@ impl Change {
                 session.out.written(topology.delete_mesh(&mesh_id).await?)
             }
             Self::Report { node, revision, failed: Some(reason) } => {
-                session.out.written(session.writer()?.topology().report_failure(&node, revision, &reason).await?)
+                let topology = session.writer()?.topology();
+                let address = address::resolve(&topology, node).await;
+                session.out.written(topology.report_failure(&address, revision, &reason).await?)
             }
             Self::Report { node, revision, failed: None } => {
                 let topology = session.writer()?.topology();

@@ -9,7 +9,7 @@ use meshstore_client::{
 };
 use serde_json::json;
 
-use super::{file, presence, print_plan, render};
+use super::{address, file, presence, print_plan, render};
 use crate::{
     failure::Failure,
     input::{options::duration, paging::Paging},
@@ -96,8 +96,15 @@ impl Inspect {
             }
             Self::Nodes { mesh } => {
                 let nodes = topology.nodes(&id_of(&mesh).await?).await?;
-                let items = nodes.iter().map(|node| render::node_json(&node.value)).collect();
-                let rows = nodes.iter().map(render::node_row).collect();
+                let addresses = address::of_all(&topology, &mesh, nodes.iter().map(|node| &node.value)).await?;
+                let mut items = Vec::new();
+                let mut rows = Vec::new();
+                for (node, address) in nodes.iter().zip(&addresses) {
+                    let mut item = render::node_json(&node.value);
+                    address::put(&mut item, address);
+                    items.push(item);
+                    rows.push(render::node_row(node, address));
+                }
                 out.list(&["node", "id", "address", "status", "updated"], List { items, rows, ..List::default() })
             }
             Self::Show { mesh } => {

@@ -7,7 +7,7 @@ use meshstore_client::topology::{
 };
 use serde_json::json;
 
-use super::{Attribution, policy, port, render, status, writer};
+use super::{Attribution, address, policy, port, render, status, writer};
 use crate::{
     failure::Failure,
     output::{self, List},
@@ -69,7 +69,7 @@ pub(crate) struct RouteFields {
 /// A route that is added or changed.
 #[derive(Args, Debug)]
 pub(crate) struct RouteArgs {
-    /// Name of the node where the route begins
+    /// Name of the node where the route begins, or MESH/NAME
     source: String,
     /// Name of the node where the route ends
     target: String,
@@ -150,7 +150,7 @@ pub(crate) enum Item {
         after_help = "Options that you omit change nothing.\n\nExample:\n  meshstore mesh change-node paris --address 10.0.0.7 --region eu-west"
     )]
     ChangeNode {
-        /// Name of the node
+        /// Name of the node, or MESH/NAME
         node: String,
         #[command(flatten)]
         fields: NodeArgs,
@@ -179,7 +179,7 @@ pub(crate) enum Routes {
     /// List the routes that a node can use: those that begin at it, and two-way routes that end at it
     #[command(after_help = "Example:\n  meshstore mesh route list paris")]
     List {
-        /// Name of the node
+        /// Name of the node, or MESH/NAME
         node: String,
     },
     /// Add a route between two nodes of a mesh
@@ -191,7 +191,7 @@ pub(crate) enum Routes {
     /// Delete a route
     #[command(after_help = "Example:\n  meshstore mesh route delete paris amsterdam")]
     Delete {
-        /// Name of the node where the route begins
+        /// Name of the node where the route begins, or MESH/NAME
         source: String,
         /// Name of the node where the route ends
         target: String,
@@ -315,7 +315,7 @@ impl Routes {
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let ends = async |topology: &Topology, source: &str, target: &str| {
             let from = node(topology, source).await?;
-            let to = node(topology, target).await?;
+            let to = address::node_in(topology, &from.mesh_id, target).await?;
             Ok::<_, Error>((from.mesh_id, from.id, to.id))
         };
         match self {

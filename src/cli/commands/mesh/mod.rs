@@ -1,5 +1,6 @@
 //! `meshstore mesh`: the definition of meshes, and what is observed in them.
 
+mod address;
 mod change;
 mod file;
 mod inspect;

@@ -32,7 +32,7 @@ enum By {
 
 #[derive(Args, Debug)]
 pub(crate) struct PathArgs {
-    /// Name of the node where the paths begin
+    /// Name of the node where the paths begin, or MESH/NAME
     from: String,
     /// Name of the destination [default: all other nodes of the mesh]
     to: Option<String>,
@@ -49,10 +49,12 @@ pub(crate) struct PathArgs {
 }
 
 impl PathArgs {
-    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, session: &Session) -> Result<(), Failure> {
         let topology = session.reader()?.topology();
-        let mesh_id = topology.node_by_name(&self.from).await?.value.mesh_id;
-        let graph = topology.graph(&topology.mesh(&mesh_id).await?.value.name).await?;
+        let from = topology.node_by_name(&self.from).await?.value;
+        let graph = topology.graph(&topology.mesh(&from.mesh_id).await?.value.name).await?;
+        // A graph knows its nodes by their plain names.
+        self.from = from.name;
         let metric = match self.by {
             By::Cost => Metric::Cost,
             By::Latency => Metric::Latency,

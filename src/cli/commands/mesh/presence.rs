@@ -10,7 +10,7 @@ use meshstore_client::{
 };
 use serde_json::{Value, json};
 
-use super::{Attribution, render, status, writer};
+use super::{Attribution, address, render, status, writer};
 use crate::{
     failure::Failure,
     input::{self, options::duration},
@@ -39,7 +39,7 @@ pub(crate) struct UpArgs {
     /// How long the node stays present if this process is killed; 1s to 30d
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     ttl: Duration,
-    /// Node state as JSON, which is stored under the name of the node while it is present; @FILE reads a file, - standard input
+    /// Node state as JSON, which is stored under the address of the node while it is present; @FILE reads a file, - standard input
     #[arg(long, value_name = "JSON")]
     state: Option<String>,
     /// Report the links to all nodes that routes now connect with this one as up
@@ -59,7 +59,7 @@ pub(crate) enum Presence {
         after_help = "The report replaces the node's earlier one about this peer, and ends with its presence.\n\nExamples:\n  meshstore mesh link de1.de nl1.nl up --latency 7.2\n  meshstore mesh link de1.de nl1.nl down"
     )]
     Link {
-        /// Name of the node that reports
+        /// Name of the node that reports, or MESH/NAME
         node: String,
         /// Name of the node at the other end
         peer: String,
@@ -82,7 +82,7 @@ pub(crate) enum Presence {
     /// Move transit traffic off a node, which still sends and receives; this sets its status to stopping
     #[command(after_help = "Example:\n  meshstore mesh drain de1.de --reason 'new line cards'")]
     Drain {
-        /// Name of the node
+        /// Name of the node, or MESH/NAME
         node: String,
         #[command(flatten)]
         attribution: Attribution,
@@ -90,7 +90,7 @@ pub(crate) enum Presence {
     /// Let a drained node carry transit again
     #[command(after_help = "Example:\n  meshstore mesh undrain de1.de")]
     Undrain {
-        /// Name of the node
+        /// Name of the node, or MESH/NAME
         node: String,
         /// New status of the node
         #[arg(long, value_parser = status, default_value = "active")]
@@ -115,7 +115,9 @@ impl Presence {
             Self::Link { node, peer, state, latency, loss } => {
                 let link = Link { up: state == LinkState::Up, latency_us: None, loss };
                 let link = latency.map_or(link, |latency| link.latency(latency));
-                let revision = session.writer()?.topology().report_links(&node, [(peer, link)].into()).await?.revision;
+                let topology = session.writer()?.topology();
+                let address = address::resolve(&topology, node).await;
+                let revision = topology.report_links(&address, [(peer, link)].into()).await?.revision;
                 session.out.answer(&json!({ "revision": revision }), || format!("reported at revision {revision}"))
             }
             Self::Status { mesh } => {
@@ -166,10 +168,13 @@ impl UpArgs {
             }
             let fence = presence.fence();
             let fence = format!("{}:{}", fence.lock, fence.token);
-            let json =
-                json!({ "node": self.node, "token": presence.token(), "lease": presence.lease(), "fence": fence });
+            let json = json!({
+                "node": self.node, "address": presence.address(), "token": presence.token(), "lease": presence.lease(),
+                "fence": fence,
+            });
             session.out.answer(&json, || {
-                format!("{} is present (--lease {} --fence {fence})", output::visible(&self.node), presence.lease())
+                let node = address::label(&self.node, presence.address());
+                format!("{} is present (--lease {} --fence {fence})", output::visible(&node), presence.lease())
             })?;
             presence.lost().await;
             let why = match tokio::time::timeout(EXPLAIN_TIMEOUT, presence.check()).await {

@@ -8,6 +8,7 @@ use meshstore_client::{
 };
 use serde_json::{Value, json};
 
+use super::address;
 use crate::output;
 
 pub(super) fn mesh_json(mesh: &Mesh) -> Value {
@@ -65,10 +66,10 @@ pub(super) fn mesh_row(stored: &Stored<Mesh>) -> Vec<String> {
     ]
 }
 
-pub(super) fn node_row(stored: &Stored<Node>) -> Vec<String> {
+pub(super) fn node_row(stored: &Stored<Node>, address: &str) -> Vec<String> {
     let node = &stored.value;
     vec![
-        output::cell(&node.name),
+        output::cell(&address::label(&node.name, address)),
         node.id.clone(),
         output::cell(&format!("{}:{}", node.ip_address, node.port)),
         node.status.name().into(),

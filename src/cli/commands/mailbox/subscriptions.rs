@@ -1,0 +1,70 @@
+//! The commands for the subscriptions of mailboxes to subjects.
+
+use clap::Args;
+use meshstore_api::limits;
+use meshstore_client::mailbox::Subscription;
+use serde_json::{Value, json};
+
+use crate::{
+    failure::Failure,
+    input::paging::{Listing, Paging},
+    output::{self, List},
+    session::Session,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Subscribe {
+    /// Name of the receiver
+    mailbox: String,
+    /// Subject, in which the token * matches any one token, and a final > one or more
+    subject: String,
+    /// End the subscription with this lease, such as the one that `mesh up` prints [default: it is durable]
+    #[arg(long, value_name = "ID")]
+    lease: Option<u64>,
+    /// Miss publications while the mailbox has this many messages [default: 100000]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    max_pending: Option<u64>,
+}
+
+impl Subscribe {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let subscription = Subscription::new(self.mailbox, self.subject)
+            .with_lease(self.lease.unwrap_or_default())
+            .with_max_pending(self.max_pending.unwrap_or_default());
+        session.out.written(session.writer()?.mailboxes().subscribe(subscription).await?)
+    }
+}
+
+/// Lists the subscriptions of a mailbox; with an empty name, of all.
+pub(super) async fn list(session: &Session, name: String, paging: &Paging) -> Result<(), Failure> {
+    let mailbox = session.reader()?.mailbox(name);
+    let Listing { items: found, next_cursor, revision } =
+        paging.fetch(mailbox.all_subscriptions(), mailbox.subscriptions(paging.request())).await?;
+    let items = found.iter().map(object).collect();
+    let rows = found.iter().map(row).collect();
+    session.out.list(&["mailbox", "subject", "lease", "max pending"], List { items, rows, next_cursor, revision })
+}
+
+fn lease(subscription: &Subscription) -> Option<u64> {
+    Some(subscription.lease).filter(|lease| *lease != 0)
+}
+
+fn max_pending(subscription: &Subscription) -> u64 {
+    Some(subscription.max_pending).filter(|max| *max != 0).unwrap_or(limits::SUBSCRIPTION_PENDING_DEFAULT)
+}
+
+fn object(subscription: &Subscription) -> Value {
+    json!({
+        "mailbox": subscription.mailbox, "subject": subscription.subject, "lease": lease(subscription),
+        "max_pending": max_pending(subscription),
+    })
+}
+
+fn row(subscription: &Subscription) -> Vec<String> {
+    vec![
+        output::cell(&output::key(&subscription.mailbox)),
+        output::cell(&output::key(&subscription.subject)),
+        lease(subscription).map_or_else(|| "-".into(), |lease| lease.to_string()),
+        max_pending(subscription).to_string(),
+    ]
+}

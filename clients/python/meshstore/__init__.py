@@ -22,7 +22,7 @@ except ImportError as error:
         "install a wheel for this platform, or build one: pip install ./clients/python"
     ) from error
 
-from . import _client, _connecting, _documents, _engine, _locks, _mailbox, _paths, _results, _values, _watch
+from . import _client, _connecting, _consumer, _documents, _engine, _locks, _mailbox, _paths, _results, _values, _watch
 from . import aio as aio
 from ._arguments import text
 from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
@@ -34,7 +34,8 @@ from ._engine import LinkReport, ReportedLinks
 from ._graph import FoundPaths, Path
 from ._link import Dates, Link
 from ._locks import Holder
-from ._mailbox import Committed, DeadLetter, MailboxSettings, MailboxStatus, Outgoing, Sent, Writes
+from ._mail import Envelope, Outgoing, Publication, Relay, Sent
+from ._mailbox import Committed, DeadLetter, DiscardedMail, MailboxSettings, MailboxStatus, Subscription, Writes
 from ._mesh import Message
 from ._modes import Blocking, block_on
 from ._results import Entry
@@ -75,15 +76,18 @@ __all__ = [
     "Committed",
     "ConditionFailed",
     "Conflict",
+    "Consumer",
     "Contract",
     "DeadLetter",
     "DeadlineExceeded",
     "DeleteMany",
     "DeleteOne",
     "Delivery",
+    "DiscardedMail",
     "DuplicateKey",
     "Engine",
     "Entry",
+    "Envelope",
     "Error",
     "FoundPaths",
     "HeldLock",
@@ -108,13 +112,16 @@ __all__ = [
     "Path",
     "Paths",
     "PermissionDenied",
+    "Publication",
     "QuotaExceeded",
     "Refused",
+    "Relay",
     "ReplaceOne",
     "ReportedLinks",
     "RevisionGone",
     "Sent",
     "Store",
+    "Subscription",
     "Transaction",
     "TransactionAborted",
     "Unauthenticated",
@@ -144,6 +151,7 @@ HeldLock = _locks.HeldLock[Blocking]
 Lease = _locks.Lease[Blocking]
 Mailbox = _mailbox.Mailbox[Blocking]
 Delivery = _mailbox.Delivery[Blocking]
+Consumer = _consumer.Consumer[Blocking]
 Engine = _engine.Engine[Blocking]
 Paths = _paths.Paths[Blocking]
 Pages = _results.Pages[Blocking, _T]

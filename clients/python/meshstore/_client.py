@@ -14,6 +14,7 @@ from ._documents import Collection
 from ._engine import EngineRequest
 from ._link import Fields, Handle, Link
 from ._locks import Lease, LeaseRequest, Lock
+from ._mail import Envelope, Publication, Sent, mail_fields, sent_of
 from ._mailbox import Mailbox, Mailboxes
 from ._mesh import ListedRecords, Messages, Records
 from ._modes import Asyncio, Blocking, M, Scope, operation
@@ -96,6 +97,23 @@ class Transaction(Data[M]):
 
     revision: int | None = None
     """The revision that contains the writes, once they are committed."""
+
+    @write_operation
+    async def publish(
+        self,
+        sender: str,
+        subject: str,
+        content: bytes | str,
+        *,
+        dedup_key: str = "",
+        envelope: Envelope | None = None,
+        delay: Seconds = 0,
+        ttl: Seconds | None = None,
+    ) -> Sent:
+        """Publishes a message with the commit; see `Mailbox.publish`."""
+        mail = mail_fields(text("sender", sender), Publication(subject, content, dedup_key, envelope, delay, ttl))
+        response = await self._link.call("Mailbox/Commit", {"mail": [mail]})
+        return sent_of(response["receipts"], response["revision"])[0]
 
 
 class TransactionRequest(Scope[M, Transaction[M]]):
@@ -245,7 +263,7 @@ class Client(Store[M], Scope[M, "Client[M]"]):
 
     @operation
     async def close(self) -> None:
-        """Stops watches, releases locks, leases and engines, and closes the session. Affects only this process."""
+        """Stops watches and consumers, releases locks, leases and engines, and closes the session. Affects only this process."""
         await self._exit(failed=False)
 
     async def _enter(self) -> Client[M]:
@@ -254,7 +272,10 @@ class Client(Store[M], Scope[M, "Client[M]"]):
     async def _exit(self, *, failed: bool) -> None:
         resources = self._link.resources
         self._link.connector.closed = True
-        # Errors are ignored: leases and the session expire automatically.
+        # Errors are ignored: claims, leases and the session expire automatically.
+        with suppress(Error):
+            # Before the engines leave, after which their acknowledgements would be refused.
+            await self._mode.finish(*[consumer.close() for consumer in list(resources.consumers)])
         with suppress(Error):
             for watch in list(resources.watches):
                 watch.close()

@@ -1,4 +1,4 @@
-"""A mesh engine: the presence of a node, its link reports and paths, and the mailbox with its name.
+"""A mesh engine: the presence of a node, its link reports and paths, and the mailbox with its address.
 
 The native module keeps the presence alive. The mailbox writes with the presence's fence and claims with its lease. So a process
 that was replaced can neither send nor acknowledge, and the messages that a dead one had claimed go to its successor.
@@ -19,7 +19,8 @@ from ._arguments import Seconds, microseconds, non_negative, positive_millisecon
 from ._graph import Metric, checked_metric
 from ._link import Fields, Link
 from ._locks import Lease, release_oldest
-from ._mailbox import Delivery, Mailbox, Outgoing, Sent
+from ._mail import Envelope, Outgoing, Publication, Sent
+from ._mailbox import Delivery, Mailbox
 from ._modes import M, Scope, Stream, operation
 from ._paths import GraphFollower, Paths
 from ._process import ProcessLocal
@@ -55,19 +56,23 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
     It is also the lease of that presence: keys that are written with `lease=engine` are deleted when it ends.
     """
 
-    def __init__(self, link: Link[M], guard: _native.LeaseGuard, name: str, claim_time: Seconds | None) -> None:
+    def __init__(
+        self, link: Link[M], guard: _native.LeaseGuard, mesh: str, name: str, claim_time: Seconds | None
+    ) -> None:
         from ._client import Store  # noqa: PLC0415 (a store has engines, and an engine has a store)
 
         super().__init__(link, guard)
         fenced = link.pin(guard.fenced())
         self.name = name
-        """The name of the node, and of its mailbox."""
+        """The name of the node in its mesh."""
+        self.address = guard.address()
+        """What names its mailbox, node state and grants: its name, or `MESH/NAME` if a node of another mesh had that first."""
         self.token = guard.token
         """The fencing token, which is greater than those of all earlier presences of the node."""
         self.client: Store[M] = Store(fenced)
         """A client whose writes raise `LockLost` once the presence has ended."""
-        self.mailbox: Mailbox[M] = Mailbox(fenced, name, claim_time=claim_time, lease=self.id)
-        """The mailbox, for batches, dead letters and settings."""
+        self.mailbox: Mailbox[M] = Mailbox(fenced, self.address, claim_time=claim_time, lease=self.id, mesh=mesh)
+        """The mailbox, for batches, dead letters and settings. A receiver's name stands for the node of this mesh."""
         self._follower: GraphFollower | None = None
         self._follower_lock = threading.Lock()
 
@@ -96,7 +101,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
     @operation
     async def set_state(self, state: object) -> int:
         """Replaces the node state, which is deleted when the presence ends."""
-        request = {"node_id": self.name, "state_json": _json.dumps("state", state), "lease": self.id}
+        request = {"node_id": self.address, "state_json": _json.dumps("state", state), "lease": self.id}
         return await self.client._link.write("Mesh/SaveNodeState", request)
 
     @operation
@@ -108,7 +113,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
             if self._has_left:
                 raise Closed(f"the engine {self.name} has left, so it has no paths; join again")
             if self._follower is None or self._follower.error is not None:
-                self._follower = GraphFollower(self._link.connection, self.name)
+                self._follower = GraphFollower(self._link.connection, self.name, self.address)
                 self._link.resources.watches.add(self._follower)
             follower = self._follower
         if not await follower.wait(self._mode, 0, wait_ms):
@@ -116,9 +121,38 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
         return Paths(self._link, follower, metric)
 
     @operation
-    async def send(self, receiver: str, content: bytes | str, *, dedup_key: str = "", id: str = "") -> Sent:
-        """Puts a message into the mailbox of a node, whether that is present or not."""
-        return (await self.mailbox._send([Outgoing(receiver, content, dedup_key, id)]))[0]
+    async def send(
+        self,
+        receiver: str,
+        content: bytes | str,
+        *,
+        dedup_key: str = "",
+        id: str = "",
+        envelope: Envelope | None = None,
+        delay: Seconds = 0,
+        ttl: Seconds | None = None,
+    ) -> Sent:
+        """Puts a message into the mailbox of a node of this mesh, whether that is present or not."""
+        return (await self.mailbox._send([Outgoing(receiver, content, dedup_key, id, envelope, delay, ttl)]))[0]
+
+    @operation
+    async def publish(
+        self,
+        subject: str,
+        content: bytes | str,
+        *,
+        dedup_key: str = "",
+        envelope: Envelope | None = None,
+        delay: Seconds = 0,
+        ttl: Seconds | None = None,
+    ) -> Sent:
+        """Sends a message to each mailbox that subscribes to the subject, in any mesh."""
+        return (await self.mailbox._send([Publication(subject, content, dedup_key, envelope, delay, ttl)]))[0]
+
+    @operation
+    async def subscribe(self, subject: str, *, max_pending: int | None = None) -> int:
+        """Subscribes to a subject for as long as this engine is present. `mailbox.subscribe` subscribes durably."""
+        return await self.mailbox._subscribe(subject, self.id, max_pending)
 
     @operation
     async def receive(self, timeout: Seconds | None = None) -> Delivery[M] | None:
@@ -181,20 +215,20 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
 
     async def _is_replaced(self) -> bool:
         try:
-            shown = await self._link.call("Presence/Show", {"node": self.name, "read": {"linearizable": True}})
+            shown = await self._link.call("Presence/Show", {"node": self.address, "read": {"linearizable": True}})
         except (NotFound, Unavailable, Closed):
             return False
         return shown["presence"] is not None and shown["presence"]["token"] != self.token
 
     async def _report_links(self, links: Mapping[str, LinkReport]) -> ReportedLinks:
         reports = [_link_fields(peer, report) for peer, report in links.items()]
-        request = {"node": self.name, "token": self.token, "links": reports}
+        request = {"node": self.address, "token": self.token, "links": reports}
         response = await self._link.call("Presence/ReportLinks", request)
         return ReportedLinks(response["revision"], response["unknown_peers"])
 
     async def _report_revision(self, revision: int, failure: str | None) -> int:
         revision = non_negative("revision", revision)
-        request = {"node": self.name, "token": self.token, "revision": revision, "failure": failure}
+        request = {"node": self.address, "token": self.token, "revision": revision, "failure": failure}
         return await self._link.write("Presence/ReportRevision", request)
 
 
@@ -226,7 +260,7 @@ class EngineRequest(Scope[M, Engine[M]]):
         if self._link.closed:
             await self._mode.finish(guard.release())
             raise Closed(f"the client was closed while the engine {self._node} joined")
-        return Engine(self._link, guard, self._node, self._claim_time)
+        return Engine(self._link, guard, self._mesh, self._node, self._claim_time)
 
     async def _enter(self) -> Engine[M]:
         entered = self._entered.get()

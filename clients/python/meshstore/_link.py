@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Generic, Literal
 
@@ -48,6 +48,8 @@ class Link(Generic[M]):
     writes: WriteTracker | None = None
     """Set inside a transaction."""
     dates: Dates = "declared"
+    trace: Mapping[str, str] | None = None
+    """The W3C headers of the trace to which calls belong unless the program is in a span of its own."""
 
     @property
     def closed(self) -> bool:
@@ -69,6 +71,9 @@ class Link(Generic[M]):
             raise Closed("the client is closed; connect again")
         return self.native
 
+    def trace_headers(self) -> Mapping[str, str]:
+        return _trace_headers() or self.trace or {}
+
     def pin(self, native: _native.Connection | None = None) -> Link[M]:
         """A link pinned to the given connection, or by default to this process's connection."""
         return replace(self, pinned=native or self.native)
@@ -86,7 +91,7 @@ class Link(Generic[M]):
 
     def prepare(self, method: str, request: Fields) -> _native.Pending[Fields]:
         """A call that has not been made yet."""
-        return self.connection.call(method, request, **_trace_headers())
+        return self.connection.call(method, request, **self.trace_headers())
 
     def call(self, method: str, request: Fields) -> Awaitable[Fields]:
         return self.mode.wait(self.prepare(method, request))
@@ -99,6 +104,10 @@ class Link(Generic[M]):
             if kind not in (None, error.kind):
                 raise
             return None
+
+    def write_if_implemented(self, method: str, request: Fields) -> Awaitable[Fields | None]:
+        """Like `call`, for a write with a fallback. Returns None if a node does not implement it; it was then not executed."""
+        return self.mode.wait(self.connection.write_if_implemented(method, request, **self.trace_headers()))
 
     async def write(self, method: str, request: Fields) -> int:
         """Makes a write, and returns its revision."""

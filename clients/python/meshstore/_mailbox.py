@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-import secrets
+import copy
 import time
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Literal
 
-from . import _mesh
-from ._arguments import Seconds, as_list, data, milliseconds, positive_milliseconds, text, timeout_ms
+from . import _mesh, _native
+from ._arguments import Seconds, as_list, data, milliseconds, non_negative, positive_milliseconds, text, timeout_ms
+from ._consumer import Consumer
 from ._link import Fields, Handle, Link
 from ._locks import Lease, lease_id
+from ._mail import Envelope, Mail, Outgoing, Publication, Relay, Sent, envelope_of, is_plain, mail_fields, sent_of
 from ._mesh import Message, message_of
 from ._modes import M, Stream, operation
 from ._results import Pages, datetime_from_ms
@@ -20,6 +22,7 @@ from .errors import Closed, ConditionFailed, NotFound, invalid, wrong_type
 
 # The longest time that one request waits. A node answers sooner if the attempt has less time.
 POLL_MS = 5_000
+_MAX_PREFETCH = 1_000
 
 RecordKind = Literal["state", "node_states", "routes", "config"]
 
@@ -30,29 +33,6 @@ _RECORDS = {
     "routes": (_mesh.ROUTES, "route", "save_route"),
     "config": (_mesh.CONFIG, "config", "save_config"),
 }
-
-
-@dataclass(frozen=True)
-class Outgoing:
-    """A message to be sent."""
-
-    receiver: str
-    content: bytes | str
-    """Up to 1 MiB. A str is sent in UTF-8."""
-    dedup_key: str = ""
-    """If this sender has used the key for this receiver within the mailbox's `dedup_window`, the message is dropped."""
-    id: str = ""
-    """Replaces the message with this id. Without it the store chooses one."""
-
-
-@dataclass(frozen=True)
-class Sent:
-    """What became of an outgoing message."""
-
-    id: str
-    """Of a duplicate, the id of the first message."""
-    duplicate: bool
-    revision: int
 
 
 @dataclass(frozen=True)
@@ -71,6 +51,19 @@ class DeadLetter:
     delivery_count: int
     reason: str
     arrived_at: datetime
+    envelope: Envelope = field(default_factory=Envelope)
+
+
+@dataclass(frozen=True)
+class Subscription:
+    """A mailbox's interest in subjects."""
+
+    mailbox: str
+    subject: str
+    lease: int | None
+    """The id of the lease with which it ends; None if it is durable."""
+    max_pending: int | None
+    """The mailbox misses publications while it has this many messages; None: 100,000."""
 
 
 @dataclass(frozen=True)
@@ -91,6 +84,18 @@ class MailboxSettings:
 
 
 @dataclass(frozen=True)
+class DiscardedMail:
+    """Counters of the messages that no consumer will get."""
+
+    dropped: int = 0
+    """Deleted because the mailbox had more than its `max_messages`."""
+    expired: int = 0
+    """Deleted because of their own expiry, or the mailbox's `max_age`."""
+    missed: int = 0
+    """Publications that were not stored because the mailbox was full."""
+
+
+@dataclass(frozen=True)
 class MailboxStatus:
     """The messages of a mailbox, counted by their state."""
 
@@ -103,6 +108,9 @@ class MailboxStatus:
     dead_letters: int
     oldest_age: float
     """Seconds since the oldest ready or claimed message arrived; 0 if there is none."""
+    blocked: int = 0
+    """Those of the `delayed` messages that wait for an earlier one with their ordering key."""
+    discarded: DiscardedMail = field(default_factory=DiscardedMail)
 
 
 class Writes:
@@ -142,6 +150,10 @@ class Mailboxes(Handle[M]):
         """The mailboxes that have messages and whose names begin with `prefix`, ordered by name."""
         return Pages(self._link, "Mailbox/List", {"prefix": text("prefix", prefix)}, items="mailboxes", read=_status)
 
+    def subscriptions(self) -> Pages[M, Subscription]:
+        """The subscriptions of all mailboxes, ordered by mailbox and subject."""
+        return Pages(self._link, "Mailbox/ListSubscriptions", {}, items="subscriptions", read=_subscription)
+
     @operation
     async def configure(self, settings: MailboxSettings) -> int:
         """Replaces the settings of all mailboxes that have none of their own, and returns the revision."""
@@ -159,7 +171,10 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
     A call that names a lost claim raises `NotFound` of the kind `claim`, and changes nothing.
     """
 
-    def __init__(self, link: Link[M], name: str, *, claim_time: Seconds | None, lease: Lease[M] | int | None) -> None:
+    def __init__(
+        self, link: Link[M], name: str, *, claim_time: Seconds | None, lease: Lease[M] | int | None, mesh: str = ""
+    ) -> None:
+        """With `mesh`, the name of a receiver stands for the node of that mesh."""
         super().__init__(link)
         # In a request an empty name would stand for all mailboxes.
         if not text("name", name):
@@ -167,16 +182,71 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         self.name = name
         self._claim_ms = positive_milliseconds("claim_time", claim_time)
         self._lease = lease_id(lease)
+        self._mesh = mesh
 
     @operation
-    async def send(self, receiver: str, content: bytes | str, *, dedup_key: str = "", id: str = "") -> Sent:
-        """Sends a message from this mailbox's owner to another. `QuotaExceeded` if that is full and refuses senders."""
-        return (await self._send([Outgoing(receiver, content, dedup_key, id)]))[0]
+    async def send(
+        self,
+        receiver: str,
+        content: bytes | str,
+        *,
+        dedup_key: str = "",
+        id: str = "",
+        envelope: Envelope | None = None,
+        delay: Seconds = 0,
+        ttl: Seconds | None = None,
+    ) -> Sent:
+        """Sends a message from this mailbox's owner to another. `QuotaExceeded` if that is full and refuses senders.
+
+        The arguments are the fields of `Outgoing`.
+        """
+        return (await self._send([Outgoing(receiver, content, dedup_key, id, envelope, delay, ttl)]))[0]
 
     @operation
-    async def send_many(self, messages: Iterable[Outgoing]) -> list[Sent]:
-        """Sends up to 1,000 messages from this mailbox's owner, all or none, in this order."""
+    async def send_many(self, messages: Iterable[Outgoing | Publication]) -> list[Sent]:
+        """Sends or publishes up to 1,000 messages from this mailbox's owner, all or none, in this order."""
         return await self._send(messages)
+
+    @operation
+    async def publish(
+        self,
+        subject: str,
+        content: bytes | str,
+        *,
+        dedup_key: str = "",
+        envelope: Envelope | None = None,
+        delay: Seconds = 0,
+        ttl: Seconds | None = None,
+    ) -> Sent:
+        """Sends a message from this mailbox's owner to each mailbox that subscribes to the subject."""
+        return (await self._send([Publication(subject, content, dedup_key, envelope, delay, ttl)]))[0]
+
+    @operation
+    async def subscribe(
+        self, subject: str, *, lease: Lease[M] | int | None = None, max_pending: int | None = None
+    ) -> int:
+        """Subscribes to a subject, in which `*` matches any one token, and a final `>` one or more. Returns the revision.
+
+        Without `lease` it is durable. The mailbox misses publications while it has `max_pending` messages, by default 100,000.
+        """
+        return await self._subscribe(subject, lease, max_pending)
+
+    @operation
+    async def unsubscribe(self, subject: str) -> int:
+        """Ends a subscription, and returns the revision. Raises `NotFound` if there is none with exactly this subject."""
+        request = {"mailbox": self.name, "subject": text("subject", subject)}
+        return await self._link.write("Mailbox/Unsubscribe", request)
+
+    def subscriptions(self) -> Pages[M, Subscription]:
+        """The subscriptions, ordered by subject."""
+        request = {"mailbox": self.name}
+        return Pages(self._link, "Mailbox/ListSubscriptions", request, items="subscriptions", read=_subscription)
+
+    def consumer(self, *, prefetch: int = 64) -> Consumer[M]:
+        """A consumer for use in `with`. It claims up to `prefetch` messages (1 to 1,000) at a time, and hands them out singly."""
+        if not 1 <= non_negative("prefetch", prefetch) <= _MAX_PREFETCH:
+            raise invalid("prefetch", f"must be from 1 to {_MAX_PREFETCH}")
+        return Consumer(self._link, self, self._link.connection.consumer(self._receive_request(prefetch)))
 
     @operation
     async def next(self, timeout: Seconds | None = None) -> Delivery[M] | None:
@@ -198,9 +268,9 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
 
     @operation
     async def commit(
-        self, deliveries: Iterable[Delivery[M]], *, send: Iterable[Outgoing] = (), writes: Writes | None = None
+        self, deliveries: Iterable[Delivery[M]], *, send: Iterable[Mail] = (), writes: Writes | None = None
     ) -> Committed:
-        """Deletes claimed messages, sends others and changes records, in one transaction.
+        """Deletes claimed messages, sends, relays or publishes others, and changes records, in one transaction.
 
         Raises `ConditionFailed` if something that `writes` requires is not so; the claims then remain.
         """
@@ -243,6 +313,21 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         return total
 
     @operation
+    async def purge(self, *, dead_letters_only: bool = False) -> int:
+        """Deletes all messages, claimed ones included, in as many transactions as that takes, and returns their number.
+
+        Those that arrive meanwhile stay.
+        """
+        if not isinstance(dead_letters_only, bool):
+            raise wrong_type("dead_letters_only", "a bool", dead_letters_only)
+        request: Fields = {"mailbox": self.name, "dead_letters_only": dead_letters_only}
+        total = 0
+        while (response := await self._link.call("Mailbox/Purge", request))["count"]:
+            total += response["count"]
+            request["until_revision"] = response["until_revision"]
+        return total
+
+    @operation
     async def configure(self, settings: MailboxSettings) -> int:
         """Replaces the settings of the mailbox, and returns the revision."""
         request = {"mailbox": self.name, "settings": _settings_fields(settings)}
@@ -279,36 +364,77 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
 
     async def _poll(self, max_messages: int, wait_ms: int) -> list[Delivery[M]]:
         """Makes one call, which may return empty before `wait_ms` is over."""
-        request = {
-            "mailbox": self.name,
-            "max_messages": max_messages,
-            "wait_ms": min(wait_ms, POLL_MS),
-            "claim_ms": self._claim_ms,
-            "lease": self._lease,
-            # Not from `random`: consumers that seed it alike, or were forked, would be handed each other's claims.
-            "request_id": 1 + secrets.randbelow(2**64 - 1),
-        }
-        response = await self._link.call("Mailbox/Receive", request)
-        return [Delivery(self._link, self, fields) for fields in response["deliveries"]]
+        request = {**self._receive_request(max_messages), "wait_ms": min(wait_ms, POLL_MS)}
+        receiving = self._link.connection.receive(request, **self._link.trace_headers())
+        return [self._delivery(fields) for fields in (await self._mode.wait(receiving)).take()]
 
-    async def _send(self, messages: Iterable[Outgoing]) -> list[Sent]:
-        return _sent(await self._link.call("Mailbox/Send", {"messages": self._outgoing("messages", messages)}))
+    def _receive_request(self, max_messages: int) -> Fields:
+        return {"mailbox": self.name, "max_messages": max_messages, "claim_ms": self._claim_ms, "lease": self._lease}
+
+    def _delivery(self, fields: Fields) -> Delivery[M]:
+        return Delivery(self._link, self, fields)
+
+    def _within_trace(self, headers: Mapping[str, str]) -> Mailbox[M]:
+        """This mailbox, with calls that belong to the trace that the headers of a message name."""
+        if "traceparent" not in headers:
+            return self
+        trace = {"traceparent": headers["traceparent"], "tracestate": headers.get("tracestate", "")}
+        traced = copy.copy(self)
+        traced._link = replace(self._link, trace=trace)
+        return traced
+
+    async def _send(self, messages: Iterable[Mail]) -> list[Sent]:
+        mail = self._mail("messages", messages)
+        if response := await self._commit_unless_plain({"mail": mail}):
+            return sent_of(response["receipts"], response["revision"])
+        response = await self._link.call("Mailbox/Send", {"messages": mail})
+        return sent_of(response["sent"], response["revision"])
 
     async def _commit(
-        self, deliveries: Iterable[Delivery[M]], send: Iterable[Outgoing], writes: Writes | None
+        self, deliveries: Iterable[Delivery[M]], send: Iterable[Mail], writes: Writes | None
     ) -> Committed:
-        request = {**self._claims(deliveries), "send": self._outgoing("send", send)}
+        request = self._claims(deliveries)
+        mail = self._mail("send", send)
         if isinstance(writes, Writes):
             request.update(preconditions=writes._preconditions, changes=writes._changes)
         elif writes is not None:
             raise wrong_type("writes", "a Writes", writes)
-        response = await self._link.call("Mailbox/Ack", request)
+        return await self._commit_request(request, mail)
+
+    async def _commit_request(self, request: Fields, mail: list[Fields]) -> Committed:
+        if response := await self._commit_unless_plain({**request, "mail": mail}):
+            receipts = response["receipts"]
+        else:
+            response = await self._link.call("Mailbox/Ack", {**request, "send": mail})
+            receipts = response["sent"]
         if not response["succeeded"]:
             raise ConditionFailed(
                 f"a record is not at its required revision, so nothing was committed in the mailbox {self.name}; "
                 "you still have the claims, so read it again"
             )
-        return Committed(response["revision"], _sent(response))
+        return Committed(response["revision"], sent_of(receipts, response["revision"]))
+
+    async def _commit_unless_plain(self, request: Fields) -> Fields | None:
+        """Calls Commit, or returns None if Send or Ack will do, which nodes of earlier releases know."""
+        request = {**request, "mesh": self._mesh}
+        if not all(map(is_plain, request["mail"])):
+            return await self._link.call("Mailbox/Commit", request)
+        if self._mesh and request["mail"]:
+            # A cluster with a node that lacks the call cannot have two nodes with one name.
+            return await self._link.write_if_implemented("Mailbox/Commit", request)
+        return None
+
+    async def _subscribe(self, subject: str, lease: Lease[M] | int | None, max_pending: int | None) -> int:
+        # In a request 0 would stand for the default.
+        if max_pending == 0:
+            raise invalid("max_pending", "must be at least 1")
+        subscription = {
+            "mailbox": self.name,
+            "subject": text("subject", subject),
+            "lease": lease_id(lease),
+            "max_pending": max_pending,
+        }
+        return await self._link.write("Mailbox/Subscribe", {"subscription": subscription})
 
     async def _nack(self, deliveries: Iterable[Delivery[M]], delay: Seconds, reason: str) -> int:
         request = {**self._claims(deliveries), "delay_ms": milliseconds("delay", delay), "reason": reason}
@@ -327,37 +453,40 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
 
     def _claims(self, deliveries: Iterable[Delivery[M]]) -> Fields:
         """The fields of a request that name this mailbox and the claims of these deliveries."""
-        claims = []
-        for delivery in as_list("deliveries", deliveries):
-            if not isinstance(delivery, Delivery):
-                raise wrong_type("deliveries", "a list of Delivery", delivery)
-            claims.append({"id": delivery.message.id, "token": delivery._token})
+        listed = as_list("deliveries", deliveries)
+        claims = [self._claim("deliveries", "a list of Delivery", delivery) for delivery in listed]
         return {"mailbox": self.name, "claims": claims}
 
-    def _outgoing(self, name: str, messages: Iterable[Outgoing]) -> list[Fields]:
-        outgoing = []
+    def _claim(self, name: str, expected: str, delivery: Delivery[M]) -> Fields:
+        if not isinstance(delivery, Delivery):
+            raise wrong_type(name, expected, delivery)
+        return {"id": delivery.message.id, "token": delivery._token}
+
+    def _mail(self, name: str, messages: Iterable[Mail]) -> list[Fields]:
+        mail = []
         for message in as_list(name, messages):
-            if not isinstance(message, Outgoing):
-                raise wrong_type(name, "a list of Outgoing", message)
-            fields = {
-                "id": message.id,
-                "from": self.name,
-                "to": text("receiver", message.receiver),
-                "content": data("content", message.content),
-            }
-            outgoing.append({"message": fields, "dedup_key": text("dedup_key", message.dedup_key)})
-        return outgoing
+            if not isinstance(message, (Outgoing, Publication, Relay)):
+                raise wrong_type(name, "a list of Outgoing, Publication or Relay", message)
+            if isinstance(message, Relay) and not isinstance(message.delivery, Delivery):
+                raise wrong_type("delivery", "a Delivery", message.delivery)
+            mail.append(mail_fields(self.name, message))
+        return mail
 
 
 class Delivery(Handle[M]):
     """A message that you have claimed. Unless you settle it, it is delivered again when the claim runs out.
 
-    Once the claim is lost, each call raises `NotFound` of the kind `claim`, and changes nothing.
+    Once the claim is lost, each call raises `NotFound` of the kind `claim`, and changes nothing. The calls belong to the trace
+    in the message's headers, unless the program is in a span of its own.
     """
 
     def __init__(self, link: Link[M], mailbox: Mailbox[M], fields: Fields) -> None:
         super().__init__(link)
-        self._mailbox = mailbox
+        self._has_envelope = fields["envelope"] is not None
+        self.envelope = envelope_of(fields["envelope"])
+        """What the message carries besides its content. It is empty if the sender gave none."""
+        self._mailbox = mailbox._within_trace(self.envelope.headers)
+        self._large: Fields | None = fields["message"]["large"]
         self._token: int = fields["token"]
         self._position: int = fields["version"]["mod_revision"]
         self.message = message_of(fields)
@@ -389,12 +518,27 @@ class Delivery(Handle[M]):
         return (await self._mailbox._commit([self], (), None)).revision
 
     @operation
-    async def forward(self, receiver: str, content: bytes | str) -> Sent:
-        """Deletes the message and sends another in the same transaction, so that the hop happens exactly once."""
-        return (await self._mailbox._commit([self], [Outgoing(receiver, content)], None)).sent[0]
+    async def relay(self, receiver: str, *, headers: Mapping[str, str] | None = None, delay: Seconds = 0) -> Sent:
+        """Deletes the message and passes it on in the same transaction, with its id, envelope and content of any size."""
+        return (await self._mailbox._commit([self], [Relay(self, receiver, headers, delay)], None)).sent[0]
 
     @operation
-    async def commit(self, *, send: Iterable[Outgoing] = (), writes: Writes | None = None) -> Committed:
+    async def forward(self, receiver: str, content: bytes | str) -> Sent:
+        """Deletes the message and sends another in the same transaction, so that the hop happens exactly once.
+
+        The new message gets this one's envelope. Its content can have up to 1 MiB, unless it is that of this message.
+        """
+        content = data("content", content)
+        if self._has_large_content(content):
+            mail = mail_fields(self._mailbox.name, Relay(self, receiver))
+        else:
+            mail = mail_fields(self._mailbox.name, Outgoing(receiver, content))
+            if self._has_envelope:
+                mail.update(forwards=self.message.id, replaces_content=True)
+        return (await self._mailbox._commit_request(self._mailbox._claims([self]), [mail])).sent[0]
+
+    @operation
+    async def commit(self, *, send: Iterable[Mail] = (), writes: Writes | None = None) -> Committed:
         """Deletes the message, sends others and changes records, in one transaction; see `Mailbox.commit`."""
         return await self._mailbox._commit([self], send, writes)
 
@@ -416,6 +560,10 @@ class Delivery(Handle[M]):
     def __repr__(self) -> str:
         return f"<Delivery {self.delivery_count} of {self.message.id!r} to {self._mailbox.name!r}>"
 
+    def _has_large_content(self, content: bytes) -> bool:
+        large = self._large
+        return large is not None and large["size"] == len(content) and large["crc32c"] == _native.checksum(content)
+
 
 def _record_kind(kind: RecordKind) -> tuple[_mesh.Table, str, str]:
     if text("kind", kind) not in _RECORDS:
@@ -424,21 +572,25 @@ def _record_kind(kind: RecordKind) -> tuple[_mesh.Table, str, str]:
 
 
 def _record_id(kind: RecordKind, key: str) -> Fields:
-    _, field, _ = _record_kind(kind)
-    return {field: text("key", key)}
-
-
-def _sent(response: Fields) -> list[Sent]:
-    return [Sent(sent["id"], sent["duplicate"], response["revision"]) for sent in response["sent"]]
+    _, record, _ = _record_kind(kind)
+    return {record: text("key", key)}
 
 
 def _dead_letter(fields: Fields) -> DeadLetter:
     arrived_at = datetime_from_ms(fields["version"]["updated_at_ms"])
-    return DeadLetter(message_of(fields), fields["delivery_count"], fields["reason"], arrived_at)
+    return DeadLetter(
+        message_of(fields), fields["delivery_count"], fields["reason"], arrived_at, envelope_of(fields["envelope"])
+    )
 
 
 def _status(fields: Fields) -> MailboxStatus:
-    return MailboxStatus(oldest_age=fields.pop("oldest_age_ms") / 1000, **fields)
+    oldest_age = fields.pop("oldest_age_ms") / 1000
+    discarded = DiscardedMail(**fields.pop("discarded") or {})
+    return MailboxStatus(oldest_age=oldest_age, discarded=discarded, **fields)
+
+
+def _subscription(fields: Fields) -> Subscription:
+    return Subscription(fields["mailbox"], fields["subject"], fields["lease"] or None, fields["max_pending"] or None)
 
 
 def _settings_fields(settings: MailboxSettings) -> Fields:

@@ -21,8 +21,9 @@ from .errors import Closed
 class GraphFollower:
     """The copy of a graph, and the thread that keeps it current until `close`."""
 
-    def __init__(self, connection: _native.Connection, node: str) -> None:
+    def __init__(self, connection: _native.Connection, node: str, address: str) -> None:
         self._connection = connection
+        self._address = address
         self._pid = os.getpid()
         self._empty = Graph(node, 0, {})
         self.graph = self._empty
@@ -71,7 +72,7 @@ class GraphFollower:
 
     def _run(self) -> None:
         try:
-            node = block_on(self._connection.call("Topology/ShowNode", {"node_name": self._empty.source}))["node"]
+            node = block_on(self._connection.call("Topology/ShowNode", {"node_name": self._address}))["node"]
             request = {"graph": {"mesh_id": node["mesh_id"]}, "current": True}
             while self.error is None:
                 self._stream = block_on(self._connection.watch(request))

@@ -177,7 +177,7 @@ class Topology(Handle[M]):
 
     @operation
     async def mesh(self, mesh_id: str = "", *, name: str = "") -> Fields | None:
-        """A mesh, by its id or its name."""
+        """A mesh, by its id or its name. If several meshes have a node of that name, write `MESH/NAME`."""
         response = await self._link.call_if_found("Topology/ShowMesh", {"mesh_id": mesh_id, "mesh_name": name})
         return None if response is None else response["mesh"]
 
@@ -232,7 +232,7 @@ class Topology(Handle[M]):
 
     @operation
     async def presence(self, node: str) -> Fields:
-        """The `presence` of the node with this name, which is None unless an engine runs it, and its reports about `links`."""
+        """The `presence` of the node with this address, which is None unless an engine runs it, and its reports about `links`."""
         return await self._link.call("Presence/Show", {"node": text("node", node)})
 
     @operation

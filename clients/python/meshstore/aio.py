@@ -12,7 +12,20 @@ from __future__ import annotations
 from collections.abc import Generator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from . import _client, _connecting, _documents, _engine, _locks, _mailbox, _native, _paths, _results, _values, _watch
+from . import (
+    _client,
+    _connecting,
+    _consumer,
+    _documents,
+    _engine,
+    _locks,
+    _mailbox,
+    _native,
+    _paths,
+    _results,
+    _values,
+    _watch,
+)
 from ._arguments import text
 from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
 from ._connector import Connector
@@ -23,7 +36,8 @@ from ._engine import LinkReport, ReportedLinks
 from ._graph import FoundPaths, Path
 from ._link import Dates, Link
 from ._locks import Holder
-from ._mailbox import Committed, DeadLetter, MailboxSettings, MailboxStatus, Outgoing, Sent, Writes
+from ._mail import Envelope, Outgoing, Publication, Relay, Sent
+from ._mailbox import Committed, DeadLetter, DiscardedMail, MailboxSettings, MailboxStatus, Subscription, Writes
 from ._mesh import Message
 from ._modes import Asyncio, asyncio_class
 from ._results import Entry
@@ -64,15 +78,18 @@ __all__ = [
     "Committed",
     "ConditionFailed",
     "Conflict",
+    "Consumer",
     "Contract",
     "DeadLetter",
     "DeadlineExceeded",
     "DeleteMany",
     "DeleteOne",
     "Delivery",
+    "DiscardedMail",
     "DuplicateKey",
     "Engine",
     "Entry",
+    "Envelope",
     "Error",
     "FoundPaths",
     "HeldLock",
@@ -97,13 +114,16 @@ __all__ = [
     "Path",
     "Paths",
     "PermissionDenied",
+    "Publication",
     "QuotaExceeded",
     "Refused",
+    "Relay",
     "ReplaceOne",
     "ReportedLinks",
     "RevisionGone",
     "Sent",
     "Store",
+    "Subscription",
     "Transaction",
     "TransactionAborted",
     "Unauthenticated",
@@ -132,6 +152,7 @@ if TYPE_CHECKING:
     Lease = _locks.Lease[Asyncio]
     Mailbox = _mailbox.Mailbox[Asyncio]
     Delivery = _mailbox.Delivery[Asyncio]
+    Consumer = _consumer.Consumer[Asyncio]
     Engine = _engine.Engine[Asyncio]
     Paths = _paths.Paths[Asyncio]
     Pages = _results.Pages[Asyncio, _T]
@@ -147,6 +168,7 @@ else:
     Lease = asyncio_class(_locks.Lease)
     Mailbox = asyncio_class(_mailbox.Mailbox)
     Delivery = asyncio_class(_mailbox.Delivery)
+    Consumer = asyncio_class(_consumer.Consumer)
     Engine = asyncio_class(_engine.Engine)
     Paths = asyncio_class(_paths.Paths)
     Pages = asyncio_class(_results.Pages)

@@ -4,7 +4,6 @@ use std::{path::PathBuf, time::Duration};
 
 use meshstore_api::{Error, proto::v1, telemetry};
 use meshstore_client::{Builder, Client, CredentialSource, Tls};
-use prost::Message as _;
 use pyo3::prelude::*;
 
 use crate::{
@@ -12,6 +11,7 @@ use crate::{
     lease::LeaseGuard,
     message::{self, Decoded, text},
     pending::Pending,
+    receive::{Consumer, Received, mailbox_of},
     runtime::{ProcessLocal, ProcessRuntime},
     watch::Watch,
 };
@@ -106,6 +106,53 @@ impl Connection {
         })
     }
 
+    /// Like `call`, for a write. The outcome is `None` if a node does not implement it.
+    #[pyo3(signature = (method, request, traceparent = None, tracestate = None))]
+    fn write_if_implemented(
+        &self,
+        method: &str,
+        request: &Bound<'_, PyAny>,
+        traceparent: Option<&str>,
+        tracestate: Option<&str>,
+    ) -> PyResult<Pending> {
+        let (path, method) = message::method(method)?;
+        let request = message::encode(method.input(), request)?;
+        self.pending(|client| {
+            let call = async move {
+                let response = client.write_encoded_if_implemented(path, request).await?;
+                Ok(response.map(|response| Decoded::new(method.output(), response)).transpose()?)
+            };
+            telemetry::within_headers(traceparent, tracestate, call)
+        })
+    }
+
+    /// Claims the messages that a `ReceiveRequest` asks for.
+    #[pyo3(signature = (request, traceparent = None, tracestate = None))]
+    fn receive(
+        &self,
+        request: &Bound<'_, PyAny>,
+        traceparent: Option<&str>,
+        tracestate: Option<&str>,
+    ) -> PyResult<Pending> {
+        let runtime = self.0.runtime;
+        let request: v1::ReceiveRequest = convert("ReceiveRequest", request)?;
+        self.pending(|client| {
+            let call = async move {
+                let mailbox = mailbox_of(&client, &request);
+                let deliveries = mailbox.receive(request.max_messages, Duration::from_millis(request.wait_ms)).await?;
+                Ok(Received::new(runtime, mailbox, deliveries))
+            };
+            telemetry::within_headers(traceparent, tracestate, call)
+        })
+    }
+
+    /// A consumer that prefetches up to the `max_messages` of a `ReceiveRequest`.
+    fn consumer(&self, request: &Bound<'_, PyAny>) -> PyResult<Consumer> {
+        let request: v1::ReceiveRequest = convert("ReceiveRequest", request)?;
+        let mailbox = mailbox_of(self.0.get()?, &request);
+        Consumer::start(self.0.runtime, mailbox, request.max_messages).map_err(errors::to_exception)
+    }
+
     /// Starts the watch that a `WatchRequest` describes.
     fn watch(&self, request: &Bound<'_, PyAny>) -> PyResult<Pending> {
         let runtime = self.0.runtime;
@@ -156,9 +203,7 @@ impl Connection {
 
     /// Stores a `Message` in chunks, and returns the revision.
     fn store_large(&self, message: &Bound<'_, PyAny>) -> PyResult<Pending> {
-        let message = v1::Message::decode(encode_as("Message", message)?);
-        let message =
-            message.map_err(|error| errors::to_exception(Error::invalid("message", "", error.to_string())))?;
+        let message: v1::Message = convert("Message", message)?;
         self.pending(|client| async move { Ok(client.messages().store_large(message.into()).await?.revision) })
     }
 
@@ -205,4 +250,10 @@ impl Connection {
 
 fn encode_as(message_name: &str, fields: &Bound<'_, PyAny>) -> PyResult<bytes::Bytes> {
     message::encode(message::descriptor(message_name).map_err(errors::to_exception)?, fields)
+}
+
+/// Converts a dictionary into the generated type of this name.
+fn convert<T: prost::Message + Default>(message_name: &str, fields: &Bound<'_, PyAny>) -> PyResult<T> {
+    let decoded = T::decode(encode_as(message_name, fields)?);
+    decoded.map_err(|error| errors::to_exception(Error::invalid("request", "", error.to_string())))
 }

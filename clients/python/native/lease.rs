@@ -63,6 +63,14 @@ impl LeaseGuard {
         }
     }
 
+    /// The address of the node that is present.
+    fn address(&self) -> PyResult<String> {
+        match &*locked(self.resource.get()?) {
+            Some(Resource::Presence(presence)) => Ok(presence.address().into()),
+            _ => Err(PyRuntimeError::new_err("this lease holds no presence")),
+        }
+    }
+
     fn is_lost(&self) -> PyResult<bool> {
         Ok(match &*locked(self.resource.get()?) {
             Some(Resource::Lease(lease)) => lease.is_lost(),

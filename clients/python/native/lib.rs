@@ -10,6 +10,7 @@ mod lease;
 mod mailbox;
 mod message;
 mod pending;
+mod receive;
 mod runtime;
 mod socket_pair;
 mod watch;
@@ -18,8 +19,21 @@ mod watch;
 #[pyo3::pymodule(name = "_native")]
 mod native {
     #[pymodule_export]
-    use super::{connection::Connection, lease::LeaseGuard, mailbox::Mailbox, pending::Pending, watch::Watch};
+    use super::{
+        connection::Connection,
+        lease::LeaseGuard,
+        mailbox::Mailbox,
+        pending::Pending,
+        receive::{Consumer, Received},
+        watch::Watch,
+    };
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+    /// The checksum that describes the content of a large message.
+    #[pyo3::pyfunction]
+    fn checksum(content: &[u8]) -> u32 {
+        crc32c::crc32c(content)
+    }
 }

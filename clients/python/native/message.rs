@@ -74,7 +74,9 @@ fn message_from_python(
         if given.is_none() {
             continue;
         }
-        let value = if field.is_list() {
+        let value = if field.is_map() {
+            map_from_python(&field, &given, depth)?
+        } else if field.is_list() {
             let items = given.cast::<PyList>().map_err(|_| wrong_type(&key, "a list", &given))?;
             Value::List(items.iter().map(|item| value_from_python(&field, &item, depth)).collect::<PyResult<_>>()?)
         } else {
@@ -84,6 +86,19 @@ fn message_from_python(
         set.map_err(|_| errors::to_exception(Error::invalid(key, "", "cannot be set from Python")))?;
     }
     Ok(message)
+}
+
+fn map_from_python(field: &FieldDescriptor, given: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
+    let entries = given.cast::<PyDict>().map_err(|_| wrong_type(field.name(), "a dict", given))?;
+    let unsupported = || errors::to_exception(Error::invalid(field.name(), "", "cannot be set from Python"));
+    let Kind::Message(entry) = field.kind() else { return Err(unsupported()) };
+    let mut map = HashMap::new();
+    for (key, value) in entries.copy()? {
+        let key = value_from_python(&entry.map_entry_key_field(), &key, depth)?;
+        let value = value_from_python(&entry.map_entry_value_field(), &value, depth)?;
+        map.insert(key.into_map_key().ok_or_else(unsupported)?, value);
+    }
+    Ok(Value::Map(map))
 }
 
 fn value_from_python(field: &FieldDescriptor, given: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {

@@ -1,0 +1,91 @@
+"""The prefetching consumer. The native module keeps its buffer and timers, so they work while Python code holds the GIL."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from . import _native
+from ._arguments import FOREVER_MS, Seconds, timeout_ms
+from ._link import Link
+from ._modes import M, Scope, Stream, operation
+from .errors import Closed, Error, invalid
+
+if TYPE_CHECKING:
+    from ._mailbox import Delivery, Mailbox
+
+
+class Consumer(Scope[M, "Consumer[M]"], Stream[M, "Delivery[M]"]):
+    """Hands out the messages of a mailbox one at a time, and receives and acknowledges them in batches.
+
+    A loop over it ends when it or the client is closed. Messages that have waited here for 250 ms are released for other
+    consumers. Use it in `with`, or close it: the acknowledgements that are left when the process exits are lost.
+    """
+
+    def __init__(self, link: Link[M], mailbox: Mailbox[M], native: _native.Consumer) -> None:
+        self._link = link.pin()
+        self._mode = link.mode
+        self._mailbox = mailbox
+        self._native = native
+        self._is_closed = False
+        link.resources.consumers.add(native)
+
+    @operation
+    async def next(self, timeout: Seconds | None = None) -> Delivery[M] | None:
+        """The next message; None if none comes within `timeout`. Raises `Closed` once the consumer is closed."""
+        delivery = await self._poll(timeout_ms(timeout))
+        if delivery is None and self._has_ended:
+            raise Closed(f"the consumer of {self._mailbox.name} is closed; open another")
+        return delivery
+
+    def ack(self, delivery: Delivery[M]) -> None:
+        """Acknowledges a message with the request for the next batch, or within 250 ms. It never waits, so it is not awaited.
+
+        If the process dies before that, the message is delivered again. To know that it is deleted, call `delivery.ack()`.
+        """
+        claim = self._mailbox._claim("delivery", "a Delivery", delivery)
+        if delivery.message.receiver != self._mailbox.name:
+            raise invalid("delivery", f"must be one of the mailbox {self._mailbox.name}")
+        self._native.ack(claim["id"], claim["token"])
+
+    @property
+    def lost(self) -> int:
+        """How many acknowledgements came after their claims were lost. Those messages are delivered again."""
+        return self._native.lost()
+
+    @operation
+    async def close(self) -> None:
+        """Sends the acknowledgements, and releases the prefetched messages. Those that were handed out stay claimed."""
+        await self._exit(failed=False)
+
+    def __repr__(self) -> str:
+        return f"<Consumer of {self._mailbox.name!r}>"
+
+    async def _enter(self) -> Consumer[M]:
+        return self
+
+    async def _exit(self, *, failed: bool) -> None:
+        self._is_closed = True
+        try:
+            await self._mode.finish(self._native.close())
+        except Error:
+            # It must not hide the exception that is leaving the block.
+            if not failed:
+                raise
+
+    async def _next(self) -> Delivery[M]:
+        while not self._has_ended:
+            if received := await self._poll(FOREVER_MS):
+                return received
+        raise StopAsyncIteration
+
+    @property
+    def _has_ended(self) -> bool:
+        return self._is_closed or self._link.closed
+
+    async def _poll(self, wait_ms: int) -> Delivery[M] | None:
+        if self._has_ended:
+            return None
+        if prefetched := self._native.try_next():
+            return self._mailbox._delivery(prefetched)
+        received = (await self._mode.wait(self._native.next(wait_ms))).take()
+        return self._mailbox._delivery(received[0]) if received else None

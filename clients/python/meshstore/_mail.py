@@ -1,0 +1,166 @@
+"""What is sent: messages with their envelopes, publications and relays, and what became of them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Union
+
+from ._arguments import Seconds, data, milliseconds, positive_milliseconds, text
+from ._link import Fields
+from ._results import datetime_from_ms
+from .errors import invalid, wrong_type
+
+if TYPE_CHECKING:
+    from ._mailbox import Delivery
+
+# The end of the year 9999, after which there is no datetime.
+_LAST_MS = 253_402_300_799_999
+
+
+@dataclass(frozen=True)
+class Envelope:
+    """What a message carries besides its content. It stays with the message when that is forwarded."""
+
+    headers: Mapping[str, str] = field(default_factory=dict, hash=False)
+    """Up to 64, with 8 KiB in total. The store adds `traceparent` if the sender is in a span."""
+    origin: str = ""
+    """The first sender. The store sets it when the message has a destination or is forwarded."""
+    destination: str = ""
+    """The final receiver. The store does not route by it."""
+    hop_limit: int = 0
+    """A message that is forwarded more often arrives as a dead letter. 0: 64 with a destination, and otherwise no limit."""
+    hops: int = 0
+    """How often the message was forwarded."""
+    expires_at: datetime | None = None
+    """When the message is deleted instead of delivered. A sender's `ttl` sets it by the cluster's clock."""
+    reply_to: str = ""
+    """The mailbox to which replies should go."""
+    correlation_id: str = ""
+    """Relates a reply to its request."""
+    ordering_key: str = ""
+    """Messages with the same key are delivered one at a time, in the order of their arrival."""
+    subject: str = ""
+    """The subject of a publication."""
+
+
+@dataclass(frozen=True)
+class Outgoing:
+    """A message to be sent."""
+
+    receiver: str
+    content: bytes | str
+    """Up to 1 MiB. A str is sent in UTF-8."""
+    dedup_key: str = ""
+    """If this sender has used the key for this receiver within the mailbox's `dedup_window`, the message is dropped."""
+    id: str = ""
+    """Replaces the message with this id. Without it the store chooses one."""
+    envelope: Envelope | None = None
+    delay: Seconds = 0
+    """The message is not delivered for this long."""
+    ttl: Seconds | None = None
+    """The message expires this long after it is sent, wherever it is by then."""
+
+
+@dataclass(frozen=True)
+class Publication:
+    """A message for each mailbox that subscribes to a subject. The other fields are those of `Outgoing`."""
+
+    subject: str
+    """Up to 16 tokens separated by dots."""
+    content: bytes | str
+    dedup_key: str = ""
+    envelope: Envelope | None = None
+    delay: Seconds = 0
+    ttl: Seconds | None = None
+
+
+@dataclass(frozen=True)
+class Relay:
+    """A received message that is passed on with its id, envelope and content. The same commit must acknowledge it."""
+
+    delivery: Delivery[Any]
+    receiver: str
+    headers: Mapping[str, str] | None = None
+    """They replace those with the same names."""
+    delay: Seconds = 0
+
+
+Mail = Union[Outgoing, Publication, Relay]
+
+
+@dataclass(frozen=True)
+class Sent:
+    """What became of an outgoing message."""
+
+    id: str
+    """Of a duplicate, the id of the first message."""
+    duplicate: bool
+    revision: int
+    subscribers: int = 0
+    """The number of subscribers that got a publication."""
+    missed: int = 0
+    """The number of subscribers that missed it because their mailboxes were full."""
+
+
+def mail_fields(sender: str, mail: Mail) -> Fields:
+    """A `Mail` of the protos, without the fields that are not set."""
+    if isinstance(mail, Relay):
+        fields: Fields = {
+            "message": {"from": sender, "to": text("receiver", mail.receiver)},
+            "forwards": mail.delivery.message.id,
+            "envelope": {} if mail.headers is None else {"headers": _header_fields(mail.headers)},
+        }
+    else:
+        fields = {
+            "message": {"from": sender, "content": data("content", mail.content)},
+            "dedup_key": text("dedup_key", mail.dedup_key),
+            "envelope": {} if mail.envelope is None else _envelope_fields(mail.envelope),
+            "ttl_ms": positive_milliseconds("ttl", mail.ttl),
+        }
+        if isinstance(mail, Outgoing):
+            fields["message"].update(id=mail.id, to=text("receiver", mail.receiver))
+        elif text("subject", mail.subject):
+            fields["envelope"]["subject"] = mail.subject
+        else:
+            raise invalid("subject", "must not be empty")
+    fields["delay_ms"] = milliseconds("delay", mail.delay)
+    return {name: value for name, value in fields.items() if value}
+
+
+def is_plain(mail: Fields) -> bool:
+    """Whether the fields are also those of an `OutgoingMessage`, which nodes of earlier releases accept."""
+    return mail.keys() <= {"message", "dedup_key"}
+
+
+def sent_of(receipts: list[Fields], revision: int) -> list[Sent]:
+    return [Sent(revision=revision, **receipt) for receipt in receipts]
+
+
+def envelope_of(fields: Fields | None) -> Envelope:
+    if fields is None:
+        return Envelope()
+    expires_at_ms = fields.pop("expires_at_ms")
+    return Envelope(expires_at=datetime_from_ms(min(expires_at_ms, _LAST_MS)) if expires_at_ms else None, **fields)
+
+
+def _envelope_fields(envelope: Envelope) -> Fields:
+    if not isinstance(envelope, Envelope):
+        raise wrong_type("envelope", "an Envelope", envelope)
+    fields = {**vars(envelope), "headers": _header_fields(envelope.headers)}
+    expires_at = fields.pop("expires_at")
+    if expires_at is not None:
+        if not isinstance(expires_at, datetime):
+            raise wrong_type("expires_at", "a datetime", expires_at)
+        if expires_at.utcoffset() is None:
+            raise invalid("expires_at", "must have a time zone")
+        # 0 would mean never.
+        fields["expires_at_ms"] = max(round(expires_at.timestamp() * 1000), 1)
+    return fields
+
+
+def _header_fields(headers: Mapping[str, str]) -> dict[str, str]:
+    if not isinstance(headers, Mapping):
+        raise wrong_type("headers", "a dict of str by name", headers)
+    return {text("headers", name): text(f"headers.{name}", value) for name, value in headers.items()}

@@ -1,0 +1,127 @@
+//! Receiving messages with the Rust client, which prefetches them, and releases what a cancelled call has claimed.
+//!
+//! Python can also stop waiting after a call has completed. So its outcome is [`Received`], which releases the messages unless
+//! they are taken.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use meshstore_api::{
+    Result,
+    model::{mail::ClaimedMail, millis},
+    proto::{latest, v1},
+};
+use meshstore_client::{
+    Client, Delivery, Mailbox,
+    mailbox::{self, Claim, ClaimedMessage},
+};
+use pyo3::prelude::*;
+
+use crate::{
+    errors,
+    message::Decoded,
+    pending::Pending,
+    runtime::{ProcessLocal, ProcessRuntime, locked},
+};
+
+/// The mailbox that a request names, with its claim time and lease.
+pub(crate) fn mailbox_of(client: &Client, request: &v1::ReceiveRequest) -> Mailbox {
+    let mailbox = client.mailbox(&request.mailbox).with_lease(request.lease);
+    match request.claim_ms {
+        0 => mailbox,
+        ms => mailbox.with_claim_time(Duration::from_millis(ms)),
+    }
+}
+
+/// Messages that were claimed for Python.
+#[pyclass(frozen, module = "meshstore._native")]
+pub(crate) struct Received(ProcessLocal<Untaken>);
+
+struct Untaken {
+    mailbox: Mailbox,
+    deliveries: Mutex<Vec<Delivery>>,
+}
+
+impl Received {
+    pub(crate) fn new(runtime: ProcessRuntime, mailbox: Mailbox, deliveries: Vec<Delivery>) -> Self {
+        Self(runtime.bind(Untaken { mailbox, deliveries: Mutex::new(deliveries) }))
+    }
+}
+
+#[pymethods]
+impl Received {
+    /// The messages, each as a `Delivery` of the protos.
+    fn take(&self) -> PyResult<Vec<Decoded>> {
+        let deliveries = std::mem::take(&mut *locked(&self.0.get()?.deliveries));
+        deliveries.iter().map(to_python).collect::<Result<_>>().map_err(errors::to_exception)
+    }
+}
+
+impl Drop for Untaken {
+    fn drop(&mut self) {
+        let claims: Vec<Claim> = locked(&self.deliveries).iter().map(Delivery::claim).collect();
+        if !claims.is_empty() {
+            self.mailbox.release_in_background(claims);
+        }
+    }
+}
+
+/// A prefetching consumer.
+#[pyclass(frozen, weakref, module = "meshstore._native")]
+pub(crate) struct Consumer {
+    consumer: ProcessLocal<Arc<mailbox::Consumer>>,
+    mailbox: ProcessLocal<Mailbox>,
+}
+
+impl Consumer {
+    pub(crate) fn start(runtime: ProcessRuntime, mailbox: Mailbox, prefetch: u32) -> Result<Self> {
+        let _context = runtime.tokio.enter();
+        Ok(Self { consumer: runtime.bind(Arc::new(mailbox.consumer(prefetch)?)), mailbox: runtime.bind(mailbox) })
+    }
+}
+
+#[pymethods]
+impl Consumer {
+    /// The next message, if one is prefetched.
+    fn try_next(&self) -> PyResult<Option<Decoded>> {
+        self.consumer.get()?.try_next().as_ref().map(to_python).transpose().map_err(errors::to_exception)
+    }
+
+    /// Waits for the next message. There is none if the time is over, or the consumer is closed.
+    fn next(&self, wait_ms: u64) -> PyResult<Pending> {
+        let runtime = self.consumer.runtime;
+        let consumer = Arc::clone(self.consumer.get()?);
+        let mailbox = self.mailbox.get()?.clone();
+        Ok(Pending::new(runtime, async move {
+            let delivery = consumer.next_within(Duration::from_millis(wait_ms)).await?;
+            Ok(Received::new(runtime, mailbox, delivery.into_iter().collect()))
+        }))
+    }
+
+    fn ack(&self, id: String, token: u64) -> PyResult<()> {
+        self.consumer.get()?.ack(Claim { id, token });
+        Ok(())
+    }
+
+    fn lost(&self) -> PyResult<u64> {
+        Ok(self.consumer.get()?.lost())
+    }
+
+    fn close(&self) -> PyResult<Pending> {
+        let consumer = Arc::clone(self.consumer.get()?);
+        Ok(Pending::new(self.consumer.runtime, async move { Ok(consumer.close().await?) }))
+    }
+}
+
+fn to_python(delivery: &Delivery) -> Result<Decoded> {
+    let claimed = ClaimedMessage {
+        stored: delivery.stored().clone(),
+        token: delivery.claim().token,
+        delivery_count: delivery.delivery_count(),
+        claim_ms: millis(delivery.claim_time()),
+    };
+    let mail = ClaimedMail { claimed, envelope: delivery.envelope().clone() };
+    Decoded::from_typed("Delivery", &latest::Delivery::from(mail))
+}

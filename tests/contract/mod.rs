@@ -4,8 +4,10 @@
 //! Each case is a test with a cluster or store of its own (`harness`). A case can also run against a cluster that already has data,
 //! so it uses names of its own (`cases::unique`), and asserts nothing about what others wrote.
 
+mod addresses;
 mod cases;
 mod conflict_privacy;
+mod consumers;
 mod etcd;
 mod harness;
 mod history;

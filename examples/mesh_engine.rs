@@ -1,10 +1,10 @@
-//! A mesh engine. It joins as a node, reports its links, and carries messages hop by hop along the shortest paths. A message is the
-//! name of its destination, a space, and a text. Start one engine for each node of a mesh:
+//! A mesh engine. It joins as a node, reports its links, and carries messages hop by hop along the shortest paths, to the
+//! destination in their envelopes. Start one engine for each node of a mesh:
 //!
 //! ```text
 //! meshstore mesh apply examples/data/geant-mesh.yaml
 //! cargo run --example mesh_engine geant de1.de                 # likewise for nl1.nl and be1.be
-//! meshstore mailbox send --from me --to de1.de 'be1.be hello'
+//! meshstore mailbox send --from me --to de1.de --destination be1.be hello
 //! ```
 
 #![expect(clippy::print_stdout, reason = "this is what the example is for")]
@@ -29,16 +29,21 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     while let Some(delivery) = engine.receive().await? {
-        let content = delivery.message().content.clone();
-        let settled = match str::from_utf8(&content).ok().and_then(|text| text.split_once(' ')) {
-            None => delivery.reject("it names no destination").await.map(drop),
-            Some((destination, text)) if destination == name => {
-                println!("{name} got {text:?} from {}", delivery.message().from);
+        let envelope = delivery.envelope();
+        let settled = match envelope.destination.as_str() {
+            "" => delivery.reject("it has no destination").await.map(drop),
+            destination if destination == name => {
+                println!(
+                    "{name} got {:?} from {} in {} hops",
+                    delivery.message().content,
+                    envelope.origin,
+                    envelope.hops
+                );
                 delivery.ack().await.map(drop)
             }
-            Some((destination, _)) => match paths.next_hop(destination) {
+            destination => match paths.next_hop(destination) {
                 // Acknowledging and sending on are one transaction, so each hop happens exactly once.
-                Some(hop) => delivery.forward(hop, content.clone()).await.map(drop),
+                Some(hop) => delivery.relay(hop).await.map(drop),
                 None => delivery.nack(Duration::from_secs(1)).await.map(drop),
             },
         };

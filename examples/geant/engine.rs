@@ -18,22 +18,21 @@ pub(crate) const ARRIVALS: &str = "arrived/";
 /// Short, so that the death of an engine shows soon; longer than an election.
 const TTL: Duration = Duration::from_secs(5);
 
-/// The content of a message.
+/// The content of a message without a destination. It tells an engine that its link to a neighbour has failed, or works again.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Content {
-    /// Traffic on its way.
-    Packet(Packet),
-    /// Tells an engine that its link to a neighbour has failed, or works again.
-    Link { peer: String, up: bool },
+pub(crate) struct LinkChange {
+    pub(crate) peer: String,
+    pub(crate) up: bool,
 }
 
-/// One demand.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Packet {
-    pub(crate) number: usize,
-    pub(crate) destination: String,
-    /// The nodes that it has passed.
-    pub(crate) trail: Vec<String>,
+/// The record of a demand that has reached its destination.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Arrival {
+    /// The correlation id of the message.
+    pub(crate) demand: String,
+    pub(crate) origin: String,
+    pub(crate) node: String,
+    pub(crate) hops: u32,
 }
 
 pub(crate) fn encode(content: &impl Serialize) -> Vec<u8> {
@@ -55,22 +54,34 @@ pub(crate) async fn run(client: Client, name: &str) -> Result<()> {
 }
 
 async fn handle(engine: &Engine, paths: &Paths, delivery: &Delivery) -> Result<()> {
-    let mut packet = match serde_json::from_slice(&delivery.message().content) {
-        Ok(Content::Packet(packet)) => packet,
-        Ok(Content::Link { peer, up }) => {
-            engine.report_link(&peer, if up { Link::up() } else { Link::down() }).await?;
-            return delivery.ack().await.map(drop);
-        }
+    match delivery.envelope().destination.as_str() {
+        "" => change_link(engine, delivery).await,
+        destination if destination == engine.name() => record_arrival(engine, delivery).await,
+        destination => match paths.next_hop(destination) {
+            Some(hop) => delivery.relay(hop).await.map(drop),
+            None => delivery.nack(Duration::from_millis(500)).await.map(drop),
+        },
+    }
+}
+
+async fn change_link(engine: &Engine, delivery: &Delivery) -> Result<()> {
+    let LinkChange { peer, up } = match serde_json::from_slice(&delivery.message().content) {
+        Ok(change) => change,
         Err(error) => return delivery.reject(format!("not of the demo: {:?}", error.classify())).await.map(drop),
     };
-    packet.trail.push(engine.name().into());
-    if packet.destination == engine.name() {
-        // The key has the id of this hop's message, so a packet that arrived twice would show twice.
-        let key = format!("{ARRIVALS}{:03}/{}", packet.number, delivery.message().id);
-        return delivery.commit(Vec::new(), Transaction::default().put_state(key, encode(&packet))).await.map(drop);
-    }
-    match paths.next_hop(&packet.destination) {
-        Some(hop) => delivery.forward(hop, encode(&Content::Packet(packet))).await.map(drop),
-        None => delivery.nack(Duration::from_millis(500)).await.map(drop),
-    }
+    engine.report_link(&peer, if up { Link::up() } else { Link::down() }).await?;
+    delivery.ack().await.map(drop)
+}
+
+async fn record_arrival(engine: &Engine, delivery: &Delivery) -> Result<()> {
+    let envelope = delivery.envelope();
+    let arrival = Arrival {
+        demand: envelope.correlation_id.clone(),
+        origin: envelope.origin.clone(),
+        node: engine.name().into(),
+        hops: envelope.hops,
+    };
+    // The key has the token of this delivery, so a demand that arrived twice would show twice.
+    let key = format!("{ARRIVALS}{}/{}", arrival.demand, delivery.claim().token);
+    delivery.commit(Vec::new(), Transaction::default().put_state(key, encode(&arrival))).await.map(drop)
 }

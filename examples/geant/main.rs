@@ -19,12 +19,12 @@ use std::{
 use indicatif::{ProgressBar, ProgressStyle};
 use meshstore::{
     Client,
-    client::{mailbox::OutgoingMessage, presence::Paths},
+    client::{mailbox::Mail, presence::Paths},
 };
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::engine::{ARRIVALS, Content, Packet, encode};
+use self::engine::{ARRIVALS, Arrival, LinkChange, encode};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -33,6 +33,8 @@ const FROM: &str = "pl1.pl";
 const TO: &str = "pt1.pt";
 /// The pause after each demand, so that traffic flows through all failures.
 const PAUSE: Duration = Duration::from_millis(40);
+/// Generous, since a message may go back and forth until two engines have both learnt of a failure.
+const HOP_LIMIT: u32 = 1_000;
 /// How long the demo waits for anything.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// Where the engines write their output.
@@ -126,8 +128,11 @@ async fn wait_until(paths: &mut Paths, what: &str, holds: impl Fn(&Paths) -> boo
 /// Puts each demand into the mailbox of its source.
 async fn send(client: &Client, demands: &[Demand]) -> Outcome<()> {
     for (number, Demand { source, destination }) in demands.iter().enumerate() {
-        let packet = Packet { number, destination: destination.clone(), trail: Vec::new() };
-        client.mailboxes().send(vec![OutgoingMessage::new("demo", source, encode(&Content::Packet(packet)))]).await?;
+        let mail = Mail::new(source, source, "traffic")
+            .with_destination(destination)
+            .with_hop_limit(HOP_LIMIT)
+            .with_correlation_id(number.to_string());
+        client.mailboxes().commit_mail(vec![mail]).await?;
         sleep(PAUSE).await;
     }
     Ok(())
@@ -185,7 +190,7 @@ impl Story<'_> {
 
     /// Has an engine report a link, and waits until the paths show that.
     async fn set_link(&mut self, node: &str, peer: &str, up: bool) -> Outcome<()> {
-        self.client.mailbox("demo").send(node, encode(&Content::Link { peer: peer.into(), up })).await?;
+        self.client.mailbox("demo").send(node, encode(&LinkChange { peer: peer.into(), up })).await?;
         let is_reported = |paths: &Paths| {
             let graph = paths.graph();
             let link = graph.node(node).zip(graph.node(peer)).and_then(|(node, peer)| graph.link(node, peer));
@@ -224,20 +229,22 @@ async fn wait_for_arrivals(client: &Client, progress: &ProgressBar, expected: us
 
 /// Checks that each demand has arrived once, from its source at its destination, and that nothing is still under way.
 async fn verify(client: &Client, demands: &[Demand]) -> Outcome<()> {
-    // A packet that was doubled would still be in a mailbox, or arrive later.
+    // A message that was doubled would still be in a mailbox, or arrive later.
     if let Some(status) = client.mailboxes().list_all("").await?.first() {
         return Err(format!("the mailbox of {} is not empty: {status:?}", status.mailbox).into());
     }
-    let mut trails: BTreeMap<usize, Vec<Vec<String>>> = BTreeMap::new();
+    let mut arrivals: BTreeMap<String, Vec<Arrival>> = BTreeMap::new();
     for (_, stored) in client.state().list_all(ARRIVALS).await? {
-        let packet: Packet = serde_json::from_slice(&stored.value)?;
-        trails.entry(packet.number).or_default().push(packet.trail);
+        let arrival: Arrival = serde_json::from_slice(&stored.value)?;
+        arrivals.entry(arrival.demand.clone()).or_default().push(arrival);
     }
     let mut hops = 0;
     for (number, Demand { source, destination }) in demands.iter().enumerate() {
-        match trails.remove(&number).unwrap_or_default().as_slice() {
-            [trail] if trail.first() == Some(source) && trail.last() == Some(destination) => hops += trail.len() - 1,
-            other => return Err(format!("the demand from {source} to {destination} has arrived by {other:?}").into()),
+        match arrivals.remove(&number.to_string()).unwrap_or_default().as_slice() {
+            [arrival] if arrival.origin == *source && arrival.node == *destination => hops += arrival.hops,
+            other => {
+                return Err(format!("the demand from {source} to {destination} has these arrivals: {other:?}").into());
+            }
         }
     }
     println!("\nAll {} demands have arrived exactly once, in {hops} hops. Every mailbox is empty.", demands.len());

@@ -9,6 +9,7 @@ use meshstore_api::{
 use tonic::{Request, Response, Status};
 
 use super::network::{Action, Network, Node};
+use crate::Fence;
 
 fn received(network: &Network) -> Vec<&'static str> {
     network.received().iter().map(|call| call.method).filter(|method| *method != "open").collect()
@@ -20,6 +21,12 @@ async fn an_engine_sends_plain_messages_to_an_old_node() {
     let client = network.client(&[1]).connect().await.unwrap();
     assert_eq!(client.mailbox("a").in_mesh("lab").send("b", "hello").await.unwrap(), "sent");
     assert_eq!(received(&network), ["commit", "send"]);
+
+    let fenced = client.with_fence(Fence { lock: "presence:a".into(), token: 1 });
+    let rule = "can only be used for writes, not for reads, sessions, the beginning of a transaction, or changes of the cluster";
+    network.script(1, [Action::Fail(Error::invalid("fence", "", rule))]);
+    assert_eq!(fenced.mailbox("a").in_mesh("lab").send("b", "hello").await.unwrap(), "sent");
+    assert_eq!(received(&network)[2..], ["commit", "send"]);
 }
 
 #[tokio::test(start_paused = true)]

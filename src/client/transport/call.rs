@@ -50,6 +50,8 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The writes that select documents by a filter, and may therefore take as long as a query.
 const WRITES_BY_FILTER: [&str; 3] =
     ["/meshstore.v1.Broker/Update", "/meshstore.v1.Broker/FindAndUpdate", "/meshstore.v1.Broker/DeleteDocuments"];
+/// The prefix of the paths of the service `Mailbox`.
+const MAILBOX_SERVICE: &str = "/meshstore.v1.Mailbox/";
 /// The id field of a document, as it appears in the JSON of a filter.
 const ID_FIELD: &[u8] = b"\"_id\"";
 
@@ -82,6 +84,8 @@ pub(crate) struct Call<'a> {
     min_revision: u64,
     /// Whether the request is large, or is one of [`WRITES_BY_FILTER`] and does not name the ids of what it changes.
     may_take_long: bool,
+    /// Whether every node that knows the method accepts a fence with it.
+    accepts_fence: bool,
     /// Whether a failed attempt may have been executed.
     pub(crate) may_have_applied: bool,
     /// Whether a retry is safe even if `may_have_applied` is set. True for a write only if the session deduplicates it.
@@ -109,6 +113,7 @@ impl<'a> Call<'a> {
             stale_responses: 0,
             min_revision: 0,
             may_take_long: false,
+            accepts_fence: false,
             may_have_applied: false,
             is_idempotent: true,
             is_optional: false,
@@ -169,6 +174,7 @@ impl<'a> Call<'a> {
         let names_ids = || message.windows(ID_FIELD.len()).any(|part| part == ID_FIELD);
         self.may_take_long =
             message.len() > limits::MULTIPLEXED_BYTES || (WRITES_BY_FILTER.contains(&path) && !names_ids());
+        self.accepts_fence = path.starts_with(MAILBOX_SERVICE);
         let may_take_long = self.may_take_long;
         let send = |request, connection: Connection| async move {
             match may_take_long {
@@ -222,7 +228,7 @@ impl<'a> Call<'a> {
             // A status without a source was sent by the node, so the node is alive, whatever the status says.
             Some(Err(status)) if status.source().is_none() => {
                 endpoint.record_success();
-                (error_from_status(&status), FailureKind::Rejected)
+                (self.rejection(&status), FailureKind::Rejected)
             }
             Some(Err(status)) if !timed_out(&status) => {
                 endpoint.record_failure();
@@ -247,6 +253,18 @@ impl<'a> Call<'a> {
         self.failed_by_rotation =
             self.client.shared.credentials.is_due_to_rotation(&error, started_at, remaining).await;
         Err(self.client.shared.credentials.explain(error))
+    }
+
+    /// The error that a node has sent. If it does not know a method, it refuses the fence before it notices that.
+    fn rejection(&self, status: &Status) -> Error {
+        match error_from_status(status) {
+            Error::InvalidArgument { field, rule, .. }
+                if self.accepts_fence && field == "fence" && rule.starts_with("can only be used for writes") =>
+            {
+                error_from_status(&Status::unimplemented(""))
+            }
+            error => error,
+        }
     }
 
     /// Starts the OpenTelemetry span of an attempt, if the caller has one, and makes it the parent of the node's span.

@@ -24,7 +24,7 @@ use proptest::{
 };
 
 use self::{
-    naive::{Naive, index_of},
+    naive::{Naive, index_of, is_stamped},
     script::{Round, rounds},
 };
 
@@ -191,7 +191,7 @@ fn check_derived(naive: &Naive, mut pairs: BTreeMap<Bytes, Bytes>) {
                 let length = (record_key.as_bytes().len() as u32).to_le_bytes();
                 let value = [&length, record_key.as_bytes().as_ref(), &entry.payload].concat();
                 expected.insert(index_of(entry).key(&entry.key).as_bytes().clone(), value.into());
-            } else if entry.is_queued() {
+            } else if is_stamped(entry) {
                 let (queue, ordinal) = entry.key.split_at(entry.key.len() - 4);
                 let stamped = [queue, &record.mod_revision.to_be_bytes(), ordinal].concat();
                 expected.insert(joined(index_of(entry), &stamped, record_key), entry.payload.clone());

@@ -289,7 +289,9 @@ impl Naive {
         let mut queues: BTreeMap<Vec<u8>, BTreeMap<u32, u64>> = BTreeMap::new();
         for record in self.records.values() {
             for (at, entry) in record.entries.iter().enumerate() {
-                if let Some(queue) = entry.queue().filter(|_| !record.entries[..at].contains(entry)) {
+                let is_same =
+                    |other: &Entry| other.is_queued() && (other.scope, &other.key) == (entry.scope, &entry.key);
+                if let Some(queue) = entry.queue().filter(|_| !record.entries[..at].iter().any(is_same)) {
                     *queues.entry(queue).or_default().entry(entry.scope).or_default() += 1;
                 }
             }
@@ -634,4 +636,10 @@ impl Attempt {
 /// The index that contains an entry.
 pub(crate) fn index_of(entry: &Entry) -> ScopeId {
     ScopeId::new(if entry.unique { keyspace::UNIQUE } else { keyspace::ENTRIES }, entry.scope)
+}
+
+/// Whether an entry is stored with the revision of its record.
+pub(crate) fn is_stamped(entry: &Entry) -> bool {
+    !entry.unique
+        && (keyspace::ARRIVAL_INDEXES.contains(&entry.scope) || keyspace::QUEUE_INDEXES.contains(&entry.scope))
 }

@@ -9,7 +9,7 @@ use meshstore_api::model::{
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
-use super::naive::Naive;
+use super::naive::{Naive, is_stamped};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ScopeChoice {
@@ -41,9 +41,12 @@ pub(crate) struct PutAt {
 
 #[derive(Clone, Debug)]
 pub(crate) enum EntryAt {
-    Plain(ScopeChoice, usize, bool),
-    /// One of two queue indexes, the name of the queue, and the ordinal.
-    Queued(u32, usize, u32),
+    /// The index, the key, whether it is unique, and the payload.
+    Plain(ScopeChoice, usize, bool, usize),
+    /// An index that is ordered by arrival, the name of the queue, the ordinal, and the payload.
+    Queued(u32, usize, u32, usize),
+    /// An entry that the record has now, if it has any, possibly with another payload.
+    Kept(u8, Option<usize>),
 }
 
 #[derive(Clone, Debug)]
@@ -100,6 +103,8 @@ pub(crate) struct ProposalSpec {
     stale_permission: bool,
     incarnation: Option<(ScopeChoice, bool)>,
     relied_on: Vec<Ask>,
+    /// Whether guards that always hold read every record, so that the operations meet records that were compared.
+    reads_all: bool,
 }
 
 /// One batch, and what happens to the replica before it.
@@ -138,13 +143,18 @@ fn key_at() -> impl Strategy<Value = KeyAt> {
 }
 
 fn entries() -> impl Strategy<Value = Vec<EntryAt>> {
-    vec(entry_at(), 0..3)
+    vec(entry_at(), 0..4)
 }
 
 fn entry_at() -> impl Strategy<Value = EntryAt> {
+    let by_arrival =
+        select(vec![keyspace::ARRIVAL_INDEXES.start, keyspace::QUEUE_INDEXES.start, keyspace::QUEUE_INDEXES.start + 1]);
     prop_oneof![
-        3 => (place(), 0..NAMES.len(), any::<bool>()).prop_map(|(place, name, unique)| EntryAt::Plain(place, name, unique)),
-        1 => (0..2u32, 0..NAMES.len(), 0..2u32).prop_map(|(index, name, ordinal)| EntryAt::Queued(index, name, ordinal)),
+        3 => (place(), 0..NAMES.len(), any::<bool>(), 0..3usize)
+            .prop_map(|(place, name, unique, payload)| EntryAt::Plain(place, name, unique, payload)),
+        2 => (by_arrival, 0..NAMES.len(), 0..2u32, 0..2usize)
+            .prop_map(|(index, name, ordinal, payload)| EntryAt::Queued(index, name, ordinal, payload)),
+        3 => (any::<u8>(), option::of(0..3usize)).prop_map(|(place, payload)| EntryAt::Kept(place, payload)),
     ]
 }
 
@@ -226,6 +236,8 @@ fn deed() -> impl Strategy<Value = Deed> {
     let transact = (asks, vec(step(), 0..6), vec(step(), 0..3));
     prop_oneof![
         24 => transact.prop_map(|(asks, then, otherwise)| Deed::Transact(asks, then, otherwise)),
+        2 => vec(prop_oneof![3 => existing().prop_map(Step::Delete), 1 => step()], 3..7)
+            .prop_map(|deletions| Deed::Transact(vec![], deletions, vec![])),
         2 => (1..500u64).prop_map(Deed::Open),
         1 => any::<u8>().prop_map(Deed::Keep),
         1 => any::<u8>().prop_map(Deed::Close),
@@ -238,16 +250,16 @@ fn proposal_spec() -> impl Strategy<Value = ProposalSpec> {
     let call = option::weighted(0.4, (any::<u8>(), 0..9u64, prop_oneof![9 => 0..3u64, 1 => 0..9u64]));
     let incarnation = option::weighted(0.1, (place(), prop::bool::weighted(0.1)));
     let relied_on = prop_oneof![19 => Just(vec![]), 1 => vec(ask(), 1..2)];
-    (deed(), prop::bool::weighted(0.02), call, prop::bool::weighted(0.02), incarnation, relied_on).prop_map(
-        |(deed, somebody_else, call, stale_permission, incarnation, relied_on)| ProposalSpec {
+    (deed(), prop::bool::weighted(0.02), call, prop::bool::weighted(0.02), incarnation, relied_on, any::<bool>())
+        .prop_map(|(deed, somebody_else, call, stale_permission, incarnation, relied_on, reads_all)| ProposalSpec {
             deed,
             somebody_else,
             call,
             stale_permission,
             incarnation,
             relied_on,
-        },
-    )
+            reads_all,
+        })
 }
 
 /// Generates a whole history.
@@ -313,30 +325,34 @@ impl PutAt {
 fn entries_of(key: &Key, entries: &[EntryAt], naive: &Naive) -> Vec<Entry> {
     let is_permanent = key.scope().scope < keyspace::FIRST_DYNAMIC_SCOPE;
     let allowed = |choice: &EntryAt| {
-        let may_be_queued = is_permanent && matches!(choice, EntryAt::Queued(..));
-        Some(choice.entry(naive)).filter(|entry| may_be_queued || !entry.is_queued())
+        let may_be_queued = is_permanent && !matches!(choice, EntryAt::Plain(..));
+        Some(choice.entry(key, naive)).filter(|entry| may_be_queued || !is_stamped(entry))
     };
     entries.iter().filter_map(allowed).collect()
 }
 
 impl EntryAt {
-    fn entry(&self, naive: &Naive) -> Entry {
-        let (place, name, unique) = match self {
-            Self::Plain(place, name, unique) => (place, name, unique),
-            Self::Queued(index, name, ordinal) => {
-                let mut key = Vec::new();
-                key::escape(&mut key, NAMES[*name]);
-                key.extend(ordinal.to_be_bytes());
-                let scope = keyspace::QUEUE_INDEXES.start + index;
-                return Entry { scope, key: key.into(), payload: Bytes::new(), unique: false };
+    fn entry(&self, record_key: &Key, naive: &Naive) -> Entry {
+        let bytes = |value: usize| Bytes::from_static(VALUES[value]);
+        match *self {
+            Self::Plain(place, name, unique, payload) => {
+                let scope = place.scope(naive, if unique { Kind::Unique } else { Kind::Entries }).scope;
+                Entry { scope, key: Bytes::from_static(NAMES[name]), payload: bytes(payload), unique }
             }
-        };
-        let scope = place.scope(naive, if *unique { Kind::Unique } else { Kind::Entries }).scope;
-        Entry {
-            scope,
-            key: Bytes::from_static(NAMES[*name]),
-            payload: Bytes::from_static(VALUES[*name % 3]),
-            unique: *unique,
+            Self::Queued(scope, name, ordinal, payload) => {
+                let mut key = Vec::new();
+                key::escape(&mut key, NAMES[name]);
+                key.extend(ordinal.to_be_bytes());
+                Entry { scope, key: key.into(), payload: bytes(payload), unique: false }
+            }
+            Self::Kept(place, payload) => {
+                let Some(record) = naive.records.get(record_key).filter(|record| !record.entries.is_empty()) else {
+                    return Self::Queued(keyspace::QUEUE_INDEXES.start, 0, 0, payload.unwrap_or(0))
+                        .entry(record_key, naive);
+                };
+                let kept = record.entries[place as usize % record.entries.len()].clone();
+                Entry { payload: payload.map_or(kept.payload, bytes), ..kept }
+            }
         }
     }
 }
@@ -410,7 +426,9 @@ impl Ask {
                 let scope = place.scope(naive, Kind::Records);
                 Compare::Scope { scope, field: *field, relation: *relation, to: *to }
             }
-            Self::HasEntry(key, entry) => Compare::HasEntry { key: key.key(naive), entry: entry.entry(naive) },
+            Self::HasEntry(key, entry) => {
+                Compare::HasEntry { key: key.key(naive), entry: entry.entry(&key.key(naive), naive) }
+            }
             Self::QueueLength(name, at_most) => {
                 Compare::QueueLength { queue: Bytes::from_static(NAMES[*name]), at_most: *at_most }
             }
@@ -426,7 +444,7 @@ impl ProposalSpec {
             open.get(place as usize % (open.len() * 16 + 1) / 16).copied().unwrap_or(u64::from(place))
         };
         let steps = |steps: &[Step]| steps.iter().map(|step| step.operation(naive)).collect();
-        let asks = |asks: &[Ask]| asks.iter().map(|ask| ask.compare(naive)).collect();
+        let asks = |asks: &[Ask]| -> Vec<Compare> { asks.iter().map(|ask| ask.compare(naive)).collect() };
         let action = match &self.deed {
             Deed::Transact(compares, then, otherwise) => Action::Transact(Transaction {
                 compares: asks(compares),
@@ -444,10 +462,12 @@ impl ProposalSpec {
             let scope = place.scope(naive, Kind::Records);
             (scope, naive.incarnation(scope).unwrap_or(1) + u64::from(*stale))
         });
+        let records = naive.records.iter().filter(|_| self.reads_all);
+        let reads = records.map(|(key, record)| Compare::written_at(key.clone(), record.mod_revision));
         let guards = Guards {
             security_revision: security + u64::from(self.stale_permission),
             incarnations: incarnations.collect(),
-            compares: asks(&self.relied_on),
+            compares: reads.chain(asks(&self.relied_on)).collect(),
         };
         let principal = if self.somebody_else { "somebody else" } else { "tester" };
         let call = self.call.filter(|_| !naive.sessions.is_empty()).map(|(place, sequence, answered_below)| Call {

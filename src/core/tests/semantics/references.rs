@@ -46,6 +46,16 @@ fn a_target_deleted_in_the_same_transaction_is_missing() {
 }
 
 #[test]
+fn a_deletion_meets_a_referrer_that_was_put_after_earlier_deletions() {
+    let mut store = Store::new();
+    let [first, second, target, referrer] = ["first", "second", "target", "referrer"].map(key);
+    store.done(vec![put(&first, ""), put(&second, ""), put(&target, "")]);
+    let operations =
+        vec![delete(&first), delete(&second), put_references(&referrer, vec![cascade(&target)]), delete(&target)];
+    assert_eq!(store.refused(operations), Refusal::KeyWrittenTwice(referrer));
+}
+
+#[test]
 fn a_cascade_takes_all_that_hangs_on_the_record() {
     let mut store = Store::new();
     let root = key("root");

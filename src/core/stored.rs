@@ -3,7 +3,11 @@
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
-use meshstore_api::{error::Fault, model::Record, redact};
+use meshstore_api::{
+    error::Fault,
+    model::{Entry, Key, Record, Reference, ReferenceMode},
+    redact,
+};
 use meshstore_store::codec::{self, DecodeError, Kind};
 
 /// Encodes a record.
@@ -23,7 +27,12 @@ pub(crate) fn encode_shared(mut record: Record) -> (Bytes, Record) {
 /// Decodes a record, with byte strings as slices of `stored`. Bytes that are no record are a fault, since storage has verified
 /// them.
 pub fn decode(key: &[u8], stored: &Bytes) -> Result<Record, Fault> {
-    codec::decode_shared(Kind::Record, stored).map_err(|error| damaged(key, error))
+    let payload = codec::open(stored, Kind::Record, 1).map_err(|error| damaged(key, error))?.payload;
+    match Fields(payload).record(stored) {
+        Some(record) => Ok(record),
+        // The codec says what is wrong.
+        None => codec::decode_shared(Kind::Record, stored).map_err(|error| damaged(key, error)),
+    }
 }
 
 /// Like [`decode`], but leaves out the index entries, which searches do not need. The value takes over the memory of `stored`, so
@@ -38,16 +47,49 @@ pub(crate) fn decode_without_entries(key: &[u8], mut stored: Bytes) -> Result<Re
     Ok(Record { value: stored, ..record })
 }
 
-/// The unread rest of an encoded record. The layout is frozen, and a test compares this reader with the codec.
+/// The unread rest of an encoded record, for a reader that is much faster than the codec. The layout is frozen, and a test compares
+/// the two.
 struct Fields<'p>(&'p [u8]);
 
-impl Fields<'_> {
+impl<'p> Fields<'p> {
+    /// The record, with slices of `stored`, which contains the payload. `None` if it is malformed.
+    fn record(mut self, stored: &Bytes) -> Option<Record> {
+        let value = stored.slice_ref(self.bytes()?);
+        let numbers = self.numbers()?;
+        let entries = self.list(|fields| {
+            Some(Entry {
+                scope: u32::try_from(fields.number()?).ok()?,
+                key: stored.slice_ref(fields.bytes()?),
+                payload: stored.slice_ref(fields.bytes()?),
+                unique: fields.flag()?,
+            })
+        })?;
+        let references = self.list(|fields| {
+            let key = Key::from_bytes(stored.slice_ref(fields.bytes()?))?;
+            Some(Reference { key, mode: if fields.flag()? { ReferenceMode::Restrict } else { ReferenceMode::Cascade } })
+        })?;
+        self.0.is_empty().then_some(Record { value, entries, references, ..numbers })
+    }
+
     /// Where the value is in the payload, and the record without value and entries. `None` if it has references, or is malformed.
     fn record_without_references(mut self) -> Option<(Range<usize>, Record)> {
         let payload_bytes = self.0.len();
-        let value_bytes = self.skip_bytes()?;
+        let value_bytes = self.bytes()?.len();
         let value_end = payload_bytes - self.0.len();
-        let record = Record {
+        let record = self.numbers()?;
+        // Each entry is its index, key and payload, and whether it is unique.
+        for _ in 0..self.number()? {
+            self.number()?;
+            self.bytes()?;
+            self.bytes()?;
+            self.flag()?;
+        }
+        (self.0 == [0]).then_some((value_end - value_bytes..value_end, record))
+    }
+
+    /// The fields between the value and the entries, as a record that has nothing else.
+    fn numbers(&mut self) -> Option<Record> {
+        Some(Record {
             value: Bytes::new(),
             create_revision: self.number()?,
             mod_revision: self.number()?,
@@ -57,15 +99,16 @@ impl Fields<'_> {
             expires_at_ms: if self.flag()? { Some(self.number()?) } else { None },
             entries: Vec::new(),
             references: Vec::new(),
-        };
-        // Each entry is its index, key and payload, and whether it is unique.
-        for _ in 0..self.number()? {
-            self.number()?;
-            self.skip_bytes()?;
-            self.skip_bytes()?;
-            self.flag()?;
+        })
+    }
+
+    fn list<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        let count = usize::try_from(self.number()?).ok().filter(|count| *count <= self.0.len())?;
+        let mut items = Vec::with_capacity(count);
+        for _ in 0..count {
+            items.push(item(self)?);
         }
-        (self.0 == [0]).then_some((value_end - value_bytes..value_end, record))
+        Some(items)
     }
 
     fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
@@ -90,11 +133,9 @@ impl Fields<'_> {
         }
     }
 
-    /// Skips a byte string, and returns its length.
-    fn skip_bytes(&mut self) -> Option<usize> {
+    fn bytes(&mut self) -> Option<&'p [u8]> {
         let length = usize::try_from(self.number()?).ok()?;
-        self.0 = self.0.get(length..)?;
-        Some(length)
+        self.0.split_off(..length)
     }
 }
 
@@ -109,7 +150,7 @@ fn damaged(key: &[u8], error: DecodeError) -> Fault {
 
 #[cfg(test)]
 mod tests {
-    use meshstore_api::model::{Entry, Reference, ReferenceMode, ScopeId};
+    use meshstore_api::model::ScopeId;
 
     use super::*;
 
@@ -136,13 +177,14 @@ mod tests {
     }
 
     #[test]
-    fn a_record_without_entries_is_otherwise_what_the_codec_reads() {
+    fn the_fast_readers_agree_with_the_codec() {
         let numbers = [0, 250, 251, 65_535, 65_536, u64::from(u32::MAX), 1 << 32, u64::MAX];
         for (at, length) in [0, 1, 250, 251, 70_000].into_iter().cycle().take(120).enumerate() {
             let number = |step: usize| numbers[(at + step) % numbers.len()];
             let entry =
                 Entry { scope: 1 << (at % 32), key: vec![0; at * 3].into(), payload: "p".into(), unique: at % 2 == 0 };
-            let reference = Reference { key: ScopeId::new(1, 0).key(b"k"), mode: ReferenceMode::Cascade };
+            let mode = [ReferenceMode::Cascade, ReferenceMode::Restrict][at % 2];
+            let reference = Reference { key: ScopeId::new(1, 0).key(b"k"), mode };
             let record = Record {
                 value: (0..=u8::MAX).cycle().take(length).collect(),
                 create_revision: number(0),
@@ -155,10 +197,12 @@ mod tests {
                 references: vec![reference; usize::from(at % 7 == 0)],
             };
             let stored = encode(&record);
+            assert!(Fields(&stored[codec::HEADER_BYTES..]).record(&stored) == decode_copied(b"key", &stored).ok());
             let is_short_cut = Fields(&stored[codec::HEADER_BYTES..]).record_without_references().is_some();
             assert_eq!(is_short_cut, record.references.is_empty());
             let mut damaged = stored.to_vec();
             damaged[stored.len() / 2] ^= 1;
+            assert!(decode(b"key", &damaged.clone().into()).is_err());
             assert!(decode_without_entries(b"key", damaged.into()).is_err());
             assert!(decode_without_entries(b"key", stored).unwrap() == Record { entries: vec![], ..record });
         }

@@ -4,7 +4,7 @@
 //! Older versions and referrers of a scope's records are in scopes with the same number. So they disappear with the scope. The
 //! expiries of its records, and their references to other scopes, stay behind as *orphans*, which readers skip.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use meshstore_api::model::{
@@ -15,31 +15,72 @@ use meshstore_api::model::{
 
 use crate::queue;
 
-/// All pairs derived from a record, except for unique entries. Of duplicates, the last one counts.
-pub(crate) fn pairs(record_key: &Key, record: &Record) -> BTreeMap<Bytes, Bytes> {
-    let mut pairs = BTreeMap::new();
+/// The length of the marker that ends an [escaped](key::escape) part of a key.
+const END_MARKER_BYTES: usize = 2;
+
+/// A pair that is derived from a record. Those of two versions of a record can be compared before their keys are built.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DerivedPair<'r> {
+    position: Position<'r>,
+    pub(crate) value: &'r [u8],
+}
+
+/// What the key of a [`DerivedPair`] is made of, besides the key of its record. Different positions have different keys.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Position<'r> {
+    Entry { index: u32, key: Cow<'r, [u8]> },
+    Referrer { target: &'r Key },
+    Expiry { at_ms: u64 },
+}
+
+impl DerivedPair<'_> {
+    pub(crate) fn key(&self, record_key: &Key) -> Bytes {
+        match &self.position {
+            Position::Entry { index, key } => {
+                joined(ScopeId::new(keyspace::ENTRIES, *index), key, record_key.as_bytes())
+            }
+            Position::Referrer { target } => {
+                joined(referrers_scope(target.scope()), target.as_bytes(), record_key.as_bytes())
+            }
+            Position::Expiry { at_ms } => expiry(*at_ms, record_key),
+        }
+    }
+
+    /// If this is an entry of a queue: its index, and the name of the queue.
+    pub(crate) fn queue(&self) -> Option<(u32, Vec<u8>)> {
+        match &self.position {
+            Position::Entry { index, key } if keyspace::QUEUE_INDEXES.contains(index) => {
+                key::unescape(key).map(|(name, _)| (*index, name))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// All pairs derived from a record, except for unique entries, sorted. Of duplicates, the last one counts.
+pub(crate) fn pairs(record: &Record) -> Vec<DerivedPair<'_>> {
+    let mut pairs = Vec::new();
     for entry in record.entries.iter().filter(|entry| !entry.unique) {
-        let scope = ScopeId::new(keyspace::ENTRIES, entry.scope);
-        // Copied, because it may be a slice of a whole log entry.
-        let payload = Bytes::copy_from_slice(&entry.payload);
-        let pair_key = match entry.is_ordered_by_arrival() {
-            true => joined(scope, &queue::stamped(&entry.key, record.mod_revision), record_key.as_bytes()),
-            false => joined(scope, &entry.key, record_key.as_bytes()),
+        let key = match entry.is_ordered_by_arrival() {
+            true => Cow::Owned(queue::stamped(&entry.key, record.mod_revision)),
+            false => Cow::Borrowed(entry.key.as_ref()),
         };
-        pairs.insert(pair_key, payload);
+        pairs.push(DerivedPair { position: Position::Entry { index: entry.scope, key }, value: &entry.payload });
     }
     for reference in &record.references {
         let mode = match reference.mode {
             ReferenceMode::Cascade => &[0],
             ReferenceMode::Restrict => &[1],
         };
-        let target = reference.key.as_bytes();
-        let scope = referrers_scope(reference.key.scope());
-        pairs.insert(joined(scope, target, record_key.as_bytes()), Bytes::from_static(mode));
+        pairs.push(DerivedPair { position: Position::Referrer { target: &reference.key }, value: mode });
     }
-    if let Some(at) = record.expires_at_ms {
-        pairs.insert(expiry(at, record_key), Bytes::new());
+    if let Some(at_ms) = record.expires_at_ms {
+        pairs.push(DerivedPair { position: Position::Expiry { at_ms }, value: &[] });
     }
+    // The sort is stable, and `dedup_by` keeps the first.
+    pairs.reverse();
+    pairs.sort_by(|a, b| a.position.cmp(&b.position));
+    pairs.dedup_by(|a, b| a.position == b.position);
     pairs
 }
 
@@ -54,9 +95,9 @@ pub(crate) const EXPIRY: ScopeId = ScopeId::new(keyspace::EXPIRY, keyspace::NO_S
 
 fn joined(scope: ScopeId, first: &[u8], second: &[u8]) -> Bytes {
     // With exactly this capacity the buffer neither grows nor needs a second allocation to become `Bytes`. Escaping doubles each
-    // zero, and adds an end marker of two bytes.
+    // zero.
     let zeros = first.iter().filter(|byte| **byte == 0).count();
-    let mut bytes = Vec::with_capacity(PREFIX_BYTES + first.len() + zeros + 2 + second.len());
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + first.len() + zeros + END_MARKER_BYTES + second.len());
     bytes.extend_from_slice(&scope.prefix());
     key::escape(&mut bytes, first);
     bytes.extend_from_slice(second);
@@ -101,6 +142,13 @@ pub(crate) fn owner_scope(pair_key: &Bytes) -> Option<ScopeId> {
 /// The common prefix of all referrers of a record.
 pub(crate) fn referrers_prefix(target: &Key) -> Bytes {
     joined(referrers_scope(target.scope()), target.as_bytes(), &[])
+}
+
+/// The common prefix of all referrers of a scope's records.
+pub(crate) fn scope_referrers_prefix(target: ScopeId) -> Bytes {
+    let mut prefix = joined(referrers_scope(target), &target.prefix(), &[]);
+    prefix.truncate(prefix.len() - END_MARKER_BYTES);
+    prefix
 }
 
 /// The referencing record and the mode, from a referrer pair and the length of its prefix.

@@ -8,12 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use meshstore_api::model::{
-    ScopeId,
-    key::{self, PREFIX_BYTES},
-    keyspace,
-};
+use bytes::{BufMut, Bytes};
+use meshstore_api::model::{ScopeId, keyspace};
 
 /// The scope of the lengths of all queues.
 pub(crate) const LENGTHS: ScopeId = ScopeId::new(keyspace::QUEUE_LENGTHS, keyspace::NO_SCOPE);
@@ -54,12 +50,12 @@ impl QueueLengths {
 
     /// The stored value; `None` for an empty queue, which has none. Frozen.
     pub(crate) fn encode(&self) -> Option<Bytes> {
-        let mut value = BytesMut::with_capacity(12 * self.0.len());
+        let mut value = Vec::with_capacity(12 * self.0.len());
         for (index, length) in &self.0 {
             value.put_u32(*index);
             value.put_u64(*length);
         }
-        (!value.is_empty()).then(|| value.freeze())
+        (!value.is_empty()).then(|| value.into())
     }
 }
 
@@ -69,18 +65,7 @@ pub(crate) fn stamped(entry_key: &[u8], revision: u64) -> Vec<u8> {
     [front, &revision.to_be_bytes(), ordinal].concat()
 }
 
-/// If a derived pair is an entry of a queue: its index, and the key of the queue's lengths.
-pub(crate) fn lengths_key_of_pair(pair_key: &[u8]) -> Option<(u32, Bytes)> {
-    let scope = key::scope_of(pair_key)?;
-    if scope.keyspace != keyspace::ENTRIES || !keyspace::QUEUE_INDEXES.contains(&scope.scope) {
-        return None;
-    }
-    let (entry_key, _) = key::unescape(pair_key.get(PREFIX_BYTES..)?)?;
-    let (queue, _) = key::unescape(&entry_key)?;
-    Some((scope.scope, lengths_key(&queue)))
-}
-
 /// The key of the pair with the lengths of a queue.
 pub(crate) fn lengths_key(queue: &[u8]) -> Bytes {
-    LENGTHS.key(queue).as_bytes().clone()
+    [&LENGTHS.prefix(), queue].concat().into()
 }

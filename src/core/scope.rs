@@ -90,7 +90,8 @@ pub fn is_permanent(scope: ScopeId) -> bool {
 
 /// The weight of a record. `key` is its full key, with the scope.
 pub fn weigh_record(key: &[u8], record: &Record) -> Weight {
-    let mut form = Canonical::with_capacity(key.len() + record.value.len() + 96);
+    // The form has up to 16 bytes more than a result for the record itself, and for each entry.
+    let mut form = Canonical::with_capacity(answer_bytes(key, record) + 16 * (record.entries.len() + 1));
     form.bytes(key);
     form.bytes(&record.value);
     form.number(record.create_revision);

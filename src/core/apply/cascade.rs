@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use meshstore_api::{
     error::Fault,
-    model::{Key, Record, ReferenceMode, Refusal, key},
+    model::{Key, Record, ReferenceMode, Refusal, ScopeId, key},
     redact,
 };
 
@@ -105,10 +105,15 @@ impl<B: Base> Overlay<'_, B> {
 
     /// Deletes a record and all that cascades from it. Returns how many records were deleted.
     pub(crate) fn delete(&mut self, root: &Key) -> Result<u64, Abort> {
-        if self.changed_records.get(root).is_some_and(|change| change.new.is_some()) {
-            return Err(Refusal::KeyWrittenTwice(root.clone()).into());
+        if let Some(change) = self.changed_records.get(root) {
+            return if change.new.is_some() { Err(Refusal::KeyWrittenTwice(root.clone()).into()) } else { Ok(0) };
         }
-        let Some(old) = self.record(root)? else { return Ok(0) };
+        let Some(old) = self.take_record(root)? else { return Ok(0) };
+        if self.deleted_records < self.max_deleted_records && !self.may_have_referrers(root.scope())? {
+            self.remove(root, Some(old))?;
+            self.check_replaced_bytes()?;
+            return Ok(1);
+        }
         let delete_set = self.delete_set(root)?;
         if delete_set.too_many {
             return Err(Refusal::TooManyReferrers(root.clone()).into());
@@ -123,9 +128,27 @@ impl<B: Base> Overlay<'_, B> {
         Ok(delete_set.keys.len() as u64)
     }
 
+    /// False if no record of a scope has a referrer. One search then serves all deletions in that scope.
+    fn may_have_referrers(&mut self, scope: ScopeId) -> Result<bool, Fault> {
+        // Most transactions delete only one record, and would save nothing.
+        if self.deleted_records == 0 {
+            return Ok(true);
+        }
+        if let Some(known) = self.referenced_scopes.get(&scope) {
+            return Ok(*known);
+        }
+        let prefix = derived::scope_referrers_prefix(scope);
+        let is_referenced = !self.pairs_in(&prefix, key::prefix_end(&prefix).as_deref(), 1)?.is_empty();
+        self.referenced_scopes.insert(scope, is_referenced);
+        Ok(is_referenced)
+    }
+
     /// Deletes a single record, without cascading.
     pub(crate) fn delete_one(&mut self, record_key: &Key) -> Result<(), Abort> {
-        let old = self.record(record_key)?;
+        if self.has_changed(record_key)? {
+            return Err(Refusal::KeyWrittenTwice(record_key.clone()).into());
+        }
+        let old = self.take_record(record_key)?;
         self.remove(record_key, old)
     }
 

@@ -71,7 +71,8 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// The changes that this transaction makes to the state.
-    pub(crate) fn into_effect(self) -> Effect {
+    pub(crate) fn into_effect(mut self) -> Effect {
+        self.write_queue_lengths();
         let memory_bytes = self.memory_bytes();
         let mut scopes = Vec::new();
         for (id, changed) in &self.scopes {

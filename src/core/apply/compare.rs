@@ -4,7 +4,7 @@ use bytes::Bytes;
 use meshstore_api::{
     error::Fault,
     model::{
-        Key,
+        Key, Record,
         transaction::{Compare, NumberField, Relation, ScopeField},
     },
 };
@@ -19,7 +19,7 @@ use crate::{
 
 impl<B: Base> Overlay<'_, B> {
     /// Whether all compares are true.
-    pub(crate) fn all_hold(&self, compares: &[Compare]) -> Result<bool, Fault> {
+    pub(crate) fn all_hold(&mut self, compares: &[Compare]) -> Result<bool, Fault> {
         for compare in compares {
             if !self.holds(compare)? {
                 return Ok(false);
@@ -28,21 +28,21 @@ impl<B: Base> Overlay<'_, B> {
         Ok(true)
     }
 
-    fn holds(&self, compare: &Compare) -> Result<bool, Fault> {
+    fn holds(&mut self, compare: &Compare) -> Result<bool, Fault> {
         Ok(match compare {
             Compare::Exists { key, exists } => self.exists(key)? == *exists,
             Compare::Number { key, field, relation, to } => {
-                let number = self.record(key)?.map_or(0, |record| match field {
+                let number = self.inspect(key, |record| match field {
                     NumberField::Version => record.version,
                     NumberField::CreateRevision => record.create_revision,
                     NumberField::ModRevision => record.mod_revision,
-                });
-                relation.holds(&number, to)
+                })?;
+                relation.holds(&number.unwrap_or(0), to)
             }
-            Compare::Value { key, relation, to } => match self.record(key)? {
-                Some(record) => relation.holds(record.value.as_ref(), to.as_ref()),
-                None => *relation == Relation::NotEqual,
-            },
+            Compare::Value { key, relation, to } => {
+                let holds = self.inspect(key, |record| relation.holds(record.value.as_ref(), to.as_ref()))?;
+                holds.unwrap_or(*relation == Relation::NotEqual)
+            }
             Compare::Unchanged { start, end, count, since } => self.is_unchanged(start, end, *count, *since)?,
             Compare::Scope { scope, field, relation, to } => {
                 let number = self.scope(*scope).map_or(0, |scope| match field {
@@ -53,12 +53,25 @@ impl<B: Base> Overlay<'_, B> {
                 });
                 relation.holds(&number, to)
             }
-            Compare::HasEntry { key, entry } => self.record(key)?.is_some_and(|record| record.entries.contains(entry)),
+            Compare::HasEntry { key, entry } => {
+                self.inspect(key, |record| record.entries.contains(entry))?.unwrap_or(false)
+            }
             Compare::QueueLength { queue, at_most } => {
                 let stored = self.pair(&queue::lengths_key(queue))?;
                 QueueLengths::decode(stored.as_deref().unwrap_or_default()).total() <= *at_most
             }
         })
+    }
+
+    /// Calls `read` with the record of a key, if there is one, and keeps the record for later compares and operations.
+    fn inspect<T>(&mut self, key: &Key, read: impl FnOnce(&Record) -> T) -> Result<Option<T>, Fault> {
+        if let Some(record) = self.compared_records.get(key) {
+            return Ok(Some(read(record)));
+        }
+        let Some(record) = self.record(key)? else { return Ok(None) };
+        let found = read(&record);
+        self.compared_records.keep(key, record);
+        Ok(Some(found))
     }
 
     /// Whether a range still has `count` records, none of them written after revision `since`. This detects phantoms.

@@ -79,7 +79,7 @@ impl<B: Base> Overlay<'_, B> {
             }
             if !self.exists(&record_key)? {
                 // A leftover of a dropped scope.
-                self.set_derived(pair_key, Some(value), None);
+                self.set_derived(pair_key.clone(), Some(value), None);
                 continue;
             }
             match self.expire_record(&record_key)? {
@@ -175,7 +175,7 @@ impl<B: Base> Overlay<'_, B> {
 
     /// Postpones the expiry of a record that a reference holds. Readers see no change.
     fn postpone(&mut self, record_key: &Key, log_time_ms: u64) -> Result<(), Abort> {
-        let Some(record) = self.record(record_key)? else { return Ok(()) };
+        let Some(record) = self.take_record(record_key)? else { return Ok(()) };
         let expires_at_ms = Some(log_time_ms.saturating_add(EXPIRY_PUT_OFF_MS));
         let postponed = Record { expires_at_ms, ..record.clone() };
         self.replace(record_key, Some(record), Some(postponed), false)

@@ -26,7 +26,7 @@ impl<B: Base> Overlay<'_, B> {
         self.for_each_change(Self::keeps_changes, |overlay, key, change| {
             if let Some(old) = &change.old {
                 let position = Replacement::position(&key, overlay.revision);
-                overlay.set_derived(&position, None, Some(&Replacement::value(old)));
+                overlay.set_derived(position, None, Some(Replacement::value(old)));
             }
             let stored = StoredChange {
                 at_ms: overlay.wall_ms,
@@ -34,7 +34,7 @@ impl<B: Base> Overlay<'_, B> {
                 is_deletion: change.new.is_none(),
                 old: change.old.map(without_user_indexes),
             };
-            overlay.set_derived(&format::change_key(&key, overlay.revision), None, Some(&stored.encode()));
+            overlay.set_derived(format::change_key(&key, overlay.revision), None, Some(stored.encode()));
             overlay.spill_if_large()
         })
     }
@@ -76,7 +76,7 @@ impl<B: Base> Overlay<'_, B> {
             Ok::<_, Fault>(bytes < DROPPED_CHANGES_BYTES)
         })?;
         for (pair_key, value) in pairs {
-            self.set_derived(&pair_key, Some(&value), None);
+            self.set_derived(pair_key, Some(&value), None);
         }
         Ok(OperationResult::Deleted(count))
     }

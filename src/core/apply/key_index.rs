@@ -25,7 +25,7 @@ impl<B: Base> Overlay<'_, B> {
         if created[0] != created[1] && self.has_key_index(record_key.scope()) {
             let [before, after] = created.map(|revision| revision.map(key_index::value));
             let position = key_index::scope(record_key.scope()).key(&record_key.user_bytes());
-            self.set_derived(position.as_bytes(), before.as_ref(), after.as_ref());
+            self.set_derived(position.as_bytes().clone(), before.as_deref(), after);
         }
     }
 

@@ -3,12 +3,14 @@
 mod cascade;
 pub(crate) mod commit;
 mod compare;
+mod compared;
 mod constraints;
 mod expiry;
 mod history;
 mod key_index;
 mod operation;
 pub(crate) mod overlay;
+mod queue;
 mod write_set;
 
 use meshstore_api::{
@@ -332,7 +334,7 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Optimistic concurrency control: whether nothing has changed that was read to make the proposal.
-    fn guards_hold(&self, guards: &Guards) -> Result<bool, Fault> {
+    fn guards_hold(&mut self, guards: &Guards) -> Result<bool, Fault> {
         let security = self.scope(ScopeId::new(keyspace::SECURITY, keyspace::NO_SCOPE));
         if security.map_or(0, |scope| scope.account.last_revision) != guards.security_revision {
             return Ok(false);

@@ -190,7 +190,8 @@ impl<B: Base> Overlay<'_, B> {
         if old.entries == entries {
             return Ok(OperationResult::Changed(false));
         }
-        let record = Record { entries: entries.to_vec(), ..old.clone() };
+        let record =
+            Record { value: old.value.clone(), entries: entries.to_vec(), references: old.references.clone(), ..old };
         self.replace(record_key, Some(old), Some(record), false)?;
         Ok(OperationResult::Changed(true))
     }
@@ -262,7 +263,7 @@ impl<B: Base> Overlay<'_, B> {
 
     /// The current record of a key that is to be written. Refused if the key is not writable, its scope does not exist, or the
     /// transaction has written it already.
-    fn writable_record(&self, record_key: &Key) -> Result<Option<Record>, Abort> {
+    fn writable_record(&mut self, record_key: &Key) -> Result<Option<Record>, Abort> {
         check_writable(record_key)?;
         if !self.is_live(record_key.scope()) {
             return Err(Refusal::NoSuchScope(record_key.scope()).into());
@@ -270,7 +271,7 @@ impl<B: Base> Overlay<'_, B> {
         if self.has_changed(record_key)? {
             return Err(Refusal::KeyWrittenTwice(record_key.clone()).into());
         }
-        Ok(self.record(record_key)?)
+        Ok(self.take_record(record_key)?)
     }
 
     /// Refuses a range that is not within a single scope of records.

@@ -11,13 +11,16 @@ use meshstore_api::{
     model::{Key, Record, Refusal, ScopeId, key, keyspace},
 };
 
-use super::write_set::{EntryMemory, WriteSet};
+use super::{
+    compared::ComparedRecords,
+    queue::CountedQueue,
+    write_set::{EntryMemory, WriteSet},
+};
 use crate::{
     base::Base,
     constants::{DELETES, HISTORY, REPLACED_BYTES},
     derived,
     meta::Meta,
-    queue::{self, QueueLengths},
     scope::{self, Delta, Scope},
     stored,
 };
@@ -90,9 +93,14 @@ pub(crate) struct Overlay<'a, B> {
     /// The pairs to store, derived ones included.
     pub(crate) pairs: WriteSet,
     /// All records that were written, and those that were deleted since the last spill.
-    pub(crate) changed_records: BTreeMap<Key, RecordChange>,
+    pub(crate) changed_records: BTreeMap<Key, Box<RecordChange>>,
     /// The memory of the changes since the last spill.
-    change_bytes: usize,
+    pub(super) change_bytes: usize,
+    pub(super) compared_records: ComparedRecords,
+    /// By their names.
+    pub(super) counted_queues: BTreeMap<Vec<u8>, CountedQueue>,
+    /// For the scopes where it is known: whether any of their records may have a referrer.
+    pub(super) referenced_scopes: BTreeMap<ScopeId, bool>,
     /// `None` if the transaction never spills.
     pub(crate) memory: Option<&'a EntryMemory<'a>>,
     /// Changes of the scopes' accounts.
@@ -126,6 +134,9 @@ impl<'a, B: Base> Overlay<'a, B> {
             pairs: WriteSet::default(),
             changed_records: BTreeMap::new(),
             change_bytes: 0,
+            compared_records: ComparedRecords::default(),
+            counted_queues: BTreeMap::new(),
+            referenced_scopes: BTreeMap::new(),
             memory: None,
             deltas: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -161,6 +172,7 @@ impl<'a, B: Base> Overlay<'a, B> {
 
     pub(crate) fn spill(&mut self) -> Result<(), Fault> {
         let Some(memory) = self.memory else { return Ok(()) };
+        self.write_queue_lengths();
         self.pairs.spill_to(&memory.pairs_file)?;
         self.changed_records.retain(|_, change| {
             change.old = None;
@@ -222,7 +234,8 @@ impl<'a, B: Base> Overlay<'a, B> {
                 return Ok(());
             }
             let deletion = RecordChange { old: None, new: None, visible: true };
-            let mut change = overlay.changed_records.get(&record_key).cloned().unwrap_or(deletion);
+            let mut change =
+                overlay.changed_records.get(&record_key).map_or(deletion, |change| RecordChange::clone(change));
             if !change.visible {
                 return Ok(());
             }
@@ -249,7 +262,10 @@ impl<'a, B: Base> Overlay<'a, B> {
     }
 
     pub(crate) fn is_live(&self, scope: ScopeId) -> bool {
-        self.scope(scope).is_some()
+        match self.scopes.get(&scope) {
+            Some(changed) => changed.is_some(),
+            None => self.meta.is_live(scope),
+        }
     }
 
     pub(crate) fn pair(&self, pair_key: &[u8]) -> Result<Option<Bytes>, Fault> {
@@ -308,6 +324,14 @@ impl<'a, B: Base> Overlay<'a, B> {
         stored::decode(record_key.as_bytes(), &bytes).map(Some)
     }
 
+    /// Like [`Overlay::record`], for a record that is to be replaced, and is not among the changed records.
+    pub(crate) fn take_record(&mut self, record_key: &Key) -> Result<Option<Record>, Fault> {
+        if let Some(record) = self.compared_records.take(record_key) {
+            return Ok(self.is_live(record_key.scope()).then_some(record));
+        }
+        self.stored_record(record_key)?.map(|bytes| stored::decode(record_key.as_bytes(), &bytes)).transpose()
+    }
+
     /// Whether a record exists. Like [`Overlay::record`], but without decoding it.
     pub(crate) fn exists(&self, record_key: &Key) -> Result<bool, Fault> {
         match self.changed_records.get(record_key) {
@@ -326,7 +350,8 @@ impl<'a, B: Base> Overlay<'a, B> {
         }
     }
 
-    /// Replaces a record and everything derived from it. `old` is the current record, which the caller has read.
+    /// Replaces a record and everything derived from it. `old` is the current record, which the caller has
+    /// [taken](Overlay::take_record) after it has checked that the transaction has not written the key yet.
     pub(crate) fn replace(
         &mut self,
         record_key: &Key,
@@ -334,9 +359,6 @@ impl<'a, B: Base> Overlay<'a, B> {
         new: Option<Record>,
         visible: bool,
     ) -> Result<(), Abort> {
-        if self.has_changed(record_key)? {
-            return Err(Refusal::KeyWrittenTwice(record_key.clone()).into());
-        }
         // An entry of a dropped index is ignored. An entry of an index that was never created is refused: the index may still be
         // created, and would then lack the entry.
         for entry in new.iter().flat_map(|record| &record.entries) {
@@ -364,24 +386,27 @@ impl<'a, B: Base> Overlay<'a, B> {
         delta.visible |= visible;
         let (stored, new) = new.map(stored::encode_shared).unzip();
         self.pairs.insert(record_key.as_bytes().clone(), stored);
-        self.changed_records.insert(record_key.clone(), RecordChange { old, new, visible });
+        self.changed_records.insert(record_key.clone(), Box::new(RecordChange { old, new, visible }));
         self.change_bytes += CHANGE_OVERHEAD_BYTES;
         Ok(self.spill_if_large()?)
     }
 
     fn replace_derived(&mut self, record_key: &Key, old: Option<&Record>, new: Option<&Record>) -> Result<(), Fault> {
         for reference in new.iter().flat_map(|record| &record.references) {
-            self.ensure_derived_scope(reference.key.scope(), derived::referrers_scope(reference.key.scope()));
+            let target = reference.key.scope();
+            self.ensure_derived_scope(target, derived::referrers_scope(target));
+            self.referenced_scopes.insert(target, true);
         }
-        let before = old.map(|record| derived::pairs(record_key, record)).unwrap_or_default();
-        let after = new.map(|record| derived::pairs(record_key, record)).unwrap_or_default();
-        for (pair_key, value) in before.iter().filter(|(pair_key, value)| after.get(*pair_key) != Some(value)) {
-            self.set_derived(pair_key, Some(value), None);
-            self.count_queue_entry(pair_key, -1)?;
+        let before = old.map(derived::pairs).unwrap_or_default();
+        let after = new.map(derived::pairs).unwrap_or_default();
+        for pair in before.iter().filter(|pair| after.binary_search(pair).is_err()) {
+            self.set_derived(pair.key(record_key), Some(pair.value), None);
+            self.count_queue_entry(pair, -1)?;
         }
-        for (pair_key, value) in after.iter().filter(|(pair_key, value)| before.get(*pair_key) != Some(value)) {
-            self.set_derived(pair_key, None, Some(value));
-            self.count_queue_entry(pair_key, 1)?;
+        for pair in after.iter().filter(|pair| before.binary_search(pair).is_err()) {
+            // Copied, because it may be a slice of a whole log entry.
+            self.set_derived(pair.key(record_key), None, Some(Bytes::copy_from_slice(pair.value)));
+            self.count_queue_entry(pair, 1)?;
         }
         let from = record_key.scope();
         for (references, step) in
@@ -397,31 +422,21 @@ impl<'a, B: Base> Overlay<'a, B> {
         Ok(())
     }
 
-    /// If a derived pair that was added or removed is an entry of a queue, updates the length of that queue.
-    fn count_queue_entry(&mut self, pair_key: &[u8], step: i64) -> Result<(), Fault> {
-        let Some((index, lengths_key)) = queue::lengths_key_of_pair(pair_key) else { return Ok(()) };
-        let before = self.pair(&lengths_key)?;
-        let mut lengths = QueueLengths::decode(before.as_deref().unwrap_or_default());
-        lengths.add(index, step);
-        self.set_derived(&lengths_key, before.as_ref(), lengths.encode().as_ref());
-        Ok(())
-    }
-
     /// Writes or removes a derived pair and updates the account of its scope. Does nothing if that scope was dropped.
-    pub(crate) fn set_derived(&mut self, pair_key: &Bytes, old: Option<&Bytes>, new: Option<&Bytes>) {
-        let Some(scope) = key::scope_of(pair_key) else { return };
+    pub(crate) fn set_derived(&mut self, pair_key: Bytes, old: Option<&[u8]>, new: Option<Bytes>) {
+        let Some(scope) = key::scope_of(&pair_key) else { return };
         if !self.is_live(scope) {
             return;
         }
         let delta = self.deltas.entry(scope).or_default();
         if let Some(old) = old {
-            delta.subtract(scope::weigh_derived(pair_key, old));
+            delta.subtract(scope::weigh_derived(&pair_key, old));
         }
-        if let Some(new) = new {
-            delta.add(scope::weigh_derived(pair_key, new));
+        if let Some(new) = &new {
+            delta.add(scope::weigh_derived(&pair_key, new));
         }
         delta.visible = true;
-        self.pairs.insert(pair_key.clone(), new.cloned());
+        self.pairs.insert(pair_key, new);
     }
 
     fn replace_unique(&mut self, record_key: &Key, old: Option<&Record>, new: Option<&Record>) -> Result<(), Abort> {
@@ -429,7 +444,7 @@ impl<'a, B: Base> Overlay<'a, B> {
             let slot = derived::unique_slot(entry.scope, &entry.key);
             let Some(value) = self.pair(&slot)? else { continue };
             if derived::parse_unique_owner(&value).as_ref() == Some(record_key) {
-                self.set_derived(&slot, Some(&value), None);
+                self.set_derived(slot, Some(&value), None);
             }
         }
         for entry in new.iter().flat_map(|record| &record.entries).filter(|entry| entry.unique) {
@@ -443,7 +458,7 @@ impl<'a, B: Base> Overlay<'a, B> {
                 self.displaced.push(DisplacedEntry { index: entry.scope, entry_key: entry.key.clone(), owner });
             }
             let value = derived::unique_value(record_key, &entry.payload);
-            self.set_derived(&slot, before.as_ref(), Some(&value));
+            self.set_derived(slot, before.as_deref(), Some(value));
         }
         Ok(())
     }
@@ -529,7 +544,7 @@ impl<'a, B: Base> Overlay<'a, B> {
                 && derived::owner_scope(pair_key).is_some_and(|owner| !self.is_live(owner))
                 && let Some(value) = self.pair(pair_key)?
             {
-                self.set_derived(pair_key, Some(&value), None);
+                self.set_derived(pair_key.clone(), Some(&value), None);
                 dropped += 1;
             }
         }

@@ -1,0 +1,46 @@
+//! Counts the entries of [queues](crate::queue). The lengths of a queue are read and written once for all its entries.
+
+use bytes::Bytes;
+use meshstore_api::error::Fault;
+
+use super::overlay::Overlay;
+use crate::{
+    base::Base,
+    derived::DerivedPair,
+    queue::{self, QueueLengths},
+};
+
+/// The memory of a [`CountedQueue`], excluding its name.
+const QUEUE_OVERHEAD_BYTES: usize = 512;
+
+/// A queue whose lengths the transaction has changed, and not yet written.
+pub(crate) struct CountedQueue {
+    pair_key: Bytes,
+    stored: Option<Bytes>,
+    lengths: QueueLengths,
+}
+
+impl<B: Base> Overlay<'_, B> {
+    /// If a derived pair that was added or removed is an entry of a queue, updates the length of that queue.
+    pub(super) fn count_queue_entry(&mut self, pair: &DerivedPair<'_>, step: i64) -> Result<(), Fault> {
+        let Some((index, name)) = pair.queue() else { return Ok(()) };
+        if let Some(counted) = self.counted_queues.get_mut(&name) {
+            counted.lengths.add(index, step);
+            return Ok(());
+        }
+        let pair_key = queue::lengths_key(&name);
+        let stored = self.pair(&pair_key)?;
+        let mut lengths = QueueLengths::decode(stored.as_deref().unwrap_or_default());
+        lengths.add(index, step);
+        self.change_bytes += 2 * name.len() + QUEUE_OVERHEAD_BYTES;
+        self.counted_queues.insert(name, CountedQueue { pair_key, stored, lengths });
+        Ok(())
+    }
+
+    /// Adds the lengths to the pairs. No operation reads them, so this can wait until the pairs leave the overlay.
+    pub(super) fn write_queue_lengths(&mut self) {
+        for CountedQueue { pair_key, stored, lengths } in std::mem::take(&mut self.counted_queues).into_values() {
+            self.set_derived(pair_key, stored.as_deref(), lengths.encode());
+        }
+    }
+}

@@ -1,7 +1,8 @@
 //! Cost of applying log entries to an in-memory map, in batches of 64 proposals, as the leader packs them under load.
 //!
 //! `put/new` writes new keys, `put/overwrite` existing ones of 100,000, and `message` stores messages with four index entries
-//! each. Throughput is in proposals.
+//! each. Throughput is in proposals. `queue` is the whole life of 64 messages: each is sent in a proposal of its own, then one
+//! proposal claims them all, and one acknowledges them. Its throughput is in messages.
 #![allow(clippy::unwrap_used, missing_docs, reason = "a benchmark")]
 
 use std::{
@@ -15,9 +16,9 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use meshstore::{
     error::Fault,
     model::{
-        Entry, Key, ScopeId, key, keyspace,
+        Entry, Key, Outcome, ScopeId, key, keyspace,
         proposal::{Action, Batch, Guards, Proposal},
-        transaction::{Operation, Put, Transaction},
+        transaction::{Compare, Operation, Put, Transaction},
     },
     state::{Base, State},
 };
@@ -49,14 +50,21 @@ impl Base for Pairs {
     }
 }
 
-fn batch(operation: impl Fn(u64) -> Operation, numbers: impl Iterator<Item = u64>) -> Batch {
-    let proposal = |number| Proposal {
+fn proposal(guards: Vec<Compare>, operations: Vec<Operation>) -> Proposal {
+    Proposal {
         principal: "service:bench".to_owned(),
         call: None,
-        guards: Guards::default(),
-        action: Action::Transact(Transaction::blind(vec![operation(number)])),
-    };
-    Batch { log_time_ms: 1, wall_ms: 1_700_000_000_000, proposals: numbers.map(proposal).collect() }
+        guards: Guards { compares: guards, ..Guards::default() },
+        action: Action::Transact(Transaction::blind(operations)),
+    }
+}
+
+fn batch_of(proposals: Vec<Proposal>) -> Batch {
+    Batch { log_time_ms: 1, wall_ms: 1_700_000_000_000, proposals }
+}
+
+fn batch(operation: impl Fn(u64) -> Operation, numbers: impl Iterator<Item = u64>) -> Batch {
+    batch_of(numbers.map(|number| proposal(Vec::new(), vec![operation(number)])).collect())
 }
 
 fn state_key(number: u64) -> Key {
@@ -85,6 +93,39 @@ fn message(number: u64) -> Operation {
     ];
     let key = ScopeId::new(keyspace::MESSAGES, 0).key(format!("message-{number:016x}").as_bytes());
     Operation::Put { key, put: Put { entries, ..Put::value(VALUE) } }
+}
+
+/// An entry of a message for the mailbox `workers`.
+fn mailbox_entry(index: u32, rest: &[u8], payload: &'static [u8]) -> Entry {
+    let mut entry_key = Vec::new();
+    key::escape(&mut entry_key, b"workers");
+    entry_key.extend_from_slice(rest);
+    Entry { scope: index, key: entry_key.into(), payload: payload.into(), unique: false }
+}
+
+/// The log entries that send, claim and acknowledge a batch of messages, for a state at this revision.
+fn life_of_messages(revision: u64) -> [Batch; 3] {
+    let ready = mailbox_entry(keyspace::INDEX_MESSAGE_READY, &[0; 4], &[]);
+    let claimed = mailbox_entry(keyspace::INDEX_MESSAGE_CLAIMED, &[0; 12], &[b'c'; 22]);
+    let mut sends = Vec::new();
+    let mut claim_guards = Vec::new();
+    let mut claims = Vec::new();
+    let mut ack_guards = Vec::new();
+    let mut acks = Vec::new();
+    for sent_at in revision + 1..=revision + BATCH {
+        // Scattered, as random ids are.
+        let id = format!("{:032x}", u128::from(sent_at).wrapping_mul(u128::MAX / 1_618 * 1_000));
+        let key = ScopeId::new(keyspace::MESSAGES, 0).key(id.as_bytes());
+        let unlisted = mailbox_entry(keyspace::INDEX_MESSAGE_UNLISTED, &sent_at.to_be_bytes(), b"producer\0\x01");
+        let put = Put { entries: vec![unlisted.clone(), ready.clone()], ..Put::value(VALUE) };
+        sends.push(proposal(Vec::new(), vec![Operation::Put { key: key.clone(), put }]));
+        claim_guards.push(Compare::HasEntry { key: key.clone(), entry: ready.clone() });
+        claim_guards.push(Compare::written_at(key.clone(), sent_at));
+        claims.push(Operation::Reindex { key: key.clone(), entries: vec![unlisted, claimed.clone()] });
+        ack_guards.push(Compare::HasEntry { key: key.clone(), entry: claimed.clone() });
+        acks.push(Operation::Delete { key });
+    }
+    [sends, vec![proposal(claim_guards, claims)], vec![proposal(ack_guards, acks)]].map(batch_of)
 }
 
 fn apply(criterion: &mut Criterion) {
@@ -136,6 +177,23 @@ fn apply(criterion: &mut Criterion) {
         bencher.iter_batched(
             || batch(message, following()),
             |batch| black_box(state.apply(&mut pairs, &batch).unwrap()),
+            BatchSize::SmallInput,
+        );
+    });
+
+    let mut state = State::default();
+    let mut pairs = Pairs::default();
+    // Each send makes a revision, and so do the claim and the acknowledgement.
+    let mut revisions = (0..).map(|life| life * (BATCH + 2));
+    group.bench_function("queue", |bencher| {
+        bencher.iter_batched(
+            || life_of_messages(revisions.next().unwrap()),
+            |life| {
+                for batch in &life {
+                    let applied = state.apply(&mut pairs, batch).unwrap();
+                    assert!(matches!(applied.outcomes.last(), Some(Outcome::Applied { .. })));
+                }
+            },
             BatchSize::SmallInput,
         );
     });

@@ -13,6 +13,7 @@ import {
 import { refused, Unavailable } from './errors.js';
 import type { Fence } from './generated/meshstore/v1/common_pb.js';
 import type { WatchRequest, WatchResponse } from './generated/meshstore/v1/watch_pb.js';
+import type { TraceContext } from './trace.js';
 import { abortable, onAbort, throwIfAborted, type Signals } from './waiting.js';
 import { WriteTracker } from './writes.js';
 
@@ -38,6 +39,8 @@ export interface CallControl {
   signal?: AbortSignal;
   /** A write is refused unless this lock is held. Only with `abilities.locks`. */
   fence?: Fence;
+  /** The span of the call, unless the program is in one of its own. */
+  trace?: TraceContext;
 }
 
 /** What a call inherits from its handle. */
@@ -45,6 +48,7 @@ export interface CallContext {
   transactionId?: string;
   signals?: Signals;
   fence?: Fence;
+  trace?: TraceContext;
 }
 
 export interface Backend {
@@ -92,39 +96,40 @@ export class Connection {
   async call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
-    { transactionId, signals, fence }: CallContext = {},
+    { transactionId, signals, fence, trace }: CallContext = {},
   ): Promise<MessageShape<O>> {
-    this.#checkOpen();
+    this.checkOpen();
     if (transactionId !== undefined) this.need('transactions');
     const send = (signal?: AbortSignal): Promise<MessageShape<O>> =>
-      this.#track(this.backend.call(method, create(method.input, request), transactionId, { signal, fence }));
+      this.track(this.backend.call(method, create(method.input, request), transactionId, { signal, fence, trace }));
     return signals ? abortable(signals, send) : send();
   }
 
   /**
-   * Makes a call that a signal, or closing the store, can interrupt for the caller. The call still runs to completion, and its
-   * late result is passed to `undo`, which `close` waits for.
+   * Makes a call that a signal, or closing the store, can interrupt for the caller. Then `cancel` is called. The call still
+   * runs to completion, and its late result is passed to `undo`, which `close` waits for.
    */
   interruptible<R>(
     call: () => Promise<R>,
-    { signals, undo }: { signals: Signals; undo: (result: R) => Promise<void> },
+    { signals, cancel, undo }: { signals: Signals; cancel?: () => void; undo: (result: R) => Promise<void> },
   ): Promise<R> {
     return new Promise((resolve, reject) => {
-      this.#checkOpen();
+      this.checkOpen();
       throwIfAborted(signals);
       let isInterrupted = false;
       const stopListening = onAbort([...signals, this.closing], (reason) => {
         isInterrupted = true;
         reject(reason);
+        cancel?.();
       });
       const work = call().then((result) => (isInterrupted ? undo(result) : resolve(result)));
-      this.#track(work).catch(reject).finally(stopListening);
+      this.track(work).catch(reject).finally(stopListening);
     });
   }
 
   /** Starts a watch, which ends with the signal. */
   watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
-    this.#checkOpen();
+    this.checkOpen();
     if (!this.backend.watch) throw this.#unsupported('watch');
     return this.backend.watch(request, signal);
   }
@@ -140,17 +145,23 @@ export class Connection {
     return this.#closed;
   }
 
-  #track<R>(call: Promise<R>): Promise<R> {
-    this.#calls.add(call);
-    return call.finally(() => this.#calls.delete(call));
+  /** Makes `close` wait for work that calls the backend directly. */
+  track<R>(work: Promise<R>): Promise<R> {
+    this.#calls.add(work);
+    return work.finally(() => this.#calls.delete(work));
+  }
+
+  /** Like `track`, for best-effort work that nobody awaits. */
+  inBackground(work: Promise<unknown>): void {
+    this.track(work).catch(() => undefined);
+  }
+
+  checkOpen(): void {
+    if (this.isClosed) throw closed();
   }
 
   #unsupported(ability: keyof Abilities): Error {
     return refused(`the backend ${this.backend.name} does not support ${ability}, as its properties say`);
-  }
-
-  #checkOpen(): void {
-    if (this.isClosed) throw closed();
   }
 }
 

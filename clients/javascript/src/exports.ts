@@ -28,12 +28,23 @@ export type { Answer, BatchAnswer, KeyAnswer } from './answers.js';
 export type { BulkOperation, BulkResult } from './bulk.js';
 export type { Collection } from './collection.js';
 export type * from './collections.js';
+export type * from './consumer.js';
 export type { CollectionInfo, Declaration, DocumentIndex, GrantOptions, Permission } from './declarations.js';
 export type * from './documents.js';
+export type { Envelope, EnvelopeOptions, HopOptions } from './envelope.js';
 export type { Duplicate } from './errors.js';
 export type { Identity } from './identity.js';
 export type { Lease } from './leases.js';
 export type * from './locks.js';
+export type {
+  ForwardOptions,
+  OutgoingMessage,
+  Publication,
+  Published,
+  PublishOptions,
+  SendOptions,
+  Sent,
+} from './mail.js';
 export type * from './mailbox.js';
 export type { Namespace, WatchKeysOptions } from './namespace.js';
 export type { Namespaces } from './namespaces.js';

@@ -69,6 +69,8 @@ export function between(min: number, max: number): Check<number> {
   };
 }
 
+export const nonNegative: Check<number> = between(0, Number.MAX_SAFE_INTEGER);
+
 export const uint32: Check<number> = between(0, 2 ** 32 - 1);
 
 /** A limit or a duration. 0 is refused: on the wire it means none, which is not what a caller who has computed it wants. */

@@ -1,7 +1,7 @@
 // Mailboxes: the messages to one receiver, as a work queue.
 
-import { create } from '@bufbuild/protobuf';
-
+import { Consumer, type PrefetchOptions } from './consumer.js';
+import { envelopeOf, HOP, type Envelope, type HopOptions } from './envelope.js';
 import { expected, invalid } from './errors.js';
 import {
   Mailbox as Service,
@@ -9,16 +9,18 @@ import {
   type Delivery as DeliveryMessage,
   type MailboxSettings as SettingsMessage,
   type MailboxStatus as StatusMessage,
-  type SentMessage,
+  type Subscription as SubscriptionMessage,
 } from './generated/meshstore/v1/mailbox_pb.js';
 import type { GetMessageResponse } from './generated/meshstore/v1/mesh_pb.js';
 import {
   between,
   bytes,
+  flag,
   kindOf,
   listOf,
   members,
   nonEmptyText,
+  nonNegative,
   oneOf,
   positive,
   required,
@@ -27,53 +29,65 @@ import {
   uint32,
 } from './input.js';
 import type { Lease } from './leases.js';
+import {
+  commit,
+  FORWARD,
+  mailOf,
+  outgoingMail,
+  publicationOf,
+  PUBLISH,
+  publishedMail,
+  publishedOf,
+  SEND,
+  sendMail,
+  sentOf,
+  type ForwardOptions,
+  type Mail,
+  type OutgoingMessage,
+  type Publication,
+  type Published,
+  type PublishOptions,
+  type SendOptions,
+  type Sent,
+} from './mail.js';
 import { pages, resultsOf } from './pages.js';
+import { BATCH_LIMIT, closable, longPoll, Receiver, type Claim } from './receiver.js';
 import { lease, LINEARIZABLE } from './requests.js';
-import type { Scope } from './scope.js';
+import { transactionId, type Scope } from './scope.js';
+import { traceOf } from './trace.js';
 import type { Abortable, AbortableOrIndex, Results } from './types.js';
+import type { Signals } from './waiting.js';
 import { changeOf, Watch, WATCH, type WatchOptions } from './watch.js';
 
 const { method } = Service;
 
-/** The longest time that one request waits. It is below the timeout of a first attempt with the default deadline. */
-const POLL_MS = 1_500;
+const DEFAULT_PREFETCH = 64;
 
 export interface Message {
   id: string;
   from: string;
   to: string;
-  /** Absent if it has more than 1 MiB, which this package neither sends nor reads. */
+  /** Absent if it has more than 1 MiB, which this package can pass on, but neither sends nor reads. */
   content?: Uint8Array;
   /** In whatever unit the sender uses; milliseconds since 1970 if the store has set it. */
   timestamp: bigint;
   arrivedAt: Date;
 }
 
-export interface SendOptions {
-  /** If this sender has used the key for this receiver within the mailbox's `dedupWindowMs`, the message is dropped. */
-  dedupKey?: string;
-  /** Replaces the message with this id. Without it the store chooses one. */
-  id?: string;
-}
-
-export interface OutgoingMessage extends SendOptions {
+/** A claimed message to pass on, with its id, content and envelope. */
+export interface Relay extends HopOptions {
+  delivery: Delivery;
   to: string;
-  /** Up to 1 MiB. A string is sent in UTF-8. */
-  content: Uint8Array | string;
-}
-
-/** What became of an outgoing message. */
-export interface Sent {
-  /** Of a duplicate, the id of the first message. */
-  id: string;
-  duplicate: boolean;
-  revision: bigint;
 }
 
 export interface Acknowledged {
   revision: bigint;
   /** One for each message of `send`. */
   sent: Sent[];
+  /** One for each message of `relay`, if that was given. */
+  relayed?: Sent[];
+  /** One for each publication of `publish`, if that was given. */
+  published?: Published[];
 }
 
 export interface MailboxOptions {
@@ -96,6 +110,10 @@ export interface ReceiveOptions {
 export interface AckOptions extends Abortable {
   /** Messages that are sent in the same transaction. */
   send?: readonly OutgoingMessage[];
+  /** Those of the acknowledged messages that are passed on, after `send`. */
+  relay?: readonly Relay[];
+  /** Publications that are made in the same transaction, after `relay`. */
+  publish?: readonly Publication[];
 }
 
 export interface NackOptions extends Abortable {
@@ -105,9 +123,26 @@ export interface NackOptions extends Abortable {
   reason?: string;
 }
 
+export interface SubscribeOptions extends Abortable {
+  /** The subscription ends when this lease does. Without it, it is durable. */
+  lease?: Lease | bigint;
+  /** The mailbox misses publications while it has so many messages. Default: 100,000. */
+  maxPending?: number;
+}
+
+export interface Subscription {
+  mailbox: string;
+  subject: string;
+  /** The id of the lease with which it ends. Absent if it is durable. */
+  lease?: bigint;
+  /** Absent: 100,000. */
+  maxPending?: number;
+}
+
 /** A message that is no longer delivered. */
 export interface DeadLetter {
   message: Message;
+  envelope: Envelope;
   deliveryCount: number;
   reason: string;
 }
@@ -138,6 +173,19 @@ export interface MailboxStatus {
   deadLetters: number;
   /** How long ago the oldest ready or claimed message arrived; 0 if there is none. */
   oldestAgeMs: number;
+  /** Those of the `delayed` messages that wait for an earlier one with their ordering key. */
+  blocked: number;
+  discarded: DiscardedMail;
+}
+
+/** Counters of the messages that no consumer will get. */
+export interface DiscardedMail {
+  /** Deleted because the mailbox had more than `maxMessages`. */
+  dropped: number;
+  /** Deleted because of their own `ttlMs`, or the mailbox's `maxAgeMs`. */
+  expired: number;
+  /** Publications that were not stored because the mailbox was full. */
+  missed: number;
 }
 
 /** At least one of `to` and `from` must be given. */
@@ -146,8 +194,7 @@ export interface WatchMessagesOptions extends WatchOptions {
   from?: string;
 }
 
-const nonNegative = between(0, Number.MAX_SAFE_INTEGER);
-const SEND = { dedupKey: text, id: text };
+const batchSize = between(1, BATCH_LIMIT);
 const SETTINGS = {
   maxMessages: positive,
   whenFull: oneOf({ dropOldest: WhenFull.DROP_OLDEST, refuse: WhenFull.REFUSE }),
@@ -189,6 +236,11 @@ export class Mailboxes {
     return settingsOf(expected((await this.#scope.until(options).call(method.show, {})).settings));
   }
 
+  /** The subscriptions of all mailboxes, ordered by mailbox and subject, at one revision. */
+  subscriptions(options: Abortable = {}): Results<Subscription> {
+    return resultsOf(() => subscriptionPages(this.#scope.until(options)));
+  }
+
   /** The messages to a receiver, from a sender, or both, as they arrive and go. A watch claims nothing. */
   watch(options: WatchMessagesOptions): Watch<Message> {
     const { to, from, ...start } = members(options, { ...WATCH, to: nonEmptyText, from: nonEmptyText });
@@ -212,27 +264,62 @@ export class Mailboxes {
 export class Mailbox implements AsyncIterable<Delivery> {
   readonly name: string;
   readonly #scope: Scope;
-  readonly #claiming: { claimMs?: bigint; lease?: bigint };
+  readonly #receiver: Receiver;
 
   /** @internal */
   constructor(scope: Scope, name: string, options: ConsumerOptions) {
     scope.connection.need('mailboxes');
     this.name = nonEmptyText(name, 'mailbox');
     this.#scope = scope;
-    this.#claiming = members(options, { claimMs: positive, lease });
+    this.#receiver = new Receiver(scope, this.name, members(options, { claimMs: positive, lease }));
   }
 
   /** Sends a message from this mailbox's owner to another. Throws `QuotaExceeded` if that is full and refuses senders. */
   async send(to: string, content: Uint8Array | string, options: SendOptions & Abortable = {}): Promise<Sent> {
-    const { signal: stop, ...rest } = members(options, { ...SEND, signal });
-    const message = { ...rest, to: nonEmptyText(to, 'to'), content: bytes(content, 'content') };
-    return expected((await this.sendMany([message], { signal: stop }))[0]);
+    const { scope, ...checked } = this.#scope.forCall(options, SEND);
+    const mail = mailOf(this.name, nonEmptyText(to, 'to'), bytes(content, 'content'), checked);
+    return expected((await sendMail([mail], scope))[0]);
   }
 
   /** Sends up to 1,000 messages from this mailbox's owner, all or none, in this order. */
   async sendMany(messages: readonly OutgoingMessage[], options: AbortableOrIndex = {}): Promise<Sent[]> {
-    const request = { messages: this.#outgoing(messages, 'messages') };
-    return sentOf(await this.#scope.until(options).call(method.send, request), this.#scope);
+    const mail = listOf((message, item) => outgoingMail(this.name, message, item))(messages, 'messages');
+    return sendMail(mail, this.#scope.until(options));
+  }
+
+  /** Gives a message to each mailbox that subscribes to the subject. With `transactionId`, that happens at the commit. */
+  async publish(
+    subject: string,
+    content: Uint8Array | string,
+    options: PublishOptions & { transactionId?: string } & Abortable = {},
+  ): Promise<Published> {
+    return this.#scope.connection.writes.trackThrowing(options?.transactionId, async () => {
+      const { scope, transactionId: id, ...checked } = this.#scope.forCall(options, { ...PUBLISH, transactionId });
+      const mail = publicationOf(this.name, nonEmptyText(subject, 'subject'), bytes(content, 'content'), checked);
+      const { receipts, revision } = await commit({ mail: [mail] }, scope.with({ transactionId: id }));
+      return publishedOf(expected(receipts[0]), revision, scope);
+    });
+  }
+
+  /**
+   * Subscribes to a subject, in which the token `*` matches any one token, and a final `>` one or more. It replaces a subscription
+   * to the same subject. Returns the revision after which publications arrive.
+   */
+  async subscribe(subject: string, options: SubscribeOptions = {}): Promise<bigint> {
+    const { scope, ...terms } = this.#scope.forCall(options, { lease, maxPending: positive });
+    const subscription = { mailbox: this.name, subject: nonEmptyText(subject, 'subject'), ...terms };
+    return (await scope.call(method.subscribe, { subscription })).revision;
+  }
+
+  /** Ends a subscription, and returns the revision. Messages that have arrived stay. Throws `NotFound` if there is none. */
+  async unsubscribe(subject: string, options: AbortableOrIndex = {}): Promise<bigint> {
+    const request = { mailbox: this.name, subject: nonEmptyText(subject, 'subject') };
+    return (await this.#scope.until(options).call(method.unsubscribe, request)).revision;
+  }
+
+  /** The subscriptions of the mailbox, ordered by subject, at one revision. */
+  subscriptions(options: Abortable = {}): Results<Subscription> {
+    return resultsOf(() => subscriptionPages(this.#scope.until(options), this.name));
   }
 
   /** Claims the next message; `undefined` if none comes within `waitMs`. */
@@ -242,44 +329,53 @@ export class Mailbox implements AsyncIterable<Delivery> {
 
   /** Claims up to `maxMessages` (1 to 1,000). Returns as soon as there is one, or with none after `waitMs`. */
   async receive(maxMessages: number, options: ReceiveOptions = {}): Promise<Delivery[]> {
-    between(1, 1_000)(maxMessages, 'maxMessages');
+    batchSize(maxMessages, 'maxMessages');
     const { waitMs = Infinity, signal: stop } = members(options, { waitMs: nonNegative, signal });
-    const endAt = performance.now() + waitMs;
-    let leftMs = waitMs;
-    for (;;) {
-      const deliveries = await this.#poll(maxMessages, Math.min(leftMs, POLL_MS), stop);
-      leftMs = Math.round(endAt - performance.now());
-      if (deliveries.length > 0 || leftMs <= 0)
-        return deliveries.map((fields) => new Delivery(this, fields, this.#scope));
-    }
+    return this.#receive(maxMessages, waitMs, stop ? [stop] : []);
   }
 
   /** Claims one message after the other. The loop ends without an error with the signal, or when the store is closed. */
-  async *deliveries(options: { signal?: AbortSignal } = {}): AsyncGenerator<Delivery, void> {
-    const checked = members(options, { signal });
-    try {
-      for (;;) yield* await this.receive(1, checked);
-    } catch (error) {
-      if (!checked.signal?.aborted && !this.#scope.connection.isClosed) throw error;
-    }
+  deliveries(options: { signal?: AbortSignal } = {}): AsyncGenerator<Delivery, void> {
+    return closable((closed) => this.#loop(options, closed));
   }
 
   [Symbol.asyncIterator](): AsyncIterator<Delivery, void> {
     return this.deliveries();
   }
 
-  /** Deletes up to 1,000 claimed messages, and sends those of `send`, all in one transaction. */
+  /** A consumer that claims and acknowledges in batches, for a handler that takes one message at a time. */
+  consumer(options: PrefetchOptions = {}): Consumer {
+    const { prefetch = DEFAULT_PREFETCH } = members(options, { prefetch: batchSize });
+    return new Consumer(this.#receiver, prefetch, (fields) => new Delivery(this, fields, this.#scope));
+  }
+
+  /** Deletes up to 1,000 claimed messages, and sends, relays and publishes others, all in one transaction. */
   async ack(deliveries: readonly Delivery[], options: AckOptions = {}): Promise<Acknowledged> {
-    const { scope, send } = this.#scope.forCall(options, {
-      send: (value, argument) => this.#outgoing(value, argument),
+    const {
+      scope,
+      send = [],
+      relay,
+      publish,
+    } = this.#traced(deliveries).forCall(options, {
+      send: listOf((message, item) => outgoingMail(this.name, message, item)),
+      relay: listOf((message, item) => relayedMail(this.name, message, item)),
+      publish: listOf((message, item) => publishedMail(this.name, message, item)),
     });
-    const answer = await scope.call(method.ack, { ...this.#claims(deliveries), send });
-    return scope.result({ revision: answer.revision, sent: sentOf(answer, scope) });
+    const mail = [...send, ...(relay ?? []), ...(publish ?? [])];
+    const { receipts, revision } = await commit({ ...this.#claims(deliveries), mail }, scope);
+    const sent = receipts.splice(0, send.length).map((receipt) => sentOf(receipt, revision, scope));
+    const relayed = relay && receipts.splice(0, relay.length).map((receipt) => sentOf(receipt, revision, scope));
+    const published = publish && receipts.map((receipt) => publishedOf(receipt, revision, scope));
+    return scope.result({ revision, sent, ...(relayed && { relayed }), ...(published && { published }) });
   }
 
   /** Gives claimed messages back, to be delivered again, and returns the revision. */
   async nack(deliveries: readonly Delivery[], options: NackOptions = {}): Promise<bigint> {
-    const { scope, delayMs = 0, reason } = this.#scope.forCall(options, { delayMs: nonNegative, reason: text });
+    const {
+      scope,
+      delayMs = 0,
+      reason,
+    } = this.#traced(deliveries).forCall(options, { delayMs: nonNegative, reason: text });
     const request = { ...this.#claims(deliveries), delayMs: BigInt(delayMs), reason };
     return (await scope.call(method.nack, request)).revision;
   }
@@ -287,12 +383,14 @@ export class Mailbox implements AsyncIterable<Delivery> {
   /** Makes claimed messages dead letters, and returns the revision. */
   async reject(deliveries: readonly Delivery[], reason: string, options: Abortable = {}): Promise<bigint> {
     const request = { ...this.#claims(deliveries), deadLetter: true, reason: text(reason, 'reason') };
-    return (await this.#scope.until(options).call(method.nack, request)).revision;
+    return (await this.#traced(deliveries).until(options).call(method.nack, request)).revision;
   }
 
   /** Lets claims last for `claimMs` from now; without it, as long as a new claim would. Returns the revision. */
   async extend(deliveries: readonly Delivery[], options: MailboxOptions & Abortable = {}): Promise<bigint> {
-    const { scope, claimMs = this.#claiming.claimMs } = this.#scope.forCall(options, { claimMs: positive });
+    const { scope, claimMs = this.#receiver.terms.claimMs } = this.#traced(deliveries).forCall(options, {
+      claimMs: positive,
+    });
     return (await scope.call(method.extend, { ...this.#claims(deliveries), claimMs })).revision;
   }
 
@@ -304,6 +402,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
         const { deadLetters, nextCursor } = await scope.call(method.listDeadLetters, { mailbox: this.name, page });
         const items = deadLetters.map((letter) => ({
           message: messageOf(letter, scope),
+          envelope: envelopeOf(letter.envelope),
           deliveryCount: letter.deliveryCount,
           reason: letter.reason,
         }));
@@ -334,6 +433,19 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return total;
   }
 
+  /** Deletes the messages that the mailbox has now, in any state and in as many transactions as that takes. Returns their number. */
+  async purge(options: { deadLettersOnly?: boolean } & Abortable = {}): Promise<number> {
+    const { scope, deadLettersOnly } = this.#scope.forCall(options, { deadLettersOnly: flag });
+    let untilRevision = 0n;
+    let total = 0;
+    for (;;) {
+      const response = await scope.call(method.purge, { mailbox: this.name, deadLettersOnly, untilRevision });
+      if (response.count === 0n) return total;
+      total += Number(response.count);
+      untilRevision = response.untilRevision;
+    }
+  }
+
   /** Replaces the settings of the mailbox, and returns the revision. */
   async configure(settings: MailboxSettings, options: Abortable = {}): Promise<bigint> {
     const request = { mailbox: this.name, settings: members(settings, SETTINGS) };
@@ -350,22 +462,19 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return statusOf(expected((await this.#scope.until(options).call(method.show, { mailbox: this.name })).status));
   }
 
-  /** Makes one call, which may return empty before `waitMs` is over. Its retries have the same `requestId`. */
-  async #poll(maxMessages: number, waitMs: number, stop: AbortSignal | undefined): Promise<DeliveryMessage[]> {
-    const mailbox = this.name;
-    const [requestId] = crypto.getRandomValues(new BigUint64Array(1));
-    const request = { mailbox, maxMessages, waitMs: BigInt(waitMs), ...this.#claiming, requestId };
-    const answer = await this.#scope.connection.interruptible(() => this.#scope.call(method.receive, request), {
-      signals: stop ? [stop] : [],
-      undo: async ({ deliveries }) => {
-        if (deliveries.length === 0) return;
-        const claims = deliveries.map(({ message, token }) => ({ id: message?.id, token }));
-        const nack = create(method.nack.input, { mailbox, claims, reason: 'the consumer had stopped waiting' });
-        // Directly on the backend, since the store may be closing.
-        await this.#scope.connection.backend.call(method.nack, nack);
-      },
-    });
-    return answer.deliveries;
+  async #receive(maxMessages: number, waitMs: number, signals: Signals): Promise<Delivery[]> {
+    const batch = await longPoll(waitMs, (pollMs) => this.#receiver.receive({ maxMessages, waitMs: pollMs, signals }));
+    return batch.map((fields) => new Delivery(this, fields, this.#scope));
+  }
+
+  async *#loop(options: unknown, closed: AbortSignal): AsyncGenerator<Delivery, void> {
+    const { signal: stop } = members(options, { signal });
+    const signals = stop ? [stop, closed] : [closed];
+    try {
+      for (;;) yield* await this.#receive(1, Infinity, signals);
+    } catch (error) {
+      if (!signals.some(({ aborted }) => aborted) && !this.#scope.connection.isClosed) throw error;
+    }
   }
 
   async #redrive(ids: string[], scope: Scope): Promise<number> {
@@ -373,26 +482,20 @@ export class Mailbox implements AsyncIterable<Delivery> {
   }
 
   #claims(deliveries: unknown): { mailbox: string; claims: Claim[] } {
-    return { mailbox: this.name, claims: listOf(claimOf)(deliveries, 'deliveries') };
+    return { mailbox: this.name, claims: listOf(checkDelivery)(deliveries, 'deliveries').map(({ claim }) => claim) };
   }
 
-  #outgoing(messages: unknown, argument: string) {
-    return listOf((given, item) => {
-      const { to, content, id, dedupKey } = members(given, { ...SEND, to: nonEmptyText, content: bytes }, item);
-      const message = { id, from: this.name, to: required(to, `${item}.to`) };
-      return { message: { ...message, content: required(content, `${item}.content`) }, dedupKey };
-    })(messages, argument);
+  /** The scope of a call for these deliveries. A call for a single one belongs to its trace. */
+  #traced(deliveries: unknown): Scope {
+    const [only, ...others] = listOf(checkDelivery)(deliveries, 'deliveries');
+    return only && others.length === 0 ? withinTrace(this.#scope, only) : this.#scope;
   }
-}
-
-interface Claim {
-  id: string;
-  token: bigint;
 }
 
 /** A message that you have claimed. Unless you settle it, it is delivered again when the claim runs out. */
 export class Delivery {
   readonly message: Message;
+  readonly envelope: Envelope;
   /** How often the message was delivered, with this time: 1 at first. */
   readonly deliveryCount: number;
   /** For how long the claim lasted when the message was received. */
@@ -400,26 +503,48 @@ export class Delivery {
   /** @internal */
   readonly claim: Claim;
   readonly #mailbox: Mailbox;
+  readonly #scope: Scope;
+  readonly #hasEnvelope: boolean;
 
   /** @internal */
   constructor(mailbox: Mailbox, fields: DeliveryMessage, scope: Scope) {
     this.message = messageOf(fields, scope);
+    this.envelope = envelopeOf(fields.envelope);
     this.deliveryCount = fields.deliveryCount;
     this.claimMs = Number(fields.claimMs);
     this.claim = scope.result({ id: this.message.id, token: fields.token });
     this.#mailbox = mailbox;
+    this.#scope = scope;
+    this.#hasEnvelope = fields.envelope !== undefined;
   }
 
-  /** Deletes the message, and sends those of `send` in the same transaction. */
+  /** Deletes the message, and sends, relays and publishes in the same transaction. */
   ack(options: AckOptions = {}): Promise<Acknowledged> {
     return this.#mailbox.ack([this], options);
   }
 
-  /** Deletes the message and sends another in the same transaction, so that the hop happens exactly once. */
-  async forward(to: string, content: Uint8Array | string, options: SendOptions & Abortable = {}): Promise<Sent> {
-    const { signal: stop, ...rest } = members(options, { ...SEND, signal });
-    const message = { ...rest, to: nonEmptyText(to, 'to'), content: bytes(content, 'content') };
-    return expected((await this.ack({ send: [message], signal: stop })).sent[0]);
+  /** Passes the message on under its id, with its envelope and its content of any size. The hop happens exactly once. */
+  async relay(to: string, options: HopOptions & Abortable = {}): Promise<Sent> {
+    const { scope, ...checked } = this.#scope.forCall(options, HOP);
+    const mail = mailOf(this.#mailbox.name, nonEmptyText(to, 'to'), undefined, checked);
+    return this.#passOn({ ...mail, forwards: this.claim.id }, scope);
+  }
+
+  /**
+   * Deletes the message and sends another in the same transaction, so that the hop happens exactly once. The envelope is carried
+   * on. `content` may be `message.content` even if that is absent because of its size; then the message also keeps its id.
+   */
+  async forward(
+    to: string,
+    content: Uint8Array | string | undefined,
+    options: ForwardOptions & Abortable = {},
+  ): Promise<Sent> {
+    const { scope, ...checked } = this.#scope.forCall(options, FORWARD);
+    const receiver = nonEmptyText(to, 'to');
+    const replacesContent = content !== undefined || this.message.content !== undefined;
+    const mail = mailOf(this.#mailbox.name, receiver, replacesContent ? bytes(content, 'content') : undefined, checked);
+    if (replacesContent && !this.#hasEnvelope) return this.#passOn(mail, scope);
+    return this.#passOn({ ...mail, forwards: this.claim.id, replacesContent }, scope);
   }
 
   /** Gives the message back, to be delivered again. */
@@ -436,11 +561,46 @@ export class Delivery {
   extend(options: MailboxOptions & Abortable = {}): Promise<bigint> {
     return this.#mailbox.extend([this], options);
   }
+
+  async #passOn(mail: Mail, scope: Scope): Promise<Sent> {
+    const transaction = { mailbox: this.#mailbox.name, claims: [this.claim], mail: [mail] };
+    const { receipts, revision } = await commit(transaction, withinTrace(scope, this));
+    return sentOf(expected(receipts[0]), revision, scope);
+  }
 }
 
-function claimOf(value: unknown, argument: string): Claim {
-  if (value instanceof Delivery) return value.claim;
+function checkDelivery(value: unknown, argument: string): Delivery {
+  if (value instanceof Delivery) return value;
   throw invalid(argument, `must be a delivery that a mailbox has returned, not ${kindOf(value)}`);
+}
+
+function withinTrace(scope: Scope, { envelope }: Delivery): Scope {
+  const trace = traceOf(envelope.headers);
+  return trace ? scope.with({ trace }) : scope;
+}
+
+/** Checks a `Relay`. */
+function relayedMail(from: string, given: unknown, item: string): Mail {
+  const { delivery, to, ...options } = members(given, { ...HOP, delivery: checkDelivery, to: nonEmptyText }, item);
+  const mail = mailOf(from, required(to, `${item}.to`), undefined, options);
+  return { ...mail, forwards: required(delivery, `${item}.delivery`).claim.id };
+}
+
+/** Without `mailbox`, those of all mailboxes. */
+function subscriptionPages(scope: Scope, mailbox?: string): AsyncIterable<Subscription[]> {
+  return pages(async (page) => {
+    const { subscriptions, nextCursor } = await scope.call(method.listSubscriptions, { mailbox, page });
+    return { items: subscriptions.map((stored) => scope.result(subscriptionOf(stored))), nextCursor };
+  }, scope);
+}
+
+function subscriptionOf(stored: SubscriptionMessage): Subscription {
+  return {
+    mailbox: stored.mailbox,
+    subject: stored.subject,
+    ...(stored.lease > 0n && { lease: stored.lease }),
+    ...(stored.maxPending > 0n && { maxPending: Number(stored.maxPending) }),
+  };
 }
 
 function messageOf(stored: Pick<GetMessageResponse, 'message' | 'version'>, scope: Scope): Message {
@@ -448,10 +608,6 @@ function messageOf(stored: Pick<GetMessageResponse, 'message' | 'version'>, scop
   const arrivedAt = new Date(Number(expected(stored.version).updatedAtMs));
   // A copy, so that it is a plain `Uint8Array` on every backend, and does not keep the whole answer in memory.
   return scope.result({ id, from, to, ...(!large && { content: new Uint8Array(content) }), timestamp, arrivedAt });
-}
-
-function sentOf({ sent, revision }: { sent: SentMessage[]; revision: bigint }, scope: Scope): Sent[] {
-  return sent.map(({ id, duplicate }) => scope.result({ id, duplicate, revision }));
 }
 
 function statusOf(status: StatusMessage): MailboxStatus {
@@ -463,6 +619,12 @@ function statusOf(status: StatusMessage): MailboxStatus {
     delayed: Number(status.delayed),
     deadLetters: Number(status.deadLetters),
     oldestAgeMs: Number(status.oldestAgeMs),
+    blocked: Number(status.blocked),
+    discarded: {
+      dropped: Number(status.discarded?.dropped ?? 0),
+      expired: Number(status.discarded?.expired ?? 0),
+      missed: Number(status.discarded?.missed ?? 0),
+    },
   };
 }
 

@@ -150,6 +150,10 @@ const HANDLES = {
     calls: {
       send: ['inbox', 'text'],
       sendMany: [[{ to: 'inbox', content: 'text' }]],
+      subscribe: ['news.>'],
+      publish: ['news.today', 'text'],
+      subscriptions: [],
+      unsubscribe: ['news.>'],
       next: [],
       receive: [1],
       ack: async () => [await claim()],
@@ -159,13 +163,29 @@ const HANDLES = {
       deadLetters: [],
       redrive: async () => [[(await take(storage.mailbox('inbox').deadLetters()))[0].message.id]],
       redriveAll: [],
+      purge: [],
       configure: [{}],
       settings: [],
       status: [],
     },
-    others: ['deliveries'],
+    others: ['deliveries', 'consumer'],
   },
-  mailboxes: { handle: storage.mailboxes(), calls: { list: [], configure: [{}], settings: [] }, others: ['watch'] },
+  mailboxes: {
+    handle: storage.mailboxes(),
+    calls: { list: [], subscriptions: [], configure: [{}], settings: [] },
+    others: ['watch'],
+  },
+  consumer: {
+    handle: storage.mailbox('prefetched').consumer(),
+    calls: {
+      next: () =>
+        storage
+          .mailbox('inbox')
+          .send('prefetched', 'text')
+          .then(() => []),
+    },
+    others: ['deliveries', 'ack', 'lost', 'close'],
+  },
 };
 
 test.each(Object.keys(HANDLES))('every call of %s obeys its signal, and answers JSON', async (name) => {

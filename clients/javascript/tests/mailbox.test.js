@@ -1,5 +1,7 @@
 // Mailboxes, through the native client and over Connect.
 
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import { open } from 'meshstore';
@@ -7,6 +9,7 @@ import { Cluster } from 'meshstore/testing';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 
 import { CLIENTS, take } from './support/backends.js';
+import { binary, run, scratch, until } from './support/cluster.js';
 
 const textOf = ({ message }) => new TextDecoder().decode(message.content);
 const to = (name, contents) => contents.map((content) => ({ to: name, content }));
@@ -113,7 +116,172 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     expect([await loop, await call]).toEqual([[], how === 'signal' ? 'AbortError' : 'Unavailable']);
     await sender.send(how, 'a');
     await other.close();
-    expect(await storage.mailbox(how).status()).toMatchObject({ ready: 1, claimed: 0 });
+    expect(await storage.mailbox(how).next({ waitMs: 0 })).toMatchObject({ deliveryCount: 1 });
+  });
+
+  test('closing an iterator ends its wait', async () => {
+    const iterator = storage.mailbox('iterator', { claimMs: 3_600_000 }).deliveries();
+    const waiting = iterator.next();
+    await iterator.return();
+    expect(await waiting).toEqual({ done: true, value: undefined });
+    await sender.send('iterator', 'a');
+    expect(await storage.mailbox('iterator').next()).toMatchObject({ deliveryCount: 1 });
+  });
+
+  test('a receive that is aborted at once counts no delivery', async () => {
+    await sender.send('hasty', 'a');
+    const other = await connect();
+    const stop = new AbortController();
+    const call = other.mailbox('hasty', { claimMs: 3_600_000 }).next({ signal: stop.signal });
+    stop.abort('stop');
+    await expect(call).rejects.toBe('stop');
+    await other.close();
+    expect(await storage.mailbox('hasty').next({ waitMs: 0 })).toMatchObject({ deliveryCount: 1 });
+  });
+
+  test('an envelope arrives, and survives relaying and forwarding', async () => {
+    const fixed = { destination: 'hop3', hopLimit: 9, replyTo: 'replies', correlationId: 'c1', orderingKey: 'k' };
+    const { id } = await sender.send('hop1', 'a', {
+      ...fixed,
+      headers: { kept: '1', replaced: '1' },
+      ttlMs: 3_600_000,
+    });
+    const first = await storage.mailbox('hop1').next();
+    const envelope = { ...fixed, origin: 'sender', expiresAt: first.envelope.expiresAt };
+    expect(first.envelope).toEqual({ ...envelope, hops: 0, headers: { kept: '1', replaced: '1' } });
+    expect(envelope.expiresAt.getTime()).toBeGreaterThan(first.message.arrivedAt.getTime());
+
+    expect(await first.relay('hop2', { headers: { replaced: '2' } })).toMatchObject({ id, duplicate: false });
+    const second = await storage.mailbox('hop2').next();
+    expect([second.message.id, second.message.from, textOf(second)]).toEqual([id, 'hop1', 'a']);
+
+    expect((await second.forward('hop3', 'b')).id).not.toBe(id);
+    const third = await storage.mailbox('hop3').next();
+    expect(textOf(third)).toBe('b');
+    expect(third.envelope).toEqual({ ...envelope, hops: 2, headers: { kept: '1', replaced: '2' } });
+    await third.ack();
+  });
+
+  test('a plain message stays plain when it is forwarded', async () => {
+    await sender.send('plain', 'a');
+    await (await storage.mailbox('plain').next()).forward('plain', 'b');
+    expect((await storage.mailbox('plain').next()).envelope).toEqual({ headers: {}, hops: 0 });
+  });
+
+  test('a message in a loop becomes a dead letter, with its envelope', async () => {
+    const inbox = storage.mailbox('loop');
+    await sender.send('loop', 'a', { hopLimit: 2 });
+    for (let delivery; (delivery = await inbox.next({ waitMs: 0 }));) await delivery.relay('loop');
+    expect(await take(inbox.deadLetters())).toMatchObject([{ envelope: { hopLimit: 2, origin: 'sender' } }]);
+  });
+
+  test('content that is too large to be read is passed on', async () => {
+    const home = scratch();
+    onTestFinished(home.remove);
+    const file = join(home.path, 'large');
+    writeFileSync(file, Buffer.alloc((1 << 20) + 1, 'x'));
+    const command = (...words) =>
+      run(binary, ['message', ...words, '--endpoints', cluster.options.addresses[0]], { maxBuffer: 2 << 20 });
+    await command('store', '--id=large', '--from=sender', '--to=large1', `--file=${file}`);
+    await (await storage.mailbox('large1').next()).relay('large2');
+    const second = await storage.mailbox('large2').next();
+    await second.forward('large3', second.message.content);
+    expect((await storage.mailbox('large3').next()).message).toMatchObject({ id: 'large', from: 'large2' });
+    expect((await command('get', 'large')).stdout.length).toBeGreaterThan(1 << 20);
+  });
+
+  test('delays, ordering keys and expiry are counted', async () => {
+    const inbox = storage.mailbox('keys');
+    await sender.sendMany([
+      { to: 'keys', content: 'late', delayMs: 3_600_000 },
+      { to: 'keys', content: 'first', orderingKey: 'k' },
+      { to: 'keys', content: 'second', orderingKey: 'k' },
+    ]);
+    const batch = await inbox.receive(10);
+    expect(batch.map(textOf)).toEqual(['first']);
+    expect(await inbox.status()).toMatchObject({ claimed: 1, delayed: 2, blocked: 1 });
+    await inbox.ack(batch);
+    expect(textOf(await inbox.next())).toBe('second');
+
+    await sender.send('keys', 'stale', { ttlMs: 1, delayMs: 2 });
+    await until('the expiry', async () => {
+      expect(await inbox.next({ waitMs: 0 })).toBeUndefined();
+      return (await inbox.status()).discarded.expired === 1;
+    });
+  });
+
+  test('a publication reaches each subscriber once, unless that is full', async () => {
+    const [all, paid] = [storage.mailbox('all'), storage.mailbox('paid')];
+    await Promise.all([all.subscribe('orders.>'), all.subscribe('orders.eu.*')]);
+    await paid.subscribe('orders.*.paid', { maxPending: 1 });
+    expect(await take(paid.subscriptions())).toEqual([{ mailbox: 'paid', subject: 'orders.*.paid', maxPending: 1 }]);
+    expect(await take(storage.mailboxes().subscriptions())).toHaveLength(3);
+
+    const publish = (content, options) => sender.publish('orders.eu.paid', content, options);
+    expect(await publish('a', { dedupKey: 'k', replyTo: 'r' })).toMatchObject({ subscribers: 2, missed: 0 });
+    expect(await publish('a', { dedupKey: 'k' })).toMatchObject({ duplicate: true });
+    expect(await publish('b')).toMatchObject({ subscribers: 1, missed: 1 });
+    expect((await paid.status()).discarded).toEqual({ dropped: 0, expired: 0, missed: 1 });
+    expect((await paid.next()).envelope).toMatchObject({ subject: 'orders.eu.paid', replyTo: 'r' });
+    expect((await all.receive(10)).map(textOf)).toEqual(['a', 'b']);
+
+    await paid.unsubscribe('orders.*.paid');
+    expect(await publish('c')).toMatchObject({ subscribers: 1, missed: 0 });
+    await expect(paid.unsubscribe('orders.*.paid')).rejects.toMatchObject({ details: { kind: 'subscription' } });
+  });
+
+  test('a subscription ends with its lease', async () => {
+    const lease = await storage.lease(600_000);
+    const inbox = storage.mailbox('leased');
+    await inbox.subscribe('leased', { lease });
+    expect(await take(inbox.subscriptions())).toEqual([{ mailbox: 'leased', subject: 'leased', lease: lease.id }]);
+    await lease.release();
+    expect((await sender.publish('leased', 'a')).subscribers).toBe(0);
+  });
+
+  test('an acknowledgement sends, relays and publishes at one revision', async () => {
+    const [inbox, next] = [storage.mailbox('step'), storage.mailbox('next-step')];
+    await next.subscribe('steps');
+    await sender.sendMany(to('step', ['done', 'relayed']));
+    const batch = await inbox.receive(2);
+    const result = await inbox.ack(batch, {
+      send: to('next-step', ['sent']),
+      relay: [{ delivery: batch[1], to: 'next-step' }],
+      publish: [{ subject: 'steps', content: 'published' }],
+    });
+    const { revision } = result;
+    expect(result).toMatchObject({
+      sent: [{ revision }],
+      relayed: [{ revision, id: batch[1].message.id }],
+      published: [{ revision, subscribers: 1 }],
+    });
+    expect((await next.receive(10)).map(textOf)).toEqual(['sent', 'relayed', 'published']);
+    expect((await inbox.status()).depth).toBe(0);
+  });
+
+  test('a publication in a transaction takes effect with it, or not at all', async () => {
+    const inbox = storage.mailbox('outbox');
+    await inbox.subscribe('saved');
+    const save = (content, more) =>
+      storage.transactions.run(async (scope) => {
+        await storage.namespace('orders', scope).set('last', content);
+        await sender.publish('saved', content, scope);
+        await more(scope);
+      });
+    await save('committed', async () => expect((await inbox.status()).depth).toBe(0));
+    const ignoreFailure = (scope) => sender.publish('saved', 7, scope).catch(() => undefined);
+    await expect(save('rolled back', ignoreFailure)).rejects.toMatchObject({ name: 'Refused' });
+    expect((await inbox.receive(10)).map(textOf)).toEqual(['committed']);
+    expect(await storage.namespace('orders').get('last')).toBe('committed');
+  });
+
+  test('a mailbox is purged', async () => {
+    const inbox = storage.mailbox('purged');
+    await sender.sendMany(to('purged', ['dead', 'claimed', 'ready']));
+    await (await inbox.receive(2))[0].reject('bad');
+    expect(await inbox.purge({ deadLettersOnly: true })).toBe(1);
+    expect(await inbox.status()).toMatchObject({ depth: 2, deadLetters: 0 });
+    expect([await inbox.purge(), await inbox.purge()]).toEqual([2, 0]);
   });
 
   test('messages are watched by receiver and by sender', async () => {
@@ -137,6 +305,16 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     ['dedupkey', () => sender.send('a', 'b', { dedupkey: 'k' })],
     ['messages', () => sender.sendMany({})],
     ['messages[0].content', () => sender.sendMany([{ to: 'a' }])],
+    ['headers.n', () => sender.send('a', 'b', { headers: { n: 1 } })],
+    ['hopLimit', () => sender.send('a', 'b', { hopLimit: 0 })],
+    ['messages[0].ttlMs', () => sender.sendMany([{ to: 'a', content: 'b', ttlMs: 0 }])],
+    ['subject', () => sender.publish('', 'a')],
+    ['subject', () => sender.subscribe('a.>.b')],
+    ['publish[0].subject', () => sender.ack([], { publish: [{ content: 'a' }] })],
+    ['relay[0].delivery', () => sender.ack([], { relay: [{ to: 'a', delivery: 'an id' }] })],
+    ['deadletters', () => sender.purge({ deadletters: true })],
+    ['prefetch', () => sender.consumer({ prefetch: 1_001 })],
+    ['delivery', () => sender.consumer().ack('an id')],
     ['maxMessages', () => sender.receive(0)],
     ['waitMs', () => sender.next({ waitMs: -1 })],
     ['signal', () => take(sender.deliveries({ signal: true }))],

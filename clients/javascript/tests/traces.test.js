@@ -43,3 +43,32 @@ test.for([
   await storage.close();
   await expect(open({ ...options, traceparent: 'text' })).rejects.toThrow('must be a function, not a string');
 });
+
+test.for([
+  ['Node.js', native, 'c3'],
+  ['a browser', browser, 'd4'],
+])('in %s the calls of a delivery belong to the trace of its message', async ([, { open }, byte]) => {
+  const span = new AsyncLocalStorage();
+  const storage = await open({ ...cluster.options, traceparent: () => span.getStore() });
+  const inbox = storage.mailbox(byte);
+  const [trace, ownTrace] = [byte.repeat(16), `${byte}00`.repeat(8)];
+  const within = (id, work) => span.run(`00-${id}-${'1'.repeat(16)}-01`, work);
+  const reply = async () => (await inbox.next()).ack({ send: [{ to: byte, content: 'reply' }] });
+  const traceOfNext = async () => {
+    const delivery = await inbox.next();
+    await delivery.nack();
+    return delivery.envelope.headers.traceparent?.split('-')[1];
+  };
+
+  await within(trace, () => inbox.send(byte, 'request'));
+  await reply();
+  expect(await traceOfNext()).toBe(trace);
+  await within(ownTrace, reply);
+  expect(await traceOfNext()).toBe(ownTrace);
+
+  await inbox.purge();
+  await inbox.send(byte, 'request', { headers: { traceparent: 'no\nheader' } });
+  await reply();
+  expect(await traceOfNext()).toBeUndefined();
+  await storage.close();
+});

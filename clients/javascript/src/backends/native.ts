@@ -13,6 +13,7 @@ import {
   type WatchResponse,
 } from '../generated/meshstore/v1/watch_pb.js';
 import type { ClusterOptions, Options } from '../options.js';
+import { currentTrace, type Tracing } from '../trace.js';
 import { addon, type NativeCallControl, type NativeStore, type Refusal } from './addon.js';
 
 export async function openNative(options: Options): Promise<Backend> {
@@ -30,8 +31,7 @@ class NativeBackend implements Backend {
   readonly abilities: Abilities;
   readonly pageLimit = PAGE_LIMIT;
   readonly #store: NativeStore;
-  readonly #traceparent: ClusterOptions['traceparent'];
-  readonly #tracestate: ClusterOptions['tracestate'];
+  readonly #tracing: Tracing;
 
   constructor(options: Options, store: NativeStore) {
     const isCluster = options.backend === 'cluster';
@@ -47,8 +47,7 @@ class NativeBackend implements Backend {
       durable: options.backend !== 'memory',
     };
     this.#store = store;
-    this.#traceparent = isCluster ? options.traceparent : undefined;
-    this.#tracestate = isCluster ? options.tracestate : undefined;
+    this.#tracing = isCluster ? { traceparent: options.traceparent, tracestate: options.tracestate } : {};
   }
 
   async call<I extends DescMessage, O extends DescMessage>(
@@ -59,12 +58,13 @@ class NativeBackend implements Backend {
   ): Promise<MessageShape<O>> {
     const path = `/${method.parent.typeName}/${method.name}`;
     const encoded = toBinary(method.input, request);
+    const { traceparent, tracestate } = currentTrace(this.#tracing, control?.trace);
     const answer = await this.#store.call(
       path,
       encoded,
       transactionId,
-      this.#traceparent?.(),
-      this.#tracestate?.(),
+      traceparent,
+      tracestate,
       nativeControl(control),
     );
     return fromBinary(method.output, unwrap(answer));

@@ -29,6 +29,7 @@ import {
 import { FenceSchema } from '../../generated/meshstore/v1/common_pb.js';
 import { call as callOptions, CallOptions_Permission as Permission } from '../../generated/meshstore/v1/options_pb.js';
 import type { ClusterOptions } from '../../options.js';
+import { currentTrace } from '../../trace.js';
 import { backoffMs, onAbort, sleep } from '../../waiting.js';
 import { Patience } from './patience.js';
 import { checkCredentials, TokenSource } from './token.js';
@@ -89,9 +90,8 @@ export class Nodes {
     return new TokenSource(this.#options);
   }
 
-  headers(transactionId?: string): Record<string, string> {
-    const traceparent = this.#options.traceparent?.();
-    const tracestate = traceparent && this.#options.tracestate?.();
+  headers({ transactionId, trace }: Partial<Call> = {}): Record<string, string> {
+    const { traceparent, tracestate } = currentTrace(this.#options, trace);
     return {
       ...(transactionId && { 'meshstore-transaction': transactionId }),
       ...(traceparent && { traceparent }),
@@ -109,7 +109,7 @@ export class Nodes {
     request: () => MessageInitShape<I>,
     call: Call,
   ): Promise<MessageShape<O>> {
-    const headers = this.headers(call.transactionId);
+    const headers = this.headers(call);
     const { leader, needs, waits } = getOption(method, callOptions);
     // Nodes refuse a fence on all other calls.
     if (call.fence && leader && needs >= Permission.WRITE) {

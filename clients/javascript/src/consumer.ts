@@ -1,0 +1,197 @@
+// A consumer that claims messages in batches, and hands them out one at a time.
+//
+// One call acknowledges the last batch and claims the next. A batch has a deadline: then its acknowledgements are sent, and the
+// messages that the handler has not reached are released. So a slow handler keeps nothing from other consumers.
+
+import { invalid, refused } from './errors.js';
+import type { ConsumeResponse, Delivery as DeliveryMessage } from './generated/meshstore/v1/mailbox_pb.js';
+import { members, nonNegative, signal } from './input.js';
+import type { Delivery, ReceiveOptions } from './mailbox.js';
+import { BATCH_LIMIT, closable, longPoll, type Claim, type Receiver } from './receiver.js';
+import { abortable, onAbort, throwIfAborted, type Signals } from './waiting.js';
+
+/** The time for a whole batch, unless half its claim time is less. */
+const BATCH_MS = 250;
+
+export interface PrefetchOptions {
+  /** The most messages that are claimed at once, 1 to 1,000. Default: 64. */
+  prefetch?: number;
+}
+
+/** A prefetching consumer, for a handler that takes one message at a time. Leaving its `for await` closes it. */
+export class Consumer implements AsyncIterable<Delivery> {
+  readonly #receiver: Receiver;
+  readonly #prefetch: number;
+  readonly #deliveryOf: (fields: DeliveryMessage) => Delivery;
+  readonly #closing = new AbortController();
+  readonly #handedOut = new WeakSet<Delivery>();
+  /** They stay here until a node has confirmed them, so that a call that fails loses none. Sending one twice is harmless. */
+  readonly #acknowledgements = new Set<Claim>();
+  #buffer: Delivery[] = [];
+  /** How many messages the next call asks for. */
+  #window = 1;
+  /** How many messages the current batch had; 0 once the window is adjusted to it. */
+  #batchSize = 0;
+  /** The deadline of the current batch, relative to `performance.now()`. */
+  #dueAt = 0;
+  #timer: ReturnType<typeof setTimeout> | undefined;
+  #releasing = Promise.resolve();
+  #isReceiving = false;
+  #lost = 0;
+
+  /** @internal */
+  constructor(receiver: Receiver, prefetch: number, deliveryOf: (fields: DeliveryMessage) => Delivery) {
+    this.#receiver = receiver;
+    this.#prefetch = prefetch;
+    this.#deliveryOf = deliveryOf;
+    const { connection } = receiver;
+    const stopListening = onAbort([connection.closing], () => connection.inBackground(this.#settle()));
+    onAbort([this.#closing.signal], stopListening);
+  }
+
+  /** How many acknowledgements came after their claims were lost. Those messages are delivered again. */
+  get lost(): number {
+    return this.#lost;
+  }
+
+  /** The next message; `undefined` if none comes within `waitMs`. Throws `Refused` if the consumer is closed or already waiting. */
+  async next(options: ReceiveOptions = {}): Promise<Delivery | undefined> {
+    const { waitMs = Infinity, signal: stop } = members(options, { waitMs: nonNegative, signal });
+    return this.#next(waitMs, stop ? [stop] : []);
+  }
+
+  /** One message after the other. The loop ends without an error with the signal, or when consumer or store are closed. */
+  deliveries(options: { signal?: AbortSignal } = {}): AsyncGenerator<Delivery, void> {
+    return closable((closed) => this.#loop(options, closed));
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<Delivery, void> {
+    return this.deliveries();
+  }
+
+  /** Acknowledges a message with the next call, within 250 ms. If the process dies before that, it is delivered again. */
+  ack(delivery: Delivery): void {
+    if (!this.#handedOut.has(delivery)) throw invalid('delivery', 'must be one that this consumer has returned');
+    const { connection } = this.#receiver;
+    connection.checkOpen();
+    this.#acknowledgements.add(delivery.claim);
+    // The handler was still running when the consumer was closed, and no further call will come.
+    if (this.#closing.signal.aborted) connection.inBackground(this.#settle());
+    else this.#settleWhenDue();
+  }
+
+  /** Ends a wait, sends the acknowledgements, and releases the prefetched messages. If it throws, it can be called again. */
+  async close(): Promise<void> {
+    this.#closing.abort(refused('the consumer is closed; make another with `consumer`'));
+    const { connection } = this.#receiver;
+    if (!connection.isClosed) await connection.track(this.#settle());
+  }
+
+  async *#loop(options: unknown, closed: AbortSignal): AsyncGenerator<Delivery, void> {
+    const { signal: stop } = members(options, { signal });
+    const signals = stop ? [stop, closed] : [closed];
+    try {
+      for (;;) {
+        const delivery = await this.#next(Infinity, signals);
+        if (delivery) yield delivery;
+      }
+    } catch (error) {
+      const ends = [...signals, this.#closing.signal, this.#receiver.connection.closing];
+      if (!ends.some(({ aborted }) => aborted)) throw error;
+    } finally {
+      await this.close();
+    }
+  }
+
+  async #next(waitMs: number, callerSignals: Signals): Promise<Delivery | undefined> {
+    const signals = [...callerSignals, this.#closing.signal];
+    throwIfAborted(signals);
+    if (this.#isReceiving) throw refused('the consumer is already waiting; make one for each concurrent handler');
+    // A handler that never yields to the event loop keeps the timer from firing.
+    if (this.#isOverdue) this.#releaseBuffer();
+    if (this.#buffer.length === 0) await this.#fill(waitMs, signals);
+    const delivery = this.#buffer.shift();
+    if (delivery) this.#handedOut.add(delivery);
+    return delivery;
+  }
+
+  get #isOverdue(): boolean {
+    return performance.now() >= this.#dueAt;
+  }
+
+  async #fill(waitMs: number, signals: Signals): Promise<void> {
+    this.#adjustWindow();
+    this.#isReceiving = true;
+    try {
+      // Otherwise later messages would pass the released ones.
+      await abortable(signals, () => this.#releasing);
+      const batch = await longPoll(waitMs, (pollMs) => this.#consume(pollMs, signals));
+      this.#buffer = batch.map(this.#deliveryOf);
+      this.#batchSize = batch.length;
+      this.#dueAt = performance.now() + Math.min(BATCH_MS, (this.#buffer[0]?.claimMs ?? 0) / 2);
+    } finally {
+      this.#isReceiving = false;
+      this.#settleWhenDue();
+    }
+  }
+
+  #adjustWindow(): void {
+    if (this.#batchSize === 0) return;
+    if (this.#isOverdue) this.#window = Math.ceil(this.#window / 2);
+    else if (this.#batchSize === this.#window) this.#window = Math.min(2 * this.#window, this.#prefetch);
+    this.#batchSize = 0;
+  }
+
+  async #consume(waitMs: number, signals: Signals): Promise<DeliveryMessage[]> {
+    const claims = this.#unconfirmed();
+    if (claims.length === this.#acknowledgements.size) this.#stopTimer();
+    const response = await this.#receiver.consume(claims, { maxMessages: this.#window, waitMs, signals });
+    this.#confirm(claims, response);
+    return response.deliveries;
+  }
+
+  #settleWhenDue(): void {
+    const { connection } = this.#receiver;
+    if (connection.isClosed || (this.#buffer.length === 0 && this.#acknowledgements.size === 0)) return;
+    const leftMs = Math.max(0, this.#dueAt - performance.now());
+    this.#timer ??= setTimeout(() => connection.inBackground(this.#settle()), leftMs);
+  }
+
+  #stopTimer(): void {
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+  }
+
+  /** Ends the batch: releases what is left of it, and sends all acknowledgements. */
+  async #settle(): Promise<void> {
+    this.#stopTimer();
+    this.#dueAt = 0;
+    this.#releaseBuffer();
+    try {
+      while (this.#acknowledgements.size > 0) {
+        const claims = this.#unconfirmed();
+        this.#confirm(claims, await this.#receiver.acknowledge(claims));
+      }
+    } finally {
+      await this.#releasing;
+    }
+  }
+
+  #releaseBuffer(): void {
+    const claims = this.#buffer.splice(0).map(({ claim }) => claim);
+    // Claims that cannot be released run out, so there is nothing to do about the error.
+    if (claims.length > 0) this.#releasing = this.#receiver.release({ claims }).catch(() => undefined);
+  }
+
+  #unconfirmed(): Claim[] {
+    return [...this.#acknowledgements].slice(0, BATCH_LIMIT);
+  }
+
+  #confirm(claims: Claim[], { lost }: ConsumeResponse): void {
+    const lostIds = new Set(lost);
+    for (const claim of claims) {
+      // Only the first response counts, if two calls have carried the same claim.
+      if (this.#acknowledgements.delete(claim) && lostIds.delete(claim.id)) this.#lost += 1;
+    }
+  }
+}

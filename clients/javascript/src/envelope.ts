@@ -1,0 +1,96 @@
+// The envelope of a message: the options that set it, and how it is read.
+
+import type { MessageInitShape } from '@bufbuild/protobuf';
+
+import type { Envelope as EnvelopeMessage, MailSchema } from './generated/meshstore/v1/mailbox_pb.js';
+import { between, nonEmptyText, nonNegative, object, positive, text, type Check, type Checked } from './input.js';
+import { date } from './results.js';
+
+/** What a message carries besides its content. It stays with the message when that is forwarded. */
+export interface Envelope {
+  /** If the sender was in a span, they include its W3C trace context, for OpenTelemetry's `propagation.extract`. */
+  headers: Record<string, string>;
+  /** How often the message was forwarded. */
+  hops: number;
+  /** The first sender. */
+  origin?: string;
+  /** The final receiver. */
+  destination?: string;
+  hopLimit?: number;
+  expiresAt?: Date;
+  replyTo?: string;
+  correlationId?: string;
+  orderingKey?: string;
+  /** Only of a publication. */
+  subject?: string;
+}
+
+/** What can be set at every hop. */
+export interface HopOptions {
+  /** Up to 64, with 8 KiB in total. On forwarding they replace those with the same names. */
+  headers?: Readonly<Record<string, string>>;
+  /** The message is not delivered for so long. */
+  delayMs?: number;
+}
+
+/** What the first sender can set. */
+export interface EnvelopeOptions extends HopOptions {
+  /** Default: the sender, once the message has a `destination` or is forwarded. */
+  origin?: string;
+  /** The final receiver. The store does not route by it. */
+  destination?: string;
+  /** A message that is forwarded more often arrives as a dead letter. Default: 64 with a `destination`, otherwise none. */
+  hopLimit?: number;
+  /** The message expires so long after it is sent, wherever it is by then. */
+  ttlMs?: number;
+  /** The mailbox to which replies should go. */
+  replyTo?: string;
+  /** Relates a reply to its request. */
+  correlationId?: string;
+  /** Messages with the same key are delivered one at a time, in the order of their arrival. */
+  orderingKey?: string;
+}
+
+const headerMap: Check<Record<string, string>> = (given, argument) =>
+  Object.fromEntries(
+    Object.entries(object(given, argument)).map(([name, value]) => [
+      text(name, argument),
+      text(value, `${argument}.${name}`),
+    ]),
+  );
+
+export const HOP = { headers: headerMap, delayMs: nonNegative };
+export const ENVELOPE = {
+  ...HOP,
+  origin: nonEmptyText,
+  destination: nonEmptyText,
+  hopLimit: between(1, 2 ** 32 - 1),
+  ttlMs: positive,
+  replyTo: nonEmptyText,
+  correlationId: nonEmptyText,
+  orderingKey: nonEmptyText,
+};
+
+type EnvelopeFields = Pick<MessageInitShape<typeof MailSchema>, 'envelope' | 'delayMs' | 'ttlMs'>;
+
+/** The fields of a `Mail` that these options set. It has no members if they set nothing. */
+export function envelopeFields(options: Checked<typeof ENVELOPE> & { subject?: string }): EnvelopeFields {
+  const { delayMs = 0, ttlMs, headers = {}, ...others } = options;
+  const hasEnvelope = Object.keys(headers).length > 0 || Object.keys(others).length > 0;
+  return {
+    ...(hasEnvelope && { envelope: { headers, ...others } }),
+    ...(delayMs > 0 && { delayMs: BigInt(delayMs) }),
+    ...(ttlMs !== undefined && { ttlMs }),
+  };
+}
+
+export function envelopeOf(stored: EnvelopeMessage | undefined): Envelope {
+  if (!stored) return { headers: {}, hops: 0 };
+  const envelope: Envelope = { headers: { ...stored.headers }, hops: stored.hops };
+  for (const name of ['origin', 'destination', 'replyTo', 'correlationId', 'orderingKey', 'subject'] as const) {
+    if (stored[name]) envelope[name] = stored[name];
+  }
+  if (stored.hopLimit > 0) envelope.hopLimit = stored.hopLimit;
+  if (stored.expiresAtMs > 0n) envelope.expiresAt = date(stored.expiresAtMs);
+  return envelope;
+}

@@ -1,0 +1,132 @@
+// Outgoing mail: messages and publications, the call that sends them, and what became of them.
+
+import type { MessageInitShape } from '@bufbuild/protobuf';
+
+import { ENVELOPE, envelopeFields, HOP, type EnvelopeOptions, type HopOptions } from './envelope.js';
+import { Mailbox as Service, type MailReceipt, type MailSchema } from './generated/meshstore/v1/mailbox_pb.js';
+import { bytes, members, nonEmptyText, required, text, type Checked } from './input.js';
+import type { Claim } from './receiver.js';
+import type { Scope } from './scope.js';
+
+const { method } = Service;
+
+export interface SendOptions extends EnvelopeOptions {
+  /** If this sender has used the key for this receiver within the mailbox's `dedupWindowMs`, the message is dropped. */
+  dedupKey?: string;
+  /** Replaces the message with this id. Without it the store chooses one. */
+  id?: string;
+}
+
+export interface OutgoingMessage extends SendOptions {
+  to: string;
+  /** Up to 1 MiB. A string is sent in UTF-8. */
+  content: Uint8Array | string;
+}
+
+export interface ForwardOptions extends HopOptions, Pick<SendOptions, 'dedupKey' | 'id'> {}
+
+export interface PublishOptions extends EnvelopeOptions {
+  /** If this sender has used the key for this subject within the default `dedupWindowMs`, the publication is dropped. */
+  dedupKey?: string;
+}
+
+export interface Publication extends PublishOptions {
+  /** Tokens separated by dots, such as `orders.eu.paid`. */
+  subject: string;
+  /** Up to 1 MiB. A string is sent in UTF-8. */
+  content: Uint8Array | string;
+}
+
+/** What became of an outgoing message. */
+export interface Sent {
+  /** Of a duplicate, the id of the first message. */
+  id: string;
+  duplicate: boolean;
+  revision: bigint;
+}
+
+/** What became of a publication. The ids of its copies begin with `id`. */
+export interface Published extends Sent {
+  /** How many subscribers got it. */
+  subscribers: number;
+  /** How many subscribers missed it, because their mailboxes were full. */
+  missed: number;
+}
+
+export type Mail = MessageInitShape<typeof MailSchema>;
+
+/** Acknowledgements and mail that take effect together. */
+interface MailTransaction {
+  mailbox?: string;
+  claims?: Claim[];
+  mail: Mail[];
+}
+
+/** What became of a `Mail`. Only Commit reports subscribers. */
+type Receipt = Pick<MailReceipt, 'id' | 'duplicate'> & Partial<Pick<MailReceipt, 'subscribers' | 'missed'>>;
+
+export const FORWARD = { ...HOP, dedupKey: text, id: text };
+export const SEND = { ...ENVELOPE, dedupKey: text, id: text };
+export const PUBLISH = { ...ENVELOPE, dedupKey: text };
+
+/** Plain messages go by Send or Ack, which older nodes know too. */
+export async function commit(
+  transaction: MailTransaction,
+  scope: Scope,
+): Promise<{ revision: bigint; receipts: Receipt[] }> {
+  const { mailbox, claims, mail } = transaction;
+  if (!mail.every(isPlain)) return scope.call(method.commit, transaction);
+  const messages = mail.map(({ message, dedupKey }) => ({ message, dedupKey }));
+  const { revision, sent } = claims
+    ? await scope.call(method.ack, { mailbox, claims, send: messages })
+    : await scope.call(method.send, { messages });
+  return { revision, receipts: sent };
+}
+
+function isPlain({ envelope, delayMs, ttlMs, forwards }: Mail): boolean {
+  return !envelope && !delayMs && !ttlMs && !forwards;
+}
+
+export async function sendMail(mail: Mail[], scope: Scope): Promise<Sent[]> {
+  const { receipts, revision } = await commit({ mail }, scope);
+  return receipts.map((receipt) => sentOf(receipt, revision, scope));
+}
+
+export function mailOf(from: string, to: string, content: Uint8Array | undefined, options: Checked<typeof SEND>): Mail {
+  const { id, dedupKey, ...envelope } = options;
+  return { message: { id, from, to, content }, dedupKey, ...envelopeFields(envelope) };
+}
+
+export function publicationOf(
+  from: string,
+  subject: string,
+  content: Uint8Array,
+  options: Checked<typeof PUBLISH>,
+): Mail {
+  const { dedupKey, ...envelope } = options;
+  return { message: { from, content }, dedupKey, ...envelopeFields({ ...envelope, subject }) };
+}
+
+/** Checks an `OutgoingMessage`. */
+export function outgoingMail(from: string, given: unknown, item: string): Mail {
+  const { to, content, ...options } = members(given, { ...SEND, to: nonEmptyText, content: bytes }, item);
+  return mailOf(from, required(to, `${item}.to`), required(content, `${item}.content`), options);
+}
+
+/** Checks a `Publication`. */
+export function publishedMail(from: string, given: unknown, item: string): Mail {
+  const { subject, content, ...options } = members(given, { ...PUBLISH, subject: nonEmptyText, content: bytes }, item);
+  return publicationOf(from, required(subject, `${item}.subject`), required(content, `${item}.content`), options);
+}
+
+export function sentOf({ id, duplicate }: Receipt, revision: bigint, scope: Scope): Sent {
+  return scope.result({ id, duplicate, revision });
+}
+
+export function publishedOf(
+  { id, duplicate, subscribers = 0, missed = 0 }: Receipt,
+  revision: bigint,
+  scope: Scope,
+): Published {
+  return scope.result({ id, duplicate, revision, subscribers, missed });
+}

@@ -1,0 +1,140 @@
+// The calls that claim messages, and how they end without stranding any.
+//
+// Each call has a random id, which its retries share. If the caller stops waiting, or the outcome is unknown, Release with that id
+// ends the call on the node, and gives back what it has claimed.
+
+import { create } from '@bufbuild/protobuf';
+
+import type { Connection } from './backend.js';
+import { DeadlineExceeded, OutcomeUnknown } from './errors.js';
+import {
+  Mailbox as Service,
+  type ConsumeResponse,
+  type Delivery as DeliveryMessage,
+} from './generated/meshstore/v1/mailbox_pb.js';
+import type { Scope } from './scope.js';
+import type { Signals } from './waiting.js';
+
+const { method } = Service;
+
+/** The most messages or claims in one call. */
+export const BATCH_LIMIT = 1_000;
+
+/** The longest time that one request waits. It is below the timeout of a first attempt with the default deadline. */
+const POLL_MS = 1_500;
+
+export interface Claim {
+  id: string;
+  token: bigint;
+}
+
+/** How long the claims of a receiver last. */
+export interface ClaimTerms {
+  claimMs?: bigint;
+  lease?: bigint;
+}
+
+/** One request for messages. */
+export interface Poll {
+  maxMessages: number;
+  waitMs: number;
+  signals: Signals;
+}
+
+/** Claims the messages of one mailbox. */
+export class Receiver {
+  readonly connection: Connection;
+  readonly terms: ClaimTerms;
+  readonly #scope: Scope;
+  readonly #mailbox: string;
+
+  constructor(scope: Scope, mailbox: string, terms: ClaimTerms) {
+    this.connection = scope.connection;
+    this.terms = terms;
+    this.#scope = scope;
+    this.#mailbox = mailbox;
+  }
+
+  async receive(poll: Poll): Promise<DeliveryMessage[]> {
+    return (await this.#claim(poll, (request) => this.#scope.call(method.receive, request))).deliveries;
+  }
+
+  /** Acknowledges, and then receives. */
+  consume(acknowledge: Claim[], poll: Poll): Promise<ConsumeResponse> {
+    return this.#claim(poll, (request) => this.#scope.call(method.consume, { ...request, acknowledge }));
+  }
+
+  /** Only acknowledges. It also works while the store is closing. */
+  acknowledge(claims: Claim[]): Promise<ConsumeResponse> {
+    const request = create(method.consume.input, { mailbox: this.#mailbox, acknowledge: claims });
+    return this.connection.backend.call(method.consume, request, undefined, { fence: this.#scope.settings.fence });
+  }
+
+  /** Gives messages back without counting their delivery. It also works while the store is closing. */
+  async release(what: { claims: Claim[] } | { requestId: bigint }): Promise<void> {
+    const request = create(method.release.input, { mailbox: this.#mailbox, ...what });
+    await this.connection.backend.call(method.release, request);
+  }
+
+  async #claim<Response extends { deliveries: DeliveryMessage[] }>(
+    { maxMessages, waitMs, signals }: Poll,
+    call: (request: object) => Promise<Response>,
+  ): Promise<Response> {
+    const requestId = randomId();
+    const request = { mailbox: this.#mailbox, maxMessages, waitMs: BigInt(waitMs), ...this.terms, requestId };
+    const cancel = (): void => this.connection.inBackground(this.release({ requestId }));
+    try {
+      return await this.connection.interruptible(() => call(request), {
+        signals: [...this.#scope.signals, ...signals],
+        cancel,
+        undo: ({ deliveries }) => this.#giveBack(deliveries),
+      });
+    } catch (error) {
+      if (error instanceof DeadlineExceeded || error instanceof OutcomeUnknown) cancel();
+      throw error;
+    }
+  }
+
+  /** For a response that came after all: the cancellation has overtaken its request, or the node is too old to know Release. */
+  async #giveBack(deliveries: DeliveryMessage[]): Promise<void> {
+    if (deliveries.length === 0) return;
+    const claims = deliveries.map(({ message, token }) => ({ id: message?.id ?? '', token }));
+    try {
+      await this.release({ claims });
+    } catch {
+      const request = { mailbox: this.#mailbox, claims, reason: 'the consumer had stopped waiting' };
+      await this.connection.backend.call(method.nack, create(method.nack.input, request));
+    }
+  }
+}
+
+/** Repeats `poll`, with the time that it may wait, until it returns something or `waitMs` is over. */
+export async function longPoll<T>(waitMs: number, poll: (waitMs: number) => Promise<T[]>): Promise<T[]> {
+  const endAt = performance.now() + waitMs;
+  let leftMs = waitMs;
+  for (;;) {
+    const items = await poll(Math.min(leftMs, POLL_MS));
+    leftMs = Math.round(endAt - performance.now());
+    if (items.length > 0 || leftMs <= 0) return items;
+  }
+}
+
+/**
+ * Starts a generator with a signal that is aborted when its caller closes it. By itself `return` would queue behind a pending
+ * `next`, which would then claim a message for nobody.
+ */
+export function closable<T>(start: (closed: AbortSignal) => AsyncGenerator<T, void>): AsyncGenerator<T, void> {
+  const closing = new AbortController();
+  const generator = start(closing.signal);
+  const finish = generator.return.bind(generator);
+  generator.return = (value) => {
+    closing.abort();
+    return finish(value);
+  };
+  return generator;
+}
+
+function randomId(): bigint {
+  const [id = 0n] = crypto.getRandomValues(new BigUint64Array(1));
+  return id;
+}

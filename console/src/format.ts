@@ -12,7 +12,8 @@ export function pluralize(number: Numeric, one: string, many = `${one}s`): strin
   return `${count(number)} ${Number(number) === 1 ? one : many}`;
 }
 
-function rounded(number: number): string {
+/** Whole, or with one decimal if it is below 10. */
+export function rounded(number: number): string {
   return number.toLocaleString('en', { maximumFractionDigits: Math.abs(number) < 10 ? 1 : 0 });
 }
 

@@ -10,6 +10,7 @@ afterAll(() => browser.close());
 
 const eventually = (ask) => expect.poll(ask, { timeout: Number(process.env.CONSOLE_PATIENCE_MS ?? 60_000) });
 const row = (page, text) => page.getByRole('row').filter({ hasText: text });
+const card = (page, name) => page.getByRole('region', { name, exact: true });
 const revisionOf = async (cluster) => (await call(cluster, 'Mailbox/Count', {})).header.revision;
 
 async function visit(cluster, place, options) {
@@ -54,7 +55,9 @@ test('counts, settings and dead letters are shown, and dead letters are sent bac
   await call(cluster, 'Mailbox/Send', { messages: [{ message: { from: 'nl1.nl', to: 'de1.de' } }] });
   const before = await revisionOf(cluster);
   const cells = () => row(page, 'onerror').getByRole('cell').allTextContents();
-  await eventually(cells).toEqual([mailbox, '7', '4', '2', '1', '▲ 3', expect.stringMatching(/^[\d.]+ (ms|s|min)$/)]);
+  const age = expect.stringMatching(/^[\d.]+ (ms|s|min)$/);
+  const rate = expect.stringMatching(/^[\d.]+$/);
+  await eventually(cells).toEqual([mailbox, '7', '4', '2', '1', '0', '▲ 3', age, '1', rate, '0', '0']);
   await page.getByText('In 2 mailboxes').waitFor();
   await picture(page, 'mailboxes');
   await expectSound(page);
@@ -82,12 +85,76 @@ test('counts, settings and dead letters are shown, and dead letters are sent bac
   expect(await page.title()).not.toBe('owned');
 });
 
-test('a read-only console shows dead letters, and no way to send them back', async () => {
+test('envelopes, subscriptions and what is blocked or missed are shown, and a mailbox is purged', async () => {
+  const cluster = await start();
+  const mailbox = HOSTILE;
+  const subject = 'orders.<img/src=x>';
+  const send = (...mail) => call(cluster, 'Mailbox/Commit', { mail });
+  const keyed = (envelope) => ({ message: { from: 'shop', to: mailbox }, envelope: { orderingKey: 'k', ...envelope } });
+  const envelope = { headers: { [HOSTILE]: HOSTILE }, destination: HOSTILE, replyTo: 'replies', correlationId: 'c-17' };
+  await send(keyed(envelope), keyed(), keyed(), keyed());
+  const [{ message, token }] = (await call(cluster, 'Mailbox/Receive', { mailbox })).deliveries;
+  await call(cluster, 'Mailbox/Nack', { mailbox, claims: [{ id: message.id, token }], deadLetter: true });
+  await call(cluster, 'Mailbox/Subscribe', { subscription: { mailbox, subject, maxPending: 1 } });
+  await send({ message: { from: 'shop' }, envelope: { subject } });
+
+  const page = await visit(cluster, '');
+  await eventually(() => card(page, 'All mailboxes').textContent()).toContain('Dropped0Expired0Missed1');
+  await row(page, subject).getByRole('link', { name: mailbox }).click();
+  await eventually(() => card(page, 'Messages').textContent()).toContain('Depth3Ready1Claimed0Delayed2Blocked2');
+  expect(await card(page, 'Discarded').textContent()).toContain('Missed1');
+  await eventually(() => row(page, subject).getByRole('cell').allTextContents()).toEqual([subject, 'durable', '1']);
+  const facts = () => page.locator('.mailbox-envelope dd').allTextContents();
+  await eventually(facts).toEqual(['shop', HOSTILE, '0 (limit 64)', 'replies', 'c-17', 'k', `${HOSTILE}: ${HOSTILE}`]);
+  await picture(page, 'mailbox-envelope');
+  await expectSound(page);
+
+  const dialog = page.getByRole('dialog');
+  await page.getByRole('button', { name: 'Delete all' }).click();
+  await dialog.getByRole('button', { name: 'Delete all' }).click();
+  await page.getByText('There are no dead letters').waitFor();
+  await page.getByRole('button', { name: 'Purge' }).click();
+  await dialog.waitFor();
+  await picture(page, 'mailbox-purge');
+  expect((await call(cluster, 'Mailbox/Show', { mailbox })).status.depth).toBe('3');
+  await dialog.getByRole('button', { name: 'Purge' }).click();
+  await eventually(() => card(page, 'Messages').textContent()).toContain('Depth0');
+});
+
+test('an empty mailbox with activity is listed once, in its place, and counts do not depend on activity', async () => {
+  const cluster = await start();
+  const names = Array.from({ length: 102 }, (_, index) => `box-${String(index).padStart(3, '0')}`);
+  const consumed = ['box-050', 'box-101'];
+  const messages = [...names, 'box-102'].map((to) => ({ message: { from: 'shop', to } }));
+  await call(cluster, 'Mailbox/Send', { messages });
+  for (const mailbox of consumed) {
+    const receive = async () => {
+      const [{ message, token }] = (await call(cluster, 'Mailbox/Receive', { mailbox })).deliveries;
+      return { mailbox, claims: [{ id: message.id, token }] };
+    };
+    for (let delivery = 0; delivery < 10; delivery += 1) await call(cluster, 'Mailbox/Nack', await receive());
+    await call(cluster, 'Mailbox/Ack', await receive());
+  }
+  const page = await visit(cluster, '');
+  const listed = () => page.locator('tbody td:first-child').allTextContents();
+  await eventually(listed).toEqual(names.slice(0, 101));
+  expect(Number(await row(page, 'box-050').getByRole('cell').last().textContent())).toBeGreaterThan(0);
+  await page.getByRole('button', { name: 'Next' }).click();
+  await eventually(listed).toEqual(['box-101', 'box-102']);
+
+  await page.route('**/ListActivity', (route) => route.abort());
+  await page.getByText('Consumers and rates are not available').waitFor();
+  const cells = await row(page, 'box-102').getByRole('cell').allTextContents();
+  expect([cells[1], ...cells.slice(-4)]).toEqual(['1', '–', '–', '–', '–']);
+});
+
+test('a read-only console shows dead letters and activity, and no way to change anything', async () => {
   const cluster = await start({ more: '[console]\nread_only = true' });
   await fill(cluster, 'de1.de');
   const page = await visit(cluster, '/de1.de');
   await row(page, 'm2').waitFor();
-  expect(await page.getByRole('button', { name: 'Send' }).count()).toBe(0);
+  await eventually(() => card(page, 'Activity').textContent()).toContain('Consumers1');
+  expect(await page.getByRole('button', { name: /Send|Delete|Purge/ }).count()).toBe(0);
   expect(page.errors).toEqual([]);
 });
 

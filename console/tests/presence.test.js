@@ -113,6 +113,39 @@ test('the map and a path follow engines that join, die, lose links and are drain
   expect(await page.locator('.gone').count()).toBe(0);
 });
 
+test('nodes with the same name in two meshes have their own mailbox, state, presence and paths', async () => {
+  const arrive = (mesh, node, stateJson) => call(cluster, 'Presence/Join', { mesh, node, stateJson, ttlMs: 3_600_000 });
+  for (const name of ['production', 'staging']) {
+    const routes = [{ source: 'gateway', target: `${name}-db`, cost: 1 }];
+    await apply(cluster, { mesh: { name, allow_join: 'OPEN' }, nodes: named(['gateway', `${name}-db`]), routes });
+  }
+  await arrive('production', 'gateway', '{"latitude": 52, "longitude": 5}');
+  await arrive('staging', 'staging-db');
+  const messages = ['gateway', 'staging/gateway', 'staging/gateway'].map((to) => ({ message: { from: 'shop', to } }));
+  await call(cluster, 'Mailbox/Send', { messages });
+
+  const page = await visit('production?node=gateway');
+  const hasLand = async () => (await page.locator('.mesh-land').count()) > 0;
+  await eventually(() => page.locator('.mesh-mailbox').textContent()).toContain('Depth1');
+  await eventually(hasLand).toBe(true);
+
+  await page.goto(`${cluster.consoles[0]}/#/mesh/staging?node=gateway`);
+  await eventually(() => page.locator('.mesh-mailbox').textContent()).toContain('Depth2');
+  await station(page, 'gateway').locator('.gone').waitFor();
+  expect(await hasLand()).toBe(false);
+  await arrive('staging', 'staging/gateway', '{"latitude": 48, "longitude": 2}');
+  await station(page, 'gateway').locator('.gone').waitFor({ state: 'detached' });
+  await page.reload();
+  await eventually(hasLand).toBe(true);
+  await picture(page, 'qualified-address');
+  await panel(page).getByRole('link', { name: 'Mailbox staging/gateway' }).click();
+  await page.getByRole('heading', { name: 'Mailbox staging/gateway', level: 1 }).waitFor();
+
+  await call(cluster, 'Presence/ReportLinks', { node: 'staging/gateway', links: [{ peer: 'staging-db', up: true }] });
+  await page.goto(`${cluster.consoles[0]}/#/mesh/staging?from=gateway&to=staging-db`);
+  await eventually(() => hops(page)).toEqual(['gateway', 'staging-db']);
+});
+
 /** A mesh of 20 regions with 30 nodes each: a tree in each region, and a ring of the regions with chords. */
 function largeMesh(name, hasCoordinates) {
   const sites = GEANT.nodes.filter((node) => !['ny1.ny', 'il1.il'].includes(node.name));

@@ -3,35 +3,43 @@
 import type { JSX } from 'preact';
 
 import { count, duration } from '../../format';
-import type { MailboxStatus } from '../../generated/meshstore/v1/mailbox_pb';
+import type { DiscardedMail, MailboxStatus } from '../../generated/meshstore/v1/mailbox_pb';
 
 /** Counts are polled, since claims and delays are no changes that a watch shows. */
 export const EVERY_MS = 2_000;
 
-type MessageCounts = Pick<MailboxStatus, 'ready' | 'claimed' | 'delayed' | 'deadLetters' | 'oldestAgeMs'>;
+type MessageCounts = Pick<MailboxStatus, 'ready' | 'claimed' | 'delayed' | 'deadLetters' | 'oldestAgeMs'> &
+  Partial<Pick<MailboxStatus, 'blocked'>>;
 
 /** The age of the oldest message that is ready or claimed. */
 export function ageOf({ oldestAgeMs }: MessageCounts): string {
   return oldestAgeMs > 0n ? duration(oldestAgeMs) : '–';
 }
 
-/** The counts by their titles. */
+/** The counts by their titles. Blocked messages are among the delayed ones, and the totals of all mailboxes lack their number. */
 export function figuresOf(counts: MessageCounts): Record<string, string> {
-  const { ready, claimed, delayed, deadLetters } = counts;
+  const { ready, claimed, delayed, blocked, deadLetters } = counts;
   return {
     Depth: count(ready + claimed + delayed),
     Ready: count(ready),
     Claimed: count(claimed),
     Delayed: count(delayed),
+    ...(blocked !== undefined && { Blocked: count(blocked) }),
     'Dead letters': count(deadLetters),
     Oldest: ageOf(counts),
   };
 }
 
-export function Counts({ counts }: { counts: MessageCounts }): JSX.Element {
+/** The counters of the messages that no consumer will get, by their titles. */
+export function discardedFiguresOf(discarded: DiscardedMail | undefined): Record<string, string> {
+  const { dropped = 0, expired = 0, missed = 0 } = discarded ?? {};
+  return { Dropped: count(dropped), Expired: count(expired), Missed: count(missed) };
+}
+
+export function Figures({ figures }: { figures: Record<string, string> }): JSX.Element {
   return (
     <dl class="mailbox-counts">
-      {Object.entries(figuresOf(counts)).map(([title, value]) => (
+      {Object.entries(figures).map(([title, value]) => (
         <div key={title}>
           <dt>{title}</dt>
           <dd>{value}</dd>

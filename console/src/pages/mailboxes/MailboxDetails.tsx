@@ -1,4 +1,4 @@
-// One mailbox: its counts, its settings, and its dead letters, which can be sent back.
+// One mailbox: its counts, activity, settings and subscriptions, and its dead letters, which can be sent back.
 
 import type { JSX } from 'preact';
 
@@ -19,7 +19,10 @@ import { useRead } from '../../shell/read';
 import { hrefOf } from '../../shell/route';
 import { BriefContent } from '../data/Content';
 import { messageItem } from '../data/sources';
-import { Counts, EVERY_MS } from './Counts';
+import { ActivityFailure, activityFiguresOf, useActivity } from './Activity';
+import { EVERY_MS, Figures, discardedFiguresOf, figuresOf } from './Counts';
+import { EnvelopeFacts } from './EnvelopeFacts';
+import { Subscriptions } from './Subscriptions';
 
 const PAGE_SIZE = 50;
 const DEFAULT_CLAIM_MS = 30_000;
@@ -39,18 +42,52 @@ export function MailboxDetails({ mailbox }: { mailbox: string }): JSX.Element {
       <Loaded read={read}>
         {({ status, settings }) => (
           <>
-            <div class="grid">
+            <div class="grid mailbox-cards">
               <section class="card" aria-label="Messages">
-                <h2>Messages</h2>
-                {status && <Counts counts={status} />}
+                <div class="row apart">
+                  <h2>Messages</h2>
+                  {status && status.depth + status.deadLetters > 0n && (
+                    <ChangeButton
+                      label="Purge"
+                      title={`Purge the mailbox ${mailbox}?`}
+                      isDangerous
+                      send={() => purge(mailbox)}
+                      onDone={read.reload}
+                    >
+                      <p>
+                        All messages that it has when you confirm are deleted, including claimed ones and dead letters.
+                        This cannot be undone.
+                      </p>
+                    </ChangeButton>
+                  )}
+                </div>
+                {status && <Figures figures={figuresOf(status)} />}
+              </section>
+              <ActivityCard mailbox={mailbox} />
+              <section class="card" aria-label="Discarded">
+                <h2>Discarded</h2>
+                <Figures figures={discardedFiguresOf(status?.discarded)} />
+                <p class="quiet">A full mailbox drops its oldest messages, or misses publications.</p>
               </section>
               <Settings settings={settings} />
             </div>
+            <Subscriptions mailbox={mailbox} reloadOn={read.value} />
             <DeadLetters mailbox={mailbox} total={status?.deadLetters ?? 0n} onChange={read.reload} />
           </>
         )}
       </Loaded>
     </>
+  );
+}
+
+function ActivityCard({ mailbox }: { mailbox: string }): JSX.Element {
+  const read = useActivity(mailbox);
+  return (
+    <section class="card" aria-label="Activity">
+      <h2>Activity</h2>
+      <Figures figures={activityFiguresOf(mailbox, read.value)} />
+      <ActivityFailure read={read} />
+    </section>
   );
 }
 
@@ -79,6 +116,16 @@ function Settings({ settings }: { settings: MailboxSettings | undefined }): JSX.
   );
 }
 
+/** Leaves the messages that arrive meanwhile, so that it ends however fast they come. */
+async function purge(mailbox: string, { deadLettersOnly = false } = {}): Promise<void> {
+  let untilRevision = 0n;
+  for (;;) {
+    const answer = await client(Mailbox).purge({ mailbox, deadLettersOnly, untilRevision });
+    if (answer.count === 0n) return;
+    untilRevision = answer.untilRevision;
+  }
+}
+
 /** Stops after `total` messages, since a consumer may turn them into dead letters again as fast as they come back. */
 async function redriveAll(mailbox: string, total: bigint): Promise<void> {
   let left = total;
@@ -103,6 +150,7 @@ function DeadLetters({ mailbox, total, onChange }: DeadLettersProps): JSX.Elemen
     { title: 'Arrived', cell: ({ version }) => version && time(version.updatedAtMs) },
     { title: 'Deliveries', cell: ({ deliveryCount }) => count(deliveryCount), isNumber: true },
     { title: 'Reason', cell: ({ reason }) => reason },
+    { title: 'Envelope', cell: ({ envelope }) => envelope && <EnvelopeFacts envelope={envelope} /> },
     { title: 'Content', cell: (letter) => <BriefContent content={messageItem(letter).content} /> },
     {
       title: 'Action',
@@ -123,14 +171,25 @@ function DeadLetters({ mailbox, total, onChange }: DeadLettersProps): JSX.Elemen
       <div class="row apart">
         <h2>Dead letters</h2>
         {total > 0n && (
-          <ChangeButton
-            label="Send all back"
-            title={`Send back ${pluralize(total, 'dead letter')}?`}
-            send={() => redriveAll(mailbox, total)}
-            onDone={onChange}
-          >
-            <p>They return to their old positions in the queue, as if they had never been delivered.</p>
-          </ChangeButton>
+          <div class="row">
+            <ChangeButton
+              label="Send all back"
+              title={`Send back ${pluralize(total, 'dead letter')}?`}
+              send={() => redriveAll(mailbox, total)}
+              onDone={onChange}
+            >
+              <p>They return to their old positions in the queue, as if they had never been delivered.</p>
+            </ChangeButton>
+            <ChangeButton
+              label="Delete all"
+              title="Delete all dead letters?"
+              isDangerous
+              send={() => purge(mailbox, { deadLettersOnly: true })}
+              onDone={onChange}
+            >
+              <p>The other messages of the mailbox stay. This cannot be undone.</p>
+            </ChangeButton>
+          </div>
         )}
       </div>
       <Paged

@@ -101,7 +101,11 @@ function NodeDetails({ node, scene }: { node: Node; scene: Scene }): JSX.Element
       {report?.failure && <FailureNotice failure={report.failure} />}
       <FactList facts={nodeFacts(node.info, node.region)} more={more} />
       <LinkReports node={node} scene={scene} />
-      {!scene.step && !node.isAbsent && <NodeMailbox node={node} />}
+      {!scene.step && !node.isAbsent && (
+        <Loaded read={scene.addresses}>
+          {(addressOf) => <NodeMailbox node={node} mailbox={addressOf(node.name)} />}
+        </Loaded>
+      )}
       {!node.isAbsent && <PathForm scene={scene} />}
       <section>
         <h3>

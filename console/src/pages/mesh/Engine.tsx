@@ -44,12 +44,13 @@ export function LinkReports({ node, scene: { observed } }: { node: Node; scene: 
   );
 }
 
-export function NodeMailbox({ node: { name: mailbox } }: { node: Node }): JSX.Element {
+/** `mailbox` is the address of the node. */
+export function NodeMailbox({ node, mailbox }: { node: Node; mailbox: string }): JSX.Element {
   const read = useRead((call) => client(Mailbox).show({ mailbox }, call), [mailbox], { everyMs: EVERY_MS });
   return (
     <section>
       <h3>
-        <a href={hrefOf(['mailboxes', mailbox])}>Mailbox</a>
+        <a href={hrefOf(['mailboxes', mailbox])}>Mailbox{mailbox !== node.name && ` ${mailbox}`}</a>
       </h3>
       <Loaded read={read}>
         {({ status }) =>

@@ -5,6 +5,7 @@ import { useMemo } from 'preact/hooks';
 import { Mesh } from '../../generated/meshstore/v1/mesh_pb';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
+import type { AddressOf } from './addresses';
 import { layOut, projectNodes, projectionFor, type Point, type Positions } from './layout';
 import { networkOf, type Node } from './network';
 import { outlineIn, type Outline } from './outline';
@@ -42,24 +43,30 @@ async function fetchStateCoordinates(call: { signal: AbortSignal }): Promise<Pos
   return positions;
 }
 
-function coordinatesOf(nodes: Node[], stateCoordinates: Positions | undefined): Positions {
+function coordinatesOf(
+  nodes: Node[],
+  stateCoordinates: Positions | undefined,
+  addressOf: AddressOf | undefined,
+): Positions {
   const positions: Positions = new Map();
   for (const { id, name, region } of nodes) {
-    const point = pointOf(region ?? {}) ?? stateCoordinates?.get(id) ?? stateCoordinates?.get(name);
+    const atAddress = addressOf && stateCoordinates?.get(addressOf(name));
+    const point = pointOf(region ?? {}) ?? stateCoordinates?.get(id) ?? atAddress;
     if (point) positions.set(id, point);
   }
   return positions;
 }
 
 /** `undefined` until it is known which nodes have coordinates. Without access to node states, only regions supply them. */
-export function useBasemap({ network, now, steps, meshId }: Scene): Basemap | undefined {
+export function useBasemap({ network, now, steps, meshId, addresses }: Scene): Basemap | undefined {
   const nodes = useMemo(() => [...networkOf(now, now, []).nodes, ...network.nodes], [now, network]);
   const needsStates = nodes.some(({ region }) => !pointOf(region ?? {}));
   const stateCoordinates = useRead(async (call) => (needsStates ? fetchStateCoordinates(call) : new Map()), [], {
     everyMs: needsStates ? 10_000 : undefined,
   });
-  const isKnown = stateCoordinates.value !== undefined || stateCoordinates.error !== undefined;
-  const coordinates = coordinatesOf(isKnown ? nodes : [], stateCoordinates.value);
+  const hasStates = stateCoordinates.value !== undefined || stateCoordinates.error !== undefined;
+  const isKnown = hasStates && (!needsStates || addresses.value !== undefined || addresses.error !== undefined);
+  const coordinates = coordinatesOf(isKnown ? nodes : [], stateCoordinates.value, addresses.value);
   // The projection is chosen once, so that the land does not turn when a node joins.
   const hasCoordinates = coordinates.size > 0;
   const projection = useMemo(

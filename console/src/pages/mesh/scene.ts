@@ -12,6 +12,7 @@ import {
 import { client } from '../../shell/api';
 import { useRead, type Read } from '../../shell/read';
 import { hrefWithQuery } from '../../shell/route';
+import { useAddresses, type AddressOf } from './addresses';
 import { pendingStepsOf, restrictToMesh, stateAt, stepsOf, type State, type Step } from './history';
 import { differencesOf, networkOf, type Link, type Network, type Node } from './network';
 import { useGraph, type Observed } from './presence';
@@ -52,6 +53,8 @@ export interface MapSelection {
 
 export interface Scene extends Snapshot {
   meshId: string;
+  /** Of the nodes as they are now. */
+  addresses: Read<AddressOf>;
   routingTable: Read<RoutingTable>;
   /** By destination. */
   paths: Map<string, Path>;
@@ -118,7 +121,8 @@ export function useScene(history: Step[], meshId: string, query: URLSearchParams
     () => snapshotOf(history, meshId, atRevision, comparesWithNow),
     [history, meshId, atRevision, comparesWithNow],
   );
-  const { network, step } = snapshot;
+  const { network, step, now } = snapshot;
+  const addresses = useAddresses(history, now, meshId);
   const applied = useRead((call) => client(Topology).showApplied({ nodes: { meshId } }, call), [meshId], {
     everyMs: 2_000,
     reloadOn: history,
@@ -144,7 +148,7 @@ export function useScene(history: Step[], meshId: string, query: URLSearchParams
   const from = query.get('from');
   const to = query.get('to');
   const pathQuery = from && to && !step ? { from, to, byLatency: query.get('by') === 'latency' } : undefined;
-  const shortest = useShortestPath(pathQuery, network, graph);
+  const shortest = useShortestPath(pathQuery, network, graph, addresses.value);
 
   const selection = useMemo((): MapSelection => {
     const node = network.nodes.find(({ name }) => name === query.get('node'));
@@ -159,6 +163,7 @@ export function useScene(history: Step[], meshId: string, query: URLSearchParams
   return {
     ...snapshot,
     meshId,
+    addresses,
     routingTable,
     paths,
     loads,

@@ -1,0 +1,51 @@
+// Consumers and rates. Only the leader knows them, so they are read apart from the counts, which are shown without them.
+
+import { Code } from '@connectrpc/connect';
+import type { JSX } from 'preact';
+
+import { count, rounded } from '../../format';
+import { Mailbox, type MailboxActivity } from '../../generated/meshstore/v1/mailbox_pb';
+import { client } from '../../shell/api';
+import { useRead, type Read } from '../../shell/read';
+import { EVERY_MS } from './Counts';
+
+/** The mailboxes that were consumed in the last minute, by their names. */
+export type Activity = Map<string, MailboxActivity>;
+
+/** How to show each figure, by its title. A mailbox without an entry is idle. */
+const FIGURES: Record<string, (activity: MailboxActivity | undefined) => string> = {
+  Consumers: (activity) => count(activity?.consumers ?? 0),
+  'Delivered/s': (activity) => rounded(activity?.deliveriesPerSecond ?? 0),
+  'Acknowledged/s': (activity) => rounded(activity?.acknowledgementsPerSecond ?? 0),
+  'Redelivered/s': (activity) => rounded(activity?.redeliveriesPerSecond ?? 0),
+};
+
+export const ACTIVITY_TITLES = Object.keys(FIGURES);
+
+/** After an error there is no value: old rates would pass for current ones. */
+export function useActivity(prefix: string): Read<Activity> {
+  const fetcher = async (call: { signal: AbortSignal }): Promise<Activity> => {
+    const { mailboxes } = await client(Mailbox).listActivity({ prefix }, call);
+    return new Map(mailboxes.map((activity) => [activity.mailbox, activity]));
+  };
+  const read = useRead(fetcher, [prefix], { everyMs: EVERY_MS });
+  return read.error ? { ...read, value: undefined } : read;
+}
+
+/** The figures of a mailbox by their titles; dashes while they are not known. */
+export function activityFiguresOf(mailbox: string, activity: Activity | undefined): Record<string, string> {
+  return Object.fromEntries(
+    Object.entries(FIGURES).map(([title, figure]) => [title, activity ? figure(activity.get(mailbox)) : '–']),
+  );
+}
+
+/** Says why there are no figures. */
+export function ActivityFailure({ read: { error } }: { read: Read<Activity> }): JSX.Element | null {
+  if (!error) return null;
+  const reason = error.code === Code.Unimplemented ? 'the leader runs an older version' : error.rawMessage;
+  return (
+    <p class="quiet mailbox-name" role="status">
+      Consumers and rates are not available: {reason}
+    </p>
+  );
+}

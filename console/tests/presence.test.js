@@ -125,7 +125,7 @@ test('nodes with the same name in two meshes have their own mailbox, state, pres
   await call(cluster, 'Mailbox/Send', { messages });
 
   const page = await visit('production?node=gateway');
-  const hasLand = async () => (await page.locator('.mesh-land').count()) > 0;
+  const hasLand = async () => (await page.locator('.mesh-land .coasts[d]').count()) > 0;
   await eventually(() => page.locator('.mesh-mailbox').textContent()).toContain('Depth1');
   await eventually(hasLand).toBe(true);
 

@@ -183,15 +183,17 @@ export class Consumer implements AsyncIterable<Delivery> {
     if (claims.length > 0) this.#releasing = this.#receiver.release({ claims }).catch(() => undefined);
   }
 
+  /** The acknowledgements for the next call, which may name each message only once. */
   #unconfirmed(): Claim[] {
-    return [...this.#acknowledgements].slice(0, BATCH_LIMIT);
+    const byId = new Map(Array.from(this.#acknowledgements, (claim) => [claim.id, claim]));
+    return [...byId.values()].slice(0, BATCH_LIMIT);
   }
 
   #confirm(claims: Claim[], { lost }: ConsumeResponse): void {
     const lostIds = new Set(lost);
     for (const claim of claims) {
       // Only the first response counts, if two calls have carried the same claim.
-      if (this.#acknowledgements.delete(claim) && lostIds.delete(claim.id)) this.#lost += 1;
+      if (this.#acknowledgements.delete(claim) && lostIds.has(claim.id)) this.#lost += 1;
     }
   }
 }

@@ -125,7 +125,7 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     consumer.ack(late);
     expect(await consumer.next({ waitMs: 0 })).toBeUndefined();
     expect(consumer.lost).toBe(1);
-    // Two claims of one message in one call.
+    // A call cannot have two claims of one message.
     consumer.ack(late);
     consumer.ack(again);
     await consumer.close();

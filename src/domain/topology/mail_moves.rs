@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::address::Addressed;
 
-const SCOPE: ScopeId = ScopeId::new(keyspace::MAIL_MOVES, keyspace::NO_SCOPE);
+pub(crate) const SCOPE: ScopeId = ScopeId::new(keyspace::MAIL_MOVES, keyspace::NO_SCOPE);
 
 /// What happens to the mail of a node. Frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -54,7 +54,7 @@ impl Node {
             not_ready: self.check_ready().err().unwrap_or_default(),
             settings: config.settings.clone().into_iter().collect(),
             certificate_expires_at_ms: self.certificate_expires_at_ms(),
-            session_checks_off: !self.has_reached(features::RESULTS) && self.was_upgraded(),
+            session_checks_off: !self.has_reached(features::MAIL) && self.was_upgraded(),
             tls: self.shared.environment.net.security().map(|security| security.report(&config.tls_addresses)),
             answered_at_ms: machine_clock.wall_ms(),
         }

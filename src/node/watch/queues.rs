@@ -137,7 +137,7 @@ impl Consumers {
         self.is_turn_of_delayed
     }
 
-    /// Notes that entries were claimed.
+    /// Notes that a call has taken entries.
     #[doc(hidden)]
     pub fn end_turn(&mut self) {
         self.is_turn_of_delayed = !self.is_turn_of_delayed;

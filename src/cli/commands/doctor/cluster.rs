@@ -211,7 +211,7 @@ fn versions(statuses: &[&Status], nodes: &[NodeReport]) -> Finding {
         statuses.first().map(|status| program(status)).unwrap_or_default() + " on all nodes that answer",
     );
     match nodes.iter().any(|node| node.answer.session_checks_off) {
-        true => finding.warning("the data is kept readable for an earlier release, so a retried write may not get its result. Once you will not go back, run `meshstore member finish-upgrade`"),
+        true => finding.warning("the data is kept readable for an earlier release, so a retried write may not get its result, mailboxes are slower, and mail does not follow a renamed node. Once you will not go back, run `meshstore member finish-upgrade`"),
         false => finding,
     }
 }

@@ -99,6 +99,10 @@ pub(super) fn unblock_successors(view: &View, write: &mut Write, leaving: &[Queu
     let keyed = || leaving.iter().filter(|message| !message.entry.ordering_key.is_empty());
     let leaving_keys: BTreeSet<&Key> = keyed().map(|message| &message.key).collect();
     let groups: BTreeSet<_> = keyed().map(|message| (&message.entry.mailbox, &message.entry.ordering_key)).collect();
+    if groups.is_empty() {
+        return Ok(());
+    }
+    let written: BTreeSet<Key> = write.written_keys().cloned().collect();
     let mut bytes = 0;
     for (mailbox, ordering_key) in groups {
         let mut range = with_key(mailbox, ordering_key);
@@ -114,7 +118,7 @@ pub(super) fn unblock_successors(view: &View, write: &mut Write, leaving: &[Queu
         let successor = QueuedMessage::at(view, &successor)?;
         bytes += successor.record.value.len();
         match successor.entry.state {
-            State::Blocked if !is_written(write, &successor.key) => unblock(write, &successor),
+            State::Blocked if !written.contains(&successor.key) => unblock(write, &successor),
             // A consumer may be about to block it.
             State::Ready => successor.guard(write),
             _ => {}
@@ -124,10 +128,6 @@ pub(super) fn unblock_successors(view: &View, write: &mut Write, leaving: &[Queu
         }
     }
     Ok(())
-}
-
-fn is_written(write: &Write, key: &Key) -> bool {
-    write.written_keys().any(|written| written == key)
 }
 
 fn unblock(write: &mut Write, message: &QueuedMessage) {

@@ -17,7 +17,7 @@ use meshstore_api::{
         mailbox::{ClaimedMessage, Receive},
     },
 };
-use meshstore_core::{View, view::IndexEntry};
+use meshstore_core::{View, queue::QueueLengths, view::IndexEntry};
 
 use super::{
     BATCH_BYTES, Now, check_mailbox,
@@ -31,6 +31,9 @@ use crate::{Write, check::check_count, lease};
 const MAX_TOKEN: u64 = (1 << 53) - 1;
 /// The reason of a dead letter whose last consumer said nothing.
 const LOST_CLAIM: &str = "its last claim ran out, or ended with its lease";
+
+/// How many messages a call looks at if the first ones could not be delivered.
+const LOOKAHEAD: usize = 256;
 
 /// A change of the state of some messages.
 #[derive(Debug, Default)]
@@ -229,13 +232,25 @@ pub fn claim(view: &View, request: &Receive, now_ms: u64, token: u64, reserved: 
 impl Claiming<'_> {
     /// Claims the next messages that are not reserved. Errors: `NotFound` for the lease.
     pub fn decide(&self, view: &View) -> Result<Claimed> {
+        let lengths = view.queue_lengths(self.request.mailbox.as_bytes())?;
+        let claims = usize::try_from(lengths.of(INDEX_MESSAGE_CLAIMED)).unwrap_or(usize::MAX) + self.reserved.len();
+        let allowed = limits::MAILBOX_CLAIMS.saturating_sub(claims.saturating_sub(self.acknowledged.len()));
+        let wanted = max_messages(self.request).min(allowed);
+        let claimed = self.claim_among(view, &self.candidates(view, &lengths, wanted)?, wanted)?;
+        if !claimed.mail.is_empty() || claimed.keys.is_empty() || wanted >= LOOKAHEAD {
+            return Ok(claimed);
+        }
+        // More may have to be blocked or deleted, and one transaction for each would be slow.
+        self.claim_among(view, &self.candidates(view, &lengths, LOOKAHEAD)?, wanted)
+    }
+
+    fn claim_among(&self, view: &View, candidates: &[IndexEntry], wanted: usize) -> Result<Claimed> {
         let Receive { mailbox, lease, request_id, claim_ms, .. } = self.request;
         let mut claimed = Claimed::default();
         if *lease != 0 {
             lease::check_exists(view, *lease)?;
             claimed.write.guards.push(lease::exists_guard(*lease));
         }
-        let candidates = self.candidates(view)?;
         if candidates.is_empty() {
             return Ok(claimed);
         }
@@ -244,8 +259,8 @@ impl Claiming<'_> {
         let mut deliveries = Vec::new();
         let mut expired: Vec<QueuedMessage> = Vec::new();
         let mut bytes = 0;
-        for found in &candidates {
-            if bytes >= limits::PAGE_BYTES {
+        for found in candidates {
+            if deliveries.len() == wanted || bytes >= limits::PAGE_BYTES {
                 break;
             }
             let message = QueuedMessage::at(view, found)?;
@@ -292,13 +307,10 @@ impl Claiming<'_> {
         Ok(claimed)
     }
 
-    /// As many messages as the call may claim, taken from both lanes in turn.
-    fn candidates(&self, view: &View) -> Result<Vec<IndexEntry>> {
+    /// Up to `wanted` messages that are not reserved, taken from both lanes in turn.
+    fn candidates(&self, view: &View, lengths: &QueueLengths, wanted: usize) -> Result<Vec<IndexEntry>> {
         let Self { request, reserved, .. } = *self;
-        let lengths = view.queue_lengths(request.mailbox.as_bytes())?;
         let length = |index| usize::try_from(lengths.of(index)).unwrap_or(usize::MAX);
-        let claims = (length(INDEX_MESSAGE_CLAIMED) + reserved.len()).saturating_sub(self.acknowledged.len());
-        let wanted = max_messages(request).min(limits::MAILBOX_CLAIMS.saturating_sub(claims));
         let lane = |index, range| -> Result<_> {
             let entries = entry::read(view, index, &range, (wanted + reserved.len()).min(length(index)))?;
             Ok(entries.into_iter().filter(|found| !reserved.contains(&found.record_key)))

@@ -12,7 +12,7 @@ use meshstore_api::{
     model::{Key, Record, ScopeId, keyspace, mail::Envelope, mesh::LargeContent},
     redact,
 };
-use meshstore_core::View;
+use meshstore_core::{View, view::Source};
 use meshstore_store::codec::{self, DecodeError, Kind};
 use serde::{Deserialize, Serialize};
 
@@ -191,7 +191,8 @@ impl MessageRecord {
         }
         if let Body::Published(content) = &message.body {
             let shared_key = PUBLICATIONS.key(&content.id);
-            if let Some(shared) = view.record(&shared_key)? {
+            // A publication never changes, and has no history.
+            if let Some(shared) = view.present().unwrap_or(view).record(&shared_key)? {
                 let Self { body, envelope, .. } = Self::decode(view, &shared_key, &shared)?;
                 return Ok(Self { body, envelope, ..message });
             }

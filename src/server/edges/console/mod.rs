@@ -204,7 +204,7 @@ impl Console {
 /// Every call that changes something goes to the leader. A multiplexed stream may carry any call.
 fn only_reads(path: &str) -> bool {
     match path {
-        "/meshstore.v1.Cluster/ListMembers" => true,
+        "/meshstore.v1.Cluster/ListMembers" | "/meshstore.v1.Mailbox/ListActivity" => true,
         "/meshstore.v1.Calls/Multiplex" => false,
         _ => methods::method(path).is_some_and(|method| !method.is_leaders),
     }

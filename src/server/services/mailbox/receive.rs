@@ -254,10 +254,10 @@ impl<'a> Consumer<'a> {
         if keys.is_empty() {
             return Ok((Write::default(), Step::Wait));
         }
+        consumers.end_turn();
         if mail.is_empty() {
             return Ok((write, Step::Tidy { _reservation: Some(self.reserve(&mut consumers, keys, None)) }));
         }
-        consumers.end_turn();
         consumers.claiming.insert(*request_id);
         consumers.add_holder(*request_id, request.lease);
         let in_flight =

@@ -186,7 +186,9 @@ impl Outbox {
             receipts.push(sending.add(prepared).map_err(|error| locate_error(self.field, index, error))?);
         }
         let Sending { mut write, discards, .. } = sending;
-        write.guards.extend(self.publishes().then(|| subscriptions::guard(view)));
+        if self.publishes() {
+            write.guards.extend(subscriptions::guards(view));
+        }
         discards.add_to(view, &mut write)?;
         Ok((write, receipts))
     }

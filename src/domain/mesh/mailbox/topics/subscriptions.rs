@@ -100,9 +100,9 @@ fn put(subscription: &Subscription, moved_at: u64) -> Operation {
     Operation::Put { key: key(mailbox, subject), put }
 }
 
-/// Guards that no subscription has changed since a view. That includes those which the view does not have.
-pub(in crate::mesh::mailbox) fn guard(view: &View) -> Compare {
-    Compare::unchanged_since(SCOPE, view.revision())
+/// Guards that no subscription has begun, ended or been given to another mailbox since a view.
+pub(in crate::mesh::mailbox) fn guards(view: &View) -> [Compare; 2] {
+    [SCOPE, mail_moves::SCOPE].map(|scope| Compare::unchanged_since(scope, view.revision()))
 }
 
 /// Checks a subscription. Errors: `InvalidArgument`.

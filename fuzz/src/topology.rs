@@ -537,7 +537,15 @@ impl Case {
         }
         let name = String::from_utf8_lossy(input.bytes(4)).into_owned();
         let named = self.items.values().find(|item| item.kind() == kind && item.name() == Some(&name));
-        assert_eq!(read::by_name(&view, kind, &name).ok().map(|found| found.value).as_ref(), named);
+        let found = read::by_name(&view, kind, &name).ok().map(|found| found.value);
+        match (kind, found) {
+            // Several nodes may have a name, and none of them need have it as its address.
+            (ItemKind::Node, None) => {}
+            (ItemKind::Node, Some(node)) => {
+                assert!(name.ends_with(node.name().expect("a name")) && self.items.get(node.id()) == Some(&node));
+            }
+            (_, found) => assert_eq!(found.as_ref(), named),
+        }
     }
 
     /// Other lists must reject a cursor of the mesh list. A corrupted cursor must be rejected or yield only existing items.
@@ -577,7 +585,12 @@ impl Case {
                 let version = (stored.create_revision, stored.mod_revision, stored.version);
                 assert_eq!(self.versions.get(stored.value.id()), Some(&version));
                 if let Some(name) = stored.value.name() {
-                    assert_eq!(read::by_name(&view, kind, name), Ok(stored.clone()));
+                    let qualified = match &stored.value {
+                        Item::Node(node) => self.items[&node.mesh_id].name().map(|mesh| format!("{mesh}/{name}")),
+                        _ => None,
+                    };
+                    let finds = |name: &str| read::by_name(&view, kind, name) == Ok(stored.clone());
+                    assert!(finds(name) || qualified.is_some_and(|address| finds(&address)), "{stored:?}");
                 }
             }
         }

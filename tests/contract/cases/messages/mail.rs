@@ -10,6 +10,7 @@ use meshstore::{
     },
     proto::v1::{self, mailbox_client::MailboxClient},
 };
+use meshstore_api::proto::v1::CommitMailRequest;
 
 use super::mailbox::{LONG, SHORTEST_CLAIM, contents, counts, new_mailbox, send, take_all};
 use crate::contract::cases::{assert_missing, cases, invalid_field, leader, unique};
@@ -76,7 +77,7 @@ async fn the_trace_context_of_a_sender_travels_with_its_message(client: &Client)
     const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let [a, b] = [(); 2].map(|()| new_mailbox(client));
     let mail = Mail::new("sender", a.name(), "").with_destination(b.name());
-    let mut request = tonic::Request::new(v1::CommitMailRequest::new(String::new(), String::new(), vec![mail].into()));
+    let mut request = tonic::Request::new(CommitMailRequest::new(String::new(), String::new(), vec![mail].into()));
     request.metadata_mut().insert("traceparent", PARENT.parse().unwrap());
     MailboxClient::new(leader(client).await).commit(request).await.unwrap();
     a.next().await.unwrap().relay(b.name()).await.unwrap();

@@ -323,11 +323,6 @@ async fn what_is_wrong_in_a_specification_is_named_with_its_place(client: &Clien
     assert_eq!(wrong(&|spec| spec.mesh_change.join = None).await, "mesh.join_key");
     assert_eq!(wrong(&|spec| spec.mesh.clear()).await, "mesh.name");
     assert!(history(&topology, before).await.is_empty(), "nothing changed");
-    let (_, strangers) = self::mesh(&topology, 1).await;
-    let mut spec = ring(&mesh, &members);
-    spec.nodes[0].name = topology.node(&strangers[0]).await.unwrap().value.name;
-    let why = refusal(topology.apply(spec, None).await);
-    assert!(why.starts_with("nodes[0]: ") && why.contains("another mesh"), "{why}");
 }
 
 async fn a_rollback_restores_exactly(client: &Client) {

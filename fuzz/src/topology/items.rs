@@ -63,7 +63,8 @@ pub(super) fn sound(items: &Items) {
     for (id, item) in items.iter() {
         assert_eq!(id, item.id());
         if let Some(name) = item.name() {
-            assert!(names.insert((item.kind(), name)), "{name:?} is there twice");
+            let mesh_id = if let Item::Node(node) = item { Some(&node.mesh_id) } else { None };
+            assert!(names.insert((item.kind(), mesh_id, name)), "{name:?} is there twice");
         }
         match item {
             Item::Node(node) => {

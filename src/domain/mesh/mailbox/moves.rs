@@ -15,6 +15,7 @@ use meshstore_core::View;
 
 use super::{
     entry::{self, ALL_STATES, Deliveries, QueueEntry, QueuedMessage, State},
+    ordering,
     topics::subscriptions,
 };
 use crate::{
@@ -61,18 +62,22 @@ fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
     match &pending.action {
         MailMove::Rename { from, to } => {
             subscriptions::hand_over(view, &mut write, from, Some(to), pending.revision)?;
-            for message in waiting(from, &ALL_STATES, &|_| true)? {
-                move_to(view, &mut write, &message, to)?;
+            let messages = waiting(from, &ALL_STATES, &|_| true)?;
+            for message in &messages {
+                move_to(view, &mut write, message, to)?;
             }
+            ordering::unblock_successors(view, &mut write, &messages)?;
         }
         MailMove::Abandon { address, node_id } => {
             subscriptions::hand_over(view, &mut write, address, None, pending.revision)?;
             let deliverable: Vec<u32> = ALL_STATES.into_iter().filter(|state| *state != INDEX_MESSAGE_DEAD).collect();
-            for message in waiting(address, &deliverable, &|_| true)? {
+            let messages = waiting(address, &deliverable, &|_| true)?;
+            for message in &messages {
                 let count = message.entry.deliveries.count;
                 let deliveries = Deliveries { reason: removal_reason(node_id), ..Deliveries::counted(count) };
                 message.change_state(&mut write, State::Dead, deliveries);
             }
+            ordering::unblock_successors(view, &mut write, &messages)?;
         }
         MailMove::Restore { address, node_id } => {
             let reason = removal_reason(node_id);

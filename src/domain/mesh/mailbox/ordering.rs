@@ -93,8 +93,8 @@ pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arrivin
     Ok(true)
 }
 
-/// Adds to a write that the next message of each key is unblocked. `leaving`: the messages that the write deletes, overwrites or
-/// makes dead letters.
+/// Adds to a write that the next message of each key is unblocked. `leaving`: the messages that the write deletes, overwrites,
+/// moves away or makes dead letters.
 pub(super) fn unblock_successors(view: &View, write: &mut Write, leaving: &[QueuedMessage]) -> Result<()> {
     let keyed = || leaving.iter().filter(|message| !message.entry.ordering_key.is_empty());
     let leaving_keys: BTreeSet<&Key> = keyed().map(|message| &message.key).collect();

@@ -88,7 +88,7 @@ async fn names_are_unique_and_nothing_changes_if_one_is_taken(client: &Client) {
     let before = revision(client).await;
     let why = refusal(topology.create_mesh(&name, open(), None, node(&unique("node"))).await);
     assert!(why.contains(&format!("a mesh with the name {name:?} already exists")), "{why}");
-    let why = refusal(topology.create_mesh(&unique("mesh"), open(), None, node(&taken)).await);
+    let why = refusal(topology.join_mesh(&mesh_id, None, node(&taken)).await);
     assert!(why.contains("a node with the name"), "{why}");
     let other = topology.join_mesh(&mesh_id, None, node(&unique("node"))).await.unwrap();
     let rename = NodeChange { name: Some(taken), ..NodeChange::default() };

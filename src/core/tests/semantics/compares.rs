@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use meshstore_api::model::{
-    Key, ScopeId, key as keys,
-    transaction::{Compare, NumberField, Operation, Relation, ScopeField, ScopeSettings},
+    Key, OperationResult, Outcome, ScopeId, key as keys,
+    transaction::{Compare, NumberField, Operation, Relation, ScopeField, ScopeSettings, Transaction},
 };
 use meshstore_test_support::state_machine::*;
 
@@ -180,4 +180,29 @@ fn all_must_hold() {
     assert!(store.holds(vec![]));
     assert!(store.holds(vec![exists(true), exists(true)]));
     assert!(!store.holds(vec![exists(true), exists(false)]));
+}
+
+#[test]
+fn a_compared_record_is_gone_once_its_scope_is_dropped() {
+    let mut store = Store::new();
+    let scope = store.new_scope(ScopeSettings::default());
+    let compared = scope.key(b"a");
+    store.done(vec![put(&compared, "")]);
+    let compares = vec![Compare::written_at(compared.clone(), store.revision())];
+    let then = vec![drop_scope(scope), delete(&compared)];
+    let outcome = store.transact(Transaction { compares, then, otherwise: vec![] });
+    let results = vec![OperationResult::Changed(true), OperationResult::Deleted(0)];
+    assert_eq!(outcome, Outcome::Applied { revision: store.revision(), succeeded: true, results });
+}
+
+#[test]
+fn a_transaction_compares_and_deletes_more_than_it_keeps_decoded() {
+    let mut store = Store::new();
+    let keys = ["a", "b", "c"].map(key);
+    store.done(keys.iter().map(|key| put(key, &"v".repeat(600_000))).collect());
+    let written = store.revision();
+    let compares = keys.iter().chain(&keys).map(|key| Compare::written_at(key.clone(), written)).collect();
+    let outcome = store.transact(Transaction { compares, then: keys.iter().map(delete).collect(), otherwise: vec![] });
+    let results = vec![OperationResult::Deleted(1); 3];
+    assert_eq!(outcome, Outcome::Applied { revision: written + 1, succeeded: true, results });
 }

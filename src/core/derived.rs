@@ -59,7 +59,7 @@ impl DerivedPair<'_> {
 
 /// All pairs derived from a record, except for unique entries, sorted. Of duplicates, the last one counts.
 pub(crate) fn pairs(record: &Record) -> Vec<DerivedPair<'_>> {
-    let mut pairs = Vec::new();
+    let mut pairs = Vec::with_capacity(record.entries.len() + record.references.len());
     for entry in record.entries.iter().filter(|entry| !entry.unique) {
         let key = match entry.is_ordered_by_arrival() {
             true => Cow::Owned(queue::stamped(&entry.key, record.mod_revision)),

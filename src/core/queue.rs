@@ -6,8 +6,6 @@
 //!
 //! Apply also counts the entries of each queue. A layer could not, since records are also deleted by cascades and expiry.
 
-use std::collections::BTreeMap;
-
 use bytes::{BufMut, Bytes};
 use meshstore_api::model::{ScopeId, keyspace};
 
@@ -17,32 +15,40 @@ const ORDINAL_BYTES: usize = 4;
 
 /// How many entries a queue has in each queue index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct QueueLengths(BTreeMap<u32, u64>);
+pub struct QueueLengths(Vec<IndexLength>);
+
+/// An index in which a queue has entries. They are kept in the order of their numbers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct IndexLength {
+    index: u32,
+    entries: u64,
+}
 
 impl QueueLengths {
     /// The number of entries in one index.
     pub fn of(&self, index: u32) -> u64 {
-        self.0.get(&index).copied().unwrap_or(0)
+        self.0.iter().find(|length| length.index == index).map_or(0, |length| length.entries)
     }
 
     /// The number of entries in all indexes.
     pub fn total(&self) -> u64 {
-        self.0.values().sum()
+        self.0.iter().map(|length| length.entries).sum()
     }
 
     pub(crate) fn add(&mut self, index: u32, step: i64) {
-        match self.of(index).saturating_add_signed(step) {
-            0 => self.0.remove(&index),
-            length => self.0.insert(index, length),
-        };
+        let entries = self.of(index).saturating_add_signed(step);
+        self.0.retain(|length| length.index != index);
+        if entries > 0 {
+            self.0.insert(self.0.partition_point(|length| length.index < index), IndexLength { index, entries });
+        }
     }
 
     pub(crate) fn decode(mut value: &[u8]) -> Self {
-        let mut lengths = BTreeMap::new();
+        let mut lengths = Vec::new();
         while let Some((index, rest)) = value.split_first_chunk()
-            && let Some((length, rest)) = rest.split_first_chunk()
+            && let Some((entries, rest)) = rest.split_first_chunk()
         {
-            lengths.insert(u32::from_be_bytes(*index), u64::from_be_bytes(*length));
+            lengths.push(IndexLength { index: u32::from_be_bytes(*index), entries: u64::from_be_bytes(*entries) });
             value = rest;
         }
         Self(lengths)
@@ -51,9 +57,9 @@ impl QueueLengths {
     /// The stored value; `None` for an empty queue, which has none. Frozen.
     pub(crate) fn encode(&self) -> Option<Bytes> {
         let mut value = Vec::with_capacity(12 * self.0.len());
-        for (index, length) in &self.0 {
-            value.put_u32(*index);
-            value.put_u64(*length);
+        for length in &self.0 {
+            value.put_u32(length.index);
+            value.put_u64(length.entries);
         }
         (!value.is_empty()).then(|| value.into())
     }
@@ -62,7 +68,11 @@ impl QueueLengths {
 /// The key of a queue entry as it is stored: with the revision before the ordinal.
 pub(crate) fn stamped(entry_key: &[u8], revision: u64) -> Vec<u8> {
     let (front, ordinal) = entry_key.split_at(entry_key.len().saturating_sub(ORDINAL_BYTES));
-    [front, &revision.to_be_bytes(), ordinal].concat()
+    let mut key = Vec::with_capacity(entry_key.len() + size_of_val(&revision));
+    key.put_slice(front);
+    key.put_u64(revision);
+    key.put_slice(ordinal);
+    key
 }
 
 /// The key of the pair with the lengths of a queue.

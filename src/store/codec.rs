@@ -13,7 +13,7 @@
 
 use std::{cell::Cell, path::Path};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use meshstore_api::{error::Fault, model::zero_copy};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -209,9 +209,9 @@ pub struct Envelope<T> {
 
 /// Wraps a payload in an envelope.
 pub fn seal(kind: Kind, version: u8, flags: u8, payload: &[u8]) -> Bytes {
-    let mut buffer = BytesMut::with_capacity(HEADER_BYTES + payload.len());
+    let mut buffer = Vec::with_capacity(HEADER_BYTES + payload.len());
     seal_into(&mut buffer, kind, version, flags, payload);
-    buffer.freeze()
+    buffer.into()
 }
 
 /// Wraps a payload in an envelope, which is appended to a buffer.

@@ -74,7 +74,7 @@ impl<B: Base> Overlay<'_, B> {
     pub(crate) fn into_effect(mut self) -> Effect {
         self.write_queue_lengths();
         let memory_bytes = self.memory_bytes();
-        let mut scopes = Vec::new();
+        let mut scopes = Vec::with_capacity(self.scopes.len() + self.deltas.len());
         for (id, changed) in &self.scopes {
             if !self.deltas.contains_key(id) {
                 scopes.push((*id, *changed));
@@ -90,11 +90,11 @@ impl<B: Base> Overlay<'_, B> {
             .scopes
             .iter()
             .filter(|(id, scope)| scope.is_none() && self.meta.scopes.contains_key(id) && may_have_scopes(id.keyspace));
-        let dropped: Vec<Change> = dropped.map(|(id, _)| Change::ScopeDropped { scope: *id }).collect();
-        let visible = self.changed_records.into_iter().filter(|(_, change)| change.visible);
-        let mut changes: Vec<Change> =
-            visible.map(|(key, change)| Change::Record { key, old: change.old, new: change.new }).collect();
-        changes.extend(dropped);
+        let mut changes = Vec::with_capacity(self.changed_records.values().filter(|change| change.visible).count());
+        for (key, change) in self.changed_records.into_iter().filter(|(_, change)| change.visible) {
+            changes.push(Change::Record { key, old: change.old, new: change.new });
+        }
+        changes.extend(dropped.map(|(id, _)| Change::ScopeDropped { scope: *id }));
         Effect {
             pairs: self.pairs.in_memory.into_iter().collect(),
             spill: self.pairs.spill,

@@ -98,7 +98,7 @@ pub(crate) struct Overlay<'a, B> {
     pub(super) change_bytes: usize,
     pub(super) compared_records: ComparedRecords,
     /// By their names.
-    pub(super) counted_queues: BTreeMap<Vec<u8>, CountedQueue>,
+    pub(super) counted_queues: BTreeMap<Vec<u8>, Box<CountedQueue>>,
     /// For the scopes where it is known: whether any of their records may have a referrer.
     pub(super) referenced_scopes: BTreeMap<ScopeId, bool>,
     /// `None` if the transaction never spills.
@@ -408,18 +408,22 @@ impl<'a, B: Base> Overlay<'a, B> {
             self.set_derived(pair.key(record_key), None, Some(Bytes::copy_from_slice(pair.value)));
             self.count_queue_entry(pair, 1)?;
         }
-        let from = record_key.scope();
-        for (references, step) in
-            [(old.map(|record| &record.references), -1), (new.map(|record| &record.references), 1)]
-        {
-            let mut targets: Vec<&Key> = references.into_iter().flatten().map(|reference| &reference.key).collect();
-            targets.sort_unstable();
-            targets.dedup();
-            for target in targets.into_iter().filter(|target| target.scope() != from) {
-                *self.links.entry((from, target.scope())).or_default() += step;
+        for (record, step) in [(old, -1), (new, 1)] {
+            if let Some(record) = record.filter(|record| !record.references.is_empty()) {
+                self.count_links(record_key.scope(), record, step);
             }
         }
         Ok(())
+    }
+
+    /// Counts the references of a record to other scopes, with `step` for each record that it refers to.
+    fn count_links(&mut self, from: ScopeId, record: &Record, step: i64) {
+        let mut targets: Vec<&Key> = record.references.iter().map(|reference| &reference.key).collect();
+        targets.sort_unstable();
+        targets.dedup();
+        for target in targets.into_iter().filter(|target| target.scope() != from) {
+            *self.links.entry((from, target.scope())).or_default() += step;
+        }
     }
 
     /// Writes or removes a derived pair and updates the account of its scope. Does nothing if that scope was dropped.

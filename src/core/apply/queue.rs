@@ -33,14 +33,14 @@ impl<B: Base> Overlay<'_, B> {
         let mut lengths = QueueLengths::decode(stored.as_deref().unwrap_or_default());
         lengths.add(index, step);
         self.change_bytes += 2 * name.len() + QUEUE_OVERHEAD_BYTES;
-        self.counted_queues.insert(name, CountedQueue { pair_key, stored, lengths });
+        self.counted_queues.insert(name, Box::new(CountedQueue { pair_key, stored, lengths }));
         Ok(())
     }
 
     /// Adds the lengths to the pairs. No operation reads them, so this can wait until the pairs leave the overlay.
     pub(super) fn write_queue_lengths(&mut self) {
-        for CountedQueue { pair_key, stored, lengths } in std::mem::take(&mut self.counted_queues).into_values() {
-            self.set_derived(pair_key, stored.as_deref(), lengths.encode());
+        for counted in std::mem::take(&mut self.counted_queues).into_values() {
+            self.set_derived(counted.pair_key, counted.stored.as_deref(), counted.lengths.encode());
         }
     }
 }

@@ -7,7 +7,7 @@ use meshstore::{
     Client, Error,
     client::{
         Delivery, Mailbox,
-        mailbox::{Consumer, MailboxSettings, OutgoingMessage},
+        mailbox::{Claim, Consumer, MailboxSettings, OutgoingMessage},
     },
 };
 use meshstore_test_support::{nodes::Nodes, processes::until, simulated};
@@ -110,6 +110,21 @@ fn a_short_claim_is_acknowledged_before_it_runs_out_and_a_late_one_is_counted() 
         consumer.close().await.unwrap();
         assert_eq!(consumer.lost(), 1);
         again.ack().await.unwrap();
+    });
+}
+
+#[test]
+fn a_repeated_or_impossible_acknowledgement_stops_nothing() {
+    with_messages(2, async |_, mailbox| {
+        let consumer = mailbox.consumer(1).unwrap();
+        for _ in 0..2 {
+            let claim = next(&consumer).await.claim();
+            consumer.ack(Claim { id: String::new(), token: 1 });
+            consumer.ack(claim.clone());
+            consumer.ack(claim);
+        }
+        consumer.close().await.unwrap();
+        assert_eq!((counts(&mailbox).await, consumer.lost()), ([0, 0], 0));
     });
 }
 

@@ -7,7 +7,7 @@
 //! acknowledgements, so that a slow handler keeps no message from other consumers. A fast one never lets it come to that.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, HashSet, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -106,7 +106,10 @@ impl Consumer {
     /// Acknowledges a message with the request for the next batch, or within 250 ms. If the process dies before that, the message
     /// is delivered again. To know that it is deleted, call [`Delivery::ack`] instead.
     pub fn ack(&self, claim: Claim) {
-        self.inner.defer([claim]);
+        // No message has any other id, and the node would refuse every call that carries it.
+        if (1..=limits::ID_BYTES).contains(&claim.id.len()) {
+            self.inner.defer([claim]);
+        }
     }
 
     /// How many acknowledgements came after their claims were lost. Those messages are delivered again.
@@ -338,6 +341,13 @@ impl State {
         if self.is_due() { None } else { self.buffer.pop_front() }
     }
 
+    /// The acknowledgements for one call, which may name each message only once.
+    fn take_acks(&mut self) -> Vec<Claim> {
+        let mut ids = HashSet::new();
+        let fitting = self.acks.iter().take(limits::MAILBOX_BATCH).take_while(|claim| ids.insert(&claim.id)).count();
+        self.acks.drain(..fitting).collect()
+    }
+
     fn overdue_claims(&self) -> Vec<Claim> {
         if self.is_due() { self.buffer.iter().map(Delivery::claim).collect() } else { Vec::new() }
     }
@@ -365,8 +375,7 @@ impl<'a> PendingAcks<'a> {
     /// Takes as many as fit into one call, and returns them with a request that sends them and receives nothing.
     fn begin(consumer: &'a Inner) -> (Self, v1::ConsumeRequest) {
         let mut state = consumer.state();
-        let count = state.acks.len().min(limits::MAILBOX_BATCH);
-        let claims: Vec<Claim> = state.acks.drain(..count).collect();
+        let claims = state.take_acks();
         let request = v1::ConsumeRequest {
             mailbox: consumer.mailbox.name.clone(),
             acknowledge: list::convert(claims.clone()),

@@ -18,6 +18,7 @@ const _ = grpc.SupportPackageIsVersion7
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type MailboxClient interface {
 	// Sends messages, all at one revision, in the given order. RESOURCE_EXHAUSTED if a mailbox is full and refuses senders.
+	// ALREADY_EXISTS if an id is that of a message between two other parties.
 	Send(ctx context.Context, in *SendRequest, opts ...grpc.CallOption) (*SendResponse, error)
 	// Claims the next messages of a mailbox. Returns as soon as there is one, or with none after `wait_ms`.
 	Receive(ctx context.Context, in *ReceiveRequest, opts ...grpc.CallOption) (*ReceiveResponse, error)
@@ -29,6 +30,21 @@ type MailboxClient interface {
 	Nack(ctx context.Context, in *NackRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Lets claims last for `claim_ms` from now. Their tokens stay. NOT_FOUND as for Ack.
 	Extend(ctx context.Context, in *ExtendRequest, opts ...grpc.CallOption) (*WriteResponse, error)
+	// Acknowledges, sends, forwards, publishes and changes records in one transaction. It does all that Send, Ack and `Mesh.Transact`
+	// do, with the same errors. In an open transaction it cannot have claims.
+	Commit(ctx context.Context, in *CommitMailRequest, opts ...grpc.CallOption) (*CommitMailResponse, error)
+	// Acknowledges messages and receives the next ones, in one round trip. The acknowledgements take effect before the call waits.
+	Consume(ctx context.Context, in *ConsumeRequest, opts ...grpc.CallOption) (*ConsumeResponse, error)
+	// Gives back messages that no handler has seen. Unlike Nack it does not count the delivery, and skips claims that are lost.
+	Release(ctx context.Context, in *ReleaseClaimsRequest, opts ...grpc.CallOption) (*WriteResponse, error)
+	// Deletes as many messages of a mailbox as fit into one transaction, in any state. Repeat it until `count` is 0.
+	Purge(ctx context.Context, in *PurgeMailboxRequest, opts ...grpc.CallOption) (*PurgeMailboxResponse, error)
+	// Subscribes a mailbox to a subject, or replaces that subscription. It covers the publications of all later revisions.
+	Subscribe(ctx context.Context, in *SubscribeRequest, opts ...grpc.CallOption) (*WriteResponse, error)
+	// Ends a subscription. Messages that have arrived stay. NOT_FOUND, with the resource type `subscription`, if there is none.
+	Unsubscribe(ctx context.Context, in *UnsubscribeRequest, opts ...grpc.CallOption) (*WriteResponse, error)
+	// Lists subscriptions, ordered by mailbox and subject.
+	ListSubscriptions(ctx context.Context, in *ListSubscriptionsRequest, opts ...grpc.CallOption) (*ListSubscriptionsResponse, error)
 	// Lists the dead letters of a mailbox, in the order of their arrival. Delete one with `Mesh.DeleteMessage`.
 	ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error)
 	// Puts dead letters back into the queue, at their old positions, as if they had never been delivered.
@@ -41,6 +57,8 @@ type MailboxClient interface {
 	List(ctx context.Context, in *ListMailboxesRequest, opts ...grpc.CallOption) (*ListMailboxesResponse, error)
 	// Counts the messages in all mailboxes together. Like the status of a node, every authenticated caller may see that.
 	Count(ctx context.Context, in *CountMailboxesRequest, opts ...grpc.CallOption) (*CountMailboxesResponse, error)
+	// Shows the consumers and rates of the mailboxes that were consumed in the last minute, as the leader has observed them.
+	ListActivity(ctx context.Context, in *ListMailboxActivityRequest, opts ...grpc.CallOption) (*ListMailboxActivityResponse, error)
 }
 
 type mailboxClient struct {
@@ -90,6 +108,69 @@ func (c *mailboxClient) Nack(ctx context.Context, in *NackRequest, opts ...grpc.
 func (c *mailboxClient) Extend(ctx context.Context, in *ExtendRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
 	out := new(WriteResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Extend", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) Commit(ctx context.Context, in *CommitMailRequest, opts ...grpc.CallOption) (*CommitMailResponse, error) {
+	out := new(CommitMailResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Commit", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) Consume(ctx context.Context, in *ConsumeRequest, opts ...grpc.CallOption) (*ConsumeResponse, error) {
+	out := new(ConsumeResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Consume", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) Release(ctx context.Context, in *ReleaseClaimsRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
+	out := new(WriteResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Release", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) Purge(ctx context.Context, in *PurgeMailboxRequest, opts ...grpc.CallOption) (*PurgeMailboxResponse, error) {
+	out := new(PurgeMailboxResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Purge", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) Subscribe(ctx context.Context, in *SubscribeRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
+	out := new(WriteResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Subscribe", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) Unsubscribe(ctx context.Context, in *UnsubscribeRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
+	out := new(WriteResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Unsubscribe", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) ListSubscriptions(ctx context.Context, in *ListSubscriptionsRequest, opts ...grpc.CallOption) (*ListSubscriptionsResponse, error) {
+	out := new(ListSubscriptionsResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/ListSubscriptions", in, out, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -150,11 +231,21 @@ func (c *mailboxClient) Count(ctx context.Context, in *CountMailboxesRequest, op
 	return out, nil
 }
 
+func (c *mailboxClient) ListActivity(ctx context.Context, in *ListMailboxActivityRequest, opts ...grpc.CallOption) (*ListMailboxActivityResponse, error) {
+	out := new(ListMailboxActivityResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/ListActivity", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MailboxServer is the server API for Mailbox service.
 // All implementations must embed UnimplementedMailboxServer
 // for forward compatibility
 type MailboxServer interface {
 	// Sends messages, all at one revision, in the given order. RESOURCE_EXHAUSTED if a mailbox is full and refuses senders.
+	// ALREADY_EXISTS if an id is that of a message between two other parties.
 	Send(context.Context, *SendRequest) (*SendResponse, error)
 	// Claims the next messages of a mailbox. Returns as soon as there is one, or with none after `wait_ms`.
 	Receive(context.Context, *ReceiveRequest) (*ReceiveResponse, error)
@@ -166,6 +257,21 @@ type MailboxServer interface {
 	Nack(context.Context, *NackRequest) (*WriteResponse, error)
 	// Lets claims last for `claim_ms` from now. Their tokens stay. NOT_FOUND as for Ack.
 	Extend(context.Context, *ExtendRequest) (*WriteResponse, error)
+	// Acknowledges, sends, forwards, publishes and changes records in one transaction. It does all that Send, Ack and `Mesh.Transact`
+	// do, with the same errors. In an open transaction it cannot have claims.
+	Commit(context.Context, *CommitMailRequest) (*CommitMailResponse, error)
+	// Acknowledges messages and receives the next ones, in one round trip. The acknowledgements take effect before the call waits.
+	Consume(context.Context, *ConsumeRequest) (*ConsumeResponse, error)
+	// Gives back messages that no handler has seen. Unlike Nack it does not count the delivery, and skips claims that are lost.
+	Release(context.Context, *ReleaseClaimsRequest) (*WriteResponse, error)
+	// Deletes as many messages of a mailbox as fit into one transaction, in any state. Repeat it until `count` is 0.
+	Purge(context.Context, *PurgeMailboxRequest) (*PurgeMailboxResponse, error)
+	// Subscribes a mailbox to a subject, or replaces that subscription. It covers the publications of all later revisions.
+	Subscribe(context.Context, *SubscribeRequest) (*WriteResponse, error)
+	// Ends a subscription. Messages that have arrived stay. NOT_FOUND, with the resource type `subscription`, if there is none.
+	Unsubscribe(context.Context, *UnsubscribeRequest) (*WriteResponse, error)
+	// Lists subscriptions, ordered by mailbox and subject.
+	ListSubscriptions(context.Context, *ListSubscriptionsRequest) (*ListSubscriptionsResponse, error)
 	// Lists the dead letters of a mailbox, in the order of their arrival. Delete one with `Mesh.DeleteMessage`.
 	ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error)
 	// Puts dead letters back into the queue, at their old positions, as if they had never been delivered.
@@ -178,6 +284,8 @@ type MailboxServer interface {
 	List(context.Context, *ListMailboxesRequest) (*ListMailboxesResponse, error)
 	// Counts the messages in all mailboxes together. Like the status of a node, every authenticated caller may see that.
 	Count(context.Context, *CountMailboxesRequest) (*CountMailboxesResponse, error)
+	// Shows the consumers and rates of the mailboxes that were consumed in the last minute, as the leader has observed them.
+	ListActivity(context.Context, *ListMailboxActivityRequest) (*ListMailboxActivityResponse, error)
 	mustEmbedUnimplementedMailboxServer()
 }
 
@@ -200,6 +308,27 @@ func (UnimplementedMailboxServer) Nack(context.Context, *NackRequest) (*WriteRes
 func (UnimplementedMailboxServer) Extend(context.Context, *ExtendRequest) (*WriteResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Extend not implemented")
 }
+func (UnimplementedMailboxServer) Commit(context.Context, *CommitMailRequest) (*CommitMailResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Commit not implemented")
+}
+func (UnimplementedMailboxServer) Consume(context.Context, *ConsumeRequest) (*ConsumeResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Consume not implemented")
+}
+func (UnimplementedMailboxServer) Release(context.Context, *ReleaseClaimsRequest) (*WriteResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Release not implemented")
+}
+func (UnimplementedMailboxServer) Purge(context.Context, *PurgeMailboxRequest) (*PurgeMailboxResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Purge not implemented")
+}
+func (UnimplementedMailboxServer) Subscribe(context.Context, *SubscribeRequest) (*WriteResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Subscribe not implemented")
+}
+func (UnimplementedMailboxServer) Unsubscribe(context.Context, *UnsubscribeRequest) (*WriteResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Unsubscribe not implemented")
+}
+func (UnimplementedMailboxServer) ListSubscriptions(context.Context, *ListSubscriptionsRequest) (*ListSubscriptionsResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method ListSubscriptions not implemented")
+}
 func (UnimplementedMailboxServer) ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method ListDeadLetters not implemented")
 }
@@ -217,6 +346,9 @@ func (UnimplementedMailboxServer) List(context.Context, *ListMailboxesRequest) (
 }
 func (UnimplementedMailboxServer) Count(context.Context, *CountMailboxesRequest) (*CountMailboxesResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Count not implemented")
+}
+func (UnimplementedMailboxServer) ListActivity(context.Context, *ListMailboxActivityRequest) (*ListMailboxActivityResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method ListActivity not implemented")
 }
 func (UnimplementedMailboxServer) mustEmbedUnimplementedMailboxServer() {}
 
@@ -317,6 +449,132 @@ func _Mailbox_Extend_Handler(srv interface{}, ctx context.Context, dec func(inte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(MailboxServer).Extend(ctx, req.(*ExtendRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_Commit_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CommitMailRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).Commit(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/Commit",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).Commit(ctx, req.(*CommitMailRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_Consume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConsumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).Consume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/Consume",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).Consume(ctx, req.(*ConsumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_Release_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReleaseClaimsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).Release(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/Release",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).Release(ctx, req.(*ReleaseClaimsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_Purge_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PurgeMailboxRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).Purge(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/Purge",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).Purge(ctx, req.(*PurgeMailboxRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_Subscribe_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SubscribeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).Subscribe(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/Subscribe",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).Subscribe(ctx, req.(*SubscribeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_Unsubscribe_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UnsubscribeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).Unsubscribe(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/Unsubscribe",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).Unsubscribe(ctx, req.(*UnsubscribeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_ListSubscriptions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListSubscriptionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).ListSubscriptions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/ListSubscriptions",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).ListSubscriptions(ctx, req.(*ListSubscriptionsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -429,6 +687,24 @@ func _Mailbox_Count_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Mailbox_ListActivity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListMailboxActivityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).ListActivity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/ListActivity",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).ListActivity(ctx, req.(*ListMailboxActivityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 var _Mailbox_serviceDesc = grpc.ServiceDesc{
 	ServiceName: "meshstore.v1.Mailbox",
 	HandlerType: (*MailboxServer)(nil),
@@ -454,6 +730,34 @@ var _Mailbox_serviceDesc = grpc.ServiceDesc{
 			Handler:    _Mailbox_Extend_Handler,
 		},
 		{
+			MethodName: "Commit",
+			Handler:    _Mailbox_Commit_Handler,
+		},
+		{
+			MethodName: "Consume",
+			Handler:    _Mailbox_Consume_Handler,
+		},
+		{
+			MethodName: "Release",
+			Handler:    _Mailbox_Release_Handler,
+		},
+		{
+			MethodName: "Purge",
+			Handler:    _Mailbox_Purge_Handler,
+		},
+		{
+			MethodName: "Subscribe",
+			Handler:    _Mailbox_Subscribe_Handler,
+		},
+		{
+			MethodName: "Unsubscribe",
+			Handler:    _Mailbox_Unsubscribe_Handler,
+		},
+		{
+			MethodName: "ListSubscriptions",
+			Handler:    _Mailbox_ListSubscriptions_Handler,
+		},
+		{
 			MethodName: "ListDeadLetters",
 			Handler:    _Mailbox_ListDeadLetters_Handler,
 		},
@@ -476,6 +780,10 @@ var _Mailbox_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Count",
 			Handler:    _Mailbox_Count_Handler,
+		},
+		{
+			MethodName: "ListActivity",
+			Handler:    _Mailbox_ListActivity_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

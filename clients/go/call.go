@@ -238,7 +238,7 @@ func (c *call) record(err *Error) {
 	if failed.last == nil || c.ctx.Err() == nil {
 		failed.last = err
 	}
-	if c.caller.Err() == context.Canceled || c.method.waits && c.ctx.Err() != nil {
+	if c.caller.Err() == context.Canceled || c.method.waits && c.ctx.Err() != nil || c.fallsBackAfter(err) {
 		return
 	}
 
@@ -258,12 +258,21 @@ func (c *call) record(err *Error) {
 	}
 }
 
+// fallsBackAfter reports whether the call ends with this error, so that its caller can do without it.
+func (c *call) fallsBackAfter(err *Error) bool {
+	return c.client.hasFallback && !c.mayHaveApplied && isUnknownCall(err)
+}
+
 // waitToRetry waits until the next attempt is due. It returns the final error of the call if it must not be retried.
 func (c *call) waitToRetry(err *Error) *Error {
 	wait := backoff(c.attempts)
 	switch {
 	case c.client.interruption(c.ctx) != nil && err.status == nil:
 		return c.interrupted()
+	case c.fallsBackAfter(err):
+		return c.finalError(err)
+	case c.mayHaveApplied && c.repeatable && isUnknownCall(err):
+		// Only a newer node can tell the outcome of the earlier attempt.
 	case c.mayGetNewCredentials(err):
 		if deadline, _ := c.ctx.Deadline(); wait > time.Until(deadline) {
 			return c.finalError(err)

@@ -41,6 +41,10 @@ type Client struct {
 	fence       *pb.Fence
 	only        *endpoint
 	transaction *Tx
+	// mesh is the mesh of the engine that the client belongs to, if any. Receivers stand for the nodes of that mesh.
+	mesh string
+	// hasFallback makes a call fail at once at a node that does not know it, instead of waiting for a newer one.
+	hasFallback bool
 	// invalid is the validation error of a setting, if any.
 	invalid error
 }
@@ -50,12 +54,13 @@ var _ grpc.ClientConnInterface = (*Client)(nil)
 // shared is the state common to all clients derived from one Connect.
 type shared struct {
 	// life is cancelled by Close, which stops all background work.
-	life    context.Context
-	end     context.CancelFunc
-	config  Config
-	cluster *cluster
-	session sessionHolder
-	cursors cursorOwners
+	life     context.Context
+	end      context.CancelFunc
+	config   Config
+	cluster  *cluster
+	session  sessionHolder
+	cursors  cursorOwners
+	cleanups cleanups
 }
 
 // Connect connects to the cluster specified by a connection string; see ParseConfig. For TLS use ConnectConfig.
@@ -91,9 +96,10 @@ func ConnectConfig(ctx context.Context, config Config) (*Client, error) {
 	return client, nil
 }
 
-// Close ends the session, and closes all connections. Calls, watches, leases and engines end with ErrClosed; the leases expire in
-// the store automatically. It always returns nil, and is idempotent.
+// Close ends the session, and closes all connections. Calls, watches, consumers, leases and engines end with ErrClosed; the leases
+// expire in the store automatically. It always returns nil, and is idempotent.
 func (c *Client) Close() error {
+	c.cleanups.run()
 	c.session.close(c.plain())
 	c.end()
 	c.cluster.disconnect()
@@ -161,11 +167,25 @@ func (c *Client) plain() *Client {
 	return &Client{shared: c.shared, deadline: c.config.Deadline}
 }
 
+// withFallback returns a client with this value of hasFallback. Its caller checks errors with isUnknownCall.
+func (c *Client) withFallback(hasFallback bool) *Client {
+	changed := *c
+	changed.hasFallback = hasFallback
+	return &changed
+}
+
+// withTimeToWait returns a client for a call that waits this long for an event.
+func (c *Client) withTimeToWait(wait time.Duration) *Client {
+	return c.WithDeadline(clamp(c.deadline+wait, 0, maxDeadline))
+}
+
+func errClientClosed() *Error { return errorf(ErrClosed, "the client is closed") }
+
 // interruption returns why work under this context must stop, or nil.
 func (c *Client) interruption(ctx context.Context) *Error {
 	switch {
 	case c.life.Err() != nil:
-		return errorf(ErrClosed, "the client is closed")
+		return errClientClosed()
 	case ctx.Err() != nil:
 		return errorf(ctx.Err(), "%v", ctx.Err())
 	}

@@ -31,14 +31,16 @@ type EngineConfig struct {
 // ErrFenced. While the store cannot be reached, the engine keeps its paths and goes on trying.
 type Engine struct {
 	// client sends the fence of the presence with its writes.
-	client  *Client
-	name    string
-	nodeID  string
-	lease   uint64
-	token   uint64
-	metric  Metric
-	mailbox *Mailbox
-	ending  *ending
+	client   *Client
+	name     string
+	address  string
+	nodeID   string
+	lease    uint64
+	token    uint64
+	metric   Metric
+	mailbox  *Mailbox
+	ending   *ending
+	cleanups cleanups
 
 	mu    sync.Mutex
 	graph graph
@@ -71,16 +73,17 @@ func (c *Client) JoinConfig(ctx context.Context, config EngineConfig) (*Engine, 
 	if err != nil {
 		return nil, err
 	}
-	joined, err := pb.NewPresenceClient(c).Join(ctx, request)
+	joined, address, err := c.joinByAddress(ctx, request)
 	if err != nil {
 		return nil, err
 	}
 	engine := &Engine{
 		client: c.WithFence(joined.Fence.GetLock(), joined.Fence.GetToken()),
-		name:   config.Node, nodeID: joined.NodeId, lease: joined.Lease, token: joined.Fence.GetToken(), metric: config.Metric,
-		ending: newEnding(c.life), changed: make(chan struct{}),
+		name:   config.Node, address: address, nodeID: joined.NodeId, lease: joined.Lease, token: joined.Fence.GetToken(),
+		metric: config.Metric, ending: newEnding(c.life), changed: make(chan struct{}),
 	}
-	engine.mailbox = engine.client.Mailbox(config.Node).WithClaim(config.Claim)
+	engine.client.mesh = config.Mesh
+	engine.mailbox = engine.client.Mailbox(address).WithClaim(config.Claim)
 	engine.mailbox.lease, engine.mailbox.engine = joined.Lease, engine
 
 	loaded := engine.changed
@@ -94,6 +97,7 @@ func (c *Client) JoinConfig(ctx context.Context, config EngineConfig) (*Engine, 
 
 	select {
 	case <-loaded:
+		engine.takeNameFromGraph()
 		return engine, nil
 	case <-engine.Done():
 		err = engine.Err()
@@ -120,6 +124,15 @@ func (c EngineConfig) request() (*pb.JoinPresenceRequest, error) {
 		request.StateJson = optional(string(state))
 	}
 	return request, err
+}
+
+// takeNameFromGraph corrects the name of an engine that was given its address as EngineConfig.Node.
+func (e *Engine) takeNameFromGraph() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if node := e.graph.items[e.nodeID].GetNode(); node != nil {
+		e.name = node.NodeName
+	}
 }
 
 // followGraph keeps the graph current for as long as the engine lives. An engine that can no longer follow it ends, since its paths
@@ -151,7 +164,7 @@ func (e *Engine) followGraph(joined *pb.JoinPresenceResponse) {
 // lose ends the engine because its presence has ended.
 func (e *Engine) lose() {
 	e.ending.end(errorf(ErrFenced, "the node %s is no longer present in this process: another process has joined under its name, "+
-		"it was evicted, or the store has not heard from it in time; join again unless Engine.Replaced says that it was replaced", e.name))
+		"it was evicted, or the store has not heard from it in time; join again unless Engine.Replaced says that it was replaced", e.address))
 }
 
 // explain ends the engine if an error shows that its presence has ended. It returns the error to report. The engine may be nil.
@@ -168,8 +181,12 @@ func (e *Engine) explain(err error) error {
 	return err
 }
 
-// Name returns the name of the engine's node, which is also that of its mailbox.
+// Name returns the name of the engine's node, as paths and links have it.
 func (e *Engine) Name() string { return e.name }
+
+// Address returns the name of the engine's mailbox, state, presence and grants. It is the node's name, unless a node of another
+// mesh had that name first: then it is MESH/NAME.
+func (e *Engine) Address() string { return e.address }
 
 // Done is closed when the engine has ended.
 func (e *Engine) Done() <-chan struct{} { return e.ending.life.Done() }
@@ -181,23 +198,25 @@ func (e *Engine) Err() error { return e.ending.err() }
 // Replaced asks the store whether another process is present as this node. An engine that has ended should join again only if
 // not, or two processes keep replacing each other.
 func (e *Engine) Replaced(ctx context.Context) (bool, error) {
-	shown, err := pb.NewPresenceClient(e.client.plain()).Show(ctx, &pb.ShowPresenceRequest{Node: e.name})
+	shown, err := pb.NewPresenceClient(e.client.plain()).Show(ctx, &pb.ShowPresenceRequest{Node: e.address})
 	if errors.Is(err, ErrNotFound) {
 		return false, nil
 	}
 	return shown.GetPresence() != nil && shown.GetPresence().GetToken() != e.token, err
 }
 
-// Close ends the presence now. If that fails, it ends after its TTL.
+// Close closes the consumers of the engine's mailbox, and ends the presence now. If that fails, it ends after its TTL.
 func (e *Engine) Close() error {
-	e.ending.end(errorf(ErrClosed, "the engine %s is closed", e.name))
+	e.cleanups.run()
+	e.ending.end(errorf(ErrClosed, "the engine %s is closed", e.address))
 	if e.client.life.Err() != nil {
 		return nil
 	}
 	return e.client.plain().revoke(e.client.life, e.lease)
 }
 
-// Client returns a client whose writes fail with ErrFenced once the presence has ended.
+// Client returns a client whose writes fail with ErrFenced once the presence has ended. Like the engine, it sends to the nodes of
+// the engine's mesh.
 func (e *Engine) Client() *Client { return e.client }
 
 // Mailbox returns the engine's mailbox. Claims that are made through it end with the presence.
@@ -206,26 +225,60 @@ func (e *Engine) Mailbox() *Mailbox { return e.mailbox }
 // Receive claims the next message to this node. It waits for one until the context or the engine ends.
 func (e *Engine) Receive(ctx context.Context) (*Delivery, error) { return e.mailbox.Receive(ctx) }
 
-// Send puts a message from this node into the mailbox of another; see Client.Send.
+// Send puts a message from this node into the mailbox of another; see Client.Send. If the receiver is the name of a node of
+// this mesh, that node gets it, even if another mesh has a node with the same name.
 func (e *Engine) Send(ctx context.Context, to string, content []byte) (Sent, error) {
-	sent, err := e.client.Send(ctx, Message{From: e.name, To: to, Content: content})
+	sent, err := e.client.Send(ctx, Message{From: e.address, To: to, Content: content})
 	return sent, e.explain(err)
 }
 
 // SendOnce is Send with a deduplication key; see Client.SendOnce.
 func (e *Engine) SendOnce(ctx context.Context, key, to string, content []byte) (Sent, error) {
-	sent, err := e.client.SendOnce(ctx, key, Message{From: e.name, To: to, Content: content})
+	sent, err := e.client.SendOnce(ctx, key, Message{From: e.address, To: to, Content: content})
 	return sent, e.explain(err)
 }
 
 // SendOp is Send as a part of an acknowledgement.
 func (e *Engine) SendOp(to string, content []byte) Op {
-	return SendOp(Message{From: e.name, To: to, Content: content})
+	return e.inMesh(SendOp(Message{From: e.address, To: to, Content: content}))
+}
+
+// SendMail is Send with an envelope and delivery options; see Client.SendMail. An empty From is this node.
+func (e *Engine) SendMail(ctx context.Context, mail Mail, ops ...Op) (Receipt, error) {
+	receipt, err := e.client.SendMail(ctx, e.withSender(mail), ops...)
+	return receipt, e.explain(err)
+}
+
+// MailOp is SendMail as a part of an acknowledgement.
+func (e *Engine) MailOp(mail Mail) Op { return e.inMesh(MailOp(e.withSender(mail))) }
+
+func (e *Engine) withSender(mail Mail) Mail {
+	if mail.From == "" {
+		mail.From = e.address
+	}
+	return mail
+}
+
+// inMesh ties an op to this mesh, whichever client applies it.
+func (e *Engine) inMesh(op Op) Op {
+	op.mesh = e.client.mesh
+	return op
+}
+
+// Publish publishes a message from this node; see Client.Publish.
+func (e *Engine) Publish(ctx context.Context, subject string, content []byte) (Receipt, error) {
+	receipt, err := e.client.Publish(ctx, e.address, subject, content)
+	return receipt, e.explain(err)
+}
+
+// Subscribe subscribes the engine's mailbox to a subject for as long as the node is present; see Mailbox.Subscribe.
+func (e *Engine) Subscribe(ctx context.Context, subject string, options SubscribeOptions) error {
+	return e.mailbox.subscribe(ctx, subject, e.lease, options)
 }
 
 // SaveState replaces the node's state with a value in JSON of up to 56 KiB. It is deleted when the presence ends.
 func (e *Engine) SaveState(ctx context.Context, state any) error {
-	_, err := e.client.WithLease(e.lease).NodeStates().PutJSON(ctx, e.name, state)
+	_, err := e.client.WithLease(e.lease).NodeStates().PutJSON(ctx, e.address, state)
 	return e.explain(err)
 }
 
@@ -237,7 +290,7 @@ func (e *Engine) ReportLinks(ctx context.Context, links ...Link) error {
 	if len(links) == 0 {
 		return nil
 	}
-	request := &pb.ReportLinksRequest{Node: e.name, Token: e.token}
+	request := &pb.ReportLinksRequest{Node: e.address, Token: e.token}
 	for _, link := range links {
 		if link.Latency < 0 || link.Latency.Microseconds() >= math.MaxUint32 {
 			return invalid("Latency", "must be from 0 to 71m, is %v for %s", link.Latency, link.Peer)
@@ -265,7 +318,7 @@ func (e *Engine) ReportFailed(ctx context.Context, revision uint64, reason strin
 }
 
 func (e *Engine) reportRevision(ctx context.Context, revision uint64, failure *string) error {
-	request := &pb.ReportRevisionRequest{Node: e.name, Token: e.token, Revision: revision, Failure: failure}
+	request := &pb.ReportRevisionRequest{Node: e.address, Token: e.token, Revision: revision, Failure: failure}
 	_, err := pb.NewPresenceClient(e.client).ReportRevision(ctx, request)
 	return e.explain(err)
 }

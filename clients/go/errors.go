@@ -85,6 +85,8 @@ type Error struct {
 	leader string
 	// duplicate is what AsDuplicate returns.
 	duplicate *Duplicate
+	// unimplemented is set if the node does not know the call.
+	unimplemented bool
 	// status is the status as a node sent it; nil if the error arose in the client or in transit.
 	status *status.Status
 }
@@ -144,6 +146,16 @@ func (e *Error) retryable() bool {
 // aboutAddress reports whether the error concerns the address that was called, so that only another address can help.
 func (e *Error) aboutAddress() bool {
 	return e.Kind == ErrInvalidArgument && (e.Field == "endpoint" || e.Field == "ca")
+}
+
+// isUnknownCall reports whether a call had no effect because the node is too old to know it. If such a call has a fence, the node
+// rejects that first.
+func isUnknownCall(err error) bool {
+	var details *Error
+	if !errors.As(err, &details) || details.MayHaveApplied {
+		return false
+	}
+	return details.unimplemented || details.Kind == ErrInvalidArgument && details.Field == "fence"
 }
 
 func errorf(kind error, format string, arguments ...any) *Error {
@@ -230,7 +242,9 @@ func fromTransport(received *status.Status) *Error {
 	text := received.Message()
 	switch received.Code() {
 	case codes.Unimplemented:
-		return errorf(ErrUnavailable, "the node does not know this call: it runs an older meshstore, or is no meshstore node")
+		err := errorf(ErrUnavailable, "the node does not know this call: it runs an older meshstore, or is no meshstore node")
+		err.unimplemented = true
+		return err
 	case codes.InvalidArgument, codes.OutOfRange:
 		return invalid("request", "%s", text)
 	case codes.PermissionDenied:

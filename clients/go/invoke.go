@@ -81,12 +81,7 @@ func (c *Client) invoke(ctx context.Context, method *method, request, response p
 
 // encode returns the bytes of a request with the client's read mode, and notes which node should get it.
 func (c *call) encode(request proto.Message) ([]byte, error) {
-	if receive, ok := request.(*pb.ReceiveRequest); ok && receive != nil && receive.RequestId == 0 {
-		// The ID lets a retry recover the messages claimed by an attempt whose response was lost.
-		receive = proto.Clone(receive).(*pb.ReceiveRequest)
-		receive.RequestId = randomID()
-		request = receive
-	}
+	request = withRequestID(request)
 	message := request.ProtoReflect()
 	if _, ok := field(message, "attempt", protoreflect.MessageKind); ok {
 		return nil, invalid("attempt", "leave it empty, since the client numbers its writes itself")
@@ -117,6 +112,22 @@ func (c *call) encode(request proto.Message) ([]byte, error) {
 	}
 	c.routeRead(read)
 	return body, nil
+}
+
+// withRequestID gives a request that claims messages an ID if it has none. With it, a retry recovers the messages claimed by an
+// attempt whose response was lost.
+func withRequestID(request proto.Message) proto.Message {
+	if receive, ok := request.(*pb.ReceiveRequest); ok && receive != nil && receive.RequestId == 0 {
+		receive = proto.Clone(receive).(*pb.ReceiveRequest)
+		receive.RequestId = randomID()
+		return receive
+	}
+	if consume, ok := request.(*pb.ConsumeRequest); ok && consume.GetMaxMessages() > 0 && consume.RequestId == 0 {
+		consume = proto.Clone(consume).(*pb.ConsumeRequest)
+		consume.RequestId = randomID()
+		return consume
+	}
+	return request
 }
 
 // withField puts a field in front of an encoded message. Decoders merge the two, so the caller's request is never changed, and

@@ -132,7 +132,7 @@ func (e *ending) err() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.reason == nil && e.life.Err() != nil {
-		return errorf(ErrClosed, "the client is closed")
+		return errClientClosed()
 	}
 	return e.reason
 }

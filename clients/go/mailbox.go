@@ -2,7 +2,6 @@ package meshstore
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	pb "meshstore/meshstorev1"
@@ -25,12 +24,17 @@ type Sent struct {
 // Send puts a message of up to 64 MiB into the mailbox of its receiver. An empty ID is replaced by a new one, and a Timestamp of 0
 // by the milliseconds since 1970. Errors: ErrFull if the mailbox is full and refuses senders.
 func (c *Client) Send(ctx context.Context, message Message) (Sent, error) {
-	if len(message.Content) > maxValueBytes {
-		message = message.completed()
-		_, err := c.StoreMessage(ctx, message)
-		return convertOrFail(message.ID, err, func(id string) Sent { return Sent{ID: id} })
+	if len(message.Content) <= maxValueBytes {
+		return c.sendOne(ctx, &pb.Mail{Message: message.proto()})
 	}
-	return c.sendOne(ctx, &pb.OutgoingMessage{Message: message.proto()})
+	address, err := c.addressOf(ctx, c.mesh, message.To)
+	if err != nil {
+		return Sent{}, c.failedWrite(err)
+	}
+	message = message.completed()
+	message.To = address
+	_, err = c.StoreMessage(ctx, message)
+	return convertOrFail(message.ID, err, func(id string) Sent { return Sent{ID: id} })
 }
 
 // SendOnce sends a message of up to 1 MiB, unless its sender has used this key for this receiver within the mailbox's DedupWindow.
@@ -39,30 +43,25 @@ func (c *Client) SendOnce(ctx context.Context, key string, message Message) (Sen
 	if key == "" {
 		return Sent{}, invalid("key", "must not be empty")
 	}
-	return c.sendOne(ctx, &pb.OutgoingMessage{Message: message.proto(), DedupKey: key})
+	return c.sendOne(ctx, &pb.Mail{Message: message.proto(), DedupKey: key})
 }
 
 // SendAll sends up to 1,000 messages in order, all or none. Each may have 1 MiB, and all together 4 MiB.
 func (c *Client) SendAll(ctx context.Context, messages []Message) ([]Sent, error) {
-	return c.send(ctx, convertAll(messages, func(message Message) *pb.OutgoingMessage {
-		return &pb.OutgoingMessage{Message: message.proto()}
-	}))
+	return c.sendPlain(ctx, convertAll(messages, func(message Message) *pb.Mail { return &pb.Mail{Message: message.proto()} }))
 }
 
-func (c *Client) sendOne(ctx context.Context, message *pb.OutgoingMessage) (Sent, error) {
-	sent, err := c.send(ctx, []*pb.OutgoingMessage{message})
+func (c *Client) sendOne(ctx context.Context, mail *pb.Mail) (Sent, error) {
+	sent, err := c.sendPlain(ctx, []*pb.Mail{mail})
 	return convertOrFail(sent, err, func(sent []Sent) Sent { return sent[0] })
 }
 
-func (c *Client) send(ctx context.Context, messages []*pb.OutgoingMessage) ([]Sent, error) {
-	response, err := pb.NewMailboxClient(c).Send(ctx, &pb.SendRequest{Messages: messages})
+func (c *Client) sendPlain(ctx context.Context, mail []*pb.Mail) ([]Sent, error) {
+	receipts, err := c.send(ctx, transaction{mail: mail, mesh: c.mesh})
 	if err != nil {
 		return nil, err
 	}
-	if len(response.Sent) != len(messages) {
-		return nil, &Error{Kind: ErrUnexpected, Message: "the answer does not name every message that was sent", MayHaveApplied: true}
-	}
-	return convertAll(response.Sent, func(sent *pb.SentMessage) Sent { return Sent{sent.Id, sent.Duplicate} }), nil
+	return convertAll(receipts, func(receipt Receipt) Sent { return Sent{receipt.ID, receipt.Duplicate} }), nil
 }
 
 // Mailbox is the queue of the messages to one receiver, in the order of their arrival. Any number of goroutines and processes may
@@ -90,7 +89,8 @@ func (m *Mailbox) WithClaim(duration time.Duration) *Mailbox {
 	return &changed
 }
 
-// Receive claims the next message. It waits for one until the context ends, also while the cluster cannot be reached.
+// Receive claims the next message. It waits for one until the context ends, also while the cluster cannot be reached. If it
+// fails, a message that it may have claimed is released.
 func (m *Mailbox) Receive(ctx context.Context) (*Delivery, error) {
 	deliveries, err := m.ReceiveBatch(ctx, 1)
 	return convertOrFail(deliveries, err, func(deliveries []*Delivery) *Delivery { return deliveries[0] })
@@ -101,37 +101,36 @@ func (m *Mailbox) ReceiveBatch(ctx context.Context, limit int) ([]*Delivery, err
 	if ctx == nil {
 		return nil, invalid("context", "must not be nil")
 	}
-	life := m.client.life
-	if m.engine != nil {
-		life = m.engine.ending.life
-	}
-	waiting, cancel := joinContexts(ctx, life)
+	waiting, cancel := joinContexts(ctx, m.life())
 	defer cancel()
-	for failures := 0; ; {
+	for {
 		began := time.Now()
 		deliveries, err := m.receive(waiting, limit, receiveWait)
-		switch {
-		case err == nil && len(deliveries) > 0:
-			return deliveries, nil
-		case err == nil:
-			failures = 0
-			// Shortly before the context's deadline a node answers at once.
-			sleep(waiting, firstBackoff-time.Since(began))
-		case waiting.Err() != nil || !asError(err).retryable():
-			return nil, m.engine.explain(err)
-		default:
-			failures++
-			sleep(waiting, backoff(failures))
+		if err != nil || len(deliveries) > 0 {
+			return deliveries, m.engine.explain(err)
 		}
+		pauseAfterEmptyResponse(waiting, began)
 	}
 }
 
 // TryReceive claims up to limit messages without waiting. It returns none if the mailbox has none ready.
 func (m *Mailbox) TryReceive(ctx context.Context, limit int) ([]*Delivery, error) {
+	if ctx == nil {
+		return nil, invalid("context", "must not be nil")
+	}
 	deliveries, err := m.receive(ctx, limit, 0)
 	return deliveries, m.engine.explain(err)
 }
 
+// life ends with the engine, or else with the client.
+func (m *Mailbox) life() context.Context {
+	if m.engine != nil {
+		return m.engine.ending.life
+	}
+	return m.client.life
+}
+
+// receive makes one call. If that is to wait for messages, it also waits for the cluster.
 func (m *Mailbox) receive(ctx context.Context, limit int, wait time.Duration) ([]*Delivery, error) {
 	if limit < 1 || limit > maxBatch {
 		return nil, invalid("limit", "must be from 1 to %d, is %d", maxBatch, limit)
@@ -140,163 +139,100 @@ func (m *Mailbox) receive(ctx context.Context, limit int, wait time.Duration) ([
 	if err != nil {
 		return nil, err
 	}
+	call := m.abandoned.takeOrNew(limit)
 	request := &pb.ReceiveRequest{
-		Mailbox: m.name, MaxMessages: uint32(limit), WaitMs: uint64(wait.Milliseconds()), ClaimMs: claim, Lease: m.lease,
-		RequestId: m.abandoned.takeOrNew(limit),
+		Mailbox: m.name, MaxMessages: uint32(limit), WaitMs: uint64(wait.Milliseconds()), ClaimMs: claim, Lease: m.lease, RequestId: call.id,
 	}
-	patient := m.client.WithDeadline(clamp(m.client.deadline+wait, 0, maxDeadline))
-	response, err := pb.NewMailboxClient(patient).Receive(ctx, request)
 	var deliveries []*Delivery
-	if err == nil {
-		deliveries, err = m.deliveries(ctx, response.Deliveries)
+	attempt := func() error {
+		response, err := pb.NewMailboxClient(m.client.withTimeToWait(wait)).Receive(ctx, request)
+		if err == nil {
+			deliveries, err = m.deliveries(ctx, response.Deliveries)
+		}
+		return err
 	}
-	if err != nil {
-		m.abandoned.add(request.RequestId, limit)
-	}
+	err = m.releaseOnFailure(ctx, call, func() error {
+		if wait == 0 {
+			return attempt()
+		}
+		return retryWhileUnavailable(ctx, attempt)
+	})
 	return deliveries, err
+}
+
+// retryWhileUnavailable repeats a call beyond the client's deadline, until it succeeds, fails permanently, or the context ends.
+func retryWhileUnavailable(ctx context.Context, call func() error) error {
+	for failures := 1; ; failures++ {
+		err := call()
+		if err == nil || ctx.Err() != nil || !asError(err).retryable() || isUnknownCall(err) {
+			return err
+		}
+		sleep(ctx, backoff(failures))
+	}
+}
+
+// pauseAfterEmptyResponse prevents a busy loop: shortly before the context's deadline, a node responds without waiting.
+func pauseAfterEmptyResponse(ctx context.Context, began time.Time) {
+	sleep(ctx, firstBackoff-time.Since(began))
 }
 
 func (m *Mailbox) deliveries(ctx context.Context, claimed []*pb.Delivery) ([]*Delivery, error) {
 	var deliveries []*Delivery
-	for _, delivery := range claimed {
-		message, found, err := m.client.withContent(ctx, storedMessage(delivery.Message, delivery.Version))
+	for _, each := range claimed {
+		delivery, err := m.delivery(ctx, each)
 		if err != nil {
 			return nil, err
 		}
-		// The claim on a message that was overwritten or deleted has ended.
-		if found {
-			deliveries = append(deliveries, &Delivery{
-				Message: message.Message, Count: int(delivery.DeliveryCount), Arrived: message.Version.Updated,
-				mailbox: m, claim: &pb.Claim{Id: message.ID, Token: delivery.Token},
-			})
+		if delivery != nil {
+			deliveries = append(deliveries, delivery)
 		}
 	}
 	return deliveries, nil
 }
 
-// abandonedReceives has the ids of calls that ended without an answer, as when their context was cancelled. They may have claimed
-// messages. The next call takes over such an id, and so gets those messages now instead of when the claims run out.
-type abandonedReceives struct {
-	mu    sync.Mutex
-	calls []abandonedReceive
-}
-
-type abandonedReceive struct {
-	id    uint64
-	limit int
-}
-
-func (a *abandonedReceives) add(id uint64, limit int) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.calls = append(a.calls, abandonedReceive{id, limit})
-}
-
-func (a *abandonedReceives) takeOrNew(limit int) uint64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for i, call := range a.calls {
-		if call.limit <= limit {
-			a.calls = append(a.calls[:i], a.calls[i+1:]...)
-			return call.id
-		}
+// delivery fetches large content. It returns nil if the message was overwritten or deleted since, which has ended the claim.
+func (m *Mailbox) delivery(ctx context.Context, claimed *pb.Delivery) (*Delivery, error) {
+	message, found, err := m.client.withContent(ctx, storedMessage(claimed.Message, claimed.Version))
+	if !found {
+		return nil, err
 	}
-	return randomID()
+	return &Delivery{
+		Message: message.Message, Envelope: envelopeFrom(claimed.Envelope), Count: int(claimed.DeliveryCount),
+		Arrived: message.Version.Updated, mailbox: m, claimed: claimed,
+	}, nil
 }
 
 // Ack deletes up to 1,000 delivered messages, and applies the ops in the same transaction.
 //
 // Errors, after which nothing is changed: ErrClaimLost; ErrConditionFailed and ErrFull, which leave you the claims.
 func (m *Mailbox) Ack(ctx context.Context, deliveries []*Delivery, ops ...Op) error {
-	sorted, err := sortOps(ops)
-	if err != nil {
-		return err
-	}
-	request := &pb.AckRequest{Mailbox: m.name, Send: sorted.sends, Preconditions: sorted.conditions, Changes: sorted.changes}
+	var claims []*pb.Claim
 	for _, delivery := range deliveries {
 		if delivery.check() != nil || delivery.mailbox.name != m.name {
 			return invalid("deliveries", "all must have been received from the mailbox %s", m.name)
 		}
-		request.Claims = append(request.Claims, delivery.claim)
+		claims = append(claims, delivery.claim())
 	}
-	response, err := pb.NewMailboxClient(m.client).Ack(ctx, request)
+	sorted, err := m.client.sortOps(ctx, ops)
+	if err != nil {
+		return err
+	}
+	return m.engine.explain(m.ack(ctx, claims, sorted))
+}
+
+func (m *Mailbox) ack(ctx context.Context, claims []*pb.Claim, sorted transaction) error {
+	if sorted.needsCommit() {
+		request := sorted.commitRequest()
+		request.Mailbox, request.Claims = m.name, claims
+		if _, err := m.client.withFallback(sorted.isPlain()).commit(ctx, request); !sorted.fallsBackAfter(err) {
+			return err
+		}
+	}
+	response, err := pb.NewMailboxClient(m.client).Ack(ctx, &pb.AckRequest{
+		Mailbox: m.name, Claims: claims, Send: convertAll(sorted.mail, outgoingMessage), Preconditions: sorted.conditions, Changes: sorted.changes,
+	})
 	if err == nil && !response.Succeeded {
 		return conditionFailed()
 	}
-	return m.engine.explain(err)
-}
-
-// Delivery is a message that you have claimed. Its methods fail with ErrClaimLost, and change nothing, once the claim has ended.
-type Delivery struct {
-	Message
-	// Count is how often the message was delivered: 1 at first.
-	Count int
-	// Arrived is when the message was stored, by the clock of the leader.
-	Arrived time.Time
-
-	mailbox *Mailbox
-	claim   *pb.Claim
-}
-
-// Ack deletes the message, and applies the ops in the same transaction. So their effect happens exactly once. See Mailbox.Ack.
-func (d *Delivery) Ack(ctx context.Context, ops ...Op) error {
-	if err := d.check(); err != nil {
-		return err
-	}
-	return d.mailbox.Ack(ctx, []*Delivery{d}, ops...)
-}
-
-// Forward is Ack that also passes the message on, with the same ID and Content, and this mailbox as its sender. The content may
-// have at most 1 MiB.
-func (d *Delivery) Forward(ctx context.Context, to string, ops ...Op) error {
-	if err := d.check(); err != nil {
-		return err
-	}
-	message := d.Message
-	message.From, message.To = d.mailbox.name, to
-	return d.Ack(ctx, append([]Op{SendOp(message)}, ops...)...)
-}
-
-// Nack gives the message back, to be delivered again after the delay. After the mailbox's MaxDeliveries it becomes a dead letter.
-func (d *Delivery) Nack(ctx context.Context, delay time.Duration) error {
-	milliseconds, err := toMillis("delay", delay)
-	if err != nil {
-		return err
-	}
-	return d.nack(ctx, &pb.NackRequest{DelayMs: milliseconds})
-}
-
-// Reject makes the message a dead letter now. The reason, of up to 255 bytes, is shown with it.
-func (d *Delivery) Reject(ctx context.Context, reason string) error {
-	return d.nack(ctx, &pb.NackRequest{DeadLetter: true, Reason: reason})
-}
-
-func (d *Delivery) nack(ctx context.Context, request *pb.NackRequest) error {
-	if err := d.check(); err != nil {
-		return err
-	}
-	request.Mailbox, request.Claims = d.mailbox.name, []*pb.Claim{d.claim}
-	_, err := pb.NewMailboxClient(d.mailbox.client).Nack(ctx, request)
-	return d.mailbox.engine.explain(err)
-}
-
-// Extend lets the claim last this long from now, from 100 ms to 12 h. With 0 the mailbox's settings decide.
-func (d *Delivery) Extend(ctx context.Context, duration time.Duration) error {
-	milliseconds, err := toMillis("duration", duration)
-	if err != nil {
-		return err
-	}
-	if err := d.check(); err != nil {
-		return err
-	}
-	request := &pb.ExtendRequest{Mailbox: d.mailbox.name, Claims: []*pb.Claim{d.claim}, ClaimMs: milliseconds}
-	_, err = pb.NewMailboxClient(d.mailbox.client).Extend(ctx, request)
-	return d.mailbox.engine.explain(err)
-}
-
-func (d *Delivery) check() error {
-	if d == nil || d.mailbox == nil {
-		return invalid("delivery", "must have been received from a mailbox")
-	}
-	return nil
+	return err
 }

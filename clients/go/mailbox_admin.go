@@ -34,6 +34,19 @@ type MailboxStatus struct {
 	Settings MailboxSettings
 }
 
+// MailboxReport is the status of a mailbox, and what it has held back and discarded.
+type MailboxReport struct {
+	MailboxStatus
+	// Blocked counts those of the Delayed messages that wait for an earlier one with their ordering key.
+	Blocked int
+	// Dropped counts the messages that were deleted because the mailbox had more than MaxMessages.
+	Dropped uint64
+	// Expired counts the messages that were deleted because of their own expiry, or the mailbox's MaxAge.
+	Expired uint64
+	// Missed counts the publications that were not stored because the mailbox was full.
+	Missed uint64
+}
+
 // DeadLetter is a message that is no longer delivered. Delete it with Client.DeleteMessage, or send it back with Redrive.
 type DeadLetter struct {
 	StoredMessage
@@ -41,6 +54,12 @@ type DeadLetter struct {
 	Count int
 	// Reason is that of Reject, or says that the last claim was lost.
 	Reason string
+}
+
+// DeadMail is a dead letter with its envelope.
+type DeadMail struct {
+	DeadLetter
+	Envelope Envelope
 }
 
 // Configure replaces the settings of the mailbox. Those of the mailbox "" apply to all that have none of their own.
@@ -69,11 +88,27 @@ func (m *Mailbox) Configure(ctx context.Context, settings MailboxSettings) error
 
 // Status shows how many messages the mailbox has, and its settings.
 func (m *Mailbox) Status(ctx context.Context) (MailboxStatus, error) {
+	report, err := m.Report(ctx)
+	return report.MailboxStatus, err
+}
+
+// Report is Status with the counts of blocked and discarded messages.
+func (m *Mailbox) Report(ctx context.Context) (MailboxReport, error) {
 	response, err := pb.NewMailboxClient(m.client).Show(ctx, &pb.ShowMailboxRequest{Mailbox: m.name})
 	if err != nil {
-		return MailboxStatus{}, err
+		return MailboxReport{}, err
 	}
-	status, settings := response.Status, response.Settings
+	discarded := response.Status.GetDiscarded()
+	return MailboxReport{
+		MailboxStatus: mailboxStatus(response.Status, response.Settings),
+		Blocked:       int(response.Status.GetBlocked()),
+		Dropped:       discarded.GetDropped(),
+		Expired:       discarded.GetExpired(),
+		Missed:        discarded.GetMissed(),
+	}, nil
+}
+
+func mailboxStatus(status *pb.MailboxStatus, settings *pb.MailboxSettings) MailboxStatus {
 	return MailboxStatus{
 		Depth:       int(status.GetDepth()),
 		Ready:       int(status.GetReady()),
@@ -89,17 +124,29 @@ func (m *Mailbox) Status(ctx context.Context) (MailboxStatus, error) {
 			Claim:          fromMillis(settings.GetClaimMs()),
 			DedupWindow:    fromMillis(settings.GetDedupWindowMs()),
 		},
-	}, nil
+	}
 }
 
 // DeadLetters returns up to limit dead letters in the order of their arrival, or all if limit is 0.
 func (m *Mailbox) DeadLetters(ctx context.Context, limit int) ([]DeadLetter, error) {
-	return collect(limit, func(page *pb.PageRequest) ([]DeadLetter, string, error) {
+	mail, err := m.DeadMail(ctx, limit)
+	if len(mail) == 0 {
+		return nil, err
+	}
+	return convertAll(mail, func(dead DeadMail) DeadLetter { return dead.DeadLetter }), nil
+}
+
+// DeadMail is DeadLetters with their envelopes.
+func (m *Mailbox) DeadMail(ctx context.Context, limit int) ([]DeadMail, error) {
+	return collect(limit, func(page *pb.PageRequest) ([]DeadMail, string, error) {
 		listed, err := pb.NewMailboxClient(m.client).ListDeadLetters(ctx, &pb.ListDeadLettersRequest{Mailbox: m.name, Page: page})
-		return convertAll(listed.GetDeadLetters(), func(letter *pb.DeadLetter) DeadLetter {
-			return DeadLetter{storedMessage(letter.Message, letter.Version), int(letter.DeliveryCount), letter.Reason}
-		}), listed.GetNextCursor(), err
+		return convertAll(listed.GetDeadLetters(), deadMailFrom), listed.GetNextCursor(), err
 	})
+}
+
+func deadMailFrom(listed *pb.DeadLetter) DeadMail {
+	letter := DeadLetter{storedMessage(listed.Message, listed.Version), int(listed.DeliveryCount), listed.Reason}
+	return DeadMail{DeadLetter: letter, Envelope: envelopeFrom(listed.Envelope)}
 }
 
 // Redrive puts up to 1,000 dead letters back into the queue, as if they had never been delivered. Errors: ErrNotFound if an ID is
@@ -126,4 +173,27 @@ func (m *Mailbox) RedriveAll(ctx context.Context) (int, error) {
 		total += int(response.Count)
 	}
 	return total, m.engine.explain(err)
+}
+
+// Purge deletes all messages that the mailbox has now, in any state. It returns how many it has deleted, also after an error.
+func (m *Mailbox) Purge(ctx context.Context) (int, error) {
+	return m.purge(ctx, &pb.PurgeMailboxRequest{Mailbox: m.name})
+}
+
+// PurgeDeadLetters is like Purge, but deletes only dead letters.
+func (m *Mailbox) PurgeDeadLetters(ctx context.Context) (int, error) {
+	return m.purge(ctx, &pb.PurgeMailboxRequest{Mailbox: m.name, DeadLettersOnly: true})
+}
+
+func (m *Mailbox) purge(ctx context.Context, request *pb.PurgeMailboxRequest) (int, error) {
+	total := 0
+	for {
+		response, err := pb.NewMailboxClient(m.client).Purge(ctx, request)
+		if response.GetCount() == 0 {
+			return total, m.engine.explain(err)
+		}
+		total += int(response.Count)
+		// Without this bound, a busy sender could keep the purge going.
+		request.UntilRevision = response.UntilRevision
+	}
 }

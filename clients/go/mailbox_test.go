@@ -147,8 +147,14 @@ func TestALargeMessageIsDeliveredWhole(t *testing.T) {
 	sent := Must(client.Send(ctx, meshstore.Message{From: "sender", To: "a", Content: content}))(t)
 	delivery := Must(client.Mailbox("a").Receive(ctx))(t)
 	Equal(t, []any{delivery.ID, bytes.Equal(delivery.Content, content)}, []any{sent.ID, true})
+
+	delivery.Content[0]++
 	Fails(t, delivery.Forward(ctx, "b"), meshstore.ErrInvalidArgument, "1 MiB")
-	Check(t, delivery.Ack(ctx))
+	delivery.Content[0]--
+	Check(t, delivery.Forward(ctx, "b"))
+	Check(t, Must(client.Mailbox("b").Receive(ctx))(t).Relay(ctx, "c"))
+	delivery = Must(Must(client.Mailbox("c").Consumer(0))(t).Receive(ctx))(t)
+	Equal(t, []any{delivery.ID, delivery.From, bytes.Equal(delivery.Content, content)}, []any{sent.ID, "b", true})
 }
 
 func TestBadInputForMailboxesGetsAClearError(t *testing.T) {
@@ -202,6 +208,52 @@ func TestAReceiveWhoseAnswerIsLostGetsItsMessage(t *testing.T) {
 		Equal(t, []any{delivery.ID, delivery.Count}, []any{sent.ID, 1})
 		Check(t, delivery.Ack(ctx))
 	}
+}
+
+func TestAReceiveThatStopsWaitingReleasesItsMessage(t *testing.T) {
+	cluster, observer := single(t)
+	ctx := Context(t)
+	for _, how := range []string{"cancelled", "consumer cancelled", "consumer closed"} {
+		config, proxies := behindProxies(t, cluster)
+		mailbox := Connect(t, config).Mailbox(how).WithClaim(time.Hour)
+		Must(mailbox.TryReceive(ctx, 1))(t)
+		receiving, cancel := context.WithCancel(ctx)
+		defer cancel()
+		consumer := Must(mailbox.Consumer(0))(t)
+		receive := consumer.Receive
+		if how == "cancelled" {
+			receive = mailbox.Receive
+		}
+
+		Must(observer.Send(ctx, to(how, "hello")))(t)
+		proxies[0].LoseAnswers()
+		result := make(chan error)
+		go func() { result <- ErrorOf(receive(receiving)) }()
+		Eventually(t, "the message is claimed", func() bool { return Must(observer.Mailbox(how).Status(ctx))(t).Claimed == 1 })
+		if how == "consumer closed" {
+			Check(t, consumer.Close())
+			Fails(t, Next(t, result), meshstore.ErrClosed)
+		} else {
+			cancel()
+			Fails(t, Next(t, result), context.Canceled)
+		}
+		proxies[0].Heal()
+		Equal(t, Must(observer.Mailbox(how).Receive(ctx))(t).Count, 1)
+	}
+}
+
+func TestPurgingDeletesMessagesInAnyState(t *testing.T) {
+	_, client := single(t)
+	ctx, mailbox := Context(t), client.Mailbox("a")
+	Must(client.SendAll(ctx, []meshstore.Message{to("a", "dead"), to("a", "claimed"), to("a", "ready"), to("b", "other")}))(t)
+	Check(t, Must(mailbox.Receive(ctx))(t).Reject(ctx, "wrong"))
+	claimed := Must(mailbox.Receive(ctx))(t)
+
+	Equal(t, Must(mailbox.PurgeDeadLetters(ctx))(t), 1)
+	Equal(t, Must(mailbox.Purge(ctx))(t), 2)
+	Equal(t, Must(mailbox.Purge(ctx))(t), 0)
+	Fails(t, claimed.Ack(ctx), meshstore.ErrClaimLost)
+	Equal(t, Must(client.Mailbox("b").Status(ctx))(t).Depth, 1)
 }
 
 // Each message is counted in the transaction that acknowledges it, so one that is handled twice shows as version 2.

@@ -3,6 +3,8 @@ package meshstore
 import (
 	"context"
 
+	"google.golang.org/protobuf/proto"
+
 	pb "meshstore/meshstorev1"
 )
 
@@ -11,8 +13,11 @@ import (
 type Op struct {
 	change    *pb.Change
 	condition *pb.Precondition
-	send      *pb.OutgoingMessage
-	err       error
+	mail      *pb.Mail
+	isMailOp  bool
+	// mesh is the mesh in which the receiver of the mail is a node. Empty: that of the client, if it has one.
+	mesh string
+	err  error
 }
 
 // PutOp creates or overwrites a record, like Put.
@@ -70,18 +75,22 @@ func SendOp(message Message) Op {
 		return Op{err: invalid("content", "a message that is sent together with other changes must have at most 1 MiB, has %d bytes; "+
 			"send it by itself", len(message.Content))}
 	}
-	return Op{send: &pb.OutgoingMessage{Message: message.proto()}}
+	return Op{mail: &pb.Mail{Message: message.proto()}}
 }
 
 // transaction is a list of Ops, sorted by kind.
 type transaction struct {
 	changes    []*pb.Change
 	conditions []*pb.Precondition
-	sends      []*pb.OutgoingMessage
+	mail       []*pb.Mail
+	hasMailOp  bool
+	// mesh is the mesh in which the node resolves the receivers. Empty: they are addresses.
+	mesh string
 }
 
-func sortOps(ops []Op) (transaction, error) {
+func (c *Client) sortOps(ctx context.Context, ops []Op) (transaction, error) {
 	var sorted transaction
+	var meshes []string
 	for i, op := range ops {
 		switch {
 		case op.err != nil:
@@ -90,13 +99,68 @@ func sortOps(ops []Op) (transaction, error) {
 			sorted.changes = append(sorted.changes, op.change)
 		case op.condition != nil:
 			sorted.conditions = append(sorted.conditions, op.condition)
-		case op.send != nil:
-			sorted.sends = append(sorted.sends, op.send)
+		case op.mail != nil:
+			if op.mesh == "" {
+				op.mesh = c.mesh
+			}
+			sorted.mail = append(sorted.mail, op.mail)
+			sorted.hasMailOp = sorted.hasMailOp || op.isMailOp
+			meshes = append(meshes, op.mesh)
 		default:
 			return sorted, invalid("ops", "number %d is empty; make it with PutOp, SendOp or the like", i)
 		}
 	}
-	return sorted, nil
+	err := c.resolveReceivers(ctx, &sorted, meshes)
+	return sorted, err
+}
+
+// resolveReceivers makes each mail reach its receiver in the mesh at the same index. It leaves that to the node unless the
+// meshes differ, since a request names only one.
+func (c *Client) resolveReceivers(ctx context.Context, sorted *transaction, meshes []string) error {
+	if len(meshes) > 0 && allEqual(meshes) {
+		sorted.mesh = meshes[0]
+		return nil
+	}
+	for i, mail := range sorted.mail {
+		address, err := c.addressOf(ctx, meshes[i], mail.Message.To)
+		if err != nil {
+			return err
+		}
+		if address != mail.Message.To {
+			sorted.mail[i] = proto.Clone(mail).(*pb.Mail)
+			sorted.mail[i].Message.To = address
+		}
+	}
+	return nil
+}
+
+func allEqual(names []string) bool {
+	for _, name := range names {
+		if name != names[0] {
+			return false
+		}
+	}
+	return true
+}
+
+// isPlain reports whether Send and Ack, which all nodes know, can express the mail.
+func (t transaction) isPlain() bool {
+	for _, mail := range t.mail {
+		if mail.Envelope != nil || mail.DelayMs != 0 || mail.TtlMs != 0 || mail.Forwards != "" {
+			return false
+		}
+	}
+	return true
+}
+
+func (t transaction) needsCommit() bool { return t.mesh != "" || !t.isPlain() }
+
+// fallsBackAfter reports whether to use an older call after Commit has failed. A node that does not know Commit has no qualified
+// addresses, so it needs no mesh.
+func (t transaction) fallsBackAfter(err error) bool { return t.isPlain() && isUnknownCall(err) }
+
+func (t transaction) commitRequest() *pb.CommitMailRequest {
+	return &pb.CommitMailRequest{Mail: t.mail, Mesh: t.mesh, Preconditions: t.conditions, Changes: t.changes}
 }
 
 func conditionFailed() error {
@@ -105,12 +169,19 @@ func conditionFailed() error {
 
 // Apply applies 1 to 1,024 changes atomically, and returns their revision. Errors: ErrConditionFailed.
 func (c *Client) Apply(ctx context.Context, ops ...Op) (revision uint64, err error) {
-	sorted, err := sortOps(ops)
+	sorted, err := c.sortOps(ctx, ops)
 	if err != nil {
 		return 0, c.failedWrite(err)
 	}
-	for _, send := range sorted.sends {
-		message := messageFrom(send.Message).completed()
+	// Transact stores messages as they are. It neither deduplicates them, nor protects those of others with the same ID.
+	if sorted.needsCommit() || sorted.hasMailOp {
+		committed, err := c.withFallback(sorted.isPlain()).commit(ctx, sorted.commitRequest())
+		if !sorted.fallsBackAfter(err) || sorted.hasMailOp {
+			return committed.GetRevision(), err
+		}
+	}
+	for _, mail := range sorted.mail {
+		message := messageFrom(mail.Message).completed()
 		sorted.changes = append(sorted.changes, &pb.Change{Change: &pb.Change_StoreMessage{StoreMessage: message.proto()}})
 	}
 	response, err := pb.NewMeshClient(c).Transact(ctx, &pb.TransactRequest{Preconditions: sorted.conditions, Changes: sorted.changes})

@@ -125,7 +125,7 @@ func closeUnused(connections []*connection, spared *connection) (open []*connect
 // dial uses Dial and WithInsecure, since their successors are missing in the gRPC of Debian 12.
 func (p *pool) dial() (*connection, *Error) {
 	if p.life.Err() != nil {
-		return nil, errorf(ErrClosed, "the client is closed")
+		return nil, errClientClosed()
 	}
 	options := []grpc.DialOption{
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true}),

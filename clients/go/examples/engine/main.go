@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"strings"
 	"time"
 
 	"meshstore"
@@ -28,17 +27,18 @@ func main() {
 		check(engine.ReportLinks(ctx, meshstore.Link{Peer: peer, Up: true, Latency: 7 * time.Millisecond}))
 	}
 	if len(os.Args) == 5 {
-		must(engine.Send(ctx, engine.Name(), []byte(os.Args[3]+" "+os.Args[4])))
+		envelope := meshstore.Envelope{Destination: os.Args[3]}
+		must(engine.SendMail(ctx, meshstore.Mail{To: engine.Name(), Content: []byte(os.Args[4]), Envelope: envelope}))
 	}
 
 	for {
 		delivery := must(engine.Receive(ctx))
-		destination, text, _ := strings.Cut(string(delivery.Content), " ")
-		if destination == engine.Name() {
-			fmt.Printf("%s got %q by way of %s\n", engine.Name(), text, delivery.From)
+		destination := delivery.Envelope.Destination
+		if destination == "" || destination == engine.Name() {
+			fmt.Printf("%s got %q by way of %s\n", engine.Name(), delivery.Content, delivery.From)
 			check(delivery.Ack(ctx))
 		} else if hop, ok := engine.Paths().NextHop(destination); ok {
-			check(delivery.Forward(ctx, hop))
+			check(delivery.Relay(ctx, hop))
 		} else {
 			check(delivery.Nack(ctx, time.Second))
 		}

@@ -1,0 +1,69 @@
+package meshstore
+
+import (
+	"context"
+	"errors"
+
+	pb "meshstore/meshstorev1"
+)
+
+// qualifiedAddress is the address of a node whose name was taken by a node of another mesh. That of every other node is its name.
+func qualifiedAddress(mesh, node string) string { return mesh + "/" + node }
+
+// addressOf returns the address that a receiver stands for in a mesh, which may be "". It is for the calls in which the node cannot
+// resolve it.
+func (c *Client) addressOf(ctx context.Context, mesh, receiver string) (string, error) {
+	if mesh == "" || receiver == "" {
+		return receiver, nil
+	}
+	qualified := qualifiedAddress(mesh, receiver)
+	inMesh, err := c.nodeIDAt(ctx, qualified)
+	if err != nil || inMesh == "" {
+		return receiver, err
+	}
+	owner, err := c.nodeIDAt(ctx, receiver)
+	if err != nil || owner == inMesh {
+		return receiver, err
+	}
+	return qualified, nil
+}
+
+// nodeIDAt returns "" if there is no such node.
+func (c *Client) nodeIDAt(ctx context.Context, address string) (string, error) {
+	outside := c.WithRead(Linearizable())
+	outside.transaction = nil
+	shown, err := pb.NewTopologyClient(outside).ShowNode(ctx, &pb.ShowNodeRequest{NodeName: address})
+	// No node has a name that is too long.
+	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrInvalidArgument) {
+		return "", nil
+	}
+	return shown.GetNode().GetNodeId(), err
+}
+
+// joinByAddress joins under the node's name, or else under its qualified address. It returns the address that has worked.
+func (c *Client) joinByAddress(ctx context.Context, request *pb.JoinPresenceRequest) (*pb.JoinPresenceResponse, string, error) {
+	presence := pb.NewPresenceClient(c)
+	joined, byName := presence.Join(ctx, request)
+	if !isWrongAddress(byName) {
+		return joined, request.Node, byName
+	}
+	request.Node = qualifiedAddress(request.Mesh, request.Node)
+	joined, err := presence.Join(ctx, request)
+	switch {
+	case err == nil:
+		return joined, request.Node, nil
+	case errors.Is(err, ErrInvalidArgument) && asError(err).Field == "node":
+		return nil, "", byName
+	case !isWrongAddress(err):
+		return nil, "", err
+	case errors.Is(byName, ErrPermissionDenied) || errors.Is(err, ErrPermissionDenied):
+		both := *asError(byName)
+		both.Message += "; joining as " + request.Node + " has failed, too: " + err.Error()
+		return nil, "", &both
+	}
+	return nil, "", byName
+}
+
+func isWrongAddress(err error) bool {
+	return errors.Is(err, ErrNotFound) || errors.Is(err, ErrPermissionDenied)
+}

@@ -1,0 +1,166 @@
+package meshstore
+
+import (
+	"context"
+	"hash/crc32"
+	"regexp"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	pb "meshstore/meshstorev1"
+)
+
+// A sender can put anything into these headers, but gRPC fails a call whose metadata is not printable ASCII.
+var (
+	validTraceparent = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
+	validTracestate  = regexp.MustCompile(`^[!-~][ -~]{0,510}[!-~]$`)
+)
+
+// Delivery is a message that you have claimed. Its methods fail with ErrClaimLost, and change nothing, once the claim has ended.
+type Delivery struct {
+	Message
+	// Envelope is the zero value if the message has none. Changing it does not change what Relay and Forward pass on.
+	Envelope Envelope
+	// Count is how often the message was delivered: 1 at first.
+	Count int
+	// Arrived is when the message was stored, by the clock of the leader.
+	Arrived time.Time
+
+	mailbox *Mailbox
+	claimed *pb.Delivery
+}
+
+// Ack deletes the message, and applies the ops in the same transaction. So their effect happens exactly once. See Mailbox.Ack.
+func (d *Delivery) Ack(ctx context.Context, ops ...Op) error {
+	if err := d.check(); err != nil {
+		return err
+	}
+	return d.mailbox.Ack(d.TraceContext(ctx), []*Delivery{d}, ops...)
+}
+
+// Relay is Ack that also passes the message on as it was received, with this mailbox as its sender and one more hop. The content may
+// have any size, and is not sent again.
+func (d *Delivery) Relay(ctx context.Context, to string, ops ...Op) error {
+	return d.Ack(ctx, append([]Op{d.RelayOp(to, RelayOptions{})}, ops...)...)
+}
+
+// RelayOptions change a message that is relayed.
+type RelayOptions struct {
+	// Headers are added to those of the envelope, and replace those with the same names.
+	Headers map[string]string
+	// Delay is how long the next delivery is delayed, at most 30 days.
+	Delay time.Duration
+}
+
+// RelayOp passes the message on, like Relay. It must be part of the acknowledgement of this delivery.
+func (d *Delivery) RelayOp(to string, options RelayOptions) Op {
+	if err := d.check(); err != nil {
+		return Op{err: err}
+	}
+	mail := Mail{From: d.mailbox.name, To: to, Envelope: Envelope{Headers: options.Headers}, Delay: options.Delay}
+	return d.forwarding(MailOp(mail))
+}
+
+// Forward is like Relay, but passes on the ID, Content and Timestamp that the delivery has now. Content that you have changed may
+// have at most 1 MiB. A message without an envelope gets none, so its hops are not counted, unless it is larger than that.
+func (d *Delivery) Forward(ctx context.Context, to string, ops ...Op) error {
+	if err := d.check(); err != nil {
+		return err
+	}
+	return d.Ack(ctx, append([]Op{d.forwardOp(to)}, ops...)...)
+}
+
+func (d *Delivery) forwardOp(to string) Op {
+	message := d.Message
+	message.From, message.To = d.mailbox.name, to
+	if d.hasUnchangedLargeContent() {
+		message.Content = nil
+		return d.forwarding(SendOp(message))
+	}
+	op := SendOp(message)
+	if op.err != nil || d.claimed.Envelope == nil {
+		return op
+	}
+	op.mail.ReplacesContent = true
+	return d.forwarding(op)
+}
+
+// forwarding makes the mail of an op the next hop of this message.
+func (d *Delivery) forwarding(op Op) Op {
+	if op.err == nil {
+		op.mail.Forwards = d.claimed.Message.GetId()
+	}
+	return op
+}
+
+func (d *Delivery) hasUnchangedLargeContent() bool {
+	large := d.claimed.Message.GetLarge()
+	return large != nil && uint64(len(d.Content)) == large.Size && crc32.Checksum(d.Content, castagnoli) == large.Crc32C
+}
+
+// Nack gives the message back, to be delivered again after the delay. After the mailbox's MaxDeliveries it becomes a dead letter.
+func (d *Delivery) Nack(ctx context.Context, delay time.Duration) error {
+	milliseconds, err := toMillis("delay", delay)
+	if err != nil {
+		return err
+	}
+	return d.nack(ctx, &pb.NackRequest{DelayMs: milliseconds})
+}
+
+// Reject makes the message a dead letter now. The reason, of up to 255 bytes, is shown with it.
+func (d *Delivery) Reject(ctx context.Context, reason string) error {
+	return d.nack(ctx, &pb.NackRequest{DeadLetter: true, Reason: reason})
+}
+
+func (d *Delivery) nack(ctx context.Context, request *pb.NackRequest) error {
+	if err := d.check(); err != nil {
+		return err
+	}
+	request.Mailbox, request.Claims = d.mailbox.name, []*pb.Claim{d.claim()}
+	_, err := pb.NewMailboxClient(d.mailbox.client).Nack(d.TraceContext(ctx), request)
+	return d.mailbox.engine.explain(err)
+}
+
+// Extend lets the claim last this long from now, from 100 ms to 12 h. With 0 the mailbox's settings decide.
+func (d *Delivery) Extend(ctx context.Context, duration time.Duration) error {
+	milliseconds, err := toMillis("duration", duration)
+	if err != nil {
+		return err
+	}
+	if err := d.check(); err != nil {
+		return err
+	}
+	request := &pb.ExtendRequest{Mailbox: d.mailbox.name, Claims: []*pb.Claim{d.claim()}, ClaimMs: milliseconds}
+	_, err = pb.NewMailboxClient(d.mailbox.client).Extend(d.TraceContext(ctx), request)
+	return d.mailbox.engine.explain(err)
+}
+
+// TraceContext returns a context whose calls belong to the trace of the message. It returns ctx if the message has no trace context,
+// or if the outgoing gRPC metadata of ctx has a traceparent already. The methods of a delivery use it by themselves.
+func (d *Delivery) TraceContext(ctx context.Context) context.Context {
+	if ctx == nil || d == nil || !validTraceparent.MatchString(d.Envelope.Headers["traceparent"]) {
+		return ctx
+	}
+	if outgoing, _ := metadata.FromOutgoingContext(ctx); len(outgoing.Get("traceparent")) > 0 {
+		return ctx
+	}
+	ctx = metadata.AppendToOutgoingContext(ctx, "traceparent", d.Envelope.Headers["traceparent"])
+	if state := d.Envelope.Headers["tracestate"]; validTracestate.MatchString(state) {
+		ctx = metadata.AppendToOutgoingContext(ctx, "tracestate", state)
+	}
+	return ctx
+}
+
+func (d *Delivery) claim() *pb.Claim { return claimOf(d.claimed) }
+
+func claimOf(claimed *pb.Delivery) *pb.Claim {
+	return &pb.Claim{Id: claimed.Message.GetId(), Token: claimed.Token}
+}
+
+func (d *Delivery) check() error {
+	if d == nil || d.mailbox == nil {
+		return invalid("delivery", "must have been received from a mailbox")
+	}
+	return nil
+}

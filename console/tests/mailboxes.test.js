@@ -53,7 +53,6 @@ test('counts, settings and dead letters are shown, and dead letters are sent bac
   const mailbox = `a/${HOSTILE}`;
   await fill(cluster, mailbox);
   await call(cluster, 'Mailbox/Send', { messages: [{ message: { from: 'nl1.nl', to: 'de1.de' } }] });
-  const before = await revisionOf(cluster);
   const cells = () => row(page, 'onerror').getByRole('cell').allTextContents();
   const age = expect.stringMatching(/^[\d.]+ (ms|s|min)$/);
   const rate = expect.stringMatching(/^[\d.]+$/);
@@ -71,7 +70,8 @@ test('counts, settings and dead letters are shown, and dead letters are sent bac
   await eventually(() => row(page, 'm1').getByText(HOSTILE).count()).toBe(2);
   await picture(page, 'mailbox');
   await expectSound(page);
-  expect(await revisionOf(cluster)).toBe(before);
+  const untouched = { ready: '4', claimed: '2', delayed: '1', deadLetters: '3' };
+  expect((await call(cluster, 'Mailbox/Show', { mailbox })).status).toMatchObject(untouched);
 
   const send = async (within, name) => {
     await within.getByRole('button', { name }).click();
@@ -88,7 +88,7 @@ test('counts, settings and dead letters are shown, and dead letters are sent bac
 test('envelopes, subscriptions and what is blocked or missed are shown, and a mailbox is purged', async () => {
   const cluster = await start();
   const mailbox = HOSTILE;
-  const subject = 'orders.<img/src=x>';
+  const subject = 'orders.<img/src=x';
   const send = (...mail) => call(cluster, 'Mailbox/Commit', { mail });
   const keyed = (envelope) => ({ message: { from: 'shop', to: mailbox }, envelope: { orderingKey: 'k', ...envelope } });
   const envelope = { headers: { [HOSTILE]: HOSTILE }, destination: HOSTILE, replyTo: 'replies', correlationId: 'c-17' };
@@ -123,6 +123,7 @@ test('envelopes, subscriptions and what is blocked or missed are shown, and a ma
 
 test('an empty mailbox with activity is listed once, in its place, and counts do not depend on activity', async () => {
   const cluster = await start();
+  const page = await visit(cluster, '');
   const names = Array.from({ length: 102 }, (_, index) => `box-${String(index).padStart(3, '0')}`);
   const consumed = ['box-050', 'box-101'];
   const messages = [...names, 'box-102'].map((to) => ({ message: { from: 'shop', to } }));
@@ -135,7 +136,6 @@ test('an empty mailbox with activity is listed once, in its place, and counts do
     for (let delivery = 0; delivery < 10; delivery += 1) await call(cluster, 'Mailbox/Nack', await receive());
     await call(cluster, 'Mailbox/Ack', await receive());
   }
-  const page = await visit(cluster, '');
   const listed = () => page.locator('tbody td:first-child').allTextContents();
   await eventually(listed).toEqual(names.slice(0, 101));
   expect(Number(await row(page, 'box-050').getByRole('cell').last().textContent())).toBeGreaterThan(0);

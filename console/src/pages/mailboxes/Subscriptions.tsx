@@ -20,7 +20,7 @@ const SUBSCRIBER: Column<Subscription> = {
 const COLUMNS: Column<Subscription>[] = [
   { title: 'Subject', cell: ({ subject }) => <code>{subject}</code> },
   { title: 'Lifetime', cell: ({ lease }) => (lease > 0n ? `ends with lease ${lease}` : 'durable') },
-  { title: 'Most pending', cell: ({ maxPending }) => count(maxPending || DEFAULT_MAX_PENDING), isNumber: true },
+  { title: 'Backlog limit', cell: ({ maxPending }) => count(maxPending || DEFAULT_MAX_PENDING), isNumber: true },
 ];
 
 interface SubscriptionsProps {

@@ -187,7 +187,7 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     const second = await storage.mailbox('large2').next();
     await second.forward('large3', second.message.content);
     expect((await storage.mailbox('large3').next()).message).toMatchObject({ id: 'large', from: 'large2' });
-    expect((await command('get', 'large')).stdout.length).toBeGreaterThan(1 << 20);
+    expect((await command('get', 'large', '--raw')).stdout.length).toBe((1 << 20) + 1);
   });
 
   test('delays, ordering keys and expiry are counted', async () => {

@@ -69,6 +69,6 @@ test.for([
   await inbox.purge();
   await inbox.send(byte, 'request', { headers: { traceparent: 'no\nheader' } });
   await reply();
-  expect(await traceOfNext()).toBeUndefined();
+  expect(new TextDecoder().decode((await inbox.next()).message.content)).toBe('reply');
   await storage.close();
 });

@@ -64,7 +64,7 @@ enum Other {
     Growth(Growth),
     /// Time calls among a million documents, ten million audit records and 100,000 mailboxes, and among a tenth of them
     Large(Large),
-    /// Send, receive and acknowledge messages, beside a JetStream work queue and PostgreSQL with SKIP LOCKED
+    /// Measure mailboxes as work queues and subscribers, compared with JetStream and with PostgreSQL's SKIP LOCKED
     Queue(Queue),
     /// Keep thousands of engines present, with link reports and messages, and kill the leader meanwhile
     Engines(Engines),

@@ -86,6 +86,25 @@ pub fn spread(figures: impl IntoIterator<Item = f64>) -> (f64, f64) {
     figures.into_iter().fold((f64::INFINITY, 0.0), |(least, most), figure| (least.min(figure), most.max(figure)))
 }
 
+/// The median of some rounds, and as text with its unit and their spread.
+pub struct Figure {
+    pub median: f64,
+    pub text: String,
+}
+
+impl Figure {
+    pub fn of(rounds: impl IntoIterator<Item = f64>, decimals: usize, unit: &str) -> Self {
+        let rounds: Vec<f64> = rounds.into_iter().collect();
+        let median = median(rounds.iter().copied()).unwrap_or_default();
+        let mut text = format!("{median:.decimals$} {unit}").trim_end().to_owned();
+        if rounds.len() > 1 {
+            let (least, most) = spread(rounds);
+            text += &format!(" ({least:.decimals$}..{most:.decimals$})");
+        }
+        Self { median, text }
+    }
+}
+
 fn medians(rows: &[&Row]) -> Median {
     let of = |value: fn(&Row) -> f64| median(rows.iter().map(|row| value(row))).unwrap_or_default();
     Median {

@@ -14,8 +14,8 @@ use crate::{
     load::{self, GROUP, Op, Plan, Rate},
     one,
     processes::{self, mib},
-    queue,
-    report::{self, Row, median, spread},
+    queue::{self, Pattern},
+    report::{self, Figure, Row, median},
     systems::{Kind, Setup, System, export_file},
 };
 
@@ -211,8 +211,14 @@ impl Table<'_> {
     async fn queue(&mut self) -> Result<()> {
         for batch in [1, 100] {
             let seconds = Duration::from_secs(self.plan.seconds);
-            let load =
-                queue::Load { producers: CLIENTS, consumers: CONSUMERS, batch, value_bytes: VALUE_BYTES, seconds };
+            let load = queue::Load {
+                pattern: Pattern::Batches,
+                producers: CLIENTS,
+                consumers: CONSUMERS,
+                batch,
+                value_bytes: VALUE_BYTES,
+                seconds,
+            };
             let mut all = [Kind::Stream, Kind::JetStream, Kind::Postgres].map(|kind| (kind, Vec::new()));
             for _ in 0..self.plan.rounds {
                 for (kind, rates) in &mut all {
@@ -428,25 +434,6 @@ impl Line {
             notes: format!("{}; {other_name} {}", note(ours), note(other)),
             beside: Some((other_name, servers(other))),
         }
-    }
-}
-
-/// The median of some rounds, and as text with its unit and their spread.
-struct Figure {
-    median: f64,
-    text: String,
-}
-
-impl Figure {
-    fn of(rounds: impl IntoIterator<Item = f64>, decimals: usize, unit: &str) -> Self {
-        let rounds: Vec<f64> = rounds.into_iter().collect();
-        let median = median(rounds.iter().copied()).unwrap_or_default();
-        let mut text = format!("{median:.decimals$} {unit}");
-        if rounds.len() > 1 {
-            let (least, most) = spread(rounds);
-            text += &format!(" ({least:.decimals$}..{most:.decimals$})");
-        }
-        Self { median, text }
     }
 }
 

@@ -1,230 +1,298 @@
-//! A work queue: producers send, consumers receive and acknowledge, and every step is durable on two of three nodes.
+//! Mailboxes, compared with NATS JetStream and PostgreSQL: the options, and the tables of the results.
 //!
-//! What counts is messages that were acknowledged. Producers wait while the backlog is long, so that they cannot take the processors
-//! from the consumers.
+//! Each row starts the systems that it compares, so it can be measured alone. They take turns round by round, since the speed of a
+//! machine drifts.
 
-use std::{
-    fmt::Write as _,
-    fs,
-    ops::Range,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+mod backlog;
+mod latency;
+mod throughput;
+
+use std::{collections::BTreeMap, fmt, fs, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use tokio::{
-    sync::Semaphore,
-    task::JoinSet,
-    time::{Instant, sleep},
-};
+use clap::{ValueEnum, value_parser};
 
+pub use self::throughput::{Load, Pattern, rate};
 use crate::{
     Shared,
-    load::{Op, Rate, Turn, warm_up},
-    report::{self, median},
-    systems::{Kind, Setup, System},
+    load::Rate,
+    report::{self, Figure},
+    systems::Kind,
 };
 
-/// The most messages that are sent and not yet acknowledged.
-const BACKLOG: usize = 4_000;
-/// How many single messages are timed.
-const PINGS: usize = 500;
+/// The systems that meshstore's rate is divided by.
+const PEERS: [Kind; 3] = [Kind::JetStream, Kind::Postgres, Kind::IndexedPostgres];
 
-/// The load.
+/// The rows, and their load.
 #[derive(Debug, clap::Args)]
 pub struct Queue {
+    /// Rows to measure [default: all]
+    #[arg(long, value_delimiter = ',', value_name = "ROW")]
+    only: Vec<Row>,
     /// Systems to measure
     #[arg(long, value_delimiter = ',', default_value = "stream,jetstream,postgres,postgres-indexed")]
     systems: Vec<Kind>,
     /// Number of producers, each with one message in flight
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 64, value_parser = value_parser!(u32).range(1..))]
     producers: u32,
-    /// Number of consumers
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Number of consumers of a queue
+    #[arg(long, default_value_t = 8, value_parser = value_parser!(u32).range(1..))]
     consumers: u32,
-    /// Most messages that a consumer takes at once; each number is measured
-    #[arg(long, value_delimiter = ',', default_value = "1,100", value_parser = clap::value_parser!(u32).range(1..=1000))]
-    batches: Vec<u32>,
+    /// Number of subscribers in the row `fan-out`
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(1..=10_000))]
+    subscribers: u32,
+    /// Most messages that a consumer or subscriber takes or prefetches at once
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(1..=1_000))]
+    batch: u32,
+    /// Number of delayed or blocked messages in the row `backlog`
+    #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u64).range(1..))]
+    backlog: u64,
     /// Size of a message, in bytes
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
-    /// Duration of each measurement in seconds, after a warm-up of a fifth of it
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
+    /// Duration of each measurement of a rate in seconds, after a warm-up of a fifth of it
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..))]
     seconds: u64,
-    /// Number of rounds, each with newly started systems; the table has the medians
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Number of rounds; the tables have the medians
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
 }
 
-/// One measurement of the rate.
-pub struct Load {
-    pub producers: u32,
-    pub consumers: u32,
-    /// Most messages that a consumer takes at once.
-    pub batch: u32,
-    pub value_bytes: usize,
-    pub seconds: Duration,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Row {
+    /// Messages per second, received and acknowledged in batches
+    Batches,
+    /// Messages per second with a handler that takes one at a time, and a client that prefetches
+    Prefetch,
+    /// The same without prefetching
+    NoPrefetch,
+    /// Deliveries per second to durable subscribers; not PostgreSQL
+    FanOut,
+    /// The latency of a message behind delayed or blocked ones; only meshstore (`stream`)
+    Backlog,
+    /// The latency of a message in an idle system
+    Latency,
 }
 
-/// The figures of one system in one round.
-#[derive(Debug)]
-struct Round {
-    /// For each size of batch, the messages that were acknowledged in a second.
-    per_second: Vec<f64>,
-    latencies: Latencies,
+impl Row {
+    fn measures(self, kind: Kind) -> bool {
+        match self {
+            Self::Batches | Self::Prefetch | Self::NoPrefetch | Self::Latency => true,
+            Self::FanOut => !matches!(kind, Kind::Postgres | Kind::IndexedPostgres),
+            Self::Backlog => kind == Kind::Stream,
+        }
+    }
 }
 
-/// Medians on an idle system, in milliseconds.
-#[derive(Debug)]
-struct Latencies {
-    /// Of meshstore only.
-    put_ms: Option<f64>,
-    /// From the beginning of a send until a waiting consumer has the message.
-    delivery_ms: f64,
+impl fmt::Display for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.to_possible_value().ok_or(fmt::Error)?.get_name())
+    }
+}
+
+impl Queue {
+    /// The selected rows that have a selected system. Errors: a row that was asked for has none.
+    fn rows(&self) -> Result<Vec<Row>> {
+        if self.only.is_empty() {
+            return Ok(Row::value_variants().iter().copied().filter(|row| !self.kinds(*row).is_empty()).collect());
+        }
+        if let Some(row) = self.only.iter().find(|row| self.kinds(**row).is_empty()) {
+            bail!("the row {row} measures none of the selected systems; see --help");
+        }
+        Ok(self.only.clone())
+    }
+
+    fn kinds(&self, row: Row) -> Vec<Kind> {
+        self.systems.iter().copied().filter(|kind| row.measures(*kind)).collect()
+    }
+
+    fn load(&self, pattern: Pattern) -> Load {
+        Load {
+            pattern,
+            producers: self.producers,
+            consumers: if pattern == Pattern::FanOut { self.subscribers } else { self.consumers },
+            batch: self.batch,
+            value_bytes: self.value_bytes,
+            seconds: Duration::from_secs(self.seconds),
+        }
+    }
 }
 
 pub async fn run(shared: &Shared, plan: &Queue) -> Result<()> {
-    let environment = shared.environment(&plan.systems)?;
-    let mut rounds: Vec<Vec<Round>> = plan.systems.iter().map(|_| Vec::new()).collect();
-    for _ in 0..plan.rounds {
-        for (kind, rounds) in plan.systems.iter().zip(&mut rounds) {
-            let round = measure(shared, plan, *kind).await.with_context(|| format!("{kind}"))?;
-            eprintln!("{kind}: {round:.2?}");
-            rounds.push(round);
-        }
-    }
+    let rows = plan.rows()?;
+    let kinds: Vec<Kind> = rows.iter().flat_map(|row| plan.kinds(*row)).collect();
+    let environment = shared.environment(&kinds)?;
     fs::create_dir_all(&shared.out)?;
     let path = shared.out.join("queue.md");
-    fs::write(&path, markdown(plan, &environment, &rounds))?;
+    let mut results = Results::new(shared, plan);
+    let mut failed = Vec::new();
+    for row in rows {
+        eprintln!("{row}");
+        // Neither a failure nor an interruption must cost the other rows of a long run.
+        if let Err(error) = results.measure(row).await {
+            eprintln!("{row}: {error:#}");
+            failed.push(row.to_string());
+        }
+        fs::write(&path, results.markdown(&environment)).context("cannot write the results")?;
+    }
+    print!("{}", results.markdown(&environment));
     eprintln!("written: {}", path.display());
+    if !failed.is_empty() {
+        bail!("these rows have failed: {}", failed.join(", "));
+    }
     Ok(())
 }
 
-async fn measure(shared: &Shared, plan: &Queue, kind: Kind) -> Result<Round> {
-    let mut per_second = Vec::new();
-    for batch in &plan.batches {
-        let load = Load {
-            producers: plan.producers,
-            consumers: plan.consumers,
-            batch: *batch,
-            value_bytes: plan.value_bytes,
-            seconds: Duration::from_secs(plan.seconds),
-        };
-        per_second.push(rate(shared, kind, &load).await?.per_second);
-    }
-    let home = shared.home()?;
-    let system = System::start(kind, shared, home.path()).await?;
-    Ok(Round { per_second, latencies: latencies(&system, plan, kind).await? })
+/// The tables while they are measured.
+struct Results<'a> {
+    shared: &'a Shared,
+    plan: &'a Queue,
+    rates: Table,
+    server_cpu: Table,
+    backlogs: Table,
+    latencies: Table,
 }
 
-/// Measures acknowledged messages. Each measurement gets an empty system, since it leaves claimed messages behind.
-pub async fn rate(shared: &Shared, kind: Kind, load: &Load) -> Result<Rate> {
-    let home = shared.home()?;
-    let system = System::start_with(kind, Setup::for_window(load.seconds), shared, home.path()).await?;
-    system.settle().await?;
-    let (acknowledged, cost) = system.meter(throughput(&system, load)).await?;
-    let measured = acknowledged.end - acknowledged.start;
-    Ok(cost.rate(measured as f64 / load.seconds.as_secs_f64(), acknowledged.end))
-}
-
-/// Returns how many messages were acknowledged after the warm-up, and at the end.
-async fn throughput(system: &System, plan: &Load) -> Result<Range<u64>> {
-    let room = Arc::new(Semaphore::new(BACKLOG));
-    let acknowledged = Arc::new(AtomicU64::new(0));
-    let mut loops: JoinSet<Result<()>> = JoinSet::new();
-    for number in 0..plan.consumers {
-        let mut consumer = system.consumer(number, plan.batch).await?;
-        let room = Arc::clone(&room);
-        let acknowledged = Arc::clone(&acknowledged);
-        loops.spawn(async move {
-            let mut held = consumer.receive().await?.len();
-            loop {
-                let next = consumer.ack_and_receive().await?.len();
-                acknowledged.fetch_add(held as u64, Relaxed);
-                room.add_permits(held);
-                held = next;
-            }
-        });
-    }
-    for number in 0..plan.producers {
-        let producer = system.producer(number).await?;
-        let mut turn = Turn::new(1, plan.value_bytes, 0, number);
-        let room = Arc::clone(&room);
-        loops.spawn(async move {
-            loop {
-                room.acquire().await?.forget();
-                producer.send(turn.value()).await?;
-            }
-        });
-    }
-    let count = async {
-        sleep(warm_up(plan.seconds)).await;
-        let before = acknowledged.load(Relaxed);
-        sleep(plan.seconds).await;
-        before..acknowledged.load(Relaxed)
-    };
-    tokio::select! {
-        count = count => Ok(count),
-        Some(ended) = loops.join_next() => bail!("a client has failed: {:?}", ended?),
-    }
-}
-
-async fn latencies(system: &System, plan: &Queue, kind: Kind) -> Result<Latencies> {
-    let mut turn = Turn::new(1, plan.value_bytes, 0, 0);
-    let producer = system.producer(0).await?;
-    let mut consumer = system.consumer(1, 1).await?;
-    let mut puts = Vec::new();
-    let mut deliveries = Vec::new();
-    let ms_since = |began: Instant| began.elapsed().as_secs_f64() * 1e3;
-    for _ in 0..PINGS {
-        let content = turn.value();
-        let send = async {
-            // Lets the consumer begin to wait.
-            sleep(Duration::from_millis(3)).await;
-            let began = Instant::now();
-            producer.send(content).await.map(|()| began)
-        };
-        let receive = async { consumer.receive().await.map(|_| Instant::now()) };
-        let (sent_at, received_at) = tokio::try_join!(send, receive)?;
-        deliveries.push((received_at - sent_at).as_secs_f64() * 1e3);
-        consumer.ack().await?;
-        if kind.does(Op::Put) {
-            let client = system.client(0).await?;
-            sleep(Duration::from_millis(3)).await;
-            let began = Instant::now();
-            client.call(Op::Put, &mut turn).await?;
-            puts.push(ms_since(began));
+impl<'a> Results<'a> {
+    fn new(shared: &'a Shared, plan: &'a Queue) -> Self {
+        let systems: Vec<&str> = plan.systems.iter().map(|kind| kind.name()).collect();
+        let with_ratio = [systems.as_slice(), &["meshstore / best peer"]].concat();
+        Self {
+            shared,
+            plan,
+            rates: Table::new("Acknowledged deliveries per second", &with_ratio),
+            server_cpu: Table::new("CPU time of all nodes per delivery", &systems),
+            backlogs: Table::new("meshstore, from send to delivery", &["median", "maximum", "median / empty mailbox"]),
+            latencies: Table::new("Median latency when idle", &systems),
         }
     }
-    Ok(Latencies { put_ms: median(puts), delivery_ms: median(deliveries).unwrap_or_default() })
+
+    async fn measure(&mut self, row: Row) -> Result<()> {
+        let plan = self.plan;
+        match row {
+            Row::Batches => self.rates(row, &plan.load(Pattern::Batches)).await,
+            Row::Prefetch => self.rates(row, &plan.load(Pattern::Prefetch)).await,
+            Row::NoPrefetch => self.rates(row, &Load { batch: 1, ..plan.load(Pattern::Batches) }).await,
+            Row::FanOut => self.rates(row, &plan.load(Pattern::FanOut)).await,
+            Row::Backlog => self.backlogs().await,
+            Row::Latency => self.latencies().await,
+        }
+    }
+
+    async fn rates(&mut self, row: Row, load: &Load) -> Result<()> {
+        let rounds = self.rounds(row, async |kind| rate(self.shared, kind, load).await).await?;
+        let per_second = figures(&rounds, 0, "", |rate: &Rate| Some(rate.per_second));
+        let best_peer = PEERS.iter().filter_map(|kind| per_second.get(kind)).map(|peer| peer.median).reduce(f64::max);
+        let ratio = per_second.get(&Kind::Stream).zip(best_peer).map(|(ours, peer)| ours.median / peer);
+        let mut cells = self.cells(&per_second);
+        cells.push(ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default());
+        self.rates.push(&describe(load), &cells);
+        let server_cpu = self.cells(&figures(&rounds, 0, "µs", |rate| Some(rate.server_cpu_us)));
+        self.server_cpu.push(&describe(load), &server_cpu);
+        Ok(())
+    }
+
+    async fn backlogs(&mut self) -> Result<()> {
+        let mut empty_ms = None;
+        for measured in backlog::measure(self.shared, self.plan).await? {
+            let figure = Figure::of(measured.medians_ms, 2, "ms");
+            let ratio = figure.median / *empty_ms.get_or_insert(figure.median);
+            let cells = [figure.text, format!("{:.1} ms", measured.max_ms), format!("{ratio:.2}")];
+            self.backlogs.push(&measured.backlog.describe(self.plan.backlog), &cells);
+        }
+        Ok(())
+    }
+
+    async fn latencies(&mut self) -> Result<()> {
+        let measure = async |kind| latency::measure(self.shared, kind, self.plan.value_bytes).await;
+        let rounds = self.rounds(Row::Latency, measure).await?;
+        let deliveries = self.cells(&figures(&rounds, 2, "ms", |round| Some(round.delivery_ms)));
+        self.latencies.push("from a send to a waiting consumer", &deliveries);
+        let puts = self.cells(&figures(&rounds, 2, "ms", |round| round.put_ms));
+        self.latencies.push("a put", &puts);
+        Ok(())
+    }
+
+    /// Measures the systems of a row in turns, each round in another order. Returns the rounds of each.
+    async fn rounds<T: fmt::Debug>(
+        &self,
+        row: Row,
+        measure: impl AsyncFn(Kind) -> Result<T>,
+    ) -> Result<BTreeMap<Kind, Vec<T>>> {
+        let mut kinds = self.plan.kinds(row);
+        let mut rounds: BTreeMap<Kind, Vec<T>> = BTreeMap::new();
+        for _ in 0..self.plan.rounds {
+            for kind in &kinds {
+                let round = measure(*kind).await.context(*kind)?;
+                eprintln!("  {kind}: {round:.2?}");
+                rounds.entry(*kind).or_default().push(round);
+            }
+            kinds.rotate_left(1);
+        }
+        Ok(rounds)
+    }
+
+    /// A cell for each system; an empty one if it has no figure.
+    fn cells(&self, figures: &BTreeMap<Kind, Figure>) -> Vec<String> {
+        let cell = |kind| figures.get(kind).map(|figure| figure.text.clone()).unwrap_or_default();
+        self.plan.systems.iter().map(cell).collect()
+    }
+
+    fn markdown(&self, environment: &str) -> String {
+        let Queue { producers, value_bytes, rounds, .. } = self.plan;
+        let tables = [&self.rates, &self.server_cpu, &self.backlogs, &self.latencies].map(Table::markdown).concat();
+        format!(
+            "# Mailboxes\n\n`{}`\n\n{environment}\n\nThree nodes of each system, which sync every write. {producers} producers, \
+             messages of {value_bytes} bytes. A delivery counts once the system has confirmed its acknowledgement. Medians of \
+             {rounds} rounds; in brackets the minimum and the maximum.\n\n{}\n{tables}",
+            report::command(),
+            report::METHOD,
+        )
+    }
 }
 
-fn markdown(plan: &Queue, environment: &str, rounds: &[Vec<Round>]) -> String {
-    let mut text = format!(
-        "# Work queue\n\n`{}`\n\n{}\n\n{} producers, {} consumers, messages of {} bytes. Medians of {} rounds.\n\n{}\n\n| | {} |\n|---|{}\n",
-        report::command(),
-        environment,
-        plan.producers,
-        plan.consumers,
-        plan.value_bytes,
-        plan.rounds,
-        report::METHOD,
-        plan.systems.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(" | "),
-        "---:|".repeat(plan.systems.len())
-    );
-    let mut row = |name: &str, decimals: usize, figure: &dyn Fn(&Round) -> Option<f64>| {
-        let cell = |rounds: &Vec<Round>| {
-            median(rounds.iter().filter_map(figure)).map_or_else(String::new, |median| format!("{median:.decimals$}"))
-        };
-        let _ = writeln!(text, "| {name} | {} |", rounds.iter().map(cell).collect::<Vec<_>>().join(" | "));
-    };
-    for (at, batch) in plan.batches.iter().enumerate() {
-        row(&format!("acknowledged a second, up to {batch} at once"), 0, &|round| round.per_second.get(at).copied());
+fn describe(load: &Load) -> String {
+    let Load { pattern, consumers, batch, .. } = load;
+    match pattern {
+        Pattern::Batches if *batch == 1 => format!("{consumers} consumers, one message at a time, no prefetch"),
+        Pattern::Batches => format!("{consumers} consumers, batches of up to {batch}"),
+        Pattern::Prefetch => format!("{consumers} consumers, one message at a time, prefetch of up to {batch}"),
+        Pattern::FanOut => format!("{consumers} durable subscribers, prefetch of up to {batch}"),
     }
-    row("from a send to a waiting consumer, ms", 2, &|round| Some(round.latencies.delivery_ms));
-    row("a put, ms", 2, &|round| round.latencies.put_ms);
-    text
+}
+
+/// The median of one value of the rounds, for each system that has this value.
+fn figures<T>(
+    rounds: &BTreeMap<Kind, Vec<T>>,
+    decimals: usize,
+    unit: &str,
+    value: impl Fn(&T) -> Option<f64>,
+) -> BTreeMap<Kind, Figure> {
+    let figure = |(kind, rounds): (&Kind, &Vec<T>)| {
+        let values: Vec<f64> = rounds.iter().map(&value).collect::<Option<_>>()?;
+        Some((*kind, Figure::of(values, decimals, unit)))
+    };
+    rounds.iter().filter_map(figure).collect()
+}
+
+/// A table in Markdown.
+struct Table {
+    head: String,
+    lines: String,
+}
+
+impl Table {
+    fn new(title: &str, columns: &[&str]) -> Self {
+        let head = format!("| {title} | {} |\n|---|{}\n", columns.join(" | "), "---:|".repeat(columns.len()));
+        Self { head, lines: String::new() }
+    }
+
+    fn push(&mut self, case: &str, cells: &[String]) {
+        self.lines += &format!("| {case} | {} |\n", cells.join(" | "));
+    }
+
+    /// Nothing if it has no lines.
+    fn markdown(&self) -> String {
+        if self.lines.is_empty() { String::new() } else { format!("\n{}{}", self.head, self.lines) }
+    }
 }

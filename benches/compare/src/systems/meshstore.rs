@@ -4,6 +4,7 @@ use std::{
     collections::VecDeque,
     fs,
     io::{Cursor, Write},
+    mem,
     ops::Range,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -11,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use meshstore::{
     Client as Store,
     client::{
         Declaration, Delivery, Documents, Filter, IndexSpec, Mailbox, Operator, Set, SortField, Transacted, Value,
+        mailbox,
     },
     contract::{
         Remote,
@@ -34,7 +36,7 @@ use meshstore::{
 };
 use serde_json::json;
 
-use super::{CONNECTIONS, Client, Consumer, Events, Kind, Producer, found};
+use super::{CONNECTIONS, Client, Consumer, Events, Kind, Producer, Topic, Worker, found, handle};
 use crate::{
     load::{BATCH, Data, FOUND, Op, RANGE, TRANSACTION, Turn, document, group, key, parts, value, warm_up},
     processes::{Nodes, PATIENCE, free_port, metric, page},
@@ -45,6 +47,10 @@ const STALE: Duration = Duration::from_secs(5);
 
 /// The receiver of the messages of a work queue.
 const MAILBOX: &str = "workers";
+/// The sender of all messages.
+const SENDER: &str = "producer";
+/// The subject of all publications.
+const SUBJECT: &str = "events";
 
 /// The namespaces of [`Data::Namespace`] and of [`Data::Json`].
 const BYTES_NAMESPACE: &str = "bytes";
@@ -140,13 +146,25 @@ impl Meshstore {
         &self.endpoints
     }
 
+    /// The connection that the client with this number uses.
+    pub fn connection(&self, number: u32) -> Result<Store> {
+        self.clients.get((number % CONNECTIONS) as usize).cloned().context("no connection")
+    }
+
     pub fn client(&self, number: u32) -> Result<Session> {
-        let client = self.clients.get((number % CONNECTIONS) as usize).context("no connection")?;
-        Ok(Session(client.clone()))
+        self.connection(number).map(Session)
     }
 
     pub fn consumer(&self, number: u32, batch: u32) -> Result<MailboxConsumer> {
-        Ok(MailboxConsumer { mailbox: self.client(number)?.0.mailbox(MAILBOX), batch, received: Vec::new() })
+        Ok(MailboxConsumer { mailbox: self.connection(number)?.mailbox(MAILBOX), batch, received: Vec::new() })
+    }
+
+    pub fn prefetcher(&self, number: u32, prefetch: u32) -> Result<Prefetcher> {
+        Prefetcher::new(&self.connection(number)?.mailbox(MAILBOX), prefetch)
+    }
+
+    pub fn subject(&self) -> Subject<'_> {
+        Subject(self)
     }
 
     pub async fn fill(&self, data: Data, count: u64, value_bytes: usize) -> Result<()> {
@@ -330,7 +348,7 @@ impl Client for Session {
 #[async_trait]
 impl Producer for Session {
     async fn send(&self, content: Bytes) -> Result<()> {
-        self.0.mailbox("producer").send(MAILBOX, content).await?;
+        self.0.mailbox(SENDER).send(MAILBOX, content).await?;
         Ok(())
     }
 }
@@ -358,6 +376,66 @@ impl Consumer for MailboxConsumer {
         let claims: Vec<_> = self.received.iter().map(Delivery::claim).collect();
         let ack = async { Ok(mailbox.ack(claims).await?) };
         Ok(tokio::try_join!(ack, self.receive())?.1)
+    }
+}
+
+pub struct Prefetcher {
+    consumer: mailbox::Consumer,
+    /// The acknowledgements that wait for the next request.
+    deferred: usize,
+}
+
+impl Prefetcher {
+    fn new(mailbox: &Mailbox, prefetch: u32) -> Result<Self> {
+        Ok(Self { consumer: mailbox.consumer(prefetch)?, deferred: 0 })
+    }
+
+    fn process(&mut self, delivery: &Delivery) {
+        handle(&delivery.message().content);
+        self.consumer.ack(delivery.claim());
+        self.deferred += 1;
+    }
+}
+
+#[async_trait]
+impl Worker for Prefetcher {
+    /// A user would only call `next`. With `try_next` it is known which call makes the request, and so confirms acknowledgements.
+    async fn work(&mut self) -> Result<usize> {
+        while let Some(delivery) = self.consumer.try_next() {
+            self.process(&delivery);
+        }
+        let delivery = self.consumer.next().await?.context("the consumer is closed")?;
+        ensure!(self.consumer.lost() == 0, "acknowledgements came after their claims were lost");
+        let confirmed = mem::take(&mut self.deferred);
+        self.process(&delivery);
+        Ok(confirmed)
+    }
+}
+
+/// Each subscriber of [`SUBJECT`] is a mailbox.
+pub struct Subject<'a>(&'a Meshstore);
+
+#[async_trait]
+impl Topic for Subject<'_> {
+    fn publisher(&self, number: u32) -> Result<Box<dyn Producer>> {
+        Ok(Box::new(Publisher(self.0.connection(number)?.mailbox(SENDER))))
+    }
+
+    async fn subscribe(&self, number: u32, prefetch: u32) -> Result<Box<dyn Worker>> {
+        let mailbox = self.0.connection(number)?.mailbox(format!("subscriber-{number}"));
+        mailbox.subscribe(SUBJECT).await?;
+        Ok(Box::new(Prefetcher::new(&mailbox, prefetch)?))
+    }
+}
+
+struct Publisher(Mailbox);
+
+#[async_trait]
+impl Producer for Publisher {
+    async fn send(&self, content: Bytes) -> Result<()> {
+        let receipt = self.0.publish(SUBJECT, content).await?;
+        ensure!(receipt.missed == 0, "{} subscribers have missed a publication", receipt.missed);
+        Ok(())
     }
 }
 

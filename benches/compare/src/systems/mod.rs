@@ -7,6 +7,8 @@ mod postgres;
 
 use std::{
     fmt,
+    hint::black_box,
+    mem,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -138,7 +140,7 @@ pub trait Events: Send {
     async fn next(&mut self) -> Result<Option<Bytes>>;
 }
 
-/// Sends messages to a work queue.
+/// Sends messages to a work queue, or publishes them.
 #[async_trait]
 pub trait Producer: Send + Sync {
     /// Returns when the message is synced on two of three nodes.
@@ -161,12 +163,51 @@ pub trait Consumer: Send {
     }
 }
 
+/// Passes messages to the [handler](handle), and acknowledges them.
+#[async_trait]
+pub trait Worker: Send {
+    /// Works for a while. Returns how many more acknowledgements the system has confirmed.
+    async fn work(&mut self) -> Result<usize>;
+}
+
+/// The handler of all workers. It does nothing, so that only the systems are measured.
+fn handle(content: &Bytes) {
+    black_box(content);
+}
+
+/// Acknowledges each batch of a consumer as a whole.
+struct BatchWorker {
+    consumer: Box<dyn Consumer>,
+    /// The size of the batch that is handled and not yet acknowledged.
+    held: usize,
+}
+
+#[async_trait]
+impl Worker for BatchWorker {
+    async fn work(&mut self) -> Result<usize> {
+        let batch =
+            if self.held == 0 { self.consumer.receive().await? } else { self.consumer.ack_and_receive().await? };
+        batch.iter().for_each(handle);
+        Ok(mem::replace(&mut self.held, batch.len()))
+    }
+}
+
+/// A subject whose subscribers each get every message.
+#[async_trait]
+pub trait Topic: Sync {
+    /// Creates the publisher with this number.
+    fn publisher(&self, number: u32) -> Result<Box<dyn Producer>>;
+
+    /// Creates the durable subscriber with this number, which prefetches up to `prefetch` messages.
+    async fn subscribe(&self, number: u32, prefetch: u32) -> Result<Box<dyn Worker>>;
+}
+
 enum Target {
     Etcd(etcd::Etcd),
     Meshstore(meshstore::Meshstore),
     AsEtcd(etcd::Etcd, meshstore::Meshstore),
     Nats(nats::Nats),
-    JetStream(nats::WorkQueue),
+    JetStream(nats::Stream),
     Postgres(postgres::Postgres),
 }
 
@@ -241,9 +282,33 @@ impl System {
     pub async fn consumer(&self, number: u32, batch: u32) -> Result<Box<dyn Consumer>> {
         Ok(match &self.target {
             Target::Meshstore(meshstore) => Box::new(meshstore.consumer(number, batch)?),
-            Target::JetStream(queue) => Box::new(queue.consumer(number, batch).await?),
+            Target::JetStream(queue) => Box::new(queue.queue_consumer(number, batch).await?),
             Target::Postgres(postgres) => Box::new(postgres.consumer(batch).await?),
             Target::Etcd(_) | Target::AsEtcd(..) | Target::Nats(_) => bail!("this system has no work queue"),
+        })
+    }
+
+    /// Creates the worker with this number, which takes up to `batch` messages at once.
+    pub async fn batch_worker(&self, number: u32, batch: u32) -> Result<Box<dyn Worker>> {
+        Ok(Box::new(BatchWorker { consumer: self.consumer(number, batch).await?, held: 0 }))
+    }
+
+    /// Creates the worker with this number, which acknowledges single messages, and prefetches up to `prefetch`.
+    pub async fn prefetching_worker(&self, number: u32, prefetch: u32) -> Result<Box<dyn Worker>> {
+        Ok(match &self.target {
+            Target::Meshstore(meshstore) => Box::new(meshstore.prefetcher(number, prefetch)?),
+            Target::JetStream(queue) => Box::new(queue.queue_consumer(number, prefetch).await?.into_prefetcher()),
+            // PostgreSQL prefetches by locking a batch, and its one commit acknowledges all of that.
+            _ => self.batch_worker(number, prefetch).await?,
+        })
+    }
+
+    /// Creates the topic, which has no subscribers yet.
+    pub async fn topic(&self) -> Result<Box<dyn Topic + '_>> {
+        Ok(match &self.target {
+            Target::Meshstore(meshstore) => Box::new(meshstore.subject()),
+            Target::JetStream(queue) => Box::new(queue.create_topic().await?),
+            _ => bail!("this system has no topics"),
         })
     }
 

@@ -1,21 +1,24 @@
-//! NATS with JetStream, in files and with three replicas: a key-value bucket, and a work queue.
+//! NATS with JetStream, in files and with three replicas: a key-value bucket, a work queue, and a topic.
 //!
-//! Both sync each write. Any replica answers a get from the bucket, so gets are compared with stale reads.
+//! All sync each write. Any replica answers a get from the bucket, so gets are compared with stale reads.
 
-use std::{fs, path::Path, process::Command, time::Duration};
+use std::{fs, mem, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use async_nats::jetstream::{
-    self,
-    consumer::{PullConsumer, pull},
-    kv, stream,
+use async_nats::{
+    RequestErrorKind,
+    jetstream::{
+        self, AckKind,
+        consumer::{AckPolicy, PullConsumer, pull},
+        kv, stream,
+    },
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::{StreamExt, future::try_join_all, stream::ReadyChunks};
-use tokio::task::JoinSet;
+use futures_util::{StreamExt, stream::ReadyChunks};
+use tokio::{task::JoinSet, time::sleep};
 
-use super::{CONNECTIONS, Client, Consumer, Events, Producer};
+use super::{CONNECTIONS, Client, Consumer, Events, Producer, Topic, Worker, handle};
 use crate::{
     load::{Op, Turn, key, parts, value},
     processes::{Nodes, free_port},
@@ -24,6 +27,11 @@ use crate::{
 const BUCKET: &str = "bench";
 /// The name of the work queue's stream, subject and consumer.
 const QUEUE: &str = "work";
+/// The name of the topic's stream and subject.
+const TOPIC: &str = "events";
+const REPLICAS: usize = 3;
+/// The pause before acknowledgements are repeated that no leader has received.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct Nats {
     /// Connections to the leader of the bucket, since another server would only forward the calls.
@@ -47,7 +55,7 @@ pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Nats)> {
     Ok((nodes, Nats { buckets }))
 }
 
-pub async fn start_work_queue(binary: &Path, home: &Path) -> Result<(Nodes, WorkQueue)> {
+pub async fn start_work_queue(binary: &Path, home: &Path) -> Result<(Nodes, Stream)> {
     let config = stream::Config {
         name: QUEUE.into(),
         subjects: vec![QUEUE.into()],
@@ -55,11 +63,7 @@ pub async fn start_work_queue(binary: &Path, home: &Path) -> Result<(Nodes, Work
         ..stream::Config::default()
     };
     let (nodes, leader) = start_servers(binary, home, config).await?;
-    let mut contexts = Vec::new();
-    for _ in 0..CONNECTIONS {
-        contexts.push(connect(&leader).await?);
-    }
-    Ok((nodes, WorkQueue { contexts }))
+    Ok((nodes, Stream::connect(QUEUE, &leader).await?))
 }
 
 /// Starts three servers, and creates a stream. Returns the port of its leader, too.
@@ -83,7 +87,7 @@ async fn start_servers(binary: &Path, home: &Path, stream: stream::Config) -> Re
         command.arg("--config").arg(&settings_file);
         nodes.spawn(&name, command)?;
     }
-    let stream = stream::Config { num_replicas: 3, ..stream };
+    let stream = stream::Config { num_replicas: REPLICAS, ..stream };
     nodes.ready(|| async { leader(&ports[0], &stream).await.is_ok() }).await?;
     let leader = leader(&ports[0], &stream).await?;
     Ok((nodes, leader))
@@ -93,12 +97,17 @@ async fn connect(port: &str) -> Result<jetstream::Context> {
     Ok(jetstream::new(async_nats::connect(format!("127.0.0.1:{port}")).await?))
 }
 
-/// Creates a stream unless it exists. Returns the port of its leader.
+/// Like [`create_stream`], in a cluster that is starting.
 async fn leader(port: &str, config: &stream::Config) -> Result<String> {
     let mut context = connect(port).await?;
     // A cluster that has not elected yet does not answer at all.
     context.set_timeout(Duration::from_secs(2));
-    let cluster = context.create_stream(config.clone()).await?.cached_info().cluster.clone();
+    create_stream(&context, config.clone()).await
+}
+
+/// Creates a stream unless it exists. Returns the port of its leader.
+async fn create_stream(context: &jetstream::Context, config: stream::Config) -> Result<String> {
+    let cluster = context.create_stream(config).await?.cached_info().cluster.clone();
     cluster.and_then(|cluster| cluster.leader).context("no leader")
 }
 
@@ -139,39 +148,90 @@ impl Client for Session {
     }
 }
 
-/// A stream whose messages are deleted when they are acknowledged.
-pub struct WorkQueue {
-    /// Connections to the leader of the stream.
+/// The work queue, whose messages are deleted when they are acknowledged, or the topic.
+pub struct Stream {
+    /// Also its subject.
+    name: &'static str,
+    /// Connections to its leader.
     contexts: Vec<jetstream::Context>,
 }
 
-impl WorkQueue {
-    pub fn producer(&self, number: u32) -> Result<Publisher> {
-        self.contexts.get((number % CONNECTIONS) as usize).cloned().map(Publisher).context("no connection")
+impl Stream {
+    async fn connect(name: &'static str, leader: &str) -> Result<Self> {
+        let mut contexts = Vec::new();
+        for _ in 0..CONNECTIONS {
+            contexts.push(connect(leader).await?);
+        }
+        Ok(Self { name, contexts })
     }
 
-    /// All consumers pull from one durable consumer of the stream. The client asks for more while the last are being acknowledged.
-    pub async fn consumer(&self, number: u32, batch: u32) -> Result<Puller> {
-        let Publisher(context) = self.producer(number)?;
-        let config =
-            pull::Config { durable_name: Some(QUEUE.into()), max_ack_pending: 10_000, ..pull::Config::default() };
-        let consumer = context.get_stream(QUEUE).await?.get_or_create_consumer(QUEUE, config).await?;
+    /// Creates the topic in the same cluster. Its retention is by limits, and it has none: that spares NATS the work of deleting.
+    pub async fn create_topic(&self) -> Result<Self> {
+        let config = stream::Config {
+            name: TOPIC.into(),
+            subjects: vec![TOPIC.into()],
+            retention: stream::RetentionPolicy::Limits,
+            num_replicas: REPLICAS,
+            ..stream::Config::default()
+        };
+        Self::connect(TOPIC, &create_stream(self.context(0)?, config).await?).await
+    }
+
+    pub fn producer(&self, number: u32) -> Result<Publisher> {
+        Ok(Publisher { context: self.context(number)?.clone(), subject: self.name })
+    }
+
+    /// All consumers of the work queue pull from one durable consumer of the stream.
+    pub async fn queue_consumer(&self, number: u32, batch: u32) -> Result<Puller> {
+        self.puller(QUEUE, number, batch).await
+    }
+
+    /// Pulls from a durable consumer, which it creates unless it exists.
+    async fn puller(&self, durable_name: &str, number: u32, batch: u32) -> Result<Puller> {
+        let config = pull::Config {
+            durable_name: Some(durable_name.into()),
+            ack_policy: AckPolicy::Explicit,
+            max_ack_pending: 10_000,
+            num_replicas: REPLICAS,
+            ..pull::Config::default()
+        };
+        let stream = self.context(number)?.get_stream(self.name).await?;
+        let consumer = stream.get_or_create_consumer(durable_name, config).await?;
         let messages = pull_from(&consumer, batch).await?;
         Ok(Puller { consumer, batch, messages, received: Vec::new() })
     }
+
+    fn context(&self, number: u32) -> Result<&jetstream::Context> {
+        self.contexts.get((number % CONNECTIONS) as usize).context("no connection")
+    }
 }
 
+#[async_trait]
+impl Topic for Stream {
+    fn publisher(&self, number: u32) -> Result<Box<dyn Producer>> {
+        Ok(Box::new(self.producer(number)?))
+    }
+
+    async fn subscribe(&self, number: u32, prefetch: u32) -> Result<Box<dyn Worker>> {
+        Ok(Box::new(self.puller(&format!("subscriber-{number}"), number, prefetch).await?.into_prefetcher()))
+    }
+}
+
+/// The client asks for another batch whenever half of one is left, so it holds up to one and a half.
 async fn pull_from(consumer: &PullConsumer, batch: u32) -> Result<ReadyChunks<pull::Stream>> {
     let messages = consumer.stream().max_messages_per_batch(batch as usize).messages().await?;
     Ok(messages.ready_chunks(batch as usize))
 }
 
-pub struct Publisher(jetstream::Context);
+pub struct Publisher {
+    context: jetstream::Context,
+    subject: &'static str,
+}
 
 #[async_trait]
 impl Producer for Publisher {
     async fn send(&self, content: Bytes) -> Result<()> {
-        self.0.publish(QUEUE, content).await?.await?;
+        self.context.publish(self.subject, content).await?.await?;
         Ok(())
     }
 }
@@ -180,13 +240,17 @@ pub struct Puller {
     consumer: PullConsumer,
     batch: u32,
     messages: ReadyChunks<pull::Stream>,
+    /// The messages that are not yet acknowledged.
     received: Vec<jetstream::Message>,
 }
 
-#[async_trait]
-impl Consumer for Puller {
-    async fn receive(&mut self) -> Result<Vec<Bytes>> {
-        self.received.clear();
+impl Puller {
+    pub fn into_prefetcher(self) -> Prefetcher {
+        Prefetcher { puller: self, acks: JoinSet::new() }
+    }
+
+    /// Waits until messages were received.
+    async fn pull(&mut self) -> Result<()> {
         while self.received.is_empty() {
             for message in self.messages.next().await.context("the stream of messages has ended")? {
                 match message {
@@ -199,13 +263,59 @@ impl Consumer for Puller {
                 }
             }
         }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Consumer for Puller {
+    async fn receive(&mut self) -> Result<Vec<Bytes>> {
+        self.pull().await?;
         Ok(self.received.iter().map(|message| message.payload.clone()).collect())
     }
 
     async fn ack(&mut self) -> Result<()> {
-        try_join_all(self.received.iter().map(jetstream::Message::double_ack))
-            .await
-            .map_err(anyhow::Error::from_boxed)?;
-        Ok(())
+        acknowledge(mem::take(&mut self.received)).await.map(drop)
+    }
+}
+
+/// Goes on with the next messages while the last are being acknowledged.
+pub struct Prefetcher {
+    puller: Puller,
+    acks: JoinSet<Result<usize>>,
+}
+
+#[async_trait]
+impl Worker for Prefetcher {
+    async fn work(&mut self) -> Result<usize> {
+        loop {
+            tokio::select! {
+                biased;
+                Some(confirmed) = self.acks.join_next() => return confirmed?,
+                pulled = self.puller.pull() => pulled?,
+            }
+            let messages = mem::take(&mut self.puller.received);
+            messages.iter().for_each(|message| handle(&message.payload));
+            self.acks.spawn(acknowledge(messages));
+        }
+    }
+}
+
+/// Acknowledges each message, and returns their number once the server has confirmed that.
+///
+/// A consumer's leader processes the acknowledgements of a connection in order, so only the last asks for a reply. That is a plain
+/// request, since `double_ack` would make and end a subscription for it, of which all servers are told.
+async fn acknowledge(messages: Vec<jetstream::Message>) -> Result<usize> {
+    let Some((last, others)) = messages.split_last() else { return Ok(0) };
+    let ack_subject = last.reply.as_ref().context("a message cannot be acknowledged")?;
+    loop {
+        for message in others {
+            message.ack().await.map_err(anyhow::Error::from_boxed)?;
+        }
+        match last.context.client().request(ack_subject.clone(), AckKind::Ack.into()).await {
+            Ok(_) => return Ok(messages.len()),
+            Err(error) if error.kind() == RequestErrorKind::NoResponders => sleep(RETRY_INTERVAL).await,
+            Err(error) => return Err(error.into()),
+        }
     }
 }

@@ -150,13 +150,13 @@ impl Postgres {
     }
 
     /// A consumer has a connection of its own, since it keeps a transaction open.
-    pub async fn consumer(&self, batch: u32) -> Result<Worker> {
+    pub async fn consumer(&self, batch: u32) -> Result<QueueConsumer> {
         let (client, connection) = tokio_postgres::connect(&self.config, NoTls).await?;
         tokio::spawn(connection);
         // The statistics of a queue say that it is empty, and the planner would scan all its dead rows.
         client.batch_execute("SET enable_seqscan = off").await?;
         let receive = client.prepare(RECEIVE).await?;
-        Ok(Worker { client: client.into(), receive, batch: batch.into() })
+        Ok(QueueConsumer { client: client.into(), receive, batch: batch.into() })
     }
 
     /// Inserts documents into a table.
@@ -225,14 +225,14 @@ impl Producer for Session {
     }
 }
 
-pub struct Worker {
+pub struct QueueConsumer {
     client: Arc<tokio_postgres::Client>,
     receive: Statement,
     batch: i64,
 }
 
 #[async_trait]
-impl Consumer for Worker {
+impl Consumer for QueueConsumer {
     async fn receive(&mut self) -> Result<Vec<Bytes>> {
         loop {
             let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 1] = [&self.batch];

@@ -1,0 +1,148 @@
+//! The rate of a work queue or a topic: producers send, workers receive and acknowledge, and every step is durable on two of three
+//! nodes.
+//!
+//! A message counts once the system has confirmed its acknowledgement. Producers wait while the backlog is long, so that they cannot
+//! take the processors from the workers.
+
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use anyhow::{Result, bail, ensure};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::{sync::Semaphore, task::JoinSet, time::sleep};
+
+use crate::{
+    Shared,
+    load::{Rate, Turn, warm_up},
+    systems::{Kind, Producer, Setup, System, Worker},
+};
+
+/// The most deliveries that are sent and not yet acknowledged, unless the workers need more.
+const BACKLOG: usize = 4_000;
+/// How many subscribers are created at once. In JetStream each waits for an election.
+const CONCURRENT_SUBSCRIBES: usize = 20;
+
+/// One measurement of the rate.
+pub struct Load {
+    pub pattern: Pattern,
+    pub producers: u32,
+    pub consumers: u32,
+    /// Most messages that a consumer takes or prefetches at once.
+    pub batch: u32,
+    pub value_bytes: usize,
+    pub seconds: Duration,
+}
+
+/// How messages are consumed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Pattern {
+    /// The consumers share a queue. Each receives a batch, and acknowledges it as a whole.
+    Batches,
+    /// The consumers share a queue. Each prefetches messages for a handler that takes one at a time.
+    Prefetch,
+    /// Each consumer is a durable subscriber that gets every message, and prefetches.
+    FanOut,
+}
+
+impl Load {
+    /// The number of deliveries that one message results in.
+    fn copies(&self) -> u32 {
+        if self.pattern == Pattern::FanOut { self.consumers } else { 1 }
+    }
+
+    /// A worker may learn of a confirmation only with its next batch, so there must be room for two batches of each.
+    fn backlog(&self) -> usize {
+        BACKLOG.max(2 * self.consumers as usize * self.batch as usize)
+    }
+}
+
+/// Measures acknowledged deliveries. Each measurement gets an empty system, since it leaves claimed messages behind.
+pub async fn rate(shared: &Shared, kind: Kind, load: &Load) -> Result<Rate> {
+    let home = shared.home()?;
+    let system = System::start_with(kind, Setup::for_window(load.seconds), shared, home.path()).await?;
+    let clients = match load.pattern {
+        Pattern::Batches | Pattern::Prefetch => Clients::of_queue(&system, load).await?,
+        Pattern::FanOut => Clients::of_topic(&system, load).await?,
+    };
+    system.settle().await?;
+    let (acknowledged, cost) = system.meter(clients.run(load)).await?;
+    ensure!(!acknowledged.is_empty(), "no message was acknowledged in {:?}", load.seconds);
+    let measured = acknowledged.end - acknowledged.start;
+    Ok(cost.rate(measured as f64 / load.seconds.as_secs_f64(), acknowledged.end))
+}
+
+struct Clients {
+    producers: Vec<Box<dyn Producer>>,
+    workers: Vec<Box<dyn Worker>>,
+}
+
+impl Clients {
+    async fn of_queue(system: &System, load: &Load) -> Result<Self> {
+        let mut workers = Vec::new();
+        for number in 0..load.consumers {
+            workers.push(if load.pattern == Pattern::Prefetch {
+                system.prefetching_worker(number, load.batch).await?
+            } else {
+                system.batch_worker(number, load.batch).await?
+            });
+        }
+        let mut producers = Vec::new();
+        for number in 0..load.producers {
+            producers.push(system.producer(number).await?);
+        }
+        Ok(Self { producers, workers })
+    }
+
+    async fn of_topic(system: &System, load: &Load) -> Result<Self> {
+        let topic = system.topic().await?;
+        let subscribes = stream::iter(0..load.consumers).map(|number| topic.subscribe(number, load.batch));
+        let workers = subscribes.buffered(CONCURRENT_SUBSCRIBES).try_collect().await?;
+        let producers = (0..load.producers).map(|number| topic.publisher(number)).collect::<Result<_>>()?;
+        Ok(Self { producers, workers })
+    }
+
+    /// Returns how many deliveries were acknowledged after the warm-up, and at the end.
+    async fn run(self, load: &Load) -> Result<Range<u64>> {
+        let room = Arc::new(Semaphore::new(load.backlog()));
+        let acknowledged = Arc::new(AtomicU64::new(0));
+        let mut loops: JoinSet<Result<()>> = JoinSet::new();
+        for mut worker in self.workers {
+            let room = Arc::clone(&room);
+            let acknowledged = Arc::clone(&acknowledged);
+            loops.spawn(async move {
+                loop {
+                    let confirmed = worker.work().await?;
+                    acknowledged.fetch_add(confirmed as u64, Relaxed);
+                    room.add_permits(confirmed);
+                }
+            });
+        }
+        for (number, producer) in (0..).zip(self.producers) {
+            let mut turn = Turn::new(1, load.value_bytes, 0, number);
+            let copies = load.copies();
+            let room = Arc::clone(&room);
+            loops.spawn(async move {
+                loop {
+                    room.acquire_many(copies).await?.forget();
+                    producer.send(turn.value()).await?;
+                }
+            });
+        }
+        let count = async {
+            sleep(warm_up(load.seconds)).await;
+            let before = acknowledged.load(Relaxed);
+            sleep(load.seconds).await;
+            before..acknowledged.load(Relaxed)
+        };
+        tokio::select! {
+            count = count => Ok(count),
+            Some(ended) = loops.join_next() => bail!("a client has failed: {:?}", ended?),
+        }
+    }
+}

@@ -1105,8 +1105,8 @@ type ExamineResponse struct {
 	Settings map[string]string `protobuf:"bytes,9,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key,proto3" protobuf_val:"bytes,2,opt,name=value,proto3"`
 	// When the certificate of the node expires, in milliseconds since 1970. Absent: it runs without TLS.
 	CertificateExpiresAtMs *uint64 `protobuf:"varint,10,opt,name=certificate_expires_at_ms,json=certificateExpiresAtMs,proto3,oneof" json:"certificate_expires_at_ms,omitempty"`
-	// Until `FinishUpgrade`, sessions keep only small results, and may not recognise a reused sequence number, so that an earlier
-	// release can still read the data.
+	// Until `FinishUpgrade`, sessions keep only small results, and may not recognise a reused sequence number, and mailboxes do
+	// without feature level 24, so that an earlier release can still read the data.
 	SessionChecksOff bool `protobuf:"varint,11,opt,name=session_checks_off,json=sessionChecksOff,proto3" json:"session_checks_off,omitempty"`
 	// What connections to the node depend on, besides the lifetime of its certificate. Absent: it runs without TLS, or is older.
 	Tls *TlsReport `protobuf:"bytes,12,opt,name=tls,proto3" json:"tls,omitempty"`

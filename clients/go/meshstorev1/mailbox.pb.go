@@ -77,7 +77,7 @@ type Envelope struct {
 	unknownFields protoimpl.UnknownFields
 
 	// Up to 64, with 8 KiB in total. Names are not empty. Unless `traceparent` is among them, the node adds the W3C trace context of
-	// the request, if the caller is in a span.
+	// the request, if its caller or the node traces it.
 	Headers map[string]string `protobuf:"bytes,1,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key,proto3" protobuf_val:"bytes,2,opt,name=value,proto3"`
 	// The first sender. If it is empty, the node sets it when the message has a `destination` or is forwarded.
 	Origin string `protobuf:"bytes,2,opt,name=origin,proto3" json:"origin,omitempty"`
@@ -573,8 +573,8 @@ type OutgoingMessage struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// If `id` is empty, the store chooses one. A message with the same id is overwritten, and the new one goes to the end of the
-	// queue. If `timestamp` is 0, the store sets it to milliseconds since 1970.
+	// If `id` is empty, the store chooses one. A message with the same id from or to this sender is overwritten, and the new one
+	// goes to the end of the queue. If `timestamp` is 0, the store sets it to milliseconds since 1970.
 	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	// At most 255 bytes. If this sender has used the key for this receiver within the mailbox's `dedup_window_ms`, the message is
 	// not stored, even if the first was consumed since. Empty: no deduplication.

@@ -47,7 +47,8 @@ type MailboxClient interface {
 	ListSubscriptions(ctx context.Context, in *ListSubscriptionsRequest, opts ...grpc.CallOption) (*ListSubscriptionsResponse, error)
 	// Lists the dead letters of a mailbox, in the order of their arrival. Delete one with `Mesh.DeleteMessage`.
 	ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error)
-	// Puts dead letters back into the queue, at their old positions, as if they had never been delivered.
+	// Puts dead letters back into the queue as if they had never been delivered: at their old positions, or at the end if they have
+	// an ordering key.
 	Redrive(ctx context.Context, in *RedriveRequest, opts ...grpc.CallOption) (*RedriveResponse, error)
 	// Replaces the settings of a mailbox.
 	Configure(ctx context.Context, in *ConfigureMailboxRequest, opts ...grpc.CallOption) (*WriteResponse, error)
@@ -274,7 +275,8 @@ type MailboxServer interface {
 	ListSubscriptions(context.Context, *ListSubscriptionsRequest) (*ListSubscriptionsResponse, error)
 	// Lists the dead letters of a mailbox, in the order of their arrival. Delete one with `Mesh.DeleteMessage`.
 	ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error)
-	// Puts dead letters back into the queue, at their old positions, as if they had never been delivered.
+	// Puts dead letters back into the queue as if they had never been delivered: at their old positions, or at the end if they have
+	// an ordering key.
 	Redrive(context.Context, *RedriveRequest) (*RedriveResponse, error)
 	// Replaces the settings of a mailbox.
 	Configure(context.Context, *ConfigureMailboxRequest) (*WriteResponse, error)

@@ -79,11 +79,11 @@ type JoinPresenceRequest struct {
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// The name of the mesh.
 	Mesh string `protobuf:"bytes,2,opt,name=mesh,proto3" json:"mesh,omitempty"`
-	// The name of a node of that mesh. `Topology.JoinMesh` and `Topology.Apply` create nodes.
+	// The address of a node of that mesh: its name, or MESH/NAME. `Topology.JoinMesh` and `Topology.Apply` create nodes.
 	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
 	// The time to live of the lease, in milliseconds: 1,000 to 2,592,000,000 (30 days); 0 means 10,000.
 	TtlMs uint64 `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// JSON of at most 56 KiB. It is stored as the node state under the node's name, attached to the lease. To change it later, call
+	// JSON of at most 56 KiB. It is stored as the node state under that address, attached to the lease. To change it later, call
 	// `Mesh.SaveNodeState` with the lease and the fence. Absent: no state is stored.
 	StateJson *string `protobuf:"bytes,5,opt,name=state_json,json=stateJson,proto3,oneof" json:"state_json,omitempty"`
 }
@@ -338,7 +338,7 @@ type ReportLinksRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The name of the node that reports.
+	// The address of the node that reports.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	// The token of its presence; 0: whichever presence it has.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
@@ -478,7 +478,7 @@ type ReportRevisionRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The name of the node that reports.
+	// The address of the node that reports.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	// The token of its presence; 0: the node need not be present.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`

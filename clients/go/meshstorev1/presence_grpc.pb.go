@@ -18,7 +18,7 @@ const _ = grpc.SupportPackageIsVersion7
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type PresenceClient interface {
 	// Makes a node present: grants a lease and stores the node's state, in one transaction. If the node is present already, the
-	// earlier presence ends in the same transaction. NOT_FOUND if the mesh has no node of this name.
+	// earlier presence ends in the same transaction. NOT_FOUND if the mesh has no node with this address.
 	Join(ctx context.Context, in *JoinPresenceRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error)
 	// Reports how the links from a node to others work. Reports about peers that are not named stay.
 	//
@@ -127,7 +127,7 @@ func (c *presenceClient) Paths(ctx context.Context, in *PathsRequest, opts ...gr
 // for forward compatibility
 type PresenceServer interface {
 	// Makes a node present: grants a lease and stores the node's state, in one transaction. If the node is present already, the
-	// earlier presence ends in the same transaction. NOT_FOUND if the mesh has no node of this name.
+	// earlier presence ends in the same transaction. NOT_FOUND if the mesh has no node with this address.
 	Join(context.Context, *JoinPresenceRequest) (*JoinPresenceResponse, error)
 	// Reports how the links from a node to others work. Reports about peers that are not named stay.
 	//

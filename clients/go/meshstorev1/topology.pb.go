@@ -3128,7 +3128,7 @@ type ShowNodeRequest struct {
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
 	// The id of the node. Empty: it is found by its name.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Ignored if `node_id` is given.
+	// An address, or MESH/NAME. Ignored if `node_id` is given.
 	NodeName string `protobuf:"bytes,3,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 }
 

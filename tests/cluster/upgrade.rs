@@ -4,6 +4,7 @@
 use std::{
     path::{Path, PathBuf},
     process::Command,
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -250,6 +251,67 @@ async fn the_second_release_is_upgraded_under_load_and_comes_back() {
 #[ignore = "scripts/upgrade runs it"]
 async fn the_last_release_is_upgraded_under_load_and_comes_back() {
     upgrade_and_go_back(&release("MESHSTORE_LAST_RELEASED_BINARY"), LAST_RELEASE_LEVEL).await;
+}
+
+/// An engine sends numbered messages and a second consumer forwards them, while the nodes are replaced and the level is raised.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "scripts/upgrade runs it"]
+async fn mail_is_neither_lost_nor_doubled_by_an_upgrade() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let old = release("MESHSTORE_LAST_RELEASED_BINARY");
+    let mut cluster = Cluster::with_default_segments(3, EAGER);
+    cluster.nodes.iter_mut().for_each(|node| node.binary = old.clone());
+    cluster.start_all().await;
+    ask(&old, &cluster, "mesh seed m sender --address 10.0.0.1 --join open");
+    let client = cluster.client().with_deadline(Duration::from_secs(120));
+    let engine = client.engine("m", "sender").ttl(HOUR).join().await.unwrap();
+    let kept = client.mailbox("kept").with_claim_time(HOUR);
+    engine.send("kept", "claimed").await.unwrap();
+    engine.send("kept", "delayed").await.unwrap();
+    let claimed = kept.next().await.unwrap();
+    kept.next().await.unwrap().nack(HOUR).await.unwrap();
+
+    let is_over = AtomicBool::new(false);
+    let sent = AtomicUsize::new(0);
+    let send = async {
+        while !is_over.load(Relaxed) {
+            engine.send("first", sent.load(Relaxed).to_string()).await.unwrap();
+            sent.fetch_add(1, Relaxed);
+        }
+        engine.send("first", "end").await.unwrap();
+    };
+    let forward = async {
+        let first = client.mailbox("first").with_claim_time(HOUR);
+        loop {
+            let delivery = first.next().await.unwrap();
+            delivery.forward("last", delivery.message().content.clone()).await.unwrap();
+            if delivery.message().content == "end" {
+                return;
+            }
+        }
+    };
+    let upgrade = async {
+        let mut load = Load::start(&cluster, 256);
+        roll(&mut cluster, &mut load, &binary()).await;
+        load.finish().await;
+        client.cluster().finish_upgrade().await.unwrap();
+        let sent_before = sent.load(Relaxed);
+        until("mail at the new level", async || (sent.load(Relaxed) > sent_before + 50).then_some(())).await;
+        is_over.store(true, Relaxed);
+    };
+    tokio::join!(send, forward, upgrade);
+
+    let last = client.mailbox("last").with_claim_time(HOUR);
+    let mut arrived = Vec::new();
+    while let batch @ [_, ..] = last.receive(1_000, Duration::ZERO).await.unwrap().as_slice() {
+        arrived.extend(batch.iter().map(|delivery| String::from_utf8(delivery.message().content.to_vec()).unwrap()));
+        last.ack(batch.iter().map(|delivery| delivery.claim())).await.unwrap();
+    }
+    let expected: Vec<_> = (0..sent.load(Relaxed)).map(|number| number.to_string()).chain(["end".into()]).collect();
+    assert_eq!(arrived, expected);
+    let status = kept.status().await.unwrap();
+    assert_eq!((status.ready, status.claimed, status.delayed), (0, 1, 1));
+    claimed.relay("last").await.unwrap();
 }
 
 /// A restarted cluster that has data may come from the first release, so it does not raise its feature level by itself.

@@ -81,6 +81,32 @@ async fn namesakes_have_their_own_mailbox_state_presence_and_grants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn mail_for_a_node_does_not_reach_its_namesake_after_a_change() {
+    with_nodes(Nodes::start(1, "memory").await, async |client: Client| {
+        apply(&client, "production", &["gateway"]).await;
+        apply(&client, "staging", &["gateway", "probe"]).await;
+        let probe = client.engine("staging", "probe").join().await.unwrap();
+        let mesh = client.topology().mesh_by_name("staging").await.unwrap().value.id;
+        let change = MeshChange { name: Some("qa".into()), ..MeshChange::default() };
+        client.topology().modify_mesh(&mesh, change, None).await.unwrap();
+        probe.send("gateway", "after the rename").await.unwrap();
+        assert_eq!(drain(&client.mailbox("qa/gateway")).await, ["after the rename"]);
+
+        apply(&client, "qa", &["probe"]).await;
+        probe.send("gateway", "after the removal").await.unwrap();
+        assert_eq!(drain(&client.mailbox("qa/gateway")).await, ["after the removal"]);
+        assert!(drain(&client.mailbox("gateway")).await.is_empty());
+
+        // The name is free again, so the mesh's next node of that name has it as its address.
+        apply(&client, "production", &[]).await;
+        apply(&client, "qa", &["gateway", "probe"]).await;
+        probe.send("gateway", "for the successor").await.unwrap();
+        assert_eq!(drain(&client.mailbox("gateway")).await, ["for the successor"]);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn mail_follows_a_renamed_node() {
     with_nodes(Nodes::start(1, "memory").await, async |client: Client| {
         apply(&client, "m", &["old", "other"]).await;

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        keyspace::UNIQUE_NODE_NAME,
+        keyspace::{UNIQUE_MESH_NAME, UNIQUE_NODE_NAME},
         mail::qualified_address,
-        topology::{Edit, Item, Node},
+        topology::{Edit, Item, ItemKind, Node},
     },
 };
 use meshstore_core::View;
 
-use super::{Draft, item, read};
+use super::{Draft, item, mail_moves, read};
 
 /// A node whose address a change of the topology may affect.
 pub(super) struct Addressed {
@@ -36,15 +36,37 @@ struct Unaddressed {
     may_use_name: bool,
 }
 
-/// The address that `name` stands for in a mesh. Without such a mesh or node, that is the name itself.
-pub(crate) fn resolve(view: &View, mesh: &str, name: &str) -> Result<String> {
+/// The address that `name` stands for in the mesh of `sender`. If that mesh has never had such a node, it is the name itself.
+pub(crate) fn resolve(view: &View, mesh: &str, sender: &str, name: &str) -> Result<String> {
     if mesh.is_empty() || name.is_empty() {
         return Ok(name.into());
     }
-    let qualified = qualified_address(mesh, name);
-    // A node of another mesh may have this very text as its name.
-    let is_qualified = read::node_at(view, &qualified)?.is_some_and(|node| node.value.name == name);
+    let mesh = current_name(view, mesh, sender)?;
+    let qualified = qualified_address(&mesh, name);
+    let is_qualified = match read::node_at(view, &qualified)? {
+        // A node of another mesh may have this very text as its name.
+        Some(node) => node.value.name == name,
+        // Mail for a node that is gone must not reach its namesake in another mesh.
+        None => mail_moves::is_vacated(view, &qualified)? && !is_in_mesh(view, name, &mesh)?,
+    };
     Ok(if is_qualified { qualified } else { name.into() })
+}
+
+/// The name that a mesh has now. An engine keeps sending the one under which it has joined.
+fn current_name(view: &View, mesh: &str, sender: &str) -> Result<String> {
+    if view.owner(UNIQUE_MESH_NAME, mesh.as_bytes())?.is_none()
+        && let Some(node) = read::node_at(view, sender)?
+    {
+        let renamed = read::get(view, "mesh", ItemKind::Mesh, &node.value.mesh_id)?.value;
+        return Ok(renamed.name().unwrap_or(mesh).into());
+    }
+    Ok(mesh.into())
+}
+
+/// Whether the node at an address belongs to the mesh with this name.
+fn is_in_mesh(view: &View, address: &str, mesh: &str) -> Result<bool> {
+    let Some(node) = read::node_at(view, address)? else { return Ok(false) };
+    Ok(view.owner(UNIQUE_MESH_NAME, mesh.as_bytes())? == Some(item::key(&node.value.mesh_id)))
 }
 
 /// The address of a node, if it exists.

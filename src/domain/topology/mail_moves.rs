@@ -1,10 +1,12 @@
 //! Records what must happen to the mail of nodes that a change renames, removes or restores.
 //!
 //! A mailbox can be too large for the transaction of the change. So that only stores a *move*, under its own revision. The messages
-//! up to that revision are the node's, and the mailbox layer takes care of them afterwards.
+//! up to that revision are the node's, and the mailbox layer takes care of them afterwards. A qualified address that a node
+//! leaves is marked as *vacated*, so that its name keeps standing for it.
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use meshstore_api::{
     Result,
     error::Fault,
@@ -21,6 +23,8 @@ use serde::{Deserialize, Serialize};
 use super::address::Addressed;
 
 pub(crate) const SCOPE: ScopeId = ScopeId::new(keyspace::MAIL_MOVES, keyspace::NO_SCOPE);
+/// What the keys of vacated addresses begin with. Those of moves are revisions, and so come first.
+const VACATED: &[u8] = b"\xFF";
 
 /// What happens to the mail of a node. Frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,14 +67,31 @@ pub(super) fn record<'a>(nodes: impl Iterator<Item = &'a Addressed> + Clone, cau
     }
     let put =
         |action| Operation::PutStamped { prefix: SCOPE.key(&[]), put: Put::value(codec::encode_payload(&action)) };
-    departures.into_iter().chain(arrivals).map(put).collect()
+    let qualified = released.into_iter().filter(|address| address.contains('/'));
+    let vacated = qualified.map(|address| Operation::Put { key: vacated_key(address), put: Put::value(Bytes::new()) });
+    departures.into_iter().chain(arrivals).map(put).chain(vacated).collect()
+}
+
+fn vacated_key(address: &str) -> Key {
+    SCOPE.key(&[VACATED, address.as_bytes()].concat())
+}
+
+/// Whether a node has left this qualified address.
+pub(super) fn is_vacated(view: &View, address: &str) -> Result<bool> {
+    Ok(view.record(&vacated_key(address))?.is_some())
+}
+
+/// The operations that forget up to `limit` vacated addresses.
+pub(crate) fn forget_vacated(view: &View, limit: usize) -> Result<Vec<Operation>> {
+    let vacated = view.records(SCOPE, VACATED, None, limit)?;
+    Ok(vacated.into_iter().map(|(key, _)| Operation::Delete { key }).collect())
 }
 
 /// All moves that are not finished, the oldest first.
 pub(crate) fn pending(view: &View) -> Result<Vec<PendingMove>> {
     let damaged = |error| view.fault(Fault::new(format!("a move of mail is damaged: {error}")));
     let mut moves = Vec::new();
-    for (key, record) in view.records(SCOPE, &[], None, usize::MAX)? {
+    for (key, record) in view.records(SCOPE, &[], Some(VACATED), usize::MAX)? {
         let action = codec::decode_payload(&record.value).map_err(damaged)?;
         moves.push(PendingMove { key, revision: record.mod_revision, action });
     }

@@ -77,11 +77,15 @@ pub fn redrive(view: &View, mailbox: &str, ids: &[String]) -> Result<Write> {
     check_mailbox(mailbox)?;
     check_count("ids", ids.len(), limits::MAILBOX_BATCH)?;
     let mut write = Write::default();
+    let mut named = Vec::new();
     for id in ids.iter().collect::<BTreeSet<_>>() {
         let message = QueuedMessage::find(view, mailbox, message::key(id)?)?;
         let message = message.filter(|message| message.entry.state == State::Dead);
-        let message = message.ok_or_else(|| Error::NotFound { kind: kind::DEAD_LETTER, name: id.clone() })?;
-        put_back(view, &mut write, &message)?;
+        named.push(message.ok_or_else(|| Error::NotFound { kind: kind::DEAD_LETTER, name: id.clone() })?);
+    }
+    named.sort_by_key(QueuedMessage::position);
+    for message in &named {
+        put_back(view, &mut write, message)?;
     }
     if ids.is_empty() {
         let mut bytes = 0;

@@ -56,10 +56,14 @@ pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
         *earlier += 1;
         put.entries = entry::with_state(&put.entries, &QueueEntry { ordinal, ..chosen });
     }
-    for (mailbox, count) in arrivals {
-        if let Some(max) = settings::capacity(view, &mailbox)? {
-            check_room(view, &mut write, &mailbox, count.into(), max)?;
-        }
+    let mut capacities = BTreeMap::new();
+    for mailbox in arrivals.keys() {
+        capacities.extend(settings::capacity(view, mailbox)?.map(|max| (mailbox.as_str(), max)));
+    }
+    let departures = count_departures(view, &mut write, &capacities)?;
+    for (mailbox, max) in capacities {
+        let count = |counts: &BTreeMap<String, u32>| counts.get(mailbox).copied().unwrap_or_default();
+        check_room(view, &mut write, mailbox, count(&arrivals).saturating_sub(count(&departures)).into(), max)?;
     }
     Ok(write)
 }
@@ -82,21 +86,29 @@ fn first_ordinal(view: &View, arriving: &QueueEntry) -> Result<u32> {
     Ok(next)
 }
 
-/// Checks that a mailbox has capacity for what a write adds to it, and guards the write by that. Senders race only for the last
-/// slots.
-fn check_room(view: &View, write: &mut Write, mailbox: &str, arrivals: u64, max: u64) -> Result<()> {
-    let mut departures = 0;
+/// How many messages a write takes out of each mailbox that has a capacity. Guards the write by these messages.
+fn count_departures(view: &View, write: &mut Write, capacities: &BTreeMap<&str, u64>) -> Result<BTreeMap<String, u32>> {
+    let mut departures = BTreeMap::new();
+    if capacities.is_empty() {
+        return Ok(departures);
+    }
     for operation in &write.transaction.then {
         if let Operation::Put { key, .. } | Operation::Delete { key } = operation
             && is_message(key)
             && let Some(record) = view.record(key)?
-            && QueueEntry::among(view, &record.entries)?.is_some_and(|entry| entry.mailbox == mailbox)
+            && let Some(QueueEntry { mailbox, .. }) = QueueEntry::among(view, &record.entries)?
+            && capacities.contains_key(mailbox.as_str())
         {
-            departures += 1;
+            *departures.entry(mailbox).or_default() += 1;
             write.guards.push(Compare::written_at(key.clone(), record.mod_revision));
         }
     }
-    let growth = arrivals.saturating_sub(departures);
+    Ok(departures)
+}
+
+/// Checks that a mailbox has capacity for what a write adds to it, and guards the write by that. Senders race only for the last
+/// slots.
+fn check_room(view: &View, write: &mut Write, mailbox: &str, growth: u64, max: u64) -> Result<()> {
     if growth == 0 {
         return Ok(());
     }

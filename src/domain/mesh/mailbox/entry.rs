@@ -227,6 +227,10 @@ pub(super) fn with_state(entries: &[Entry], state: &QueueEntry) -> Vec<Entry> {
     entries.iter().filter(|entry| !entry.is_ordered_by_arrival()).cloned().chain(state.entries()).collect()
 }
 
+/// How many bytes of index entries the messages of a batch may have. A write that changes their states repeats them, perhaps with
+/// longer names.
+const BATCH_ENTRY_BYTES: usize = 256 << 10;
+
 /// The messages in some states that arrived up to a revision and that `selects`, as many as fit into a transaction.
 pub(super) fn arrived_until(
     view: &View,
@@ -238,18 +242,21 @@ pub(super) fn arrived_until(
     let lengths = view.queue_lengths(mailbox.as_bytes())?;
     let mut messages = Vec::new();
     let mut bytes = 0;
+    let mut entry_bytes = 0;
     for &state in states.iter().filter(|state| lengths.of(**state) > 0) {
         let mut range = whole(mailbox);
         if matches!(state, INDEX_MESSAGE_READY | INDEX_MESSAGE_DEAD) {
             range.end = prefix_end(&position_at(mailbox, revision));
         }
         index::scan(view, state, range, |found| {
-            if messages.len() == limits::MAILBOX_BATCH || bytes >= BATCH_BYTES {
+            if messages.len() == limits::MAILBOX_BATCH || bytes >= BATCH_BYTES || entry_bytes >= BATCH_ENTRY_BYTES {
                 return Ok(false);
             }
             if IndexKey::of(view, &found)?.revision <= revision && selects(&Deliveries::decode(view, &found.payload)?) {
                 let message = QueuedMessage::at(view, &found)?;
                 bytes += message.record.value.len();
+                entry_bytes +=
+                    message.record.entries.iter().map(|entry| entry.key.len() + entry.payload.len()).sum::<usize>();
                 messages.push(message);
             }
             Ok(true)

@@ -14,6 +14,7 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
+    backfill,
     entry::{self, ALL_STATES, Deliveries, QueueEntry, QueuedMessage, State},
     ordering,
     topics::subscriptions,
@@ -36,8 +37,13 @@ pub fn concern(view: &View, mailbox: &str) -> Result<bool> {
 
 /// The next step; `None` if all moves are finished.
 pub fn step(view: &View) -> Result<Option<Write>> {
+    let moves = mail_moves::pending(view)?;
+    // A move finds messages by their queue entries.
+    if !moves.is_empty() && !backfill::is_done(view)? {
+        return backfill::step(view);
+    }
     let mut write = Write::default();
-    for pending in mail_moves::pending(view)?.into_iter().take(limits::MAILBOX_BATCH) {
+    for pending in moves.into_iter().take(limits::MAILBOX_BATCH) {
         write.guards.push(Compare::Exists { key: pending.key.clone(), exists: true });
         let work = next_work(view, &pending)?;
         if !work.transaction.then.is_empty() {
@@ -48,9 +54,13 @@ pub fn step(view: &View) -> Result<Option<Write>> {
     Ok(Some(write).filter(|write| !write.transaction.then.is_empty()))
 }
 
-/// For an erasure: finishes the moves, which name nodes that are gone.
+/// For an erasure: finishes the moves and forgets the vacated addresses, which name nodes that are gone.
 pub(crate) fn finish_for_erasure(view: &View, _: &Erasure) -> Result<Progress> {
-    Ok(step(view)?.map_or(Progress::Done, |write| Progress::Write(write.guards, write.transaction.then)))
+    if let Some(write) = step(view)? {
+        return Ok(Progress::Write(write.guards, write.transaction.then));
+    }
+    let deletions = mail_moves::forget_vacated(view, limits::MAILBOX_BATCH)?;
+    Ok(if deletions.is_empty() { Progress::Done } else { Progress::Write(Vec::new(), deletions) })
 }
 
 /// The next part of a move; empty if it is finished.

@@ -2,16 +2,13 @@
 
 use meshstore_api::{
     Result,
-    model::{
-        keyspace::INDEX_MESSAGE_DEAD,
-        transaction::{Compare, NumberField, Operation, Relation},
-    },
+    model::{keyspace::INDEX_MESSAGE_DEAD, transaction::Operation},
 };
 use meshstore_core::View;
 use serde::{Deserialize, Serialize};
 
 use super::{check_mailbox, entry};
-use crate::Write;
+use crate::{Write, mesh::message::not_overwritten};
 
 /// A request to purge a mailbox.
 #[derive(Clone, Debug)]
@@ -46,11 +43,8 @@ pub fn step(view: &View, purge: &Purge) -> Result<(Write, Purged)> {
             continue;
         }
         // Only a message that overwrites this one may make the purge race. Consumers would do so all the time.
-        let key = message.key.clone();
-        let to = message.record.mod_revision;
-        let field = NumberField::ModRevision;
-        write.guards.push(Compare::Number { key: key.clone(), field, relation: Relation::LessOrEqual, to });
-        write.transaction.then.push(Operation::Delete { key });
+        write.guards.push(not_overwritten(message.key.clone(), message.record.mod_revision));
+        write.transaction.then.push(Operation::Delete { key: message.key.clone() });
     }
     Ok((write, Purged { count: messages.len() as u64, until_revision }))
 }

@@ -17,7 +17,7 @@ use meshstore_api::{
         Key, Record, keyspace, kind,
         mail::Envelope,
         mesh::{Message, MessageFilter, Page, PageRequest, Stored},
-        transaction::{Compare, Operation, Put},
+        transaction::{Compare, NumberField, Operation, Put, Relation},
     },
     redact,
 };
@@ -164,7 +164,7 @@ pub(super) fn decode_with_envelope(view: &View, key: &Key, record: &Record) -> R
 }
 
 /// Calls `check` with the parties of each existing message that a write overwrites or deletes, and guards the write by these
-/// messages being unchanged. Errors: those of `check`.
+/// messages not being overwritten. Errors: those of `check`.
 pub fn check_replaced(view: &View, write: &mut Write, check: impl Fn(&Parties) -> Result<()>) -> Result<()> {
     for operation in &write.transaction.then {
         let (Operation::Put { key, .. } | Operation::Delete { key }) = operation else { continue };
@@ -175,9 +175,14 @@ pub fn check_replaced(view: &View, write: &mut Write, check: impl Fn(&Parties) -
         if let Some(parties) = record.as_ref().and_then(|record| Parties::of(&record.entries)) {
             check(&parties)?;
         }
-        write.guards.push(Compare::written_at(key.clone(), record.map_or(0, |record| record.mod_revision)));
+        write.guards.push(not_overwritten(key.clone(), record.map_or(0, |record| record.mod_revision)));
     }
     Ok(())
+}
+
+/// The guard that a message is the one stored at this revision, or is gone.
+pub(super) fn not_overwritten(key: Key, revision: u64) -> Compare {
+    Compare::Number { key, field: NumberField::ModRevision, relation: Relation::LessOrEqual, to: revision }
 }
 
 #[cfg(test)]

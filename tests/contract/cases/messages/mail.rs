@@ -143,6 +143,21 @@ async fn messages_with_one_key_are_handled_in_order(client: &Client) {
     assert_eq!(mailbox.next().await.unwrap().message().content, "a1");
 }
 
+async fn dead_letters_with_one_key_are_put_back_in_order(client: &Client) {
+    let mailbox = new_mailbox(client);
+    let mut ids = Vec::new();
+    for content in ["1", "2", "3", "4", "5", "6"] {
+        ids.push(mailbox.send_mail(keyed(&mailbox, "k", content)).await.unwrap().id);
+        mailbox.next().await.unwrap().reject("bad").await.unwrap();
+    }
+    assert_eq!(mailbox.redrive(ids.clone()).await, Ok(6));
+    for id in ids {
+        let delivery = mailbox.next().await.unwrap();
+        assert_eq!(delivery.message().id, id);
+        delivery.ack().await.unwrap();
+    }
+}
+
 async fn a_key_keeps_its_order_across_delays_and_open_transactions(client: &Client) {
     let mailbox = new_mailbox(client);
     let open = client.begin_interactive(Isolation::ReadCommitted).await.unwrap();
@@ -300,6 +315,7 @@ cases! {
 cases! {
     simulated_time:
     messages_with_one_key_are_handled_in_order,
+    dead_letters_with_one_key_are_put_back_in_order,
     a_key_keeps_its_order_across_delays_and_open_transactions,
     returning_messages_do_not_starve_later_ones,
     a_poison_message_takes_no_others_with_it,

@@ -79,7 +79,7 @@ impl<'v> Arrivals<'v> {
         let mailbox = self.mailbox(to)?;
         mailbox.length += 1;
         let is_shallow = mailbox.length <= UNLISTED_DEPTH;
-        let queued = self.queue_entry(write, &key, to, envelope, delay_ms)?;
+        let queued = self.queue_entry(write, &key, &message, envelope, delay_ms)?;
         let mut entries = match self.may_be_unlisted && is_shallow && queued.state == State::Ready {
             true => vec![index::unlisted_entry(from, to, *timestamp)],
             false => index::entries(from, to, *timestamp),
@@ -101,11 +101,11 @@ impl<'v> Arrivals<'v> {
         &mut self,
         write: &mut Write,
         key: &Key,
-        to: &str,
+        MessageRecord { to, body, .. }: &MessageRecord,
         envelope: &Envelope,
         delay_ms: u64,
     ) -> Result<QueueEntry> {
-        let mut entry = QueueEntry::new(to.into(), 0);
+        let mut entry = QueueEntry::new(to.clone(), 0);
         if let Some(reason) = envelope::exceeded_hop_limit(envelope) {
             entry.state = State::Dead;
             entry.deliveries.reason = reason;
@@ -114,9 +114,11 @@ impl<'v> Arrivals<'v> {
         entry.ordering_key.clone_from(&envelope.ordering_key);
         let follows_own =
             !entry.ordering_key.is_empty() && !self.mailbox(to)?.ordering_keys.insert(entry.ordering_key.clone());
+        // A publication must not race with the consumers of its subscribers, so they block its copies themselves.
+        let may_guard = !matches!(body, Body::Published(_));
         if delay_ms > 0 {
             entry.state = State::Delayed { until_ms: self.now_ms + delay_ms };
-        } else if follows_own || ordering::arrives_blocked(self.view, write, key, &entry)? {
+        } else if follows_own || (may_guard && ordering::arrives_blocked(self.view, write, key, &entry)?) {
             entry.state = State::Blocked;
         }
         Ok(entry)

@@ -40,7 +40,7 @@ use crate::{
         },
         transaction::locate_error,
     },
-    topology::address,
+    topology::{address, mail_moves},
 };
 
 /// The circumstances of a call that sends.
@@ -153,7 +153,7 @@ impl Outbox {
     pub fn receipts(&self, view: &View) -> Result<Vec<MailReceipt>> {
         let mut deduplication = Deduplication::new(self.context.call_id);
         let receipt = |Prepared { mail, .. }: &Prepared| {
-            let to = address::resolve(view, &self.context.mesh, &mail.message.to)?;
+            let to = address::resolve(view, &self.context.mesh, &mail.message.from, &mail.message.to)?;
             let earlier = deduplication.check(view, &mut Write::default(), mail, &to)?;
             Ok(earlier.unwrap_or_else(|| SentMessage { id: mail.message.id.clone(), duplicate: false }).into())
         };
@@ -188,6 +188,9 @@ impl Outbox {
         let Sending { mut write, discards, .. } = sending;
         if self.publishes() {
             write.guards.extend(subscriptions::guards(view));
+        } else if self.context.has_mail_level && !self.context.mesh.is_empty() && !self.mail.is_empty() {
+            // A receiver may get another address before the write is applied.
+            write.guards.push(Compare::unchanged_since(mail_moves::SCOPE, view.revision()));
         }
         discards.add_to(view, &mut write)?;
         Ok((write, receipts))
@@ -263,7 +266,7 @@ impl Sending<'_> {
     fn add(&mut self, prepared: &Prepared) -> Result<MailReceipt> {
         let Prepared { mail, has_chosen_id, .. } = prepared;
         let Message { id, from, to, content, timestamp, .. } = &mail.message;
-        let to = address::resolve(self.view, &self.context.mesh, to)?;
+        let to = address::resolve(self.view, &self.context.mesh, from, to)?;
         if let Some(earlier) = self.deduplication.check(self.view, &mut self.write, mail, &to)? {
             return Ok(earlier.into());
         }
@@ -296,12 +299,15 @@ impl Sending<'_> {
         let received = received.ok_or_else(|| invalid("must be the id of one of the request's claims"))?;
         let original = MessageRecord::read(self.view, &received.key, &received.record)?;
         record.envelope = envelope::forward(original.envelope, &original.from, &mail.envelope)?;
-        if !mail.replaces_content {
-            if !self.forwarded.insert(&received.key) {
-                return Err(invalid("must not be forwarded twice with its content; publish it to reach many"));
-            }
-            record.body = original.body;
+        if mail.replaces_content {
+            // The content is no longer what was published.
+            record.envelope.subject.clear();
+            return Ok(());
         }
+        if !self.forwarded.insert(&received.key) {
+            return Err(invalid("must not be forwarded twice with its content; publish it to reach many"));
+        }
+        record.body = original.body;
         Ok(())
     }
 

@@ -255,6 +255,7 @@ impl Case {
         let change = Change { author: note.author, reason: note.reason, cause: cause.clone(), edits: expected.clone() };
         self.entries.push(HistoryEntry { revision, at_ms: self.replica.wall_ms, change });
         self.count(revision, &expected);
+        self.count(revision, &readdressed(&view, &items, &expected));
         sound(&items);
         match cause {
             Cause::Rollback(to) | Cause::Unconfirmed(to) => assert_eq!(items, self.past(to), "{to} is not as it was"),
@@ -677,4 +678,18 @@ fn raw(input: &mut Input<'_>) {
         14 => decoded::<v1::ShowNodeRequest>(bytes),
         _ => decoded::<v1::DiffResponse>(bytes),
     }
+}
+
+/// The nodes that are written although no edit names them: those whose address contains the name of a renamed mesh.
+fn readdressed(view: &View, items: &Items, edits: &[Edit]) -> Vec<Edit> {
+    let edit_of = |id: &str| edits.iter().find(|edit| edit.item().is_some_and(|item| item.id() == id));
+    let is_renamed = |edit: &Edit| edit.before.as_ref().map(Item::name) != edit.after.as_ref().map(Item::name);
+    let is_readdressed = |item: &&Item| {
+        let Item::Node(node) = item else { return false };
+        let has_bare_address =
+            read::by_name(view, ItemKind::Node, &node.name).is_ok_and(|found| found.value.id() == node.id);
+        !has_bare_address && edit_of(&node.id).is_none() && edit_of(&node.mesh_id).is_some_and(is_renamed)
+    };
+    let unchanged = |item: &Item| Edit { before: Some(item.clone()), after: Some(item.clone()) };
+    items.values().filter(is_readdressed).map(unchanged).collect()
 }

@@ -141,10 +141,13 @@ pub mod mailbox {
     //! | several of these in one transaction | [`MailTransaction`], [`Delivery::commit_mail`] |
     //! | throughput with a handler that takes one message at a time | [`Mailbox::consumer`] |
 
+    pub use meshstore_api::model::mail::{
+        DeadMail, DiscardedMail, Envelope, Mail, MailReceipt, MailTransaction, MailboxActivity, MailboxReport,
+        Subscription, TotalsReport,
+    };
     pub use meshstore_client::mailbox::{
-        Ack, Claim, ClaimedMessage, Committed, Consumer, DeadLetter, DeadMail, Delivery, DiscardedMail, Envelope, Mail,
-        MailReceipt, MailTransaction, Mailbox, MailboxActivity, MailboxReport, MailboxSettings, MailboxStatus,
-        MailboxTotals, Mailboxes, Nack, OutgoingMessage, Sent, SentMessage, Subscription, TotalsReport, WhenFull,
+        Ack, Claim, ClaimedMessage, Committed, Consumer, DeadLetter, Delivery, Mailbox, MailboxSettings, MailboxStatus,
+        MailboxTotals, Mailboxes, Nack, OutgoingMessage, Sent, SentMessage, WhenFull,
     };
 }
 

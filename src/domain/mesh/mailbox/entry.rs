@@ -52,7 +52,7 @@ pub(super) struct Deliveries {
     pub(super) token: u64,
     pub(super) lease: u64,
     pub(super) request_id: u64,
-    /// Of a dead letter: why it was given up.
+    /// Of a dead letter: why it was given up. Of a message that waits: that its last claim was lost, if deliveries are limited.
     pub(super) reason: String,
 }
 

@@ -29,8 +29,8 @@ use crate::{Write, check::check_count, lease};
 
 /// The largest token. Numbers up to 2^53 - 1 are exact in every JSON parser.
 const MAX_TOKEN: u64 = (1 << 53) - 1;
-/// The reason of a dead letter whose last consumer said nothing.
-const LOST_CLAIM: &str = "its last claim ran out, or ended with its lease";
+/// The reason of a message whose last consumer said nothing. Frozen, since it decides whether a delivery comes alone.
+pub(super) const LOST_CLAIM: &str = "its last claim ran out, or ended with its lease";
 
 /// How many messages a call looks at if the first ones could not be delivered.
 const LOOKAHEAD: usize = 256;
@@ -281,9 +281,11 @@ impl Claiming<'_> {
                 continue;
             }
             let count = message.entry.deliveries.count.saturating_add(1);
-            // A consumer that dies loses all its claims. If that made dead letters, a poison message would take others with it.
-            let is_last_delivery = settings.max_deliveries.is_some_and(|max| count >= max);
-            if is_last_delivery && !deliveries.is_empty() {
+            // A consumer that dies loses all its claims. If that made dead letters, a poison message would take others with it. One
+            // that was given back has not killed its last consumer.
+            let may_be_poison = count == 1 || message.entry.deliveries.reason == LOST_CLAIM;
+            let comes_alone = may_be_poison && settings.max_deliveries.is_some_and(|max| count >= max);
+            if comes_alone && !deliveries.is_empty() {
                 break;
             }
             let claim =
@@ -297,7 +299,7 @@ impl Claiming<'_> {
                 claim,
             );
             claimed.keys.push(message.key);
-            if is_last_delivery {
+            if comes_alone {
                 break;
             }
         }

@@ -21,7 +21,7 @@ use super::{
     check_mailbox,
     entry::{Deliveries, QueuedMessage, State},
     ordering,
-    receive::claimed_by,
+    receive::{LOST_CLAIM, claimed_by},
     send::Outbox,
     settings,
 };
@@ -256,6 +256,8 @@ pub(super) fn give_back(
         if state == State::Dead || settings.max_deliveries.is_some_and(|max| deliveries.count >= max) {
             message.change_state(write, State::Dead, Deliveries { reason: reason.into(), ..deliveries });
             dead_letters.push(message);
+        } else if reason == LOST_CLAIM && settings.max_deliveries.is_some() {
+            message.change_state(write, state, Deliveries { reason: reason.into(), ..deliveries });
         } else {
             message.change_state(write, state, deliveries);
         }

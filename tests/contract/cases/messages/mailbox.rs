@@ -192,8 +192,7 @@ async fn dead_letters_are_listed_and_put_back(client: &Client) {
     let first = take_all(&mailbox).await;
     first[2].reject("unreadable").await.unwrap();
     mailbox.nack(first[..2].iter().map(Delivery::claim), Nack::default()).await.unwrap();
-    // A last delivery comes alone.
-    let second = [take_all(&mailbox).await, take_all(&mailbox).await].concat();
+    let second = take_all(&mailbox).await;
     mailbox.nack([second[0].claim()], Nack { reason: "busy".into(), delay_ms: 5, dead_letter: false }).await.unwrap();
     second[1].extend(SHORTEST_CLAIM).await.unwrap();
     while counts(&mailbox).await != [0, 0, 0, 3] {

@@ -93,13 +93,16 @@ mod tests {
                 .chain(["Insight/ListArchives", "Insight/ReadArchive", "Cluster/Examine", "Erasure/ShowErasure"])
                 // This changes only the files of the node that is called.
                 .chain(["Cluster/RotateKey"]);
+        // Only the leader has the answer to this.
+        let leaders_read = "/meshstore.v1.Mailbox/ListActivity";
         let reads: Vec<String> = reads.map(|name| format!("/meshstore.v1.{name}")).collect();
         for method in of_clients() {
             let changes = match method.access {
                 Access::Of(permission, _) | Access::Each(permission) => permission > Permission::Read,
                 Access::Known | Access::Peer => continue,
             };
-            assert_eq!(changes && !reads.iter().any(|read| read == method.path), method.is_leaders, "{method:?}");
+            let is_write = changes && !reads.iter().any(|read| read == method.path);
+            assert_eq!(is_write || method.path == leaders_read, method.is_leaders, "{method:?}");
         }
     }
 }

@@ -119,7 +119,7 @@ async fn fill(client: &Client, backlog: Backlog, plan: &Queue) -> Result<()> {
     if backlog == Backlog::Blocked {
         // The head of the key stays claimed.
         mailbox.send_mail(backlog.mail(Bytes::new())).await?;
-        mailbox.clone().with_claim_time(Duration::from_millis(CLAIM_MAX_MS)).next().await?;
+        let _held = mailbox.clone().with_claim_time(Duration::from_millis(CLAIM_MAX_MS)).next().await?;
     }
     for numbers in parts(plan.backlog, plan.value_bytes) {
         let mail: Vec<Mail> = numbers.map(|number| backlog.mail(value(number, plan.value_bytes))).collect();

@@ -813,8 +813,9 @@ type ReceiveRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Mailbox string `protobuf:"bytes,1,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
-	// Most messages in the response, up to 1,000; 0 means 1. A response ends with the message that makes it larger than 1 MiB. The
-	// last delivery that `max_deliveries` allows is alone in its response, so that no other message can make it a dead letter.
+	// Most messages in the response, up to 1,000; 0 means 1. A response ends with the message that makes it larger than 1 MiB. After
+	// a lost claim, or if it is also the first, the last delivery that `max_deliveries` allows is alone in its response, so that no
+	// other message can make it a dead letter.
 	MaxMessages uint32 `protobuf:"varint,2,opt,name=max_messages,json=maxMessages,proto3" json:"max_messages,omitempty"`
 	// How long to wait for a message, in milliseconds; 0: not at all. The call returns shortly before its deadline, and after 20
 	// seconds at the latest.

@@ -52,14 +52,27 @@ pub(super) struct Deliveries {
     pub(super) token: u64,
     pub(super) lease: u64,
     pub(super) request_id: u64,
-    /// Of a dead letter: why it was given up. Of a message that waits: that its last claim was lost, if deliveries are limited.
+    /// Of a dead letter: why it was given up. Of any other message: [`LOST_CLAIM`] if that is how its last delivery ended.
     pub(super) reason: String,
 }
+
+/// The reason of a message whose last consumer said nothing. Frozen, since it decides whether a delivery comes alone.
+pub(super) const LOST_CLAIM: &str = "its last claim ran out, or ended with its lease";
 
 impl Deliveries {
     /// The payload of a message that is not claimed.
     pub(super) fn counted(count: u32) -> Self {
         Self { count, ..Self::default() }
+    }
+
+    /// The payload from before this claim, for a delivery that does not count.
+    pub(super) fn undone(&self) -> Self {
+        Self { reason: self.reason.clone(), ..Self::counted(self.count.saturating_sub(1)) }
+    }
+
+    /// Whether the next delivery may kill its consumer. A message that was given back has not killed its last one.
+    pub(super) fn may_be_poison(&self) -> bool {
+        self.count == 0 || self.reason == LOST_CLAIM
     }
 
     pub(super) fn decode(view: &View, payload: &[u8]) -> Result<Self> {

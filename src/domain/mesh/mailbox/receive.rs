@@ -21,7 +21,7 @@ use meshstore_core::{View, queue::QueueLengths, view::IndexEntry};
 
 use super::{
     BATCH_BYTES, Now, check_mailbox,
-    entry::{self, Deliveries, IndexKey, QueuedMessage, State},
+    entry::{self, Deliveries, IndexKey, LOST_CLAIM, QueuedMessage, State},
     expiry, ordering, settings,
     settle::give_back,
 };
@@ -29,8 +29,6 @@ use crate::{Write, check::check_count, lease};
 
 /// The largest token. Numbers up to 2^53 - 1 are exact in every JSON parser.
 const MAX_TOKEN: u64 = (1 << 53) - 1;
-/// The reason of a message whose last consumer said nothing. Frozen, since it decides whether a delivery comes alone.
-pub(super) const LOST_CLAIM: &str = "its last claim ran out, or ended with its lease";
 
 /// How many messages a call looks at if the first ones could not be delivered.
 const LOOKAHEAD: usize = 256;
@@ -280,16 +278,15 @@ impl Claiming<'_> {
                 }
                 continue;
             }
-            let count = message.entry.deliveries.count.saturating_add(1);
-            // A consumer that dies loses all its claims. If that made dead letters, a poison message would take others with it. One
-            // that was given back has not killed its last consumer.
-            let may_be_poison = count == 1 || message.entry.deliveries.reason == LOST_CLAIM;
-            let comes_alone = may_be_poison && settings.max_deliveries.is_some_and(|max| count >= max);
+            let earlier = &message.entry.deliveries;
+            let count = earlier.count.saturating_add(1);
+            // A consumer that dies loses all its claims. If that made dead letters, a poison message would take others with it.
+            let comes_alone = earlier.may_be_poison() && settings.max_deliveries.is_some_and(|max| count >= max);
             if comes_alone && !deliveries.is_empty() {
                 break;
             }
-            let claim =
-                Deliveries { token: self.token, lease: *lease, request_id: *request_id, ..Deliveries::counted(count) };
+            let reason = earlier.reason.clone();
+            let claim = Deliveries { count, token: self.token, lease: *lease, request_id: *request_id, reason };
             let mail = deliver(view, &message, &claim, claim_ms)?;
             bytes += delivered_bytes(&message, &mail);
             deliveries.push((message.position(), mail));

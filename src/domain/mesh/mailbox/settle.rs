@@ -19,9 +19,9 @@ use meshstore_core::{View, constants::REPLACED_BYTES};
 
 use super::{
     check_mailbox,
-    entry::{Deliveries, QueuedMessage, State},
+    entry::{Deliveries, LOST_CLAIM, QueuedMessage, State},
     ordering,
-    receive::{LOST_CLAIM, claimed_by},
+    receive::claimed_by,
     send::Outbox,
     settings,
 };
@@ -208,8 +208,7 @@ pub fn release(view: &View, claims: &Claims, taken_by: Option<Claimant>, now_ms:
     }
     let mut released = BTreeSet::new();
     for message in messages.iter().filter(|message| released.insert(&message.key)) {
-        let count = message.entry.deliveries.count.saturating_sub(1);
-        message.change_state(&mut write, State::Ready, Deliveries::counted(count));
+        message.change_state(&mut write, State::Ready, message.entry.deliveries.undone());
     }
     Ok(write)
 }

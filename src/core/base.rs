@@ -12,7 +12,7 @@ pub trait Base {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault>;
     /// Up to `limit` pairs with `start <= key < end` (`None`: to the last key), in order.
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault>;
-    /// Writes the pairs of one revision; `None` removes a key.
+    /// Writes the pairs of one revision, which are in no particular order; `None` removes a key.
     fn write(&mut self, revision: u64, pairs: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Fault>;
     /// Like [`Base::write`], for pairs that apply has spilled. By default they are read into memory.
     #[doc(hidden)]

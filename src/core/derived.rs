@@ -19,7 +19,6 @@ use crate::queue;
 const END_MARKER_BYTES: usize = 2;
 
 /// A pair that is derived from a record. Those of two versions of a record can be compared before their keys are built.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DerivedPair<'r> {
     position: Position<'r>,
     pub(crate) value: &'r [u8],
@@ -46,12 +45,16 @@ impl DerivedPair<'_> {
         }
     }
 
-    /// If this is an entry of a queue: its index, and the name of the queue.
-    pub(crate) fn queue(&self) -> Option<(u32, Vec<u8>)> {
+    /// The value of the pair with the same key among the [`pairs`] of another version of the record.
+    pub(crate) fn value_among<'o>(&self, others: &[DerivedPair<'o>]) -> Option<&'o [u8]> {
+        let found = others.binary_search_by(|other| other.position.cmp(&self.position)).ok()?;
+        others.get(found).map(|other| other.value)
+    }
+
+    /// If this is an entry of a queue: its index, and its key in that index.
+    pub(crate) fn queue_entry(&self) -> Option<(u32, &[u8])> {
         match &self.position {
-            Position::Entry { index, key } if keyspace::QUEUE_INDEXES.contains(index) => {
-                key::unescape(key).map(|(name, _)| (*index, name))
-            }
+            Position::Entry { index, key } if keyspace::QUEUE_INDEXES.contains(index) => Some((*index, key)),
             _ => None,
         }
     }
@@ -77,10 +80,12 @@ pub(crate) fn pairs(record: &Record) -> Vec<DerivedPair<'_>> {
     if let Some(at_ms) = record.expires_at_ms {
         pairs.push(DerivedPair { position: Position::Expiry { at_ms }, value: &[] });
     }
-    // The sort is stable, and `dedup_by` keeps the first.
-    pairs.reverse();
-    pairs.sort_by(|a, b| a.position.cmp(&b.position));
-    pairs.dedup_by(|a, b| a.position == b.position);
+    if !pairs.is_sorted_by(|a, b| a.position < b.position) {
+        // The sort is stable, and `dedup_by` keeps the first.
+        pairs.reverse();
+        pairs.sort_by(|a, b| a.position.cmp(&b.position));
+        pairs.dedup_by(|a, b| a.position == b.position);
+    }
     pairs
 }
 

@@ -36,10 +36,16 @@ impl QueueLengths {
     }
 
     pub(crate) fn add(&mut self, index: u32, step: i64) {
-        let entries = self.of(index).saturating_add_signed(step);
-        self.0.retain(|length| length.index != index);
-        if entries > 0 {
-            self.0.insert(self.0.partition_point(|length| length.index < index), IndexLength { index, entries });
+        let place = self.0.partition_point(|length| length.index < index);
+        match self.0.get_mut(place).filter(|length| length.index == index) {
+            Some(length) => {
+                length.entries = length.entries.saturating_add_signed(step);
+                if length.entries == 0 {
+                    self.0.remove(place);
+                }
+            }
+            None if step > 0 => self.0.insert(place, IndexLength { index, entries: step.unsigned_abs() }),
+            None => {}
         }
     }
 

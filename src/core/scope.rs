@@ -3,6 +3,8 @@
 //! A dropped scope disappears at once, and its number is never used again. Its bytes are reclaimed later by each node on its own,
 //! so they do not count in the state hash.
 
+use std::cell::Cell;
+
 use meshstore_api::model::{Record, ReferenceMode, ScopeId, key::PREFIX_BYTES, keyspace, transaction::ScopeSettings};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
@@ -90,17 +92,18 @@ pub fn is_permanent(scope: ScopeId) -> bool {
 
 /// The weight of a record. `key` is its full key, with the scope.
 pub fn weigh_record(key: &[u8], record: &Record) -> Weight {
-    // The form has up to 16 bytes more than a result for the record itself, and for each entry.
-    let mut form = Canonical::with_capacity(answer_bytes(key, record) + 16 * (record.entries.len() + 1));
+    let mut form = Canonical::new();
     form.bytes(key);
     form.bytes(&record.value);
-    form.number(record.create_revision);
-    form.number(record.mod_revision);
-    form.number(record.version);
-    form.number(record.created_at_ms);
-    form.number(record.updated_at_ms);
-    form.number(record.expires_at_ms.map_or(0, |at| at.saturating_add(1)));
-    form.number(record.entries.len() as u64);
+    form.numbers([
+        record.create_revision,
+        record.mod_revision,
+        record.version,
+        record.created_at_ms,
+        record.updated_at_ms,
+        record.expires_at_ms.map_or(0, |at| at.saturating_add(1)),
+        record.entries.len() as u64,
+    ]);
     for entry in &record.entries {
         form.number(u64::from(entry.scope));
         form.bytes(&entry.key);
@@ -127,7 +130,7 @@ pub fn answer_bytes(key: &[u8], record: &Record) -> usize {
 
 /// The weight of a derived pair: an index entry, a referrer or an expiry.
 pub fn weigh_derived(key: &[u8], value: &[u8]) -> Weight {
-    let mut form = Canonical::with_capacity(key.len() + value.len() + 16);
+    let mut form = Canonical::new();
     form.bytes(key);
     form.bytes(value);
     form.weigh(key, value.len())
@@ -137,13 +140,25 @@ pub fn weigh_derived(key: &[u8], value: &[u8]) -> Weight {
 /// differ.
 struct Canonical(Vec<u8>);
 
+thread_local! {
+    /// The buffer of the thread's last form, unless that was larger than [`SCRATCH_BYTES`].
+    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+const SCRATCH_BYTES: usize = 64 << 10;
+
 impl Canonical {
-    fn with_capacity(capacity: usize) -> Self {
-        Self(Vec::with_capacity(capacity))
+    fn new() -> Self {
+        let mut buffer = SCRATCH.take();
+        buffer.clear();
+        Self(buffer)
     }
 
     fn number(&mut self, number: u64) {
         self.0.extend_from_slice(&number.to_le_bytes());
+    }
+
+    fn numbers<const N: usize>(&mut self, numbers: [u64; N]) {
+        self.0.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
@@ -153,6 +168,10 @@ impl Canonical {
 
     fn weigh(self, key: &[u8], value_bytes: usize) -> Weight {
         let key_bytes = key.len().saturating_sub(PREFIX_BYTES) as u64;
-        Weight { bytes: key_bytes + value_bytes as u64 + KEY_OVERHEAD_BYTES, hash: xxh3_128(&self.0) }
+        let hash = xxh3_128(&self.0);
+        if self.0.capacity() <= SCRATCH_BYTES {
+            SCRATCH.set(self.0);
+        }
+        Weight { bytes: key_bytes + value_bytes as u64 + KEY_OVERHEAD_BYTES, hash }
     }
 }

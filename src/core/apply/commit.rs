@@ -96,7 +96,7 @@ impl<B: Base> Overlay<'_, B> {
         }
         changes.extend(dropped.map(|(id, _)| Change::ScopeDropped { scope: *id }));
         Effect {
-            pairs: self.pairs.in_memory.into_iter().collect(),
+            pairs: self.pairs.take_pairs(),
             spill: self.pairs.spill,
             large_commit: None,
             memory_bytes,

@@ -17,6 +17,8 @@ pub(crate) struct ComparedRecords {
 }
 
 struct ComparedRecord {
+    /// Of the key, for when the table grows.
+    hash: u64,
     key: Key,
     record: Record,
 }
@@ -30,8 +32,8 @@ impl ComparedRecords {
     pub(crate) fn keep(&mut self, key: &Key, record: Record) {
         self.bytes += size_of::<ComparedRecord>() + scope::answer_bytes(key.as_bytes(), &record);
         if self.bytes <= MAX_BYTES {
-            let compared = Box::new(ComparedRecord { key: key.clone(), record });
-            self.records.insert_unique(hash(key), compared, |compared| hash(&compared.key));
+            let compared = Box::new(ComparedRecord { hash: hash(key), key: key.clone(), record });
+            self.records.insert_unique(compared.hash, compared, |compared| compared.hash);
         }
     }
 

@@ -288,7 +288,7 @@ impl State {
 
     /// A new expiry may be earlier than the next one known so far.
     fn note_expiry(&mut self, (pair_key, value): &Pair) {
-        if value.is_some() && pair_key.starts_with(&derived::EXPIRY.prefix()) {
+        if value.is_some() && key::scope_of(pair_key) == Some(derived::EXPIRY) {
             let at_ms = derived::parse_expiry(pair_key).map(|(at_ms, _)| at_ms);
             self.next_expiry_ms = self.next_expiry_ms.zip(at_ms).map(|(next, at_ms)| next.min(at_ms));
         }

@@ -97,7 +97,7 @@ pub(crate) struct Overlay<'a, B> {
     /// The memory of the changes since the last spill.
     pub(super) change_bytes: usize,
     pub(super) compared_records: ComparedRecords,
-    /// By their names.
+    /// By their escaped names.
     pub(super) counted_queues: BTreeMap<Vec<u8>, Box<CountedQueue>>,
     /// For the scopes where it is known: whether any of their records may have a referrer.
     pub(super) referenced_scopes: BTreeMap<ScopeId, bool>,
@@ -399,14 +399,19 @@ impl<'a, B: Base> Overlay<'a, B> {
         }
         let before = old.map(derived::pairs).unwrap_or_default();
         let after = new.map(derived::pairs).unwrap_or_default();
-        for pair in before.iter().filter(|pair| after.binary_search(pair).is_err()) {
+        for pair in before.iter().filter(|pair| pair.value_among(&after).is_none()) {
             self.set_derived(pair.key(record_key), Some(pair.value), None);
             self.count_queue_entry(pair, -1)?;
         }
-        for pair in after.iter().filter(|pair| before.binary_search(pair).is_err()) {
-            // Copied, because it may be a slice of a whole log entry.
-            self.set_derived(pair.key(record_key), None, Some(Bytes::copy_from_slice(pair.value)));
-            self.count_queue_entry(pair, 1)?;
+        for pair in &after {
+            let old_value = pair.value_among(&before);
+            if old_value != Some(pair.value) {
+                // Copied, because it may be a slice of a whole log entry.
+                self.set_derived(pair.key(record_key), old_value, Some(Bytes::copy_from_slice(pair.value)));
+            }
+            if old_value.is_none() {
+                self.count_queue_entry(pair, 1)?;
+            }
         }
         for (record, step) in [(old, -1), (new, 1)] {
             if let Some(record) = record.filter(|record| !record.references.is_empty()) {

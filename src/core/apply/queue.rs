@@ -1,7 +1,7 @@
 //! Counts the entries of [queues](crate::queue). The lengths of a queue are read and written once for all its entries.
 
 use bytes::Bytes;
-use meshstore_api::error::Fault;
+use meshstore_api::{error::Fault, model::key};
 
 use super::overlay::Overlay;
 use crate::{
@@ -23,17 +23,19 @@ pub(crate) struct CountedQueue {
 impl<B: Base> Overlay<'_, B> {
     /// If a derived pair that was added or removed is an entry of a queue, updates the length of that queue.
     pub(super) fn count_queue_entry(&mut self, pair: &DerivedPair<'_>, step: i64) -> Result<(), Fault> {
-        let Some((index, name)) = pair.queue() else { return Ok(()) };
-        if let Some(counted) = self.counted_queues.get_mut(&name) {
+        let Some((index, entry_key)) = pair.queue_entry() else { return Ok(()) };
+        let Some(escaped_name) = first_part(entry_key) else { return Ok(()) };
+        if let Some(counted) = self.counted_queues.get_mut(escaped_name) {
             counted.lengths.add(index, step);
             return Ok(());
         }
+        let Some((name, _)) = key::unescape(escaped_name) else { return Ok(()) };
         let pair_key = queue::lengths_key(&name);
         let stored = self.pair(&pair_key)?;
         let mut lengths = QueueLengths::decode(stored.as_deref().unwrap_or_default());
         lengths.add(index, step);
         self.change_bytes += 2 * name.len() + QUEUE_OVERHEAD_BYTES;
-        self.counted_queues.insert(name, Box::new(CountedQueue { pair_key, stored, lengths }));
+        self.counted_queues.insert(escaped_name.to_vec(), Box::new(CountedQueue { pair_key, stored, lengths }));
         Ok(())
     }
 
@@ -43,4 +45,11 @@ impl<B: Base> Overlay<'_, B> {
             self.set_derived(counted.pair_key, counted.stored.as_deref(), counted.lengths.encode());
         }
     }
+}
+
+/// The first [escaped](key::escape) part of a composite key, with the marker of its end.
+fn first_part(composite: &[u8]) -> Option<&[u8]> {
+    const END_MARKER: [u8; 2] = [0, 1];
+    let end = composite.array_windows().position(|bytes| *bytes == END_MARKER)?;
+    composite.get(..end + END_MARKER.len())
 }

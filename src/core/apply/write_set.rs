@@ -7,9 +7,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use meshstore_api::{
     error::Fault,
-    model::{ScopeId, key::successor},
+    model::{ScopeId, key::successor, keyspace},
 };
-use meshstore_store::{Spill, SpillFile, SpillSpace};
+use meshstore_store::{Pair, Spill, SpillFile, SpillSpace};
 
 use super::overlay::merge_range;
 use crate::base::Base;
@@ -61,18 +61,32 @@ impl<'a> EntryMemory<'a> {
 pub(crate) struct WriteSet {
     /// They replace the spilled ones.
     pub(crate) in_memory: BTreeMap<Bytes, Option<Bytes>>,
+    /// The entries of indexes that are not unique. No operation reads them, and none is written twice, so they need no order.
+    index_entries: Vec<Pair>,
     pub(crate) memory_bytes: usize,
     pub(crate) spill: Option<Arc<Spill>>,
 }
 
 impl WriteSet {
     pub(crate) fn is_empty(&self) -> bool {
-        self.in_memory.is_empty() && self.spill.is_none()
+        self.in_memory.is_empty() && self.index_entries.is_empty() && self.spill.is_none()
     }
 
     pub(crate) fn insert(&mut self, key: Bytes, value: Option<Bytes>) {
         self.memory_bytes += key.len() + value.as_ref().map_or(0, Bytes::len) + PAIR_OVERHEAD_BYTES;
-        self.in_memory.insert(key, value);
+        if key.first() == Some(&keyspace::ENTRIES) {
+            self.index_entries.push((key, value));
+        } else {
+            self.in_memory.insert(key, value);
+        }
+    }
+
+    /// Takes the pairs that are in memory, in no particular order.
+    pub(crate) fn take_pairs(&mut self) -> Vec<Pair> {
+        self.memory_bytes = 0;
+        let mut pairs = std::mem::take(&mut self.index_entries);
+        pairs.extend(std::mem::take(&mut self.in_memory));
+        pairs
     }
 
     /// What was written for a key; `None` if nothing was.
@@ -104,10 +118,11 @@ impl WriteSet {
 
     /// Moves the pairs from memory to the spill.
     pub(crate) fn spill_to(&mut self, file: &Arc<SpillFile>) -> Result<(), Fault> {
+        let mut pairs = self.take_pairs();
+        pairs.sort_by(|(a, _), (b, _)| a.cmp(b));
         let spill = self.spill.get_or_insert_with(|| Arc::new(Spill::new(Arc::clone(file))));
         let spill = Arc::get_mut(spill).ok_or_else(|| Fault::bug("a spill was written while it was read"))?;
-        self.memory_bytes = 0;
-        spill.add(std::mem::take(&mut self.in_memory))
+        spill.add(pairs)
     }
 }
 

@@ -124,11 +124,18 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
 /// Appends an escaped part to a composite key, so that composite keys are ordered by their parts: 0x00 becomes 0x00 0xFF, and
 /// 0x00 0x01 marks the end of the part.
 pub fn escape(into: &mut Vec<u8>, part: &[u8]) {
-    for byte in part {
-        into.push(*byte);
-        if *byte == 0 {
-            into.push(0xFF);
+    const CHUNK_BYTES: usize = 32;
+    // Without a branch for each byte: the numbers in a key have zeros at places that cannot be predicted.
+    for chunk in part.chunks(CHUNK_BYTES) {
+        let mut escaped = [0xFF; 2 * CHUNK_BYTES];
+        let mut length = 0;
+        for byte in chunk {
+            if let Some(place) = escaped.get_mut(length) {
+                *place = *byte;
+            }
+            length += 1 + usize::from(*byte == 0);
         }
+        into.extend_from_slice(escaped.get(..length).unwrap_or_default());
     }
     into.extend_from_slice(&[0, 1]);
 }
@@ -182,6 +189,17 @@ mod tests {
         assert!(escaped.is_sorted());
         assert_eq!(unescape(b"abc"), None);
         assert_eq!(unescape(b"\0\x02"), None);
+    }
+
+    #[test]
+    fn long_parts_are_escaped_byte_by_byte() {
+        for (byte, escaped) in [(0, &[0, 0xFF][..]), (7, &[7])] {
+            for length in 0..100 {
+                let mut bytes = Vec::new();
+                escape(&mut bytes, &vec![byte; length]);
+                assert_eq!(bytes, [escaped.repeat(length), vec![0, 1]].concat());
+            }
+        }
     }
 
     #[test]

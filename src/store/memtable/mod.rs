@@ -17,6 +17,7 @@ pub(crate) mod flush;
 mod order;
 mod scan;
 pub(crate) mod spill;
+mod versions;
 
 use std::{
     collections::VecDeque,
@@ -39,6 +40,7 @@ use self::{
     order::{KeyOrder, OrderedSlot},
     scan::Direction,
     spill::Spill,
+    versions::{Version, Versions},
 };
 use crate::{index::engine::Pair, merge::Merge};
 
@@ -48,7 +50,7 @@ const SLOT_OVERHEAD: usize = 232;
 /// Memory for an older version beyond its value, in bytes.
 const VERSION_OVERHEAD: usize = 96;
 /// Keys up to this length are stored inline, without an allocation of their own.
-const INLINE_KEY_BYTES: usize = 38;
+const INLINE_KEY_BYTES: usize = 46;
 /// The hash table has 2^6 shards, each with its own lock.
 const SHARDS_LOG2: u32 = 6;
 
@@ -86,35 +88,6 @@ impl SlotKey {
     }
 }
 
-struct Version {
-    revision: u64,
-    value: Option<Bytes>,
-}
-
-impl Version {
-    fn bytes(&self) -> usize {
-        self.value.as_ref().map_or(0, Bytes::len)
-    }
-}
-
-/// The versions of one key.
-struct Versions {
-    newest: Version,
-    /// The superseded versions, oldest first.
-    older: VecDeque<Version>,
-}
-
-impl Versions {
-    /// The newest version that is not newer than `revision`.
-    fn at(&self, revision: u64) -> Option<&Version> {
-        if self.newest.revision <= revision {
-            return Some(&self.newest);
-        }
-        let before = self.older.partition_point(|version| version.revision <= revision);
-        self.older.get(before.checked_sub(1)?)
-    }
-}
-
 /// The entry of a key, shared by hash table and tree.
 struct Slot {
     key: SlotKey,
@@ -123,7 +96,7 @@ struct Slot {
 
 impl Slot {
     fn new(key: &[u8], newest: Version) -> Self {
-        Self { key: SlotKey::new(key), versions: Mutex::new(Versions { newest, older: VecDeque::new() }) }
+        Self { key: SlotKey::new(key), versions: Mutex::new(Versions::new(newest)) }
     }
 
     fn versions(&self) -> MutexGuard<'_, Versions> {
@@ -189,10 +162,12 @@ struct SpilledRevision {
 /// Recent versions of keys.
 #[derive(Default)]
 pub struct Memtable {
-    order: KeyOrder,
     slots: SlotTable,
     /// Ordered by the revisions of the newer versions.
     superseded: Mutex<VecDeque<Superseded>>,
+    /// Dropped after the two above, so that the slots are freed in key order. In the order of their hashes, each free would miss
+    /// the cache.
+    order: KeyOrder,
     superseded_bytes: AtomicUsize,
     bytes: AtomicUsize,
     /// Total bytes written so far, including what was dropped since.
@@ -310,9 +285,10 @@ impl Memtable {
             newest.value.is_none() && newest.revision <= revision
         };
         let order = self.order.read();
-        let mut slots = order.range(OrderedSlot::probe(&start)..).take_while(|ordered| ordered.key() < &end[..]);
+        let end_slot = OrderedSlot::probe(&end);
+        let mut slots = order.range(OrderedSlot::probe(&start)..).take_while(|ordered| **ordered < end_slot);
         if slots.all(|ordered| stays_dead(&ordered.slot)) {
-            dead_ranges.add(start, end.clone(), revision);
+            dead_ranges.add(start, end, revision);
         }
     }
 
@@ -335,7 +311,7 @@ impl Memtable {
                 self.bytes.fetch_sub(bytes, Ordering::Relaxed);
                 return;
             }
-            versions.older.push_back(before);
+            versions.keep(before);
             bytes + VERSION_OVERHEAD
         };
         self.bytes.fetch_add(added + VERSION_OVERHEAD, Ordering::Relaxed);
@@ -367,7 +343,7 @@ impl Memtable {
         while let Some(Superseded { slot, bytes, .. }) = queue.pop_front_if(|version| version.superseded_at <= revision)
         {
             // The queue holds the versions of each key in order, too, so the slot's oldest version is the right one.
-            drop(slot.versions().older.pop_front());
+            slot.versions().drop_oldest();
             self.superseded_bytes.fetch_sub(bytes, Ordering::Relaxed);
             self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
@@ -380,7 +356,7 @@ impl Memtable {
 
     /// For each key in `start..end` (`None`: to the last key) its newest version up to a revision, in key order, with deletions.
     pub fn scan(&self, start: Bound<&[u8]>, end: Option<&[u8]>, revision: u64) -> Scan<'_> {
-        Scan::new(&self.order, start, Direction::Ascending { end: end.map(Bytes::copy_from_slice) }, revision)
+        Scan::new(&self.order, start, Direction::Ascending { end: end.map(OrderedSlot::probe) }, revision)
     }
 
     /// The newest version of each key from `start` on, in key order, with deletions and with the spilled revisions.
@@ -400,7 +376,7 @@ impl Memtable {
     /// Like [`Memtable::scan`], but in reverse order, from the greatest key on.
     pub fn scan_back(&self, start: &[u8], end: Option<&[u8]>, revision: u64) -> ScanBack<'_> {
         let from = end.map_or(Bound::Unbounded, Bound::Excluded);
-        Scan::new(&self.order, from, Direction::Descending { start: Bytes::copy_from_slice(start) }, revision)
+        Scan::new(&self.order, from, Direction::Descending { start: OrderedSlot::probe(start) }, revision)
     }
 
     /// Approximate memory use, in bytes.
@@ -524,7 +500,7 @@ mod tests {
     #[test]
     fn short_and_long_keys_stand_in_one_order() {
         let keys: Vec<String> =
-            (30..48).flat_map(|len| ["", "\0", "\0\0", "\u{1}"].map(|end| "k".repeat(len) + end)).collect();
+            (36..56).flat_map(|len| ["", "\0", "\0\0", "\u{1}"].map(|end| "k".repeat(len) + end)).collect();
         let table = Memtable::default();
         for (revision, key) in (1..).zip(keys.iter().rev()) {
             table.insert(revision, bytes(key), Some(bytes(key)));

@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
 };
 
-use super::{Slot, Version};
+use super::{Slot, versions::Version};
 
 /// So many words of eight bytes of a key are in the tree.
 const HEAD_WORDS: usize = 5;
@@ -34,7 +34,7 @@ impl OrderedSlot {
         Self::new(Arc::new(Slot::new(key, Version { revision: 0, value: None })))
     }
 
-    pub(super) fn key(&self) -> &[u8] {
+    fn key(&self) -> &[u8] {
         self.slot.key.as_slice()
     }
 }

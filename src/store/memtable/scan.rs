@@ -4,8 +4,6 @@
 
 use std::{collections::VecDeque, ops::Bound};
 
-use bytes::Bytes;
-
 use super::order::{KeyOrder, OrderedSlot};
 use crate::{index::engine::Pair, merge::Next};
 
@@ -30,9 +28,9 @@ pub type ScanBack<'a> = Scan<'a>;
 /// Which way a scan goes, and how far.
 pub(super) enum Direction {
     /// Up to this key, without it; `None`: to the last key.
-    Ascending { end: Option<Bytes> },
+    Ascending { end: Option<OrderedSlot> },
     /// Down to this key, with it.
-    Descending { start: Bytes },
+    Descending { start: OrderedSlot },
 }
 
 impl<'a> Scan<'a> {
@@ -59,9 +57,9 @@ impl<'a> Scan<'a> {
         let slots: &mut dyn Iterator<Item = &OrderedSlot> = match &self.direction {
             Direction::Ascending { end } => &mut order
                 .range((from, Bound::Unbounded))
-                .take_while(move |slot| end.as_ref().is_none_or(|end| slot.key() < &end[..])),
+                .take_while(move |slot| end.as_ref().is_none_or(|end| *slot < end)),
             Direction::Descending { start } => {
-                &mut order.range((Bound::Unbounded, from)).rev().take_while(move |slot| slot.key() >= &start[..])
+                &mut order.range((Bound::Unbounded, from)).rev().take_while(move |slot| *slot >= start)
             }
         };
         for (count, ordered) in (1..=self.batch_keys).zip(slots) {

@@ -64,6 +64,9 @@ pub(crate) fn range(
     let mut found = Vec::new();
     let mut tombstones = Tombstones::new(&tables.active, revision, back);
     let mut start = Bytes::copy_from_slice(start);
+    if !back {
+        start = tombstones.begin_at(start);
+    }
     let mut end = end.map(Bytes::copy_from_slice);
     'seek: while found.len() < limit && end.as_ref().is_none_or(|end| start < end) {
         for pair in merged(tables, &start, end.as_ref(), revision, back)? {

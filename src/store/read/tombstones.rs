@@ -20,7 +20,8 @@ pub(super) struct Tombstones<'a> {
     back: bool,
     /// Tombstones since the last live key or the last look.
     passed: usize,
-    /// The boundary up to which the run is reported. `None` in its first stride, since short runs are not worth a report.
+    /// The boundary up to which the run is reported. `None` in the first stride after a live key, since short runs are not worth a
+    /// report.
     reported: Option<Bytes>,
 }
 
@@ -28,6 +29,14 @@ impl<'a> Tombstones<'a> {
     pub(super) fn new(active: &'a Memtable, revision: u64, back: bool) -> Self {
         let reported_revision = if revision == LATEST { active.highest() } else { revision };
         Self { active, revision, reported_revision, back, passed: 0, reported: None }
+    }
+
+    /// Returns where an ascending scan from `start` should begin. A queue is read from the same key again and again, so the run
+    /// that a scan begins with is reported whole.
+    pub(super) fn begin_at(&mut self, start: Bytes) -> Bytes {
+        let start = self.active.dead_range(&start, self.revision).map_or(start, |dead| dead.end);
+        self.reported = Some(start.clone());
+        start
     }
 
     /// The scan has met a live key.

@@ -201,10 +201,16 @@ impl Queues {
 
     /// Wakes a consumer of each queue to which commits have added a record.
     pub(super) fn committed(&self, commits: &[Commit]) {
+        let mut previous_key = None;
         for change in commits.iter().flat_map(|commit| &commit.changes) {
             let Change::Record { new: Some(record), .. } = change else { continue };
-            for name in record.entries.iter().filter_map(|entry| entry.queue()) {
-                self.wake_one(&name);
+            for entry in record.entries.iter().filter(|entry| entry.is_queued()) {
+                // Single messages to one queue have equal keys. One consumer can take them all, or else wakes the next.
+                if previous_key.replace(&entry.key) != Some(&entry.key)
+                    && let Some(name) = entry.queue()
+                {
+                    self.wake_one(&name);
+                }
             }
         }
     }

@@ -19,8 +19,9 @@ use super::{index, record::MessageRecord};
 use crate::{Write, list::successor};
 
 const UNLISTED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_UNLISTED);
-/// The pause between two passes, in milliseconds. A message stays unlisted for at least this long.
-const PAUSE_MS: u64 = 2_000;
+/// The pause between two passes, in milliseconds. A message stays unlisted for at least this long, which is more than
+/// consumers lag in a burst: listing their mail would slow them down further.
+const PAUSE_MS: u64 = 10_000;
 /// Limits for one step: messages, and their size in bytes. The last message may exceed it.
 const STEP_MESSAGES: usize = 256;
 const STEP_BYTES: usize = 8 << 20;

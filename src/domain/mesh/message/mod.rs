@@ -323,7 +323,7 @@ mod tests {
             let mut pairs = Pairs::default();
             for (message, is_listed) in messages.iter().zip(listed_ones) {
                 let mut write = store(message.clone()).unwrap();
-                if let (false, Operation::Put { put, .. }) = (is_listed, &mut write.transaction.then[0]) {
+                if !is_listed && let Operation::Put { put, .. } = &mut write.transaction.then[0] {
                     put.entries = vec![index::unlisted_entry(&message.from, &message.to, message.timestamp)];
                 }
                 pairs.put(write);

@@ -209,6 +209,18 @@ async fn a_poison_message_takes_no_others_with_it(client: &Client) {
     assert_eq!((contents(&handled), counts(&mailbox).await), (vec!["before", "after"], [0, 0, 0, 1]));
 }
 
+async fn a_released_last_delivery_still_comes_alone(client: &Client) {
+    let mailbox = new_mailbox(client).with_claim_time(Duration::from_secs(5));
+    mailbox.configure(MailboxSettings { max_deliveries: Some(2), ..MailboxSettings::default() }).await.unwrap();
+    send(client, &mailbox, &["poison"]).await;
+    let _lost = mailbox.next().await.unwrap();
+    let last = mailbox.receive(10, LONG).await.unwrap();
+    assert_eq!(contents(&last), ["poison"]);
+    mailbox.release(last.iter().map(Delivery::claim)).await.unwrap();
+    send(client, &mailbox, &["new"]).await;
+    assert_eq!(contents(&mailbox.receive(10, Duration::ZERO).await.unwrap()), ["poison"]);
+}
+
 async fn expired_and_dropped_mail_is_counted(client: &Client) {
     let [unread, read, full] = [(); 3].map(|()| new_mailbox(client));
     let expiring = |to: &Mailbox| keyed(to, "k", "stale").with_ttl(SHORTEST_CLAIM);
@@ -269,7 +281,7 @@ async fn lists_are_the_same_before_and_after_mail_gets_its_indexes(client: &Clie
         }
     };
     check_lists().await;
-    tokio::time::sleep(Duration::from_secs(10)).await;
+    tokio::time::sleep(Duration::from_secs(25)).await;
     check_lists().await;
     mailbox.ack(held.iter().map(Delivery::claim)).await.unwrap();
 }
@@ -319,6 +331,7 @@ cases! {
     a_key_keeps_its_order_across_delays_and_open_transactions,
     returning_messages_do_not_starve_later_ones,
     a_poison_message_takes_no_others_with_it,
+    a_released_last_delivery_still_comes_alone,
     expired_and_dropped_mail_is_counted,
     lists_are_the_same_before_and_after_mail_gets_its_indexes,
 }

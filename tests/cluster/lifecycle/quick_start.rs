@@ -8,9 +8,10 @@ use rand::{RngCore, SeedableRng, rngs::StdRng};
 use crate::cluster::support::verify::settle;
 
 const KEYS: u64 = 200;
+const VALUE_BYTES: usize = 40_000;
 
 fn value(key: u64) -> Vec<u8> {
-    let mut value = vec![0; 40_000];
+    let mut value = vec![0; VALUE_BYTES];
     StdRng::seed_from_u64(key).fill_bytes(&mut value);
     value
 }
@@ -30,12 +31,14 @@ async fn damage_that_is_found_while_a_node_serves_is_repaired_without_help() {
         .await;
     }
     cluster.terminate_all().await;
+    // Any single file may be a run that an interrupted compaction has merged already, and then removes without reading it again.
     let files = fs::read_dir(cluster.nodes[0].data.join("storage")).unwrap().map(|entry| entry.unwrap().path());
-    let largest = files.max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap();
-    let mut bytes = fs::read(&largest).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 4;
-    fs::write(&largest, bytes).unwrap();
+    for path in files.filter(|path| path.is_file() && fs::metadata(path).unwrap().len() > VALUE_BYTES as u64) {
+        let mut bytes = fs::read(&path).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 4;
+        fs::write(&path, bytes).unwrap();
+    }
     cluster.start_all().await;
     for node in &cluster.nodes {
         node.verified().await;

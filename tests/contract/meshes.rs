@@ -129,6 +129,21 @@ async fn mail_follows_a_renamed_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn more_mail_than_fits_into_a_transaction_follows_in_order() {
+    with_nodes(Nodes::start(1, "memory").await, async |client: Client| {
+        apply(&client, "m", &["old"]).await;
+        let sent: Vec<String> = (0..20).map(|number| format!("{number:04}").repeat(250_000)).collect();
+        for content in &sent {
+            client.mailbox("sender").send("old", content.clone()).await.unwrap();
+        }
+        rename(&client, "old", "new").await;
+        assert!(drain(&client.mailbox("new")).await == sent);
+        assert!(drain(&client.mailbox("old")).await.is_empty());
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn mail_follows_nodes_that_swap_their_names_and_a_renamed_mesh() {
     with_nodes(Nodes::start(1, "memory").await, async |client: Client| {
         let before_swap = apply(&client, "m", &["a", "b"]).await;

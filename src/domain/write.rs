@@ -117,8 +117,9 @@ impl Write {
     }
 
     /// Joins another write to this one, as one transaction.
+    #[doc(hidden)]
     #[must_use]
-    pub(crate) fn with(mut self, other: Self) -> Self {
+    pub fn with(mut self, other: Self) -> Self {
         self.guards.extend(other.guards);
         self.transaction.then.extend(other.transaction.then);
         self.meaning.unique_indexes.extend(other.meaning.unique_indexes);

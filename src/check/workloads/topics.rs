@@ -163,6 +163,7 @@ impl Topics {
             let count = async { Ok(Some(Reply::Left(source.status().await?.depth()))) };
             match seat.record(&self.recorder, Call::Count { mailbox }, count).await {
                 Some(Reply::Left(left)) if left == 0 || idle_since.elapsed() > PATIENCE => return,
+                // What is left is claimed or delayed, and only time makes it deliverable again.
                 _ => tokio::time::sleep(CLAIM_TIME / 2).await,
             }
         }

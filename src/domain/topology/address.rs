@@ -84,7 +84,7 @@ pub(super) fn assign(view: &View, draft: &Draft<'_>, edits: &[Edit]) -> Result<B
         let Some(Item::Node(Node { id, .. })) = after.as_ref().or(before.as_ref()) else { continue };
         let address = stored(view, id)?;
         let keeps_name = before.as_ref().map(Item::name) == after.as_ref().map(Item::name);
-        if let (false, Some(Item::Node(node))) = (keeps_name, after) {
+        if !keeps_name && let Some(Item::Node(node)) = after {
             unaddressed.insert(id.clone(), Unaddressed { node: node.clone(), may_use_name: true });
         }
         let after = address.clone().filter(|_| keeps_name);

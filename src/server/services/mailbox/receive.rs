@@ -40,7 +40,8 @@ use crate::{
 
 /// How often a waiting call looks whether a lease with claims has ended, and whether this node still leads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a repeated call looks whether its earlier attempt has ended, or a call whether overdue messages were put back.
+/// How often a call polls while it waits for the proposal of another: a claim that it repeats or releases, or the return of overdue
+/// messages.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
 /// The time limit for giving back what a call has claimed after it has ended.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -199,13 +200,9 @@ impl<'a> Consumer<'a> {
         let acknowledge = |claims| settle::ack_held(view, claims, self.node.log_time_ms());
         let acknowledged = to_acknowledge.map(acknowledge).transpose()?.unwrap_or_default();
         let (write, step) = self.next_step(view, &acknowledged, may_requeue)?;
-        let Acknowledged { write: mut whole, keys, lost } = acknowledged;
-        if matches!(step, Step::AwaitEarlierAttempt) {
-            whole = Write::default();
-        }
-        whole.guards.extend(write.guards);
-        whole.transaction.then.extend(write.transaction.then);
-        Ok((whole, Plan { step, acknowledged: keys.len(), lost }))
+        let Acknowledged { write: deletion, keys, lost } = acknowledged;
+        let write = if matches!(step, Step::AwaitEarlierAttempt) { write } else { deletion.with(write) };
+        Ok((write, Plan { step, acknowledged: keys.len(), lost }))
     }
 
     fn next_step(&self, view: &View, acknowledged: &Acknowledged, may_requeue: bool) -> Result<(Write, Step<'a>)> {

@@ -2,17 +2,21 @@
 
 use std::{path::Path, sync::Arc};
 
-use meshstore_api::model::{
-    Key, OperationResult, Refusal, ScopeId, features, keyspace,
-    proposal::{Action, Batch},
-    transaction::{Operation, Put, ScopeSettings, Transaction},
+use bytes::Bytes;
+use meshstore_api::{
+    error::Fault,
+    model::{
+        Key, OperationResult, Refusal, ScopeId, features, keyspace,
+        proposal::{Action, Batch},
+        transaction::{Operation, Put, ScopeSettings, Transaction},
+    },
 };
 use meshstore_core::{
-    BoundedApplied, Change, ChangedRecords, Commit, MemoryBound, State, View,
+    Base, BoundedApplied, Change, ChangedRecords, Commit, MemoryBound, State, View,
     constants::DELETES,
     history::{self, History, NextCommits},
 };
-use meshstore_store::SpillSpace;
+use meshstore_store::{Pair, Spill, SpillSpace};
 use meshstore_test_support::state_machine::*;
 
 fn empty_view() -> View {
@@ -40,6 +44,30 @@ fn without_user_indexes(mut changes: Vec<Change>) -> Vec<Change> {
     changes
 }
 
+/// Pairs that require a spill to be sorted. A node searches and flushes a spill as it is, whereas a map would sort it.
+#[derive(Default)]
+struct SortedSpills(Pairs);
+
+impl Base for SortedSpills {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.0.get(key)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
+        self.0.range(start, end, limit)
+    }
+
+    fn write(&mut self, revision: u64, pairs: Vec<Pair>) -> Result<(), Fault> {
+        self.0.write(revision, pairs)
+    }
+
+    fn write_spill(&mut self, revision: u64, spill: Arc<Spill>) -> Result<(), Fault> {
+        let pairs: Vec<Pair> = spill.range(&[], None, false).collect::<Result<_, _>>()?;
+        assert!(pairs.is_sorted_by(|(a, _), (b, _)| a < b), "a spill is not sorted");
+        self.write(revision, pairs)
+    }
+}
+
 /// Applies a log in memory, and within this many bytes for each entry, and compares the two. Returns how many commits were large.
 pub(crate) fn check_bounded_replay<'b>(log: impl IntoIterator<Item = &'b Batch>, bytes: usize) -> usize {
     let disk = Arc::new(meshstore_test_support::sim_disk::SimDisk::new(1));
@@ -50,7 +78,7 @@ pub(crate) fn check_bounded_replay<'b>(log: impl IntoIterator<Item = &'b Batch>,
     let mut expected_state = State::default();
     let mut expected_pairs = Pairs::default();
     let mut state = State::default();
-    let mut pairs = Pairs::default();
+    let mut pairs = SortedSpills::default();
     let mut large_count = 0;
     for batch in log {
         let expected = expected_state.apply(&mut expected_pairs, batch).unwrap();
@@ -69,7 +97,7 @@ pub(crate) fn check_bounded_replay<'b>(log: impl IntoIterator<Item = &'b Batch>,
         assert_eq!(state.meta(), expected_state.meta());
         assert_eq!(state.next_expiry_ms(&pairs).unwrap(), expected_state.next_expiry_ms(&expected_pairs).unwrap());
     }
-    assert!(pairs == expected_pairs, "the pairs differ");
+    assert!(pairs.0 == expected_pairs, "the pairs differ");
     large_count
 }
 
@@ -115,6 +143,14 @@ fn a_large_deletion_and_its_refusals_do_not_depend_on_the_memory() {
     ]);
     assert_eq!(results[3], OperationResult::Record(None));
     assert_eq!(check_bounded_replay(store.batches(), 40_000), 2);
+}
+
+#[test]
+fn index_entries_are_spilled_in_the_order_of_their_keys() {
+    let mut store = Store::new();
+    let descending = |n: usize| entry(keyspace::INDEX_MESSAGE_TIME, &format!("{:05}", 600 - n), "");
+    store.done((0..600).map(|n| put_entries(&nth(STATE, n), vec![descending(n)])).collect());
+    assert_eq!(check_bounded_replay(store.batches(), 40_000), 1);
 }
 
 #[test]

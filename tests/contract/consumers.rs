@@ -166,6 +166,24 @@ fn acknowledgements_survive_a_call_that_is_cancelled_or_suspended() {
 }
 
 #[test]
+fn closing_confirms_acknowledgements_that_another_call_is_sending() {
+    with_messages(1, async |_, mailbox| {
+        let consumer = mailbox.consumer(1).unwrap();
+        let claim = next(&consumer).await.claim();
+        mailbox.release([claim.clone()]).await.unwrap();
+        consumer.ack(claim);
+        let mut first = pin!(consumer.close());
+        let mut second = pin!(consumer.close());
+        assert!(poll!(&mut first).is_pending());
+        assert!(poll!(&mut second).is_pending());
+        first.await.unwrap();
+        assert_eq!(consumer.lost(), 1);
+        second.await.unwrap();
+        assert_eq!(consumer.lost(), 1);
+    });
+}
+
+#[test]
 fn a_cancelled_receive_gives_back_what_it_has_claimed() {
     with_messages(0, async |client, mailbox| {
         mailbox.configure(MailboxSettings { max_deliveries: Some(1), ..MailboxSettings::default() }).await.unwrap();

@@ -108,7 +108,8 @@ impl Consumer {
     pub fn ack(&self, claim: Claim) {
         // No message has any other id, and the node would refuse every call that carries it.
         if (1..=limits::ID_BYTES).contains(&claim.id.len()) {
-            self.inner.defer([claim]);
+            self.inner.state().add_ack(claim);
+            self.inner.has_acks.notify_one();
         }
     }
 
@@ -160,15 +161,6 @@ impl Inner {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Queues acknowledgements for the next call.
-    fn defer(&self, claims: impl IntoIterator<Item = Claim>) {
-        let mut state = self.state();
-        state.acks.extend(claims);
-        if !state.acks.is_empty() {
-            self.has_acks.notify_one();
-        }
     }
 
     /// Takes the next message from the buffer, which it fills if necessary.
@@ -237,9 +229,8 @@ impl Inner {
         Ok(())
     }
 
-    /// It does not wait for a running `receive`, which its caller may have suspended, and so repeats that one's acknowledgements.
     async fn close(&self) -> Result<()> {
-        self.state().close();
+        self.state().is_closed = true;
         self.closed.send_replace(true);
         let (flushed, released) = tokio::join!(self.flush(), self.release_if_due());
         flushed.and(released)
@@ -294,13 +285,17 @@ struct State {
     /// The most messages in a batch, from 1 to `prefetch`.
     window: u32,
     prefetch: u32,
-    /// The acknowledgements that no call is sending.
-    acks: Vec<Claim>,
-    /// The others, by the number of their call.
-    acks_in_flight: BTreeMap<u64, Vec<Claim>>,
-    last_call: u64,
+    /// The acknowledgements that no node has confirmed, by sequence number.
+    acks: BTreeMap<u64, UnconfirmedAck>,
+    last_ack: u64,
     lost: u64,
     is_closed: bool,
+}
+
+#[derive(Debug)]
+struct UnconfirmedAck {
+    claim: Claim,
+    is_in_flight: bool,
 }
 
 impl State {
@@ -311,9 +306,8 @@ impl State {
             due_at: Instant::now(),
             window: 1,
             prefetch,
-            acks: Vec::new(),
-            acks_in_flight: BTreeMap::new(),
-            last_call: 0,
+            acks: BTreeMap::new(),
+            last_ack: 0,
             lost: 0,
             is_closed: false,
         }
@@ -330,22 +324,31 @@ impl State {
         self.is_closed || self.due_at <= Instant::now()
     }
 
-    fn close(&mut self) {
-        self.is_closed = true;
-        let in_flight = std::mem::take(&mut self.acks_in_flight);
-        self.acks.extend(in_flight.into_values().flatten());
-    }
-
     /// The next message, unless the batch is due: then it is being released, or its claim may have run out.
     fn take(&mut self) -> Option<Delivery> {
         if self.is_due() { None } else { self.buffer.pop_front() }
     }
 
-    /// The acknowledgements for one call, which may name each message only once.
-    fn take_acks(&mut self) -> Vec<Claim> {
+    fn add_ack(&mut self, claim: Claim) {
+        self.last_ack += 1;
+        self.acks.insert(self.last_ack, UnconfirmedAck { claim, is_in_flight: false });
+    }
+
+    /// The acknowledgements for one call, which may name each message only once, with their sequence numbers.
+    ///
+    /// A closed consumer repeats those in flight: `close` must see them confirmed, and cannot wait for a call that may be suspended.
+    fn send_acks(&mut self) -> Vec<(u64, Claim)> {
         let mut ids = HashSet::new();
-        let fitting = self.acks.iter().take(limits::MAILBOX_BATCH).take_while(|claim| ids.insert(&claim.id)).count();
-        self.acks.drain(..fitting).collect()
+        let mut sent = Vec::new();
+        let unsent = self.acks.iter_mut().filter(|(_, ack)| self.is_closed || !ack.is_in_flight);
+        for (number, UnconfirmedAck { claim, is_in_flight }) in unsent.take(limits::MAILBOX_BATCH) {
+            if !ids.insert(&claim.id) {
+                break;
+            }
+            *is_in_flight = true;
+            sent.push((*number, claim.clone()));
+        }
+        sent
     }
 
     fn overdue_claims(&self) -> Vec<Claim> {
@@ -368,39 +371,40 @@ impl State {
 /// Acknowledgements that a call is sending. If they are dropped without a response, they are sent again, which is harmless.
 struct PendingAcks<'a> {
     consumer: &'a Inner,
-    call: u64,
+    numbers: Vec<u64>,
 }
 
 impl<'a> PendingAcks<'a> {
     /// Takes as many as fit into one call, and returns them with a request that sends them and receives nothing.
     fn begin(consumer: &'a Inner) -> (Self, v1::ConsumeRequest) {
-        let mut state = consumer.state();
-        let claims = state.take_acks();
+        let (numbers, claims): (_, Vec<Claim>) = consumer.state().send_acks().into_iter().unzip();
         let request = v1::ConsumeRequest {
             mailbox: consumer.mailbox.name.clone(),
-            acknowledge: list::convert(claims.clone()),
+            acknowledge: list::convert(claims),
             ..Default::default()
         };
-        state.last_call += 1;
-        let call = state.last_call;
-        state.acks_in_flight.insert(call, claims);
-        (Self { consumer, call }, request)
+        (Self { consumer, numbers }, request)
     }
 
-    fn confirm(self, response: &latest::ConsumeResponse) {
+    fn confirm(mut self, response: &latest::ConsumeResponse) {
         let written = Written { revision: response.revision, leader_id: response.leader_id };
         self.consumer.mailbox.client.observe_write(written);
         let mut state = self.consumer.state();
-        // Otherwise `close` has repeated them, and counts.
-        if state.acks_in_flight.remove(&self.call).is_some() {
-            state.lost += response.lost.len() as u64;
-        }
+        // Of two calls with the same acknowledgement, only the first response counts.
+        let confirmed = self.numbers.drain(..).filter_map(|number| state.acks.remove(&number));
+        let lost = confirmed.filter(|ack| response.lost.contains(&ack.claim.id)).count();
+        state.lost += lost as u64;
     }
 }
 
 impl Drop for PendingAcks<'_> {
     fn drop(&mut self) {
-        let unconfirmed = self.consumer.state().acks_in_flight.remove(&self.call);
-        self.consumer.defer(unconfirmed.unwrap_or_default());
+        let mut state = self.consumer.state();
+        for number in &self.numbers {
+            if let Some(ack) = state.acks.get_mut(number) {
+                ack.is_in_flight = false;
+                self.consumer.has_acks.notify_one();
+            }
+        }
     }
 }

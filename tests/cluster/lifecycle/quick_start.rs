@@ -32,8 +32,9 @@ async fn damage_that_is_found_while_a_node_serves_is_repaired_without_help() {
     }
     cluster.terminate_all().await;
     // Any single file may be a run that an interrupted compaction has merged already, and then removes without reading it again.
+    // Small files stay intact: they have no map, so the node reads them before it serves.
     let files = fs::read_dir(cluster.nodes[0].data.join("storage")).unwrap().map(|entry| entry.unwrap().path());
-    for path in files.filter(|path| path.is_file() && fs::metadata(path).unwrap().len() > VALUE_BYTES as u64) {
+    for path in files.filter(|path| *path != path.with_extension("map") && path.with_extension("map").exists()) {
         let mut bytes = fs::read(&path).unwrap();
         let middle = bytes.len() / 2;
         bytes[middle] ^= 4;

@@ -18,7 +18,7 @@
 //!   ever holds what the log could still lose. After that the log may be purged up to there. The [compactor](files::compact)
 //!   joins files, and the [merger](index::merger) brings the index up to date. All three are step functions, so that the
 //!   simulation can drive them.
-//! * A [`View`] shows one revision and blocks nobody; [`read`] explains why that is correct without locks.
+//! * A [`View`] shows one revision and holds no lock between its reads; [`read`] explains why that is correct.
 //! * A [`Snapshot`] is a list of files, merged while it streams. Run, base, snapshot and backup share [one format](mod@file).
 //! * After each [start](recovery::start) the files and the index are verified. Damage in a data file is a fault that names file
 //!   and offset; damage in the index only costs a rebuild in the background.

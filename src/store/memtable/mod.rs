@@ -1,9 +1,11 @@
 //! The memtable: recent versions of keys (MVCC), in memory.
 //!
-//! One writer, any number of readers. Each key has a [`Slot`] with its versions. A hash table finds the slot of a key, and a
-//! [B-tree](order) keeps the slots in key order. Reading or overwriting a key needs only the hash table; the tree changes only when a
-//! new key is added. A version is never changed once written, so a reader of revision R always sees the same: of each key the
-//! newest version that is not newer than R.
+//! One writer, any number of readers. Each key has a [slot](slots) with its [versions]. A hash index finds the slot of a key, and a
+//! [tree](order) keeps the slots in key order. Reading or overwriting a record needs only the index; the tree changes only when a new
+//! key is added. One lock guards all three. The writer holds it for one key at a time, and a scan for a small batch.
+//!
+//! A version is never changed once written, so a reader of revision R always sees the same: of each key the newest version that is
+//! not newer than R.
 //!
 //! A superseded version is kept only for readers of older revisions. The memtable does not know which revisions can still be
 //! read; the store tells it up to which one superseded versions may go ([`Memtable::retire`]). So a key that is overwritten again
@@ -14,143 +16,59 @@
 
 mod dead_ranges;
 pub(crate) mod flush;
+#[cfg(test)]
+mod model_tests;
 mod order;
 mod scan;
+mod slots;
 pub(crate) mod spill;
 mod versions;
 
 use std::{
-    collections::VecDeque,
-    mem,
     ops::{Bound, Range},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock,
+        Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
 
 use bytes::Bytes;
-use hashbrown::HashTable;
-use meshstore_api::error::Fault;
-use xxhash_rust::xxh3::xxh3_64;
+use meshstore_api::{error::Fault, model::key::successor};
 
 pub use self::scan::{Scan, ScanBack};
 use self::{
     dead_ranges::DeadRanges,
-    order::{KeyOrder, OrderedSlot},
-    scan::Direction,
+    order::KeyOrder,
+    scan::{Direction, KeyRange},
+    slots::{KeyHash, SlotId, Slots},
     spill::Spill,
-    versions::{Version, Versions},
+    versions::{UndoLog, VERSION_OVERHEAD, Version, Versions},
 };
 use crate::{index::engine::Pair, merge::Merge};
 
-/// Memory for a key beyond the bytes of the key and its newest value: slot, entries in tree and hash table, and the value's
-/// `Bytes`.
-const SLOT_OVERHEAD: usize = 232;
-/// Memory for an older version beyond its value, in bytes.
-const VERSION_OVERHEAD: usize = 96;
-/// Keys up to this length are stored inline, without an allocation of their own.
-const INLINE_KEY_BYTES: usize = 46;
-/// The hash table has 2^6 shards, each with its own lock.
-const SHARDS_LOG2: u32 = 6;
+/// Memory for a key beyond the bytes of the key and its newest value: slot, entries in tree and hash index, and the reference count
+/// of the value.
+const SLOT_OVERHEAD: usize = 128;
 
-/// A key, inline if it is short.
-enum SlotKey {
-    Short { len: u8, bytes: [u8; INLINE_KEY_BYTES] },
-    Long(Bytes),
+/// The keys and versions that are in memory.
+#[derive(Default)]
+struct Contents {
+    slots: Slots,
+    order: KeyOrder,
+    undo_log: UndoLog,
 }
 
-impl SlotKey {
-    /// Copies the key, which may be a slice of a much larger buffer.
-    fn new(key: &[u8]) -> Self {
-        let mut bytes = [0; INLINE_KEY_BYTES];
-        match (u8::try_from(key.len()), bytes.get_mut(..key.len())) {
-            (Ok(len), Some(prefix)) => {
-                prefix.copy_from_slice(key);
-                Self::Short { len, bytes }
-            }
-            _ => Self::Long(Bytes::copy_from_slice(key)),
+impl Contents {
+    fn find(&self, key: &[u8]) -> Option<SlotId> {
+        match KeyHash::of(key) {
+            Some(hash) => self.slots.find(hash, key),
+            None => self.order.get(&self.slots, key),
         }
     }
 
-    fn as_slice(&self) -> &[u8] {
-        match self {
-            Self::Short { len, bytes } => bytes.get(..usize::from(*len)).unwrap_or_default(),
-            Self::Long(key) => key,
-        }
+    fn value_at(&self, slot: SlotId, revision: u64) -> Option<Option<Bytes>> {
+        self.undo_log.version_at(self.slots.versions(slot), revision).map(|version| version.value.clone())
     }
-
-    fn to_bytes(&self) -> Bytes {
-        match self {
-            Self::Short { .. } => Bytes::copy_from_slice(self.as_slice()),
-            Self::Long(key) => key.clone(),
-        }
-    }
-}
-
-/// The entry of a key, shared by hash table and tree.
-struct Slot {
-    key: SlotKey,
-    versions: Mutex<Versions>,
-}
-
-impl Slot {
-    fn new(key: &[u8], newest: Version) -> Self {
-        Self { key: SlotKey::new(key), versions: Mutex::new(Versions::new(newest)) }
-    }
-
-    fn versions(&self) -> MutexGuard<'_, Versions> {
-        // A poisoned lock is safe to use: nothing panics while the versions are half changed.
-        self.versions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn at(&self, revision: u64) -> Option<Option<Bytes>> {
-        self.versions().at(revision).map(|version| version.value.clone())
-    }
-}
-
-/// The hash table from keys to slots, in shards.
-struct SlotTable(Box<[RwLock<HashTable<HashedSlot>>]>);
-
-/// A slot with the hash of its key, so that a table can grow without looking at its slots.
-struct HashedSlot {
-    hash: u64,
-    slot: Arc<Slot>,
-}
-
-impl Default for SlotTable {
-    fn default() -> Self {
-        Self((0..1_u32 << SHARDS_LOG2).map(|_| RwLock::default()).collect())
-    }
-}
-
-impl SlotTable {
-    fn shard(&self, hash: u64) -> Option<&RwLock<HashTable<HashedSlot>>> {
-        // The upper half of the hash chooses the shard; the table inside it uses the other bits.
-        self.0.get(usize::try_from(hash >> (u64::BITS / 2)).ok()? % self.0.len())
-    }
-
-    /// Calls `read` with the slot of a key, if there is one.
-    fn with_slot<T>(&self, hash: u64, key: &[u8], read: impl FnOnce(&Arc<Slot>) -> T) -> Option<T> {
-        let shard = self.shard(hash)?.read().unwrap_or_else(PoisonError::into_inner);
-        shard.find(hash, |found| found.hash == hash && found.slot.key.as_slice() == key).map(|found| read(&found.slot))
-    }
-
-    fn add(&self, hash: u64, slot: Arc<Slot>) {
-        if let Some(shard) = self.shard(hash) {
-            let mut shard = shard.write().unwrap_or_else(PoisonError::into_inner);
-            shard.insert_unique(hash, HashedSlot { hash, slot }, |hashed| hashed.hash);
-        }
-    }
-}
-
-/// A version that was replaced by a newer one.
-struct Superseded {
-    slot: Arc<Slot>,
-    /// The revision of the newer version.
-    superseded_at: u64,
-    /// The memory that dropping it frees, in bytes.
-    bytes: usize,
 }
 
 /// The pairs of a revision that is too large for memory.
@@ -162,12 +80,7 @@ struct SpilledRevision {
 /// Recent versions of keys.
 #[derive(Default)]
 pub struct Memtable {
-    slots: SlotTable,
-    /// Ordered by the revisions of the newer versions.
-    superseded: Mutex<VecDeque<Superseded>>,
-    /// Dropped after the two above, so that the slots are freed in key order. In the order of their hashes, each free would miss
-    /// the cache.
-    order: KeyOrder,
+    contents: RwLock<Contents>,
     superseded_bytes: AtomicUsize,
     bytes: AtomicUsize,
     /// Total bytes written so far, including what was dropped since.
@@ -195,23 +108,36 @@ impl Memtable {
 
     /// Adds a version: a value, or `None` for a deletion (a tombstone). Only one thread may write.
     pub fn insert(&self, revision: u64, key: Bytes, value: Option<Bytes>) {
-        let hash = xxh3_64(&key);
+        let hash = KeyHash::of(&key);
         let is_live = value.is_some();
         let version = Version { revision, value };
         let bytes = version.bytes();
         self.written.fetch_add(key.len() + bytes + VERSION_OVERHEAD, Ordering::Relaxed);
-        if let Some(slot) = self.slots.with_slot(hash, &key, Arc::clone) {
-            self.supersede(slot, version);
-        } else {
-            let slot = Arc::new(Slot::new(&key, version));
-            self.order.add(Arc::clone(&slot));
-            self.slots.add(hash, slot);
-            self.bytes.fetch_add(key.len() + bytes + SLOT_OVERHEAD, Ordering::Relaxed);
+        let mut contents = self.write();
+        let Contents { slots, order, .. } = &mut *contents;
+        let hashed = hash.and_then(|hash| slots.find(hash, &key));
+        match hashed.map_or_else(|| order.find(slots, &key), Ok) {
+            Ok(slot) => self.supersede(&mut contents, slot, version),
+            Err(position) => {
+                let slot = slots.add(hash, &key, Versions::new(version));
+                order.insert(slots, position, slot);
+                self.bytes.fetch_add(key.len() + bytes + SLOT_OVERHEAD, Ordering::Relaxed);
+            }
         }
+        // Readers take the lock of the dead ranges first.
+        drop(contents);
         self.note_revision(revision);
         if is_live {
             self.dead_ranges().remove_key(&key);
         }
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Contents> {
+        self.contents.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Contents> {
+        self.contents.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn note_revision(&self, revision: u64) {
@@ -235,9 +161,11 @@ impl Memtable {
             if value.is_some() {
                 self.dead_ranges().remove_key(&key);
             }
-            if let Some(slot) = self.slots.with_slot(xxh3_64(&key), &key, Arc::clone) {
+            let mut contents = self.write();
+            if let Some(slot) = contents.find(&key) {
                 // Copied, since it is a slice of a block.
-                self.supersede(slot, Version { revision, value: value.as_deref().map(Bytes::copy_from_slice) });
+                let value = value.as_deref().map(Bytes::copy_from_slice);
+                self.supersede(&mut contents, slot, Version { revision, value });
             }
         }
         Ok(())
@@ -280,14 +208,12 @@ impl Memtable {
         if is_known || revision < self.begins_after || self.has_spill_after(revision) {
             return;
         }
-        let stays_dead = |slot: &Slot| {
-            let newest = &slot.versions().newest;
+        let Contents { slots, order, .. } = &*self.read();
+        let stays_dead = |slot| {
+            let newest = &slots.versions(slot).newest;
             newest.value.is_none() && newest.revision <= revision
         };
-        let order = self.order.read();
-        let end_slot = OrderedSlot::probe(&end);
-        let mut slots = order.range(OrderedSlot::probe(&start)..).take_while(|ordered| **ordered < end_slot);
-        if slots.all(|ordered| stays_dead(&ordered.slot)) {
+        if order.range(slots, &start, Some(&end)).all(stays_dead) {
             dead_ranges.add(start, end, revision);
         }
     }
@@ -298,39 +224,29 @@ impl Memtable {
     }
 
     /// Adds a version of a key that is already in the table.
-    fn supersede(&self, slot: Arc<Slot>, version: Version) {
-        let revision = version.revision;
-        let added = version.bytes();
-        let freeable_bytes = {
-            let mut versions = slot.versions();
-            let before = mem::replace(&mut versions.newest, version);
-            let bytes = before.bytes();
-            if before.revision == revision {
-                // Both writes have the same revision, so no reader can have seen the first.
-                self.bytes.fetch_add(added, Ordering::Relaxed);
-                self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-                return;
-            }
-            versions.keep(before);
-            bytes + VERSION_OVERHEAD
-        };
-        self.bytes.fetch_add(added + VERSION_OVERHEAD, Ordering::Relaxed);
-        self.superseded_bytes.fetch_add(freeable_bytes, Ordering::Relaxed);
-        self.queue().push_back(Superseded { slot, superseded_at: revision, bytes: freeable_bytes });
-    }
-
-    fn queue(&self) -> MutexGuard<'_, VecDeque<Superseded>> {
-        self.superseded.lock().unwrap_or_else(PoisonError::into_inner)
+    fn supersede(&self, contents: &mut Contents, slot: SlotId, version: Version) {
+        let versions = contents.slots.versions_mut(slot);
+        let replaced_bytes = versions.newest.bytes();
+        if versions.newest.revision == version.revision {
+            // Both writes have the same revision, so no reader can have seen the first.
+            self.bytes.fetch_add(version.bytes(), Ordering::Relaxed);
+            self.bytes.fetch_sub(replaced_bytes, Ordering::Relaxed);
+            versions.newest = version;
+        } else {
+            self.bytes.fetch_add(version.bytes() + VERSION_OVERHEAD, Ordering::Relaxed);
+            self.superseded_bytes.fetch_add(replaced_bytes + VERSION_OVERHEAD, Ordering::Relaxed);
+            contents.undo_log.supersede(versions, version);
+        }
     }
 
     /// The revision up to which [`Memtable::retire`] must be called to bring superseded versions down to `bytes`; `None` if they
     /// take no more than that.
     pub fn to_retire(&self, bytes: usize) -> Option<u64> {
         let mut left = self.superseded_bytes();
-        let queue = self.queue();
-        let needed = queue.iter().take_while(|version| {
+        let contents = self.read();
+        let needed = contents.undo_log.iter().take_while(|version| {
             let more = left > bytes;
-            left = left.saturating_sub(version.bytes);
+            left = left.saturating_sub(version.bytes());
             more
         });
         needed.last().map(|version| version.superseded_at)
@@ -339,11 +255,9 @@ impl Memtable {
     /// Drops all versions that were superseded at or before `revision`. The caller guarantees that nobody reads at an older
     /// revision any more. Only the writer may call this.
     pub fn retire(&self, revision: u64) {
-        let mut queue = self.queue();
-        while let Some(Superseded { slot, bytes, .. }) = queue.pop_front_if(|version| version.superseded_at <= revision)
-        {
-            // The queue holds the versions of each key in order, too, so the slot's oldest version is the right one.
-            slot.versions().drop_oldest();
+        // Each version is freed outside of the lock.
+        for superseded in std::iter::from_fn(|| self.write().undo_log.pop_up_to(revision)) {
+            let bytes = superseded.bytes();
             self.superseded_bytes.fetch_sub(bytes, Ordering::Relaxed);
             self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
@@ -351,12 +265,18 @@ impl Memtable {
 
     /// The newest version of a key up to a revision: `None` if the table has none, `Some(None)` if it is a deletion.
     pub fn get(&self, key: &[u8], revision: u64) -> Option<Option<Bytes>> {
-        self.slots.with_slot(xxh3_64(key), key, |slot| slot.at(revision)).flatten()
+        let contents = self.read();
+        contents.value_at(contents.find(key)?, revision)
     }
 
     /// For each key in `start..end` (`None`: to the last key) its newest version up to a revision, in key order, with deletions.
     pub fn scan(&self, start: Bound<&[u8]>, end: Option<&[u8]>, revision: u64) -> Scan<'_> {
-        Scan::new(&self.order, start, Direction::Ascending { end: end.map(OrderedSlot::probe) }, revision)
+        let start = match start {
+            Bound::Included(key) => key.into(),
+            Bound::Excluded(key) => successor(key),
+            Bound::Unbounded => Vec::new(),
+        };
+        Scan::new(self, KeyRange { start, end: end.map(Into::into) }, Direction::Ascending, revision)
     }
 
     /// The newest version of each key from `start` on, in key order, with deletions and with the spilled revisions.
@@ -375,8 +295,7 @@ impl Memtable {
 
     /// Like [`Memtable::scan`], but in reverse order, from the greatest key on.
     pub fn scan_back(&self, start: &[u8], end: Option<&[u8]>, revision: u64) -> ScanBack<'_> {
-        let from = end.map_or(Bound::Unbounded, Bound::Excluded);
-        Scan::new(&self.order, from, Direction::Descending { start: OrderedSlot::probe(start) }, revision)
+        Scan::new(self, KeyRange { start: start.into(), end: end.map(Into::into) }, Direction::Descending, revision)
     }
 
     /// Approximate memory use, in bytes.
@@ -396,7 +315,7 @@ impl Memtable {
 
     /// The number of keys.
     pub fn keys(&self) -> usize {
-        self.order.read().len()
+        self.read().slots.len()
     }
 
     /// Whether nothing was written yet.

@@ -1,75 +1,184 @@
-//! The slots of a memtable in the order of their keys: a B-tree behind a lock, which nobody holds for more than a few hundred keys.
+//! The slots of a memtable in the order of their keys: a B+ tree of two levels, whose leaves hold slot numbers instead of keys.
 //!
-//! The tree has the first bytes of each key in its own nodes. So a search rarely has to follow a pointer to compare two keys, which
-//! would be a cache miss each time.
+//! The keys of a leaf share a prefix. Each entry has the four bytes that follow it, so a search rarely has to read a key, which would
+//! be a cache miss. A leaf is split where its keys differ earliest. That keeps the prefixes long, and tends to put the tail of a queue
+//! at the end of a leaf.
 
-use std::{
-    cmp::Ordering,
-    collections::BTreeSet,
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
-};
+use std::iter;
 
-use super::{Slot, versions::Version};
+use super::slots::{SlotId, Slots};
 
-/// So many words of eight bytes of a key are in the tree.
-const HEAD_WORDS: usize = 5;
-
-/// A slot, ordered by its key.
-#[derive(Clone)]
-pub(super) struct OrderedSlot {
-    /// The beginning of the key, padded with zeros. Where two heads differ, they have the order of their keys.
-    head: [u64; HEAD_WORDS],
-    pub(super) slot: Arc<Slot>,
-}
-
-impl OrderedSlot {
-    fn new(slot: Arc<Slot>) -> Self {
-        let mut padded = [[0; 8]; HEAD_WORDS];
-        padded.as_flattened_mut().iter_mut().zip(slot.key.as_slice()).for_each(|(into, byte)| *into = *byte);
-        Self { head: padded.map(u64::from_be_bytes), slot }
-    }
-
-    /// Stands for a key in a search.
-    pub(super) fn probe(key: &[u8]) -> Self {
-        Self::new(Arc::new(Slot::new(key, Version { revision: 0, value: None })))
-    }
-
-    fn key(&self) -> &[u8] {
-        self.slot.key.as_slice()
-    }
-}
-
-impl Ord for OrderedSlot {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.head.cmp(&other.head).then_with(|| self.key().cmp(other.key()))
-    }
-}
-
-impl PartialOrd for OrderedSlot {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for OrderedSlot {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for OrderedSlot {}
+/// A leaf is split when it has this many entries.
+const LEAF_ENTRIES: usize = 256;
+/// Each half keeps at least this many, whatever the keys are.
+const MIN_LEAF_ENTRIES: usize = 32;
 
 /// All slots of a memtable.
-#[derive(Default)]
-pub(super) struct KeyOrder(RwLock<BTreeSet<OrderedSlot>>);
+pub(super) struct KeyOrder {
+    /// In key order. The first begins with the empty key.
+    leaves: Vec<Leaf>,
+    /// The leaves that the writer has used last. A batch of claims or acknowledgements alternates between two indexes.
+    recent: [usize; 2],
+}
 
+#[derive(Default)]
+struct Leaf {
+    /// The lowest key that belongs here.
+    start: Box<[u8]>,
+    /// All keys here begin with this many bytes of `start`.
+    prefix_bytes: usize,
+    entries: Vec<Entry>,
+}
+
+struct Entry {
+    /// The bytes after the prefix, padded with zeros. Where two heads differ, they have the order of their keys.
+    head: u32,
+    slot: SlotId,
+}
+
+/// The position of an entry, or the end of a leaf.
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    leaf: usize,
+    entry: usize,
+}
+
+impl Default for KeyOrder {
+    fn default() -> Self {
+        Self { leaves: vec![Leaf::default()], recent: [0; 2] }
+    }
+}
+
+#[expect(clippy::indexing_slicing, reason = "every key has a leaf, and positions are used before the tree changes")]
 impl KeyOrder {
-    pub(super) fn add(&self, slot: Arc<Slot>) {
-        let ordered = OrderedSlot::new(slot);
-        self.0.write().unwrap_or_else(PoisonError::into_inner).insert(ordered);
+    /// The slot of a key.
+    pub(super) fn get(&self, slots: &Slots, key: &[u8]) -> Option<SlotId> {
+        let leaf = &self.leaves[self.leaf_of(key)];
+        leaf.search(slots, key).ok().map(|entry| leaf.entries[entry].slot)
     }
 
-    pub(super) fn read(&self) -> RwLockReadGuard<'_, BTreeSet<OrderedSlot>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    /// For the writer: the slot of a key, or else where to [insert](Self::insert) one.
+    pub(super) fn find(&mut self, slots: &Slots, key: &[u8]) -> Result<SlotId, Position> {
+        let has_key = |leaf: &usize| {
+            *self.leaves[*leaf].start <= *key && self.leaves.get(leaf + 1).is_none_or(|next| *key < *next.start)
+        };
+        let leaf = self.recent.into_iter().find(has_key).unwrap_or_else(|| self.leaf_of(key));
+        self.recent = [self.recent[1], leaf];
+        match self.leaves[leaf].search(slots, key) {
+            Ok(entry) => Ok(self.leaves[leaf].entries[entry].slot),
+            Err(entry) => Err(Position { leaf, entry }),
+        }
+    }
+
+    /// Adds a slot at the position that [`find`](Self::find) has just returned for its key.
+    pub(super) fn insert(&mut self, slots: &Slots, position: Position, slot: SlotId) {
+        let key = slots.key(slot);
+        let leaf = &mut self.leaves[position.leaf];
+        if !key.starts_with(leaf.prefix()) {
+            leaf.set_prefix(slots, key);
+        }
+        leaf.entries.insert(position.entry, Entry { head: head(key, leaf.prefix_bytes), slot });
+        if leaf.entries.len() == LEAF_ENTRIES {
+            self.split(slots, position.leaf);
+        }
+    }
+
+    /// The slots with `start <= key < end` (`None`: to the last key).
+    pub(super) fn range(
+        &self,
+        slots: &Slots,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = SlotId> {
+        let from = self.seek(slots, start);
+        let to = end.map_or_else(|| self.end(), |end| self.seek(slots, end.max(start)));
+        (from.leaf..=to.leaf).flat_map(move |leaf| {
+            let entries = &self.leaves[leaf].entries;
+            let first = if leaf == from.leaf { from.entry } else { 0 };
+            let end = if leaf == to.leaf { to.entry } else { entries.len() };
+            entries[first..end].iter().map(|entry| entry.slot)
+        })
+    }
+
+    /// Where a key is, or would be inserted.
+    fn seek(&self, slots: &Slots, key: &[u8]) -> Position {
+        let leaf = self.leaf_of(key);
+        let (Ok(entry) | Err(entry)) = self.leaves[leaf].search(slots, key);
+        Position { leaf, entry }
+    }
+
+    fn leaf_of(&self, key: &[u8]) -> usize {
+        self.leaves.partition_point(|leaf| *leaf.start <= *key) - 1
+    }
+
+    fn end(&self) -> Position {
+        let leaf = self.leaves.len() - 1;
+        Position { leaf, entry: self.leaves[leaf].entries.len() }
+    }
+
+    fn split(&mut self, slots: &Slots, leaf: usize) {
+        let lower = &mut self.leaves[leaf];
+        let entries = lower.entries.split_off(lower.split_point());
+        lower.entries.shrink_to_fit();
+        let mut upper = Leaf { start: slots.key(entries[0].slot).into(), prefix_bytes: lower.prefix_bytes, entries };
+        for half in [lower, &mut upper] {
+            half.set_prefix(slots, slots.key(half.entries[half.entries.len() - 1].slot));
+        }
+        self.leaves.insert(leaf + 1, upper);
+    }
+}
+
+impl Leaf {
+    fn prefix(&self) -> &[u8] {
+        self.start.get(..self.prefix_bytes).unwrap_or_default()
+    }
+
+    /// A binary search for a key that is not below `start`.
+    fn search(&self, slots: &Slots, key: &[u8]) -> Result<usize, usize> {
+        let head = head(key, self.prefix_bytes);
+        // Most new keys of a queue come last.
+        if !key.starts_with(self.prefix()) || self.entries.last().is_some_and(|last| last.head < head) {
+            return Err(self.entries.len());
+        }
+        self.entries.binary_search_by(|entry| entry.head.cmp(&head).then_with(|| slots.key(entry.slot).cmp(key)))
+    }
+
+    /// Of the entries that share the fewest bytes with their predecessors, the one nearest to the middle.
+    fn split_point(&self) -> usize {
+        let middle = self.entries.len() / 2;
+        let shared_bytes = self.entries.array_windows().map(|[a, b]| (a.head ^ b.head).leading_zeros() / u8::BITS);
+        let allowed = (1..).zip(shared_bytes).filter(|(entry, _)| middle.abs_diff(*entry) <= middle - MIN_LEAF_ENTRIES);
+        let best = allowed.min_by_key(|&(entry, shared_bytes)| (shared_bytes, middle.abs_diff(entry)));
+        best.map_or(middle, |(entry, _)| entry)
+    }
+
+    /// Adapts prefix and heads to a new greatest key.
+    fn set_prefix(&mut self, slots: &Slots, last_key: &[u8]) {
+        let prefix_bytes = iter::zip(&self.start, last_key).take_while(|(first, last)| first == last).count();
+        if prefix_bytes != self.prefix_bytes {
+            self.prefix_bytes = prefix_bytes;
+            for entry in &mut self.entries {
+                entry.head = head(slots.key(entry.slot), prefix_bytes);
+            }
+        }
+    }
+}
+
+fn head(key: &[u8], prefix_bytes: usize) -> u32 {
+    u32::from_be_bytes(std::array::from_fn(|offset| key.get(prefix_bytes + offset).copied().unwrap_or(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memtable::Memtable;
+
+    #[test]
+    fn descending_keys_after_a_full_leaf_do_not_get_a_leaf_each() {
+        let table = Memtable::default();
+        let almost_a_leaf = (1..LEAF_ENTRIES).map(|number| format!("a/{number}"));
+        let descending = (1_000..5_000).rev().map(|number| format!("b/{number}"));
+        almost_a_leaf.chain(descending).for_each(|key| table.insert(1, key.into(), None));
+        assert!(table.read().order.leaves.iter().all(|leaf| leaf.entries.len() >= MIN_LEAF_ENTRIES));
     }
 }

@@ -2,9 +2,12 @@
 //!
 //! A scan reads a batch of keys at a time, and holds no lock in between. Keys that are added meanwhile are newer than its revision.
 
-use std::{collections::VecDeque, ops::Bound};
+use std::collections::VecDeque;
 
-use super::order::{KeyOrder, OrderedSlot};
+use bytes::Bytes;
+use meshstore_api::model::key::successor;
+
+use super::Memtable;
 use crate::{index::engine::Pair, merge::Next};
 
 /// Batches begin small, since many scans want one pair, and grow up to a size that does not hold up the writer.
@@ -13,9 +16,9 @@ const MAX_BATCH_KEYS: usize = 128;
 
 /// An iterator over a key range of a memtable at one revision.
 pub struct Scan<'a> {
-    order: &'a KeyOrder,
-    /// Where the next batch begins; `None` after the last one.
-    from: Option<Bound<OrderedSlot>>,
+    table: &'a Memtable,
+    /// `None` after the last batch.
+    unread: Option<KeyRange>,
     direction: Direction,
     revision: u64,
     batch: VecDeque<Next>,
@@ -25,18 +28,22 @@ pub struct Scan<'a> {
 /// A [`Scan`] in descending order.
 pub type ScanBack<'a> = Scan<'a>;
 
-/// Which way a scan goes, and how far.
+/// The keys with `start <= key < end`.
+pub(super) struct KeyRange {
+    pub(super) start: Vec<u8>,
+    /// `None`: to the last key.
+    pub(super) end: Option<Vec<u8>>,
+}
+
+#[derive(Clone, Copy)]
 pub(super) enum Direction {
-    /// Up to this key, without it; `None`: to the last key.
-    Ascending { end: Option<OrderedSlot> },
-    /// Down to this key, with it.
-    Descending { start: OrderedSlot },
+    Ascending,
+    Descending,
 }
 
 impl<'a> Scan<'a> {
-    pub(super) fn new(order: &'a KeyOrder, from: Bound<&[u8]>, direction: Direction, revision: u64) -> Self {
-        let from = Some(from.map(OrderedSlot::probe));
-        Self { order, from, direction, revision, batch: VecDeque::new(), batch_keys: FIRST_BATCH_KEYS }
+    pub(super) fn new(table: &'a Memtable, range: KeyRange, direction: Direction, revision: u64) -> Self {
+        Self { table, unread: Some(range), direction, revision, batch: VecDeque::new(), batch_keys: FIRST_BATCH_KEYS }
     }
 
     /// The pairs, and a gap for each batch of keys that have no version at the revision.
@@ -52,27 +59,30 @@ impl<'a> Scan<'a> {
     }
 
     fn read_batch(&mut self) {
-        let Some(from) = self.from.take() else { return };
-        let order = self.order.read();
-        let slots: &mut dyn Iterator<Item = &OrderedSlot> = match &self.direction {
-            Direction::Ascending { end } => &mut order
-                .range((from, Bound::Unbounded))
-                .take_while(move |slot| end.as_ref().is_none_or(|end| *slot < end)),
-            Direction::Descending { start } => {
-                &mut order.range((Bound::Unbounded, from)).rev().take_while(move |slot| *slot >= start)
-            }
-        };
-        for (count, ordered) in (1..=self.batch_keys).zip(slots) {
-            let slot = &ordered.slot;
-            self.batch.extend(slot.at(self.revision).map(|value| Next::Pair((slot.key.to_bytes(), value))));
-            if count == self.batch_keys {
-                self.from = Some(Bound::Excluded(ordered.clone()));
-                if self.batch.is_empty() {
-                    self.batch.push_back(Next::Gap(slot.key.to_bytes()));
-                }
+        let Some(KeyRange { start, end }) = self.unread.take() else { return };
+        let contents = self.table.read();
+        let mut slots = contents.order.range(&contents.slots, &start, end.as_deref());
+        let mut last_key: &[u8] = &[];
+        for _ in 0..self.batch_keys {
+            let next = match self.direction {
+                Direction::Ascending => slots.next(),
+                Direction::Descending => slots.next_back(),
+            };
+            let Some(slot) = next else { return };
+            last_key = contents.slots.key(slot);
+            if let Some(value) = contents.value_at(slot, self.revision) {
+                self.batch.push_back(Next::Pair((Bytes::copy_from_slice(last_key), value)));
             }
         }
-        self.batch_keys = (2 * self.batch_keys).min(MAX_BATCH_KEYS);
+        drop(slots);
+        if self.batch.is_empty() {
+            self.batch.push_back(Next::Gap(Bytes::copy_from_slice(last_key)));
+        }
+        self.unread = Some(match self.direction {
+            Direction::Ascending => KeyRange { start: successor(last_key), end },
+            Direction::Descending => KeyRange { start, end: Some(last_key.into()) },
+        });
+        self.batch_keys = (4 * self.batch_keys).min(MAX_BATCH_KEYS);
     }
 }
 

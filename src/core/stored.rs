@@ -15,13 +15,12 @@ pub fn encode(record: &Record) -> Bytes {
     codec::encode(Kind::Record, record)
 }
 
-/// Encodes a record. Also returns the record, with its value as a slice of the encoded bytes.
-pub(crate) fn encode_shared(mut record: Record) -> (Bytes, Record) {
+/// Encodes a record. Also returns the record with its byte strings as slices of the encoded bytes, so that it does not keep its log
+/// entry in memory.
+pub(crate) fn encode_shared(record: Record) -> (Bytes, Record) {
     let stored = encode(&record);
-    // The value is the first field of the record, after its length.
-    let begins = codec::HEADER_BYTES + codec::payload_len(&record.value.len());
-    record.value = stored.slice(begins..begins + record.value.len());
-    (stored, record)
+    let shared = stored.get(codec::HEADER_BYTES..).and_then(|payload| Fields(payload).record(&stored));
+    (stored, shared.unwrap_or_else(|| record.detached()))
 }
 
 /// Decodes a record, with byte strings as slices of `stored`. Bytes that are no record are a fault, since storage has verified

@@ -14,6 +14,7 @@ use meshstore_api::{
     model::{
         Outcome,
         consensus_log::{self, RaftPayload},
+        zero_copy,
     },
 };
 use meshstore_core::batch;
@@ -166,7 +167,7 @@ impl LogEntry {
 
     /// Opens an entry's envelope.
     pub fn open(sealed: Bytes) -> Result<Self, DecodeError> {
-        let stored: StoredEntry = codec::decode(Kind::LogEntry, &sealed)?;
+        let stored: StoredEntry = codec::decode_shared(Kind::LogEntry, &sealed)?;
         let payload = match stored.payload {
             StoredPayload::Blank => EntryPayload::Blank,
             StoredPayload::Batch(batch) => EntryPayload::Normal(Command(batch)),
@@ -272,7 +273,7 @@ struct StoredEntry {
 #[derive(Serialize, Deserialize)]
 enum StoredPayload {
     Blank,
-    Batch(Bytes),
+    Batch(#[serde(deserialize_with = "zero_copy::deserialize")] Bytes),
     Membership(StoredMembers),
 }
 

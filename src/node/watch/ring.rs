@@ -161,8 +161,9 @@ fn strip_record(record: &mut Option<Record>) -> usize {
     let leases = record.references.iter().filter(|reference| reference.key.scope().keyspace == LEASES);
     let leases = leases.map(|reference| Reference { key: reference.key.detached(), ..*reference }).collect();
     record.references = leases;
-    let selecting = record.entries.iter().filter(|entry| !entry.unique && SELECTING_INDEXES.contains(&entry.scope));
-    record.entries = selecting.map(Entry::detached).collect();
+    // Entries need no copy, since they are slices of the same stored record as the value.
+    record.entries.retain(|entry| !entry.unique && SELECTING_INDEXES.contains(&entry.scope));
+    record.entries.shrink_to_fit();
     record.value.len()
         + record.entries.iter().map(|entry| size_of::<Entry>() + entry.key.len() + entry.payload.len()).sum::<usize>()
 }

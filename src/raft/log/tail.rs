@@ -26,7 +26,7 @@ impl Tail {
 
     /// Adds an entry after the last; `sealed` is the length of its envelope.
     pub(super) fn push(&mut self, entry: LogEntry, sealed: usize) {
-        // An entry holds its envelope as well as the decoded payload.
+        // An entry that this node has proposed holds its payload as well as its envelope.
         let bytes = 2 * sealed + size_of::<LogEntry>();
         self.bytes += bytes;
         self.entries.push_back((entry, bytes));

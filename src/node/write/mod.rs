@@ -2,6 +2,7 @@
 //!
 //! Apply must be deterministic, so the leader decides [time](log_clock) and [`ids`] before an entry is written.
 
+mod batching;
 pub(crate) mod ids;
 pub(crate) mod internal;
 pub(crate) mod log_clock;

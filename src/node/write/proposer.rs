@@ -1,9 +1,8 @@
 //! The proposer: batches queued proposals into log entries (group commit), and hands each caller its outcome.
 //!
-//! A proposal is encoded once, in its caller's task. If nothing is in flight it leaves at once, from that task: a single caller
-//! waits for no other thread. Otherwise it queues, and an entry is the concatenation of what has queued while earlier entries
-//! were in flight. An entry costs each node as much as some dozen small proposals in it. So with many callers the next entry
-//! waits a moment for those in flight, which makes fewer and larger ones.
+//! A proposal is encoded once, in its caller's task. If callers are few and nothing is in flight it leaves at once, from that task:
+//! a single caller waits for no other thread. Otherwise it queues, and an entry is the concatenation of what has queued. With many
+//! callers an entry [waits a moment](super::batching) for more.
 //!
 //! Backpressure: the queue is bounded in proposals and bytes, and refuses more with `ResourceExhausted`.
 
@@ -18,7 +17,7 @@ use futures_util::FutureExt;
 use meshstore_api::{
     error::{Error, Result},
     limits,
-    model::{Outcome, consensus_log::ProposalPosition, proposal::Proposal},
+    model::{Outcome, Position, consensus_log::ProposalPosition, proposal::Proposal},
 };
 use meshstore_core::{
     batch::{self, Requests},
@@ -34,17 +33,14 @@ use tokio::{
     time::Instant,
 };
 
-use super::log_clock::LogClock;
+use super::{
+    batching::{BatchTarget, Batching},
+    log_clock::LogClock,
+};
 use crate::monitor::metrics::Measures;
 
 /// Maximum entries in flight.
 const MAX_IN_FLIGHT: usize = 4;
-/// The time between two entries that are in flight together, for each caller in the last entry and in the queue.
-const SPACING_PER_CALLER: Duration = Duration::from_micros(100);
-/// Up to this many callers, entries are not spaced.
-const UNSPACED_CALLERS: usize = 8;
-/// Upper bound of the spacing between entries. It is small compared with a round trip between distant nodes.
-const SPACING_MAX: Duration = Duration::from_millis(5);
 /// When a caller that found the queue full should retry, in milliseconds.
 const RETRY_AFTER_MS: u64 = 50;
 
@@ -106,6 +102,7 @@ struct Appender {
     measures: Arc<Measures>,
     /// One permit for each entry that may be in flight.
     in_flight: Arc<Semaphore>,
+    batching: Batching,
 }
 
 impl Proposer {
@@ -118,7 +115,8 @@ impl Proposer {
         let (sender, queue) = mpsc::channel(limits::QUEUED_PROPOSALS);
         let byte_budget = Arc::new(Semaphore::new(limits::QUEUED_BYTES));
         let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
-        let appender = Arc::new(Appender { consensus, clock, log_clock, measures, in_flight });
+        let appender =
+            Arc::new(Appender { consensus, clock, log_clock, measures, in_flight, batching: Batching::default() });
         (
             Self { queue: sender, byte_budget, appender: Arc::clone(&appender) },
             Packer { queue, leftover: None, appender },
@@ -141,6 +139,7 @@ impl Proposer {
         budget: Duration,
     ) -> Result<Receipt> {
         let mut encoded = self.encode(proposal, result, term)?;
+        let _pending = self.appender.batching.begin();
         // A write waits for a silent quorum for at most half of its time, so that its caller gets a refusal and not a timeout.
         let halfway = encoded.created_at + deadline.saturating_duration_since(encoded.created_at) / 2;
         let answer = tokio::time::timeout_at(deadline, async move {
@@ -208,8 +207,6 @@ fn queue_full(limit: String) -> Error {
 impl Packer {
     /// Packs until all senders are gone.
     pub(crate) async fn run(mut self) {
-        let mut last_sent_at = Instant::now();
-        let mut last_callers = None;
         loop {
             let first = match self.leftover.take() {
                 Some(leftover) => leftover,
@@ -218,23 +215,21 @@ impl Packer {
                     None => break,
                 },
             };
-            if let Some(spacing) = last_callers.and_then(|callers| self.spacing(callers)) {
-                // Wait until the spacing has passed or nothing is in flight, whichever is first.
-                let _ = tokio::time::timeout_at(last_sent_at + spacing, self.appender.wait_until_idle()).await;
-            }
             // The batch is filled after this wait, so that it includes the proposals that arrive meanwhile.
             let Ok(permit) = Arc::clone(&self.appender.in_flight).acquire_owned().await else { return };
-            let batch = self.fill(first);
-            // After an entry that was full the next one does not wait.
-            last_sent_at = Instant::now();
-            last_callers = Some(batch.len()).filter(|_| self.leftover.is_none());
+            let batch = self.fill(first).await;
             if batch.is_empty() {
                 continue;
             }
             let appender = Arc::clone(&self.appender);
-            let prepared = appender.prepare(batch.iter().map(|pending| &pending.encoded));
+            // Only the wait has a task of its own. Tasks may start in any order, and entries must keep theirs.
+            let submitted = match appender.prepare(batch.iter().map(|pending| &pending.encoded)) {
+                Ok((entry, term)) => appender.consensus.begin_submit(entry, term).await,
+                Err(error) => Err(error),
+            };
             tokio::spawn(async move {
-                appender.submit(prepared, batch).await;
+                let outcomes = async { submitted?.await }.await;
+                appender.reply(batch, outcomes);
                 drop(permit);
             });
         }
@@ -242,27 +237,31 @@ impl Packer {
         self.appender.wait_until_idle().await;
     }
 
-    /// How long after an entry of this many callers the next one leaves, unless nothing is in flight before; `None`: at once.
-    fn spacing(&self, last_callers: usize) -> Option<Duration> {
-        let queued = self.queue.len();
-        let can_grow = last_callers + queued > UNSPACED_CALLERS && queued < limits::ENTRY_PROPOSALS;
-        let callers = u32::try_from(last_callers + queued).ok().filter(|_| can_grow)?;
-        Some((SPACING_PER_CALLER * callers).min(SPACING_MAX))
-    }
-
-    /// Adds what has queued, up to the limits of an entry. Callers that have given up are left out: their proposals are
-    /// certain not to be applied.
-    fn fill(&mut self, first: QueuedProposal) -> Vec<QueuedProposal> {
+    /// Adds what has queued or arrives in time, up to the limits of an entry. Callers that have given up are left out: their
+    /// proposals are certain not to be applied.
+    async fn fill(&mut self, first: QueuedProposal) -> Vec<QueuedProposal> {
+        let target = self.appender.batching.target();
+        let began = first.encoded.created_at;
         let mut bytes = first.encoded.len();
         let mut batch = vec![first];
         while batch.len() < limits::ENTRY_PROPOSALS && bytes < limits::ENTRY_BYTES {
-            let Ok(next) = self.queue.try_recv() else { break };
+            let next = match (self.queue.try_recv(), target) {
+                (Ok(queued), _) => Some(queued),
+                (Err(_), Some(BatchTarget { proposals, max_wait })) if batch.len() < proposals => {
+                    tokio::time::timeout_at(began + max_wait, self.queue.recv()).await.ok().flatten()
+                }
+                (Err(_), _) => None,
+            };
+            let Some(next) = next else { break };
             bytes += next.encoded.len();
             if bytes > limits::ENTRY_BYTES {
                 self.leftover = Some(next);
                 break;
             }
             batch.push(next);
+        }
+        if let Some(target) = target {
+            self.appender.batching.packed(target, batch.len());
         }
         batch.retain(|pending| !pending.reply.is_closed());
         batch
@@ -278,9 +277,9 @@ impl Appender {
         drop(self.in_flight.acquire_many(u32::try_from(MAX_IN_FLIGHT).unwrap_or(u32::MAX)).await);
     }
 
-    /// A permit for an entry, if none is in flight.
+    /// A permit for an entry, if none is in flight and no other proposals are expected.
     fn begin_alone(&self) -> Option<OwnedSemaphorePermit> {
-        let is_idle = self.in_flight.available_permits() == MAX_IN_FLIGHT;
+        let is_idle = self.in_flight.available_permits() == MAX_IN_FLIGHT && self.batching.target().is_none();
         is_idle.then(|| Arc::clone(&self.in_flight).try_acquire_owned().ok()).flatten()
     }
 
@@ -313,12 +312,8 @@ impl Appender {
         Ok(Receipt { outcome, location: ProposalPosition { position, ordinal: 0 } })
     }
 
-    /// Appends an entry, waits until it is applied, and hands each caller its outcome.
-    async fn submit(&self, prepared: PreparedEntry, batch: Vec<QueuedProposal>) {
-        let outcomes = match prepared {
-            Ok((entry, term)) => self.consensus.submit(entry, term).await,
-            Err(error) => Err(error),
-        };
+    /// Hands each caller of an entry its outcome.
+    fn reply(&self, batch: Vec<QueuedProposal>, outcomes: Result<(Position, Vec<Outcome>)>) {
         match outcomes {
             Ok((position, outcomes)) => {
                 let now = Instant::now();

@@ -230,6 +230,17 @@ impl Consensus {
     /// Appends an entry, if this node still leads in `term`. Returns the entry's position and the outcomes of its proposals,
     /// once it is applied here.
     pub async fn submit(&self, batch: Bytes, term: u64) -> Result<(Position, Vec<Outcome>), Error> {
+        self.begin_submit(batch, term).await?.await
+    }
+
+    /// Like [`submit`](Self::submit), but returns as soon as no later entry can overtake this one. The returned future waits until
+    /// it is applied.
+    #[doc(hidden)]
+    pub async fn begin_submit(
+        &self,
+        batch: Bytes,
+        term: u64,
+    ) -> Result<impl Future<Output = Result<(Position, Vec<Outcome>), Error>> + use<>, Error> {
         let stopped = |_| Error::Unknown("the node stopped before it responded".into());
         let (responder, answer) = OneshotResponder::new_pair();
         self.raft
@@ -240,17 +251,19 @@ impl Consensus {
             .map_err(|_| not_leading(None))?;
         let discarded = || Error::Unknown("the leader changed before the write was acknowledged".into());
         let mut deposed_term = self.deposed_term.subscribe();
-        let answer = tokio::select! {
-            biased;
-            answer = answer => answer.map_err(stopped)?,
-            _ = deposed_term.wait_for(|deposed| *deposed >= term) => return Err(discarded()),
-        };
-        match answer {
-            Ok(written) => Ok((position_of(written.log_id), written.data.outcomes)),
-            Err(ClientWriteError::ForwardToLeader(forward)) => Err(not_leading(Some(&forward))),
-            Err(ClientWriteError::LogEntryDiscarded(_)) => Err(discarded()),
-            Err(other) => Err(Error::Unknown(other.to_string())),
-        }
+        Ok(async move {
+            let answer = tokio::select! {
+                biased;
+                answer = answer => answer.map_err(stopped)?,
+                _ = deposed_term.wait_for(|deposed| *deposed >= term) => return Err(discarded()),
+            };
+            match answer {
+                Ok(written) => Ok((position_of(written.log_id), written.data.outcomes)),
+                Err(ClientWriteError::ForwardToLeader(forward)) => Err(not_leading(Some(&forward))),
+                Err(ClientWriteError::LogEntryDiscarded(_)) => Err(discarded()),
+                Err(other) => Err(Error::Unknown(other.to_string())),
+            }
+        })
     }
 
     /// The ReadIndex: an index that covers all that any node had applied before the call. Only a leader can provide it, after a

@@ -1,7 +1,7 @@
 //! Coalesces appends to a follower while entries follow each other quickly.
 //!
 //! For each entry openraft sends each follower two appends: one with the entry, and one that says that it is committed. In a
-//! *burst* two things wait, for [`MAX_DELAY`] at most:
+//! *burst* two things wait, for a few milliseconds at most:
 //!
 //! * News of a commit waits for the next entry, and travels with it.
 //! * Entries wait for more if the follower's last response came after its entries were committed. A quorum is quicker without
@@ -18,8 +18,12 @@ use tokio::{
 
 use crate::log::Log;
 
-/// The longest wait, and the longest time between two entries of a burst.
-const MAX_DELAY: Duration = Duration::from_millis(2);
+/// The longest wait, and the longest time between two entries of a burst, while appends are small.
+const SHORT_DELAY: Duration = Duration::from_millis(2);
+/// The same while appends are large. Entries of many callers come further apart, since they take time to fill and to apply.
+const LONG_DELAY: Duration = Duration::from_millis(6);
+/// Appends are large from this average size on.
+const LARGE_BYTES: u64 = 4 << 10;
 /// This many quick entries in a row begin a burst.
 const BURST_ENTRIES: u32 = 8;
 
@@ -34,21 +38,28 @@ pub(super) struct Pacing {
     sent_at: Instant,
     /// Quick entries in a row, up to [`BURST_ENTRIES`].
     streak: u32,
+    /// A moving average of the size of appends.
+    average_bytes: u64,
 }
 
 impl Pacing {
     pub(super) fn new(appended: watch::Receiver<u64>, is_needed: watch::Receiver<bool>) -> Self {
-        Self { appended, is_needed, sent: 0, sent_at: Instant::now(), streak: 0 }
+        Self { appended, is_needed, sent: 0, sent_at: Instant::now(), streak: 0, average_bytes: 0 }
     }
 
-    /// Notes an append with entries up to `index`.
-    pub(super) fn sent(&mut self, index: u64) {
+    /// Notes an append with `bytes` of entries, up to `index`.
+    pub(super) fn sent(&mut self, index: u64, bytes: u64) {
+        self.average_bytes = self.average_bytes.midpoint(bytes);
         let now = Instant::now();
         if self.streak < BURST_ENTRIES {
-            self.streak = if now - self.sent_at <= MAX_DELAY { self.streak + 1 } else { 0 };
+            self.streak = if now - self.sent_at <= self.max_delay() { self.streak + 1 } else { 0 };
         }
         self.sent = index;
         self.sent_at = now;
+    }
+
+    fn max_delay(&self) -> Duration {
+        if self.average_bytes < LARGE_BYTES { SHORT_DELAY } else { LONG_DELAY }
     }
 
     /// Waits until the next append is due.
@@ -57,7 +68,7 @@ impl Pacing {
             return;
         }
         let sent = self.sent;
-        let until = self.sent_at + MAX_DELAY;
+        let until = self.sent_at + self.max_delay();
         // Entries that are there already never wait, so a follower catches up at full speed.
         let is_behind = *self.appended.borrow() > sent;
         // The response to the last append comes during this wait. If that were missed, all followers could be waiting at once.
@@ -90,15 +101,19 @@ mod tests {
     }
 
     impl Leader {
-        /// After so many entries that came `apart`. The follower is not needed.
+        /// After so many small entries that came `apart`. The follower is not needed.
         async fn after(entries: u32, apart: Duration) -> Self {
+            Self::after_entries_of(1, entries, apart).await
+        }
+
+        async fn after_entries_of(bytes: u64, entries: u32, apart: Duration) -> Self {
             let log = watch::Sender::new(0);
             let is_needed = watch::Sender::new(false);
             let mut pacing = Pacing::new(log.subscribe(), is_needed.subscribe());
             for index in 1..=entries.into() {
                 tokio::time::advance(apart).await;
                 log.send_replace(index);
-                pacing.sent(index);
+                pacing.sent(index, bytes);
             }
             Self { pacing, log, is_needed }
         }
@@ -112,14 +127,14 @@ mod tests {
                 self.log.send_modify(|last| *last += entries);
             };
             tokio::join!(self.pacing.due(), meanwhile);
-            self.pacing.sent(*self.log.borrow());
+            self.pacing.sent(*self.log.borrow(), 1);
             began.elapsed()
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn nothing_waits_outside_of_a_burst() {
-        for (entries, apart) in [(BURST_ENTRIES - 1, Duration::ZERO), (100, MAX_DELAY * 2)] {
+        for (entries, apart) in [(BURST_ENTRIES - 1, Duration::ZERO), (100, SHORT_DELAY * 2)] {
             let mut leader = Leader::after(entries, apart).await;
             assert!(leader.pacing.due().now_or_never().is_some());
         }
@@ -127,19 +142,26 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_entries_that_no_quorum_needs_wait() {
-        let mut leader = Leader::after(BURST_ENTRIES, MAX_DELAY).await;
-        assert_eq!(leader.wait(2, false).await, MAX_DELAY);
+        let mut leader = Leader::after(BURST_ENTRIES, SHORT_DELAY).await;
+        assert_eq!(leader.wait(2, false).await, SHORT_DELAY);
         assert_eq!(leader.wait(1, true).await, Duration::ZERO);
-        assert_eq!(leader.wait(2, false).await, MAX_DELAY);
+        assert_eq!(leader.wait(2, false).await, SHORT_DELAY);
         leader.log.send_modify(|last| *last += 1_000);
         assert!(leader.pacing.due().now_or_never().is_some(), "it is catching up");
     }
 
     #[tokio::test(start_paused = true)]
+    async fn large_entries_may_come_further_apart() {
+        let mut leader = Leader::after_entries_of(2 * LARGE_BYTES, BURST_ENTRIES, LONG_DELAY).await;
+        assert_eq!(leader.wait(2, false).await, LONG_DELAY);
+        assert_eq!(leader.wait(2, false).await, SHORT_DELAY, "small ones have followed");
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_wait_that_saves_nothing_ends_the_burst() {
         for (entries, is_needed) in [(0, true), (1, false)] {
-            let mut leader = Leader::after(BURST_ENTRIES, MAX_DELAY).await;
-            assert_eq!(leader.wait(entries, is_needed).await, MAX_DELAY);
+            let mut leader = Leader::after(BURST_ENTRIES, SHORT_DELAY).await;
+            assert_eq!(leader.wait(entries, is_needed).await, SHORT_DELAY);
             assert_eq!(leader.wait(entries, is_needed).await, Duration::ZERO);
         }
     }

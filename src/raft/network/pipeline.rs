@@ -100,7 +100,7 @@ impl Outgoing {
         if let Some(pacing) = &mut self.pacing
             && let Some(last) = sent.last.filter(|_| sent.bytes > 0)
         {
-            pacing.sent(last.index);
+            pacing.sent(last.index, sent.bytes);
         }
         self.in_flight.lock().push_back(Unanswered { sent, _permits: permits });
         Some(request)

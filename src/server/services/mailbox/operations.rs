@@ -186,7 +186,14 @@ pub(super) async fn subscribe(node: &Node, caller: Caller, subscription: &Subscr
     subscriptions::check(subscription)?;
     require_queues(node, caller.deadline).await?;
     node.require(features::MAIL, caller.deadline).await?;
-    Ok(change_guarded(node, caller, |view| Ok((subscriptions::subscribe(view, subscription)?, ()))).await?.revision)
+    let decide = |view: &View| {
+        let (_, accounts) = node.accounts(&[subscriptions::SCOPE]);
+        let account = accounts.into_iter().flatten().next().unwrap_or_default();
+        // The account may be newer than the view, and each revision may have added a subscription.
+        let total = account.count.saturating_sub(account.last_revision.saturating_sub(view.revision()));
+        Ok((subscriptions::subscribe(view, subscription, total)?, ()))
+    };
+    Ok(change_guarded(node, caller, decide).await?.revision)
 }
 
 /// Gives messages back. Returns the revision. Errors: `InvalidArgument`; `NotFound` if a claim is lost; those of a write.

@@ -1,5 +1,6 @@
 //! Topics: matching, fan-out, subscribers that are full, and publications in transactions.
 
+use futures_util::future::join_all;
 use meshstore::{
     Client, Error,
     client::{
@@ -7,6 +8,7 @@ use meshstore::{
         mailbox::{Mail, MailTransaction, MailboxSettings, Subscription, WhenFull},
     },
 };
+use meshstore_api::limits::SUBSCRIPTIONS;
 
 use super::mailbox::{LONG, contents, counts, new_mailbox, take_all};
 use crate::contract::cases::{cases, invalid_field, unique};
@@ -103,10 +105,19 @@ async fn a_subscription_can_end_with_a_lease(client: &Client) {
     assert_eq!(invalid_field(mailbox.subscribe("a.>.b").await), "subject");
 }
 
+async fn concurrent_subscriptions_stop_at_the_limit(client: &Client) {
+    let root = unique_token();
+    let mailbox = new_mailbox(client);
+    let results = join_all((0..SUBSCRIPTIONS + 50).map(|number| mailbox.subscribe(format!("{root}.{number}")))).await;
+    assert_eq!(results.iter().filter(|result| matches!(result, Err(Error::Refused(_)))).count(), 50);
+    assert_eq!(mailbox.all_subscriptions().await.unwrap().len(), SUBSCRIPTIONS);
+}
+
 cases! {
     real_time:
     each_subscriber_gets_what_matches_once_and_in_order,
     a_full_subscriber_holds_up_nobody,
     a_publication_is_part_of_its_transaction,
     a_subscription_can_end_with_a_lease,
+    concurrent_subscriptions_stop_at_the_limit,
 }

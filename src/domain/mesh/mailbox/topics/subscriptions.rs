@@ -16,7 +16,7 @@ use meshstore_api::{
         kind,
         mail::Subscription,
         mesh::{Page, PageRequest},
-        transaction::{Compare, Operation, Put},
+        transaction::{Compare, Operation, Put, Relation, ScopeField},
     },
 };
 use meshstore_core::View;
@@ -34,7 +34,8 @@ use crate::{
     topology::mail_moves::{self, MailMove, PendingMove},
 };
 
-const SCOPE: ScopeId = ScopeId::new(keyspace::SUBSCRIPTIONS, keyspace::NO_SCOPE);
+/// The scope of all subscriptions.
+pub const SCOPE: ScopeId = ScopeId::new(keyspace::SUBSCRIPTIONS, keyspace::NO_SCOPE);
 /// Ends the pattern in a key. No pattern contains it.
 const END_OF_PATTERN: char = '\0';
 
@@ -111,25 +112,30 @@ pub fn check(subscription: &Subscription) -> Result<()> {
     subject::check_pattern("subject", &subscription.subject)
 }
 
-/// Creates or replaces a subscription. Errors: `InvalidArgument`; `NotFound` for the lease; `Refused` if there are too many.
-pub fn subscribe(view: &View, subscription: &Subscription) -> Result<Write> {
+/// Creates or replaces a subscription. `total`: a lower bound of the number of all subscriptions in the view.
+///
+/// Errors: `InvalidArgument`; `NotFound` for the lease; `Refused` if there are too many.
+pub fn subscribe(view: &View, subscription: &Subscription, total: u64) -> Result<Write> {
     check(subscription)?;
     let Subscription { mailbox, subject, lease, .. } = subscription;
     let own_key = key(mailbox, subject);
-    let check_limit = |owner: String, existing: Vec<Key>| {
-        if existing.iter().filter(|key| **key != own_key).count() < limits::SUBSCRIPTIONS {
-            return Ok(());
-        }
+    // Many engines subscribe at once. So a call races only if the total has grown by enough to reach its limit. Subscriptions
+    // that end elsewhere at the same moment can let as many calls exceed it.
+    let guard_limit = |owner: String, existing: Vec<Key>| {
         let max = limits::SUBSCRIPTIONS;
-        Err(Error::Refused(format!("{owner} has {max} subscriptions, which is the limit; end one, or use wildcards")))
+        let others = existing.iter().filter(|key| **key != own_key).count();
+        let headroom = max.checked_sub(others + 1).ok_or_else(|| {
+            Error::Refused(format!("{owner} has {max} subscriptions, which is the limit; end one, or use wildcards"))
+        })?;
+        let to = total + headroom as u64;
+        Result::<_>::Ok(Compare::Scope { scope: SCOPE, field: ScopeField::Count, relation: Relation::LessOrEqual, to })
     };
-    check_limit(format!("the mailbox {mailbox}"), keys_of(view, mailbox)?)?;
-    // Many engines subscribe at once. Guarding the counts would make them race, so concurrent calls may exceed the limit.
     let mut write = Write::always(vec![put(subscription, 0)]);
+    write.guards.push(guard_limit(format!("the mailbox {mailbox}"), keys_of(view, mailbox)?)?);
     if *lease != 0 {
         lease::check_exists(view, *lease)?;
         let of_lease = view.referrers_in(&lease::reference(*lease).key, SCOPE, None, limits::SUBSCRIPTIONS + 1)?;
-        check_limit(format!("lease {lease}"), of_lease)?;
+        write.guards.push(guard_limit(format!("lease {lease}"), of_lease)?);
         write.guards.push(lease::exists_guard(*lease));
     }
     Ok(write)
@@ -297,7 +303,7 @@ mod tests {
             let mut expected = std::collections::BTreeSet::new();
             for (mailbox, pattern) in patterns {
                 let subscription = Subscription::new(mailbox.to_string(), pattern.join("."));
-                let Ok(write) = subscribe(&pairs.view(1), &subscription) else { continue };
+                let Ok(write) = subscribe(&pairs.view(1), &subscription, 0) else { continue };
                 pairs.put(write);
                 expected.extend(matches(&pattern, &subject).then_some(subscription.mailbox));
             }

@@ -30,6 +30,7 @@ use meshstore_domain::{
         large::{
             Assembled, Assembly, Reclaim, UploadId, {self},
         },
+        mailbox::send::Outbox,
         message,
         retention::{
             Trim, {self},
@@ -512,4 +513,23 @@ fn no_more_go_than_were_too_many() {
         }
     }
     panic!("eleven were too many");
+}
+
+#[test]
+fn mail_that_stays_gets_its_list_entries_in_the_second_pass() {
+    let mut store = Store::default();
+    fill(&mut store, "t", [2]);
+    let mail = [3, 1].map(|timestamp| message(&timestamp.to_string(), "t", timestamp).into());
+    let mut outbox = Outbox::of_send(mail.into(), 1, 1).unwrap();
+    outbox.set_mail_level();
+    let (sending, _) = outbox.write(&view(&store)).unwrap();
+    write(&mut store, sending).unwrap();
+
+    let mut listing = message::CompleteIndexes::default();
+    for unlisted_and_listed in [[2, 1], [0, 3]] {
+        sweep(&mut store, &mut listing);
+        let entries = |index| store.account(ScopeId::new(keyspace::ENTRIES, index)).count;
+        assert_eq!([keyspace::INDEX_MESSAGE_UNLISTED, keyspace::INDEX_MESSAGE_TO].map(entries), unlisted_and_listed);
+        assert_eq!(timestamps(&store, "t"), [1, 2, 3]);
+    }
 }

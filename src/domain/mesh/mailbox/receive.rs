@@ -70,6 +70,8 @@ pub struct Claimed {
     pub keys: Vec<Key>,
     /// What the caller gets, in the order of arrival.
     pub mail: Vec<ClaimedMail>,
+    /// Whether it may have left messages that another call can claim now.
+    pub leaves_more: bool,
 }
 
 /// What a look at all claims of a mailbox has found.
@@ -223,7 +225,7 @@ pub fn requeue(
 pub fn claim(view: &View, request: &Receive, now_ms: u64, token: u64, reserved: &HashSet<Key>) -> Result<Selection> {
     let now = Now { log_time_ms: now_ms, wall_ms: 0 };
     let claiming = Claiming { request, now, token, reserved, acknowledged: &HashSet::new(), delayed_first: true };
-    let Claimed { write, keys, mail } = claiming.decide(view)?;
+    let Claimed { write, keys, mail, .. } = claiming.decide(view)?;
     Ok(Selection { write, keys, claimed: mail.into_iter().map(|mail| mail.claimed).collect() })
 }
 
@@ -300,6 +302,7 @@ impl Claiming<'_> {
                 break;
             }
         }
+        claimed.leaves_more = candidates.len() >= wanted || claimed.keys.len() < candidates.len();
         expiry::discard(view, &mut claimed.write, &expired)?;
         deliveries.sort_by_key(|(position, _)| *position);
         claimed.mail = deliveries.into_iter().map(|(_, mail)| mail).collect();

@@ -207,7 +207,9 @@ pub(in crate::mesh) fn range(filter: &MessageFilter) -> Range {
 }
 
 pub(in crate::mesh) fn names_key(names: &[&str]) -> Vec<u8> {
-    let mut key = Vec::new();
+    /// Room for the end markers, and for the numbers that callers append.
+    const SPARE_BYTES: usize = 16;
+    let mut key = Vec::with_capacity(names.iter().map(|name| name.len()).sum::<usize>() + SPARE_BYTES);
     for name in names {
         escape(&mut key, name.as_bytes());
     }

@@ -1,7 +1,7 @@
 //! Receiving: a long poll on the leader.
 //!
 //! A call looks at the local state, and proposes what it finds. If there is nothing, it waits until a message arrives, or a claim or
-//! delay runs out. A new message wakes one call; whoever takes something, or leaves, wakes the next. Before a call reports that
+//! delay runs out. A new message wakes one call; a call that leaves messages behind, or ends, wakes the next. Before a call reports that
 //! there is nothing, it looks at the newest state.
 //!
 //! Calls reserve what they are about to propose, so many of them can be in the log at once without racing. A call that ends while
@@ -247,7 +247,7 @@ impl<'a> Consumer<'a> {
             acknowledged: &acknowledged.keys,
             delayed_first: consumers.is_turn_of_delayed(),
         };
-        let Claimed { write, keys, mail } = claiming.decide(view)?;
+        let Claimed { write, keys, mail, leaves_more } = claiming.decide(view)?;
         if keys.is_empty() {
             return Ok((Write::default(), Step::Wait));
         }
@@ -260,7 +260,9 @@ impl<'a> Consumer<'a> {
         let in_flight =
             ClaimInFlight { queue: Arc::clone(self.queue), request_id: *request_id, term: node.applied_term() };
         *lock(&self.claim_in_flight) = Some(in_flight);
-        self.queue.wake_one();
+        if leaves_more {
+            self.queue.wake_one();
+        }
         Ok((write, Step::Deliver { mail, _reservation: Some(self.reserve(&mut consumers, keys, Some(request))) }))
     }
 

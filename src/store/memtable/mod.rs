@@ -40,7 +40,7 @@ use self::{
     dead_ranges::DeadRanges,
     order::KeyOrder,
     scan::{Direction, KeyRange},
-    slots::{KeyHash, SlotId, Slots},
+    slots::{SlotHash, SlotId, Slots},
     spill::Spill,
     versions::{UndoLog, VERSION_OVERHEAD, Version, Versions},
 };
@@ -60,7 +60,7 @@ struct Contents {
 
 impl Contents {
     fn find(&self, key: &[u8]) -> Option<SlotId> {
-        match KeyHash::of(key) {
+        match SlotHash::of(key) {
             Some(hash) => self.slots.find(hash, key),
             None => self.order.get(&self.slots, key),
         }
@@ -108,7 +108,7 @@ impl Memtable {
 
     /// Adds a version: a value, or `None` for a deletion (a tombstone). Only one thread may write.
     pub fn insert(&self, revision: u64, key: Bytes, value: Option<Bytes>) {
-        let hash = KeyHash::of(&key);
+        let hash = SlotHash::of(&key);
         let is_live = value.is_some();
         let version = Version { revision, value };
         let bytes = version.bytes();
@@ -124,7 +124,7 @@ impl Memtable {
                 self.bytes.fetch_add(key.len() + bytes + SLOT_OVERHEAD, Ordering::Relaxed);
             }
         }
-        // Readers take the lock of the dead ranges first.
+        // Unlocked before the dead ranges are locked, since `add_dead_range` takes the two locks in the opposite order.
         drop(contents);
         self.note_revision(revision);
         if is_live {

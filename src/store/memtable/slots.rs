@@ -21,9 +21,9 @@ pub(super) struct SlotId(u32);
 
 /// The hash of a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct KeyHash(u32);
+pub(super) struct SlotHash(u32);
 
-impl KeyHash {
+impl SlotHash {
     /// `None` for a key that the hash index leaves out: an entry of a secondary index, which is only ever read by range.
     pub(super) fn of(key: &[u8]) -> Option<Self> {
         (key.first() != Some(&keyspace::ENTRIES)).then(|| Self(xxh3_64(key) as u32))
@@ -60,7 +60,7 @@ struct Slot {
 
 /// Has the hash, so that a table can grow without reading its keys.
 struct HashedSlot {
-    hash: KeyHash,
+    hash: SlotHash,
     id: SlotId,
 }
 
@@ -76,13 +76,13 @@ impl Slots {
         self.count as usize
     }
 
-    pub(super) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<SlotId> {
+    pub(super) fn find(&self, hash: SlotHash, key: &[u8]) -> Option<SlotId> {
         let has_key = |found: &HashedSlot| found.hash == hash && self.key(found.id) == key;
         self.shards[hash.shard()].find(hash.within_shard(), has_key).map(|found| found.id)
     }
 
     /// Adds a key that has no slot yet.
-    pub(super) fn add(&mut self, hash: Option<KeyHash>, key: &[u8], versions: Versions) -> SlotId {
+    pub(super) fn add(&mut self, hash: Option<SlotHash>, key: &[u8], versions: Versions) -> SlotId {
         let id = SlotId(self.count);
         self.count = self.count.strict_add(1);
         if id.offset() == 0 {

@@ -119,8 +119,8 @@ pub fn subscribe(view: &View, subscription: &Subscription, total: u64) -> Result
     check(subscription)?;
     let Subscription { mailbox, subject, lease, .. } = subscription;
     let own_key = key(mailbox, subject);
-    // Many engines subscribe at once. So a call races only if the total has grown by enough to reach its limit. Subscriptions
-    // that end elsewhere at the same moment can let as many calls exceed it.
+    // Many engines subscribe at once, so the guard tolerates as many new subscriptions, anywhere, as the owner has room for. It
+    // compares the total count: each subscription that ends elsewhere in the meantime lets one more call exceed the limit.
     let guard_limit = |owner: String, existing: Vec<Key>| {
         let max = limits::SUBSCRIPTIONS;
         let others = existing.iter().filter(|key| **key != own_key).count();

@@ -80,8 +80,9 @@ use self::{
     monitor::elections::Elections,
     read::read_index::ReadIndex,
     write::{
-        log_clock::LogClock,
+        log_clock::{Hold, LogClock},
         proposer::{Proposer, Receipt},
+        urgency,
     },
 };
 
@@ -159,7 +160,7 @@ impl Shared {
     }
 
     async fn propose(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
-        self.propose_for_receipt(&proposal, None, None, deadline).await.map(|receipt| receipt.outcome)
+        self.propose_for_receipt(&proposal, None, None, None, deadline).await.map(|receipt| receipt.outcome)
     }
 
     async fn propose_for_receipt(
@@ -167,15 +168,16 @@ impl Shared {
         proposal: &Proposal,
         result: Option<&CallResult>,
         term: Option<u64>,
+        hold: Option<&Arc<Hold>>,
         deadline: Instant,
     ) -> Result<Receipt> {
         self.check_disk_space(proposal)?;
-        self.propose_unchecked(proposal, result, term, deadline).await
+        self.propose_unchecked(proposal, result, term, hold, deadline).await
     }
 
     /// Proposes even if the disks are short of space.
     async fn propose_without_space_check(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
-        self.propose_unchecked(&proposal, None, None, deadline).await.map(|receipt| receipt.outcome)
+        self.propose_unchecked(&proposal, None, None, None, deadline).await.map(|receipt| receipt.outcome)
     }
 
     async fn propose_unchecked(
@@ -183,13 +185,13 @@ impl Shared {
         proposal: &Proposal,
         result: Option<&CallResult>,
         term: Option<u64>,
+        hold: Option<&Arc<Hold>>,
         deadline: Instant,
     ) -> Result<Receipt> {
         self.check_state()?;
-        let budget = deadline.saturating_duration_since(Instant::now());
         let proposer = self.proposer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         let span = monitor::spans::start("propose");
-        let answer = proposer.ok_or_else(stopping)?.propose(proposal, result, term, deadline, budget).await;
+        let answer = proposer.ok_or_else(stopping)?.propose(proposal, result, term, hold, deadline).await;
         if let Some(span) = span {
             self.trace_proposal(&span, &answer);
         }
@@ -319,16 +321,30 @@ impl Node {
         let call = attempt.map(|attempt| self.session_call(attempt));
         let action = Action::Transact(transaction);
         let mut proposal = Proposal { principal, call, guards, action };
+        let hold = self.hold_for_renewal(&proposal)?;
         loop {
             let checked_revision =
                 permit.as_ref().map_or_else(|| Ok(shared.security_revision()), |permit| permit.check())?;
             proposal.guards.security_revision = checked_revision;
-            let receipt = shared.propose_for_receipt(&proposal, result, term, deadline).await?;
+            let receipt = shared.propose_for_receipt(&proposal, result, term, hold.as_ref(), deadline).await?;
             // Nothing was applied, perhaps because the permissions have changed. Then they are checked again.
             if receipt.outcome != Outcome::Raced || shared.security_revision() == checked_revision {
                 return Ok(receipt);
             }
         }
+    }
+
+    /// If a proposal renews leases, keeps them from expiring.
+    fn hold_for_renewal(&self, proposal: &Proposal) -> Result<Option<Arc<Hold>>> {
+        if !urgency::only_renews(proposal) {
+            return Ok(None);
+        }
+        let view = self.local_view()?;
+        let mut expiries_ms = Vec::new();
+        for key in urgency::stored_keys(proposal) {
+            expiries_ms.extend(view.record(key)?.and_then(|lease| lease.expires_at_ms));
+        }
+        Ok(Hold::before(&self.shared.log_clock, &self.shared.environment.clock, &expiries_ms).map(Arc::new))
     }
 
     /// The session call of a proposal. It includes the checksum of the request only if every member can read that.

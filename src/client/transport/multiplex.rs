@@ -23,6 +23,7 @@ use std::{
 use bytes::Bytes;
 use meshstore_api::{
     limits,
+    model::presence::is_urgent_call,
     proto::v1::{
         CallHeader, CallStatus, MultiplexRequest, MultiplexResponse, MultiplexedAnswer, MultiplexedCall,
         calls_client::CallsClient,
@@ -169,6 +170,10 @@ impl Connection {
             return None;
         }
         if let Some(OpenStream(calls)) = &slot.open {
+            // The node reads no further calls from a full stream.
+            if is_urgent_call(method) && lock(&calls.0).waiting.len() >= limits::MULTIPLEXED_CALLS / 2 {
+                return None;
+            }
             match Calls::add(calls, call) {
                 Ok(waiting) => return Some(waiting),
                 Err(unsent_call) => call = unsent_call,

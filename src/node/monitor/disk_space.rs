@@ -24,11 +24,7 @@ use std::{
 
 use meshstore_api::{
     error::{Error, Fault, Result},
-    model::{
-        keyspace,
-        proposal::{Action, Proposal},
-        transaction::{Compare, NumberField, Operation, Relation},
-    },
+    model::proposal::{Action, Proposal},
 };
 use meshstore_platform::{Disk, Step, Worker, disk::reserve::Reserve};
 use meshstore_raft::{
@@ -37,7 +33,7 @@ use meshstore_raft::{
     types::NodeId,
 };
 
-use crate::{Node, Shared};
+use crate::{Node, Shared, write::urgency::is_urgent};
 
 /// How often free space is measured. File systems send no notice when they fill up.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
@@ -298,7 +294,7 @@ impl Shared {
     pub(crate) fn check_disk_space(&self, proposal: &Proposal) -> Result<()> {
         let full = self.network.space().level() == Level::Full;
         let needs_space = match &proposal.action {
-            Action::Transact(transaction) => full || (transaction.grows() && !only_renews(proposal)),
+            Action::Transact(transaction) => full || (transaction.grows() && !is_urgent(proposal)),
             Action::OpenSession { .. } => full,
             // The other actions are small, and free space by ending sessions or expiring records.
             _ => false,
@@ -316,22 +312,6 @@ impl Shared {
     }
 }
 
-/// Whether a proposal only keeps leases alive: it writes existing leases, each guarded by its create revision. If these were
-/// refused for lack of space, all leases would expire, and what is attached to them would be deleted.
-fn only_renews(proposal: &Proposal) -> bool {
-    let Action::Transact(transaction) = &proposal.action else { return false };
-    let guards = &proposal.guards.compares;
-    let renews = |(operation, guard): (&Operation, &Compare)| match (operation, guard) {
-        (
-            Operation::Put { key, .. },
-            Compare::Number { key: guarded_key, field: NumberField::CreateRevision, relation: Relation::Equal, to },
-        ) => key == guarded_key && *to > 0 && key.scope().keyspace == keyspace::LEASES,
-        _ => false,
-    };
-    let written = &transaction.then;
-    transaction.otherwise.is_empty() && written.len() <= guards.len() && written.iter().zip(guards).all(renews)
-}
-
 #[cfg(test)]
 mod tests {
     use meshstore_platform::disk::RealDisk;
@@ -340,33 +320,6 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
-
-    #[test]
-    fn leases_are_kept_alive_also_while_there_is_no_room() {
-        use meshstore_api::model::{
-            ScopeId,
-            proposal::Guards,
-            transaction::{Put, Transaction},
-        };
-        let key = |keyspace| ScopeId::new(keyspace, 0).key(b"12345678");
-        let put = |keyspace| Operation::Put { key: key(keyspace), put: Put::value("v") };
-        let there = |keyspace, to| {
-            let field = NumberField::CreateRevision;
-            let relation = Relation::Equal;
-            Compare::Number { key: key(keyspace), field, relation, to }
-        };
-        let renews = |then, compares| {
-            let action = Action::Transact(Transaction::blind(then));
-            let guards = Guards { compares, ..Guards::default() };
-            only_renews(&Proposal { principal: String::new(), call: None, guards, action })
-        };
-        let lease = keyspace::LEASES;
-        assert!(renews(vec![put(lease)], vec![there(lease, 3), there(keyspace::LOCKS, 9)]));
-        assert!(!renews(vec![put(lease)], vec![there(lease, 0)]), "a new one");
-        assert!(!renews(vec![put(lease)], vec![]));
-        assert!(!renews(vec![put(keyspace::STATE)], vec![there(keyspace::STATE, 3)]));
-        assert!(!renews(vec![put(lease), put(keyspace::STATE)], vec![there(lease, 3), there(keyspace::STATE, 3)]));
-    }
 
     fn layout() -> DiskLayout {
         let storage = "storage".into();

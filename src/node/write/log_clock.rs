@@ -6,9 +6,17 @@
 //!
 //! Between two responses from a quorum at most the longest election timeout counts. If more time has passed, the nodes were cut
 //! off from each other, or this process did not run. Log time may run slow, which only delays expiry, but never fast.
+//!
+//! The clock also stops just before the expiry of a lease whose renewal is on its way through the log ([`Hold`]). So however slow
+//! the log is, it ends no lease whose renewal has arrived. That time is lost: catching up would shorten the leases granted meanwhile.
 
-use std::{sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
+use meshstore_platform::Clock;
 use meshstore_raft::state_machine::Progress;
 
 /// The log clock of this node, while it leads.
@@ -18,12 +26,47 @@ pub(crate) struct LogClock {
     max_step: Duration,
 }
 
-#[derive(Clone, Copy)]
 struct Reading {
     term: u64,
     /// Log time when a quorum last responded.
     log_time: Duration,
     acked_at: Duration,
+    /// For how long holds have stopped the clock, in milliseconds.
+    held_ms: u64,
+    /// The times that the clock must not pass, with the number of holds for each.
+    limits_ms: BTreeMap<u64, usize>,
+}
+
+impl Reading {
+    fn advance(&mut self, now: Duration, max_step: Duration) -> u64 {
+        let time = self.log_time + now.saturating_sub(self.acked_at).min(max_step);
+        let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX).saturating_sub(self.held_ms);
+        let limited_ms = self.limits_ms.keys().next().map_or(time_ms, |limit_ms| time_ms.min(*limit_ms));
+        self.held_ms += time_ms - limited_ms;
+        limited_ms
+    }
+}
+
+/// Keeps log time from passing a limit, until it is dropped.
+pub(crate) struct Hold {
+    log_clock: Arc<LogClock>,
+    clock: Arc<dyn Clock>,
+    term: u64,
+    limit_ms: u64,
+}
+
+impl Hold {
+    /// Holds the clock before the first of these expiries that is still to come; `None` if there is none, or the clock does not run.
+    pub(crate) fn before(log_clock: &Arc<LogClock>, clock: &Arc<dyn Clock>, expiries_ms: &[u64]) -> Option<Self> {
+        let (term, limit_ms) = log_clock.add_limit(expiries_ms, clock.monotonic())?;
+        Some(Self { log_clock: Arc::clone(log_clock), clock: Arc::clone(clock), term, limit_ms })
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.log_clock.remove_limit(self.term, self.limit_ms, self.clock.monotonic());
+    }
 }
 
 impl LogClock {
@@ -44,8 +87,14 @@ impl LogClock {
     /// Starts the clock, if this leader has applied its first own entry. `now` is monotonic.
     pub(crate) fn start(&self, term: u64, progress: &Progress, now: Duration) {
         let mut reading = self.reading();
-        if progress.position.term == term && reading.is_none_or(|reading| reading.term != term) {
-            *reading = Some(Reading { term, log_time: Duration::from_millis(progress.log_time_ms), acked_at: now });
+        if progress.position.term == term && reading.as_ref().is_none_or(|reading| reading.term != term) {
+            *reading = Some(Reading {
+                term,
+                log_time: Duration::from_millis(progress.log_time_ms),
+                acked_at: now,
+                held_ms: 0,
+                limits_ms: BTreeMap::new(),
+            });
         }
     }
 
@@ -61,9 +110,28 @@ impl LogClock {
 
     /// Log time for an entry of `term`; 0 (which lets no time pass) before the clock runs.
     pub(crate) fn now_ms(&self, term: u64, now: Duration) -> u64 {
-        let Some(reading) = self.reading().filter(|reading| reading.term == term) else { return 0 };
-        let time = reading.log_time + now.saturating_sub(reading.acked_at).min(self.max_step);
-        u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+        let mut reading = self.reading();
+        reading.as_mut().filter(|reading| reading.term == term).map_or(0, |reading| reading.advance(now, self.max_step))
+    }
+
+    /// Returns the term and the limit.
+    fn add_limit(&self, expiries_ms: &[u64], now: Duration) -> Option<(u64, u64)> {
+        let mut reading = self.reading();
+        let reading = reading.as_mut()?;
+        let now_ms = reading.advance(now, self.max_step);
+        let limit_ms = expiries_ms.iter().filter(|expiry_ms| **expiry_ms > now_ms).min()? - 1;
+        *reading.limits_ms.entry(limit_ms).or_default() += 1;
+        Some((reading.term, limit_ms))
+    }
+
+    fn remove_limit(&self, term: u64, limit_ms: u64, now: Duration) {
+        let mut reading = self.reading();
+        let Some(reading) = reading.as_mut().filter(|reading| reading.term == term) else { return };
+        reading.advance(now, self.max_step);
+        match reading.limits_ms.get_mut(&limit_ms) {
+            Some(holds) if *holds > 1 => *holds -= 1,
+            _ => drop(reading.limits_ms.remove(&limit_ms)),
+        }
     }
 }
 
@@ -92,6 +160,21 @@ mod tests {
         assert_eq!(clock.now_ms(3, ms(20_400)), 0, "another term, another clock");
         clock.record_quorum_ack(3, ms(20_400));
         assert_eq!(clock.now_ms(2, ms(20_400)), 900, "heard by another leader");
+    }
+
+    #[test]
+    fn time_stops_before_a_held_expiry_and_does_not_catch_up() {
+        let clock = LogClock::new(ms(60_000));
+        clock.start(1, &progress(1, 0), ms(0));
+        assert_eq!(clock.add_limit(&[100], ms(100)), None, "it has expired");
+        for _ in 0..2 {
+            assert_eq!(clock.add_limit(&[50, 9_000, 1_000], ms(100)), Some((1, 999)));
+        }
+        assert_eq!([500, 5_000].map(|now| clock.now_ms(1, ms(now))), [500, 999]);
+        clock.remove_limit(1, 999, ms(6_000));
+        assert_eq!(clock.now_ms(1, ms(7_000)), 999);
+        clock.remove_limit(1, 999, ms(8_000));
+        assert_eq!(clock.now_ms(1, ms(8_100)), 1_099);
     }
 
     #[test]

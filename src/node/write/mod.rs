@@ -10,3 +10,4 @@ pub(crate) mod proposer;
 pub(crate) mod request;
 pub(crate) mod results;
 pub(crate) mod sessions;
+pub(crate) mod urgency;

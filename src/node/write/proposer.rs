@@ -5,11 +5,11 @@
 //! callers an entry [waits a moment](super::batching) for more.
 //!
 //! Backpressure: the queue is bounded in proposals and bytes, and refuses more with `ResourceExhausted`.
+//! [Urgent](super::urgency) proposals have a queue of their own, and a share of every entry.
 
 use std::{
     iter,
     sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
@@ -35,22 +35,35 @@ use tokio::{
 
 use super::{
     batching::{BatchTarget, Batching},
-    log_clock::LogClock,
+    log_clock::{Hold, LogClock},
+    urgency::is_urgent,
 };
 use crate::monitor::metrics::Measures;
 
 /// Maximum entries in flight.
 const MAX_IN_FLIGHT: usize = 4;
+/// Maximum bytes of the urgent proposals that are queued or in flight.
+const URGENT_BYTES: usize = 2 * limits::TRANSACTION_BYTES;
+/// The share of urgent proposals in an entry, in bytes. The last may exceed it.
+const URGENT_ENTRY_BYTES: usize = 128 << 10;
 /// When a caller that found the queue full should retry, in milliseconds.
 const RETRY_AFTER_MS: u64 = 50;
 
 /// A queue of proposals. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Proposer {
+    bulk: Lane,
+    urgent: Lane,
+    appender: Arc<Appender>,
+}
+
+/// The sending end of one queue.
+#[derive(Clone)]
+struct Lane {
     queue: mpsc::Sender<QueuedProposal>,
+    max_bytes: usize,
     /// One permit for each byte that may be queued or in flight.
     byte_budget: Arc<Semaphore>,
-    appender: Arc<Appender>,
 }
 
 /// The outcome of a proposal, and its position in the log.
@@ -84,11 +97,14 @@ impl EncodedProposal {
 struct QueuedProposal {
     encoded: EncodedProposal,
     reply: oneshot::Sender<Result<Receipt>>,
+    /// Set for a renewal, which is then made even if its caller gives up.
+    hold: Option<Arc<Hold>>,
 }
 
-/// The receiving end of the queue.
+/// The receiving end of the queues.
 pub(crate) struct Packer {
-    queue: mpsc::Receiver<QueuedProposal>,
+    bulk: mpsc::Receiver<QueuedProposal>,
+    urgent: mpsc::Receiver<QueuedProposal>,
     /// Was taken from the queue, but did not fit into the previous entry.
     leftover: Option<QueuedProposal>,
     appender: Arc<Appender>,
@@ -112,21 +128,23 @@ impl Proposer {
         log_clock: Arc<LogClock>,
         measures: Arc<Measures>,
     ) -> (Self, Packer) {
-        let (sender, queue) = mpsc::channel(limits::QUEUED_PROPOSALS);
-        let byte_budget = Arc::new(Semaphore::new(limits::QUEUED_BYTES));
+        let (bulk, bulk_queue) = Lane::new(limits::QUEUED_BYTES);
+        let (urgent, urgent_queue) = Lane::new(URGENT_BYTES);
         let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         let appender =
             Arc::new(Appender { consensus, clock, log_clock, measures, in_flight, batching: Batching::default() });
         (
-            Self { queue: sender, byte_budget, appender: Arc::clone(&appender) },
-            Packer { queue, leftover: None, appender },
+            Self { bulk, urgent, appender: Arc::clone(&appender) },
+            Packer { bulk: bulk_queue, urgent: urgent_queue, leftover: None, appender },
         )
     }
 
     /// How many proposals wait to be added to an entry, and the bytes of all that have no outcome yet.
     pub(crate) fn backlog(&self) -> (usize, usize) {
-        let waiting = self.queue.max_capacity().saturating_sub(self.queue.capacity());
-        (waiting, limits::QUEUED_BYTES.saturating_sub(self.byte_budget.available_permits()))
+        let lanes = [&self.bulk, &self.urgent];
+        let waiting = lanes.iter().map(|lane| lane.queue.max_capacity().saturating_sub(lane.queue.capacity()));
+        let bytes = lanes.iter().map(|lane| lane.max_bytes.saturating_sub(lane.byte_budget.available_permits()));
+        (waiting.sum(), bytes.sum())
     }
 
     /// Makes a proposal, only in `term` if one is given, and waits for its outcome.
@@ -135,25 +153,27 @@ impl Proposer {
         proposal: &Proposal,
         result: Option<&CallResult>,
         term: Option<u64>,
+        hold: Option<&Arc<Hold>>,
         deadline: Instant,
-        budget: Duration,
     ) -> Result<Receipt> {
-        let mut encoded = self.encode(proposal, result, term)?;
+        let lane = if is_urgent(proposal) { &self.urgent } else { &self.bulk };
+        let mut encoded = lane.encode(proposal, result, term)?;
+        let budget = deadline.saturating_duration_since(encoded.created_at);
         let _pending = self.appender.batching.begin();
         // A write waits for a silent quorum for at most half of its time, so that its caller gets a refusal and not a timeout.
-        let halfway = encoded.created_at + deadline.saturating_duration_since(encoded.created_at) / 2;
+        let halfway = encoded.created_at + budget / 2;
         let answer = tokio::time::timeout_at(deadline, async move {
             loop {
-                let answer = match self.appender.begin_alone() {
+                let answer = match self.appender.begin_alone().filter(|_| hold.is_none()) {
                     // Boxed, since futures of callers that contain it would nest too deeply for the compiler.
                     Some(_permit) => self.appender.submit_alone(encoded).boxed().await,
-                    None => self.enqueue(encoded).await,
+                    None => lane.enqueue(encoded, hold.cloned()).await,
                 };
                 if !answer.as_ref().is_err_and(is_no_quorum) {
                     return answer;
                 }
                 // Encoded before the wait, so that its bytes count against the limit meanwhile.
-                encoded = self.encode(proposal, result, term)?;
+                encoded = lane.encode(proposal, result, term)?;
                 if !self.appender.consensus.wait_for_quorum(halfway).boxed().await {
                     return answer;
                 }
@@ -172,6 +192,13 @@ impl Proposer {
         }
         answer
     }
+}
+
+impl Lane {
+    fn new(max_bytes: usize) -> (Self, mpsc::Receiver<QueuedProposal>) {
+        let (queue, receiver) = mpsc::channel(limits::QUEUED_PROPOSALS);
+        (Self { queue, max_bytes, byte_budget: Arc::new(Semaphore::new(max_bytes)) }, receiver)
+    }
 
     /// Encodes a proposal, and reserves capacity for its bytes.
     fn encode(&self, proposal: &Proposal, result: Option<&CallResult>, term: Option<u64>) -> Result<EncodedProposal> {
@@ -179,17 +206,16 @@ impl Proposer {
         check_encoded(bytes.len())?;
         let size = u32::try_from(bytes.len() + result.map_or(0, |result| result.found.len())).unwrap_or(u32::MAX);
         let reservation = Arc::clone(&self.byte_budget).try_acquire_many_owned(size);
-        let reservation =
-            reservation.map_err(|_| queue_full(format!("{} MiB of writes", limits::QUEUED_BYTES >> 20)))?;
+        let reservation = reservation.map_err(|_| queue_full(format!("{} MiB of writes", self.max_bytes >> 20)))?;
         let request = proposal.call.and_then(|call| call.request);
         let result = result.cloned();
         Ok(EncodedProposal { bytes, request, result, term, created_at: Instant::now(), _reservation: reservation })
     }
 
     /// Queues a proposal and waits for its outcome.
-    async fn enqueue(&self, encoded: EncodedProposal) -> Result<Receipt> {
+    async fn enqueue(&self, encoded: EncodedProposal, hold: Option<Arc<Hold>>) -> Result<Receipt> {
         let (reply, answer) = oneshot::channel();
-        self.queue.try_send(QueuedProposal { encoded, reply }).map_err(|error| match error {
+        self.queue.try_send(QueuedProposal { encoded, reply, hold }).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => queue_full(format!("{} writes", limits::QUEUED_PROPOSALS)),
             mpsc::error::TrySendError::Closed(_) => {
                 Error::Unavailable { reason: "the node is stopping".into(), leader: None }
@@ -210,7 +236,7 @@ impl Packer {
         loop {
             let first = match self.leftover.take() {
                 Some(leftover) => leftover,
-                None => match self.queue.recv().await {
+                None => match self.next().await {
                     Some(next) => next,
                     None => break,
                 },
@@ -237,6 +263,16 @@ impl Packer {
         self.appender.wait_until_idle().await;
     }
 
+    /// Waits for a proposal; `None` once all senders are gone.
+    async fn next(&mut self) -> Option<QueuedProposal> {
+        tokio::select! {
+            biased;
+            Some(queued) = self.bulk.recv() => Some(queued),
+            Some(queued) = self.urgent.recv() => Some(queued),
+            else => None,
+        }
+    }
+
     /// Adds what has queued or arrives in time, up to the limits of an entry. Callers that have given up are left out: their
     /// proposals are certain not to be applied.
     async fn fill(&mut self, first: QueuedProposal) -> Vec<QueuedProposal> {
@@ -244,11 +280,21 @@ impl Packer {
         let began = first.encoded.created_at;
         let mut bytes = first.encoded.len();
         let mut batch = vec![first];
+        // These are added even to a full entry, since large proposals could otherwise keep them out of every one.
+        let mut urgent_bytes = 0;
+        while batch.len() < limits::ENTRY_PROPOSALS / 2
+            && urgent_bytes < URGENT_ENTRY_BYTES
+            && let Ok(urgent) = self.urgent.try_recv()
+        {
+            urgent_bytes += urgent.encoded.len();
+            batch.push(urgent);
+        }
+        bytes += urgent_bytes;
         while batch.len() < limits::ENTRY_PROPOSALS && bytes < limits::ENTRY_BYTES {
-            let next = match (self.queue.try_recv(), target) {
+            let next = match (self.bulk.try_recv().or_else(|_| self.urgent.try_recv()), target) {
                 (Ok(queued), _) => Some(queued),
                 (Err(_), Some(BatchTarget { proposals, max_wait })) if batch.len() < proposals => {
-                    tokio::time::timeout_at(began + max_wait, self.queue.recv()).await.ok().flatten()
+                    tokio::time::timeout_at(began + max_wait, self.next()).await.ok().flatten()
                 }
                 (Err(_), _) => None,
             };
@@ -263,7 +309,7 @@ impl Packer {
         if let Some(target) = target {
             self.appender.batching.packed(target, batch.len());
         }
-        batch.retain(|pending| !pending.reply.is_closed());
+        batch.retain(|pending| pending.hold.is_some() || !pending.reply.is_closed());
         batch
     }
 }

@@ -13,6 +13,7 @@ use meshstore_api::{
         Principal,
         document::Permission,
         policy::{Resource, Rule, Surface},
+        presence::is_urgent_call,
     },
     proto::lease::FENCE,
 };
@@ -46,7 +47,7 @@ impl Authorise {
 pub(crate) struct AccessCheck {
     pub(crate) access: Access,
     pub(crate) authority: Arc<Authority>,
-    /// Whether the call is *upkeep*: a write on a lease or a session, which has a rate limit of its own.
+    /// Whether the call is *upkeep*: a write on a lease, a session or a presence, which has a rate limit of its own.
     pub(crate) is_upkeep: bool,
 }
 
@@ -94,7 +95,7 @@ fn is_upkeep(access: Access, path: &str) -> bool {
     match access {
         Access::Of(permission, Surface::Leases) => permission > Permission::Read,
         Access::Known => path.starts_with("/meshstore.v1.Session/"),
-        _ => false,
+        _ => is_urgent_call(path),
     }
 }
 

@@ -121,7 +121,7 @@ impl Call {
                 if is_upkeep && principal.is_known() {
                     authority.count_upkeep(&grantee)?;
                 }
-                let is_rate_limited = !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
+                let is_rate_limited = !is_upkeep && !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
                 match authority.may_restrict(&grantee, &needed)? {
                     true => Some(authority.authorise_grantee(grantee, needed, is_rate_limited, deadline).await?),
                     false => None,

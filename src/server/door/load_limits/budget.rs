@@ -41,6 +41,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Owner {
     Principal(Principal),
+    /// The renewals, joins and link reports of a principal, which its other calls must not crowd out.
+    Urgent(Principal),
     /// A caller without credentials, by the number of its connection.
     Stranger(u64),
 }
@@ -48,7 +50,7 @@ pub(super) enum Owner {
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Principal(principal) => principal.fmt(f),
+            Self::Principal(principal) | Self::Urgent(principal) => principal.fmt(f),
             Self::Stranger(_) => f.write_str("a connection without credentials"),
         }
     }
@@ -200,6 +202,7 @@ impl Budget {
         }
         // After this call, `factor` times what the principal holds must still be free.
         let factor = match bytes {
+            _ if matches!(owner, Owner::Urgent(_)) => 4,
             _ if bytes <= SMALL_BYTES => 1,
             _ if bytes <= MEDIUM_BYTES => 2,
             _ => 3,
@@ -213,20 +216,20 @@ impl Budget {
         !account.is_overdrawn
             && total + bytes <= self.max_bytes(owner)
             && total + bytes + account.reserved <= self.bytes
-            && matches!(owner, Owner::Principal(_))
+            && !matches!(owner, Owner::Stranger(_))
     }
 
     /// The most that one call can ever hold.
     fn max_bytes(&self, owner: &Owner) -> usize {
         match owner {
-            Owner::Principal(_) => self.bytes - self.bytes / 8,
+            Owner::Principal(_) | Owner::Urgent(_) => self.bytes - self.bytes / 8,
             Owner::Stranger(_) => limits::STRANGER_BYTES,
         }
     }
 
     fn exhausted(&self, owner: &Owner) -> Error {
         let reason = match owner {
-            Owner::Principal(_) => format!(
+            Owner::Principal(_) | Owner::Urgent(_) => format!(
                 "the calls of {owner} hold its share of the {} MiB that this node has for all callers ([limits] memory_mib)",
                 self.bytes >> 20
             ),
@@ -237,7 +240,7 @@ impl Budget {
 
     fn too_large(&self, owner: &Owner, bytes: usize) -> Error {
         Error::Refused(match owner {
-            Owner::Principal(_) => format!(
+            Owner::Principal(_) | Owner::Urgent(_) => format!(
                 "the call needs {} MiB of this node's memory, and one call may have {} MiB: send less at once, or raise \
                  [limits] memory_mib",
                 bytes.div_ceil(1 << 20),

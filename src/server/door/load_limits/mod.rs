@@ -29,7 +29,10 @@ use futures_util::{
     future::{BoxFuture, pending, ready},
 };
 use http::{Extensions, Request, Response};
-use meshstore_api::{Result, limits, model::Principal};
+use meshstore_api::{
+    Result, limits,
+    model::{Principal, presence::is_urgent_call},
+};
 use meshstore_platform::{
     net::{Connection, unread::Unread},
     security::Access,
@@ -194,7 +197,11 @@ impl AdmittedCall {
         let extensions = request.extensions();
         // Health is not authenticated, and must be served whatever the principals hold.
         let principal = (!path.starts_with(HEALTH_PREFIX)).then(|| principal_of(extensions));
-        let memory = load_limits.budget.admit(owner(principal, extensions), Stage::Handler)?;
+        let owner = match owner(principal, extensions) {
+            Owner::Principal(principal) if is_urgent_call(path) => Owner::Urgent(principal),
+            owner => owner,
+        };
+        let memory = load_limits.budget.admit(owner, Stage::Handler)?;
         let signature = Signature::of(path);
         if let Some(DirectRequest(message)) = extensions.get() {
             request::reserve(&memory, signature, message)?;

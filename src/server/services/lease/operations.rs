@@ -6,7 +6,7 @@ use meshstore_api::{
 };
 use meshstore_domain::lease;
 
-use crate::execution::{Caller, Core, Decision, change};
+use crate::execution::{Caller, Core, Decision, DependsOn, change, change_depending};
 
 /// Grants a lease. `id`: the one that the caller wants, if any; `random`: a source of random numbers for another. Returns the
 /// revision and the id.
@@ -40,7 +40,7 @@ pub async fn grant<C: Core>(
 /// Resets leases to their full time to live. Returns the revision, and which leases were renewed and which are missing. Errors:
 /// those of [`lease::keep_alive`] and of a write.
 pub async fn keep_alive<C: Core>(core: &C, caller: Caller, ids: &[u64]) -> Result<(u64, Renewals)> {
-    let done = change(core, caller, |view| {
+    let done = change_depending(core, caller, DependsOn::Guards, |view| {
         let (write, renewal) = lease::keep_alive(view, ids)?;
         Ok(Decision { write: Some(write), found: renewal })
     })

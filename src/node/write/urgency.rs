@@ -1,0 +1,76 @@
+//! Urgent proposals: those without which live processes would be taken for dead, or dead links for alive.
+//!
+//! They go ahead of the others, and are accepted whenever deletions are. What they can add to the data is bounded by the number of
+//! leases and mesh nodes.
+
+use meshstore_api::model::{
+    Key, keyspace,
+    proposal::{Action, Proposal},
+    transaction::{Compare, NumberField, Operation, Relation},
+};
+
+/// Whether a proposal renews leases, or changes what is observed in a mesh. A process needs a session to join.
+pub(crate) fn is_urgent(proposal: &Proposal) -> bool {
+    use keyspace::{ENGINES, LAST_PRESENCES, LINK_FLAPS, LINK_REPORTS, PRESENCE};
+    let is_observation =
+        |key: &Key| matches!(key.scope().keyspace, PRESENCE | LAST_PRESENCES | LINK_REPORTS | LINK_FLAPS | ENGINES);
+    matches!(proposal.action, Action::OpenSession { .. })
+        || only_renews(proposal)
+        || stored_keys(proposal).any(is_observation)
+}
+
+/// The keys of the records that a proposal stores.
+pub(crate) fn stored_keys(proposal: &Proposal) -> impl Iterator<Item = &Key> {
+    let operations =
+        if let Action::Transact(transaction) = &proposal.action { transaction.then.as_slice() } else { &[] };
+    operations.iter().filter_map(|operation| if let Operation::Put { key, .. } = operation { Some(key) } else { None })
+}
+
+/// Whether a proposal only keeps leases alive: it writes existing leases, each guarded by its create revision.
+pub(crate) fn only_renews(proposal: &Proposal) -> bool {
+    let Action::Transact(transaction) = &proposal.action else { return false };
+    let guards = &proposal.guards.compares;
+    let renews = |(operation, guard): (&Operation, &Compare)| match (operation, guard) {
+        (
+            Operation::Put { key, .. },
+            Compare::Number { key: guarded_key, field: NumberField::CreateRevision, relation: Relation::Equal, to },
+        ) => key == guarded_key && *to > 0 && key.scope().keyspace == keyspace::LEASES,
+        _ => false,
+    };
+    let written = &transaction.then;
+    transaction.otherwise.is_empty()
+        && (1..=guards.len()).contains(&written.len())
+        && written.iter().zip(guards).all(renews)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_writes_of_existing_leases_are_renewals() {
+        use meshstore_api::model::{
+            ScopeId,
+            proposal::Guards,
+            transaction::{Put, Transaction},
+        };
+        let key = |keyspace| ScopeId::new(keyspace, 0).key(b"12345678");
+        let put = |keyspace| Operation::Put { key: key(keyspace), put: Put::value("v") };
+        let there = |keyspace, to| {
+            let field = NumberField::CreateRevision;
+            let relation = Relation::Equal;
+            Compare::Number { key: key(keyspace), field, relation, to }
+        };
+        let renews = |then, compares| {
+            let action = Action::Transact(Transaction::blind(then));
+            let guards = Guards { compares, ..Guards::default() };
+            only_renews(&Proposal { principal: String::new(), call: None, guards, action })
+        };
+        let lease = keyspace::LEASES;
+        assert!(renews(vec![put(lease)], vec![there(lease, 3), there(keyspace::LOCKS, 9)]));
+        assert!(!renews(vec![put(lease)], vec![there(lease, 0)]), "a new one");
+        assert!(!renews(vec![put(lease)], vec![]));
+        assert!(!renews(vec![put(keyspace::STATE)], vec![there(keyspace::STATE, 3)]));
+        assert!(!renews(vec![put(lease), put(keyspace::STATE)], vec![there(lease, 3), there(keyspace::STATE, 3)]));
+    }
+}

@@ -4,14 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshstore_api::{
     Error, Result,
-    model::topology::{Item, ItemKind, KeepExisting, NewNode, Node, NodeChange, NodeSpec, RouteSpec, Spec},
+    model::{
+        presence::DRAINED,
+        topology::{Cause, Item, ItemKind, KeepExisting, NewNode, Node, NodeChange, NodeSpec, RouteSpec, Spec, Status},
+    },
 };
+use meshstore_core::View;
 
 use super::{
     change::{
         Ids, {self},
     },
     draft::Draft,
+    history,
 };
 
 /// Makes a mesh match its specification. `keep`: whether nodes and routes that it does not mention stay. Errors:
@@ -69,7 +74,7 @@ fn put_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, spec: NodeS
             }
         },
     };
-    let change = NodeChange { name: None, region_id, ..change };
+    let mut change = NodeChange { name: None, region_id, ..change };
     let node = match draft.node_named(mesh_id, &name)? {
         Some(node) => node,
         None => {
@@ -78,8 +83,31 @@ fn put_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, spec: NodeS
             draft.node("node_id", &id)?
         }
     };
+    if node.status == DRAINED
+        && let Some(status) = change.status.filter(|status| *status != DRAINED)
+        && predates_drain(draft.view, &node.id, status)?
+    {
+        change.status = None;
+    }
     let node = change::apply_node_change(draft, node, change)?;
     draft.put(Item::Node(node))
+}
+
+/// Whether a node that was drained by hand has had this status since a specification last set one. A specification with such a status
+/// is older than the drain, and must not undo it.
+fn predates_drain(view: &View, node_id: &str, status: Status) -> Result<bool> {
+    let status_in = |item: &Option<Item>| match item {
+        Some(Item::Node(node)) if node.id == node_id => Some(node.status),
+        _ => None,
+    };
+    let found = history::find_last(view, |change| {
+        let edit = change.edits.iter().find(|edit| status_in(&edit.before) != status_in(&edit.after))?;
+        match (&change.cause, status_in(&edit.before)) {
+            (Cause::Apply | Cause::ApplyUnconfirmed(_), _) | (_, None) => Some(false),
+            (_, Some(before)) => (before == status).then_some(true),
+        }
+    })?;
+    Ok(found.unwrap_or_default())
 }
 
 fn put_routes(

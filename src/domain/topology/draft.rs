@@ -168,7 +168,7 @@ pub(super) fn corrupt(view: &View, key: &Key, error: &dyn std::fmt::Display) -> 
 
 /// A change that is being prepared.
 pub struct Draft<'v> {
-    view: &'v View,
+    pub(super) view: &'v View,
     state: HeadState,
     /// Changed items by id; `None`: deleted.
     overlay: BTreeMap<String, Option<Item>>,

@@ -148,6 +148,18 @@ pub(super) fn for_each_entry(view: &View, since: u64, until: u64, mut visit: imp
     }
 }
 
+/// What `find` returns for the newest entry for which it returns anything.
+pub(super) fn find_last<T>(view: &View, find: impl Fn(&Change) -> Option<T>) -> Result<Option<T>> {
+    let mut end = None;
+    while let Some((key, record)) = view.records_back(SCOPE, &[], end.as_deref(), 1)?.pop() {
+        if let Some(found) = find(&entry(view, &key, &record)?.change) {
+            return Ok(Some(found));
+        }
+        end = Some(key.user_bytes());
+    }
+    Ok(None)
+}
+
 /// The difference between two revisions, item by item. Errors: `InvalidArgument` for future or erased revisions.
 pub fn diff(view: &View, from: u64, to: u64) -> Result<Vec<Edit>> {
     let to = if to == 0 { view.revision() } else { to };

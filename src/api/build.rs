@@ -46,6 +46,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".")
         // Ordered, so that all attempts of a request have the same hash.
         .btree_map(".meshstore.v1.Envelope.headers")
+        .btree_map(".meshstore.v1.RequestReplyResponse.headers")
         .build_server(env::var_os("CARGO_FEATURE_SERVER").is_some());
 
     let successors = successors::Successors::find(compiler.descriptor_pool());

@@ -214,6 +214,16 @@ pub const LEASED_VALUE_BYTES: usize = 56 << 10;
 pub const PRESENCE_TTL_DEFAULT_MS: u64 = 10_000;
 /// The most peers about which a node has link reports.
 pub const LINK_REPORTS: usize = 1_000;
+/// Maximum services of one node.
+pub const NODE_SERVICES: usize = 32;
+/// Maximum tags of a service.
+pub const SERVICE_TAGS: usize = 16;
+/// Maximum bytes of the name of a service, or of a tag: those of a DNS label.
+pub const SERVICE_NAME_BYTES: usize = 63;
+/// The longest time for which a request waits for its reply, in milliseconds.
+pub const REQUEST_TIMEOUT_MAX_MS: u64 = 300_000;
+/// The longest time for which one call waits for the reply to a request, in milliseconds.
+pub const REQUEST_POLL_MS: u64 = 5_000;
 /// The longest reason why a node could not apply a revision, in bytes.
 pub const FAILURE_BYTES: usize = 1_024;
 /// The most changes of the topology that wait for a confirmation at the same time.
@@ -247,7 +257,7 @@ const _: () = assert!(TRANSACTION_BYTES <= OPEN_TRANSACTIONS_BYTES);
 const _: () = assert!(TRANSACTION_TIMEOUT_DEFAULT_MS <= TRANSACTION_TIMEOUT_MAX_MS);
 const _: () = assert!(TRANSACTION_BYTES * 2 <= PEER_DECODE_BYTES);
 // A log entry has a transaction and its result.
-const _: () = assert!(APPEND_BYTES + TRANSACTION_BYTES + ANSWER_BYTES <= PEER_DECODE_BYTES);
+const _: () = assert!(APPEND_BYTES + TRANSACTION_BYTES + ENTRY_BYTES + ANSWER_BYTES <= PEER_DECODE_BYTES);
 const _: () = assert!(ENTRY_BYTES <= APPEND_BYTES);
 const _: () = assert!(CATCH_UP_BYTES <= APPEND_BYTES);
 const _: () = assert!(WATCHES_PER_CONNECTION < STREAMS_PER_CONNECTION as usize);

@@ -14,6 +14,7 @@
 pub mod auth;
 pub mod chunks;
 pub mod counts;
+pub mod dns;
 pub mod errors;
 pub mod history;
 pub mod import;

@@ -37,7 +37,12 @@ use meshstore_api::{
     proto::status::status_from_error,
 };
 use meshstore_core::View;
-use meshstore_domain::{audit, documents, kv, mesh, topology};
+use meshstore_domain::{
+    audit, documents, kv, mesh,
+    presence::upkeep::{ReuseLinks, Upkeep},
+    topology,
+};
+use meshstore_etcd::dns;
 use meshstore_node::{Faults, Node, Running};
 use meshstore_platform::{
     Environment,
@@ -228,6 +233,7 @@ async fn serve_until(
     let memory = settings.fit_to_memory();
     let faults = Faults::default();
     let networks = Arc::new(Networks::open(&environment, &settings)?);
+    let dns_zone = settings.dns_zone().map(str::to_owned);
     let config = settings.config;
     let backups = Backups::default();
     let schedule = Schedule::new(&environment, &config, backups.clone())?;
@@ -275,6 +281,8 @@ async fn serve_until(
         background.spawn(security.follow_issuers(config.data_dir.clone()));
     }
     start_leader_jobs(&running.node, config.cluster.audit);
+    let publish = Upkeep::of_services(move |view, meshes| dns::reconcile(view, meshes, dns_zone.as_deref()));
+    running.node.spawn_sweep("DNS records of services", publish);
     if let Some(schedule) = schedule {
         background.spawn(schedule.run(running.node.clone()));
     }
@@ -344,6 +352,9 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
     node.spawn_sweep("reclaim of publications", mesh::mailbox::topics::ReclaimPublications::default());
     let move_mail = |view: &View| Ok(mesh::mailbox::moves::step(view)?.map(|write| (write.guards, write.transaction)));
     node.spawn_leader_job("mail of renamed and removed nodes", Arc::new(move_mail));
+    node.spawn_sweep("upkeep of meshes", Upkeep::of_meshes());
+    let log_clock = node.clone();
+    node.spawn_sweep("reuse of damped links", ReuseLinks(move || log_clock.log_time_ms()));
     node.spawn_sweep("building of indexes", kv::index::build::Build::default());
     node.spawn_sweep("building of indexes of documents", documents::index::Build::default());
     node.spawn_sweep("migrations of collections", documents::migration::Migrate::default());

@@ -51,6 +51,7 @@ fn declaration(keyspace: Keyspace) -> Option<Erased> {
         | keyspace::ETCD
         | keyspace::OPEN_UPLOADS
         | keyspace::LEASE_LOADS
+        | keyspace::LAST_PRESENCES
         | keyspace::AUDIT_SEALS
         | keyspace::AUDIT_MARKS => Erased::NoUserData,
 
@@ -71,6 +72,8 @@ fn declaration(keyspace: Keyspace) -> Option<Erased> {
         | keyspace::LOCKS
         | keyspace::PRESENCE
         | keyspace::LINK_REPORTS
+        | keyspace::LINK_FLAPS
+        | keyspace::ENGINES
         | keyspace::SUBSCRIPTIONS
         | keyspace::COLLECTIONS
         | keyspace::GRANTS
@@ -99,7 +102,7 @@ fn declaration(keyspace: Keyspace) -> Option<Erased> {
         keyspace::DOCUMENT_RETENTION => Erased::By(retention::erase_examples),
         keyspace::GROWTH => Erased::By(growth::erase_dropped),
 
-        keyspace::DEDUP_KEYS => Erased::NotReached,
+        keyspace::DEDUP_KEYS | keyspace::REQUESTS => Erased::NotReached,
         _ => return None,
     })
 }

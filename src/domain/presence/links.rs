@@ -4,7 +4,7 @@
 //! links is one change for watchers.
 //!
 //! Engines report periodically, and measurements never repeat exactly. Each stored report is sent to every engine that follows the
-//! paths, so one that differs little from the stored one is dropped (dampening). It is compared with the stored report and not with
+//! paths, so one that differs little from the stored one is dropped. It is compared with the stored report and not with
 //! the last one, so a slow drift is stored once it adds up.
 
 use std::collections::BTreeMap;
@@ -12,17 +12,17 @@ use std::collections::BTreeMap;
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Key, Record, ScopeId, keyspace,
+        Key, Record, ScopeId, features, keyspace,
         presence::{Link, Links},
         topology::{ItemKind, Node},
-        transaction::{Compare, Operation, Put},
+        transaction::{Compare, Operation},
     },
 };
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-use super::{Reporter, cascade};
+use super::{Reporter, damping::Flaps};
 use crate::{
     Write,
     check::{check_count, check_name},
@@ -92,34 +92,65 @@ pub(super) fn read(view: &View, node_id: &str) -> Result<Reports> {
 /// Errors: `InvalidArgument`; `Fenced`; `NotFound` for the node or its presence, and if no peer is in the mesh; `Refused` if the node
 /// would have too many reports.
 pub fn report(view: &View, reporter: &Reporter, reported: &Links) -> Result<Reported> {
+    decide(view, reporter, reported, None)
+}
+
+/// Like [`report`], and damps links that flap if the feature level allows it. `now_ms`: log time.
+pub fn report_damped(view: &View, reporter: &Reporter, reported: &Links, now_ms: u64) -> Result<Reported> {
+    decide(view, reporter, reported, view.has_reached(features::SERVICES)?.then_some(now_ms))
+}
+
+fn decide(view: &View, reporter: &Reporter, reported: &Links, damp_at_ms: Option<u64>) -> Result<Reported> {
     check(&reporter.node, reported)?;
     let node = reporter.check(view)?;
     if node.name != reporter.node {
         check(&node.name, reported)?;
     }
     let presence = super::find(view, &node.id)?.ok_or_else(|| reporter.not_present())?;
-    let Reports { mut links, mod_revision, .. } = read(view, &node.id)?;
+    let mut known = Links::new();
     let mut unknown_peers = Vec::new();
-    let mut has_changed = false;
     for (peer, link) in reported {
-        if !is_in_mesh_of(view, &node, peer)? {
+        if is_in_mesh_of(view, &node, peer)? {
+            known.insert(peer.clone(), effective(*link));
+        } else {
             unknown_peers.push(peer.clone());
-        } else if links.get(peer).is_none_or(|stored| differs_much(stored, link)) {
-            links.insert(peer.clone(), *link);
-            has_changed = true;
         }
     }
-    if !reported.is_empty() && unknown_peers.len() == reported.len() {
+    if !reported.is_empty() && known.is_empty() {
         return Err(item::missing(ItemKind::Node, &unknown_peers.join(", ")));
     }
-    if !has_changed {
-        return Ok(Reported { write: None, unknown_peers });
+    let stored = read(view, &node.id)?;
+    let mut write = Write::guarded(vec![super::guard(&node.id, presence.token)], Vec::new());
+    if let Some(now_ms) = damp_at_ms {
+        let mut flaps = Flaps::read(view, &node.id)?;
+        for (peer, link) in &mut known {
+            *link = flaps.filter(peer, stored.links.get(peer), *link, now_ms);
+        }
+        flaps.add_to(&mut write, &node.id);
     }
-    let guards = vec![super::guard(&node.id, presence.token), Compare::written_at(key(&node.id), mod_revision)];
-    Ok(Reported { write: Some(Write::guarded(guards, vec![put(view, &node, links)?])), unknown_peers })
+    stored.update(view, &mut write, &node, known)?;
+    Ok(Reported { write: Some(write).filter(|write| !write.transaction.then.is_empty()), unknown_peers })
 }
 
-fn check(own_name: &str, reported: &Links) -> Result<()> {
+impl Reports {
+    /// Adds to a write that those of the new reports are stored that differ much from these.
+    pub(super) fn update(mut self, view: &View, write: &mut Write, node: &Node, mut new: Links) -> Result<()> {
+        write.guards.push(Compare::written_at(key(&node.id), self.mod_revision));
+        new.retain(|peer, link| self.links.get(peer).is_none_or(|stored| differs_much(stored, link)));
+        if !new.is_empty() {
+            self.links.append(&mut new);
+            write.transaction.then.push(put(view, node, self.links)?);
+        }
+        Ok(())
+    }
+}
+
+/// A link that loses everything is down.
+pub(super) fn effective(link: Link) -> Link {
+    Link { up: link.up && link.loss < 1.0, ..link }
+}
+
+pub(super) fn check(own_name: &str, reported: &Links) -> Result<()> {
     check_count("links", reported.len(), limits::LINK_REPORTS)?;
     for (peer, link) in reported {
         check_name("links.peer", peer, limits::ID_BYTES)?;
@@ -137,7 +168,7 @@ fn is_in_mesh_of(view: &View, node: &Node, peer: &str) -> Result<bool> {
     Ok(node_id_in_mesh(view, &node.mesh_id, peer)?.is_some())
 }
 
-fn differs_much(stored: &Link, reported: &Link) -> bool {
+pub(super) fn differs_much(stored: &Link, reported: &Link) -> bool {
     let latency_differs = match (stored.latency_us, reported.latency_us) {
         (Some(stored), Some(reported)) => {
             stored.abs_diff(reported) > (stored / LATENCY_TOLERANCE_DIVISOR).max(LATENCY_TOLERANCE_US)
@@ -148,7 +179,7 @@ fn differs_much(stored: &Link, reported: &Link) -> bool {
 }
 
 /// Stores the reports, without those about peers that have left the mesh.
-fn put(view: &View, node: &Node, links: Links) -> Result<Operation> {
+pub(super) fn put(view: &View, node: &Node, links: Links) -> Result<Operation> {
     let mut stored = StoredReports { mesh_id: node.mesh_id.clone(), links: BTreeMap::new() };
     for (peer, Link { up, latency_us, loss }) in links {
         if is_in_mesh_of(view, node, &peer)? {
@@ -164,11 +195,7 @@ fn put(view: &View, node: &Node, links: Links) -> Result<Operation> {
             limits::LINK_REPORTS
         )));
     }
-    let references = vec![cascade(super::key(&node.id))];
-    Ok(Operation::Put {
-        key: key(&node.id),
-        put: Put { references, ..Put::value(codec::encode(Kind::LinkReports, &stored)) },
-    })
+    Ok(super::put_with_presence(SCOPE, &node.id, codec::encode(Kind::LinkReports, &stored)))
 }
 
 #[cfg(test)]

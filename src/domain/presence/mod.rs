@@ -4,26 +4,33 @@
 //! ```text
 //! node of the topology <-- presence <--> lease <-- node state, and whatever else is attached
 //!                             ^
-//!                        link reports
+//!            link reports, flaps, services
 //! ```
 //!
 //! Each arrow is a cascading reference, so apply needs no code for any of this. Presence and lease reference each other: when the
 //! lease expires, or the node is removed, everything but the node is deleted at one revision, and the process learns of it when it
 //! next renews its lease.
 //!
-//! Only [`join`] writes a presence, so its `mod_revision` is the *fencing token*. A process that replaces another overwrites the
+//! Only a join writes a presence, so its `mod_revision` is the *fencing token*. A process that replaces another overwrites the
 //! record, since a transaction cannot delete a key and create it again.
 
+mod damping;
+pub mod engine;
 pub mod graph;
+pub mod health;
+pub mod last_presence;
 pub mod links;
+pub mod meshes;
 mod removal;
+pub mod upkeep;
 
+use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
     error::Fault,
     limits,
     model::{
-        Key, Record, Reference, ReferenceMode, kind,
+        Key, Record, Reference, ReferenceMode, ScopeId, features, kind,
         mesh::Stored,
         presence::{self, Observation, PresenceInfo},
         topology::{ItemKind, Node},
@@ -36,10 +43,12 @@ use meshstore_store::codec::{self, Kind};
 pub use removal::end_before;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use self::last_presence::Process;
 use crate::{
     Write,
     check::{check_length, check_name},
     lease,
+    list::successor,
     mesh::node_state,
     topology::{PRESENCES, applied, item, read},
 };
@@ -109,6 +118,30 @@ fn decode<T: DeserializeOwned>(view: &View, kind: Kind, key: &Key, record: &Reco
         .map_err(|error| view.fault(Fault::bug(format!("{} cannot be read: {error}", redact::key(key.as_bytes())))))
 }
 
+/// Decodes a value that has no envelope.
+fn decode_payload<T: DeserializeOwned>(view: &View, key: &Key, record: &Record) -> Result<T> {
+    codec::decode_payload(&record.value)
+        .map_err(|error| view.fault(Fault::bug(format!("{} cannot be read: {error}", redact::key(key.as_bytes())))))
+}
+
+/// Stores a value that ends with the presence of a node, under the node's id.
+fn put_with_presence(scope: ScopeId, node_id: &str, value: impl Into<Bytes>) -> Operation {
+    let put = Put { references: vec![cascade(key(node_id))], ..Put::value(value) };
+    Operation::Put { key: scope.key(node_id.as_bytes()), put }
+}
+
+/// Calls `visit` with each record of a scope, in order.
+fn for_each_record(view: &View, scope: ScopeId, mut visit: impl FnMut(&Key, &Record) -> Result<()>) -> Result<()> {
+    const READ_BATCH: usize = 256;
+    let mut start = Vec::new();
+    loop {
+        let records = view.records_without_entries(scope, &start, None, READ_BATCH)?;
+        records.iter().try_for_each(|(key, record)| visit(key, record))?;
+        let Some((last, _)) = records.get(READ_BATCH - 1) else { return Ok(()) };
+        start = successor(&last.user_bytes());
+    }
+}
+
 /// The presence of a node, if it is present.
 fn find(view: &View, node_id: &str) -> Result<Option<PresenceInfo>> {
     let key = key(node_id);
@@ -127,17 +160,42 @@ fn node_at(view: &View, field: &str, address: &str) -> Result<Stored<Node>> {
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the mesh or the node; `Conflict` if the id of the lease is taken.
 pub fn join(view: &View, principal: &str, lease_id: u64, request: &Join) -> Result<(Write, Node)> {
-    check_name("mesh", &request.mesh, limits::ID_BYTES)?;
-    let mesh = read::by_name(view, ItemKind::Mesh, &request.mesh)?;
-    let Stored { value: node, mod_revision, .. } = node_at(view, "node", &request.node)?;
-    if node.mesh_id != mesh.value.id() {
-        return Err(item::missing(ItemKind::Node, &format!("{} in mesh {}", node.name, request.mesh)));
+    let node = request.find_node(view)?;
+    let newcomer = Newcomer { principal, lease_id, process: Process::default(), records: Vec::new() };
+    Ok((replace(view, &node, request, newcomer)?, node.value))
+}
+
+impl Join {
+    /// Errors: `InvalidArgument`; `NotFound` for the mesh or the node.
+    fn find_node(&self, view: &View) -> Result<Stored<Node>> {
+        check_name("mesh", &self.mesh, limits::ID_BYTES)?;
+        let mesh = read::by_name(view, ItemKind::Mesh, &self.mesh)?;
+        let node = node_at(view, "node", &self.node)?;
+        if node.value.mesh_id != mesh.value.id() {
+            return Err(item::missing(ItemKind::Node, &format!("{} in mesh {}", node.value.name, self.mesh)));
+        }
+        Ok(node)
     }
+}
+
+/// The process that joins.
+struct Newcomer<'a> {
+    principal: &'a str,
+    lease_id: u64,
+    process: Process,
+    /// What it stores with its presence.
+    records: Vec<Operation>,
+}
+
+/// Replaces the presence of a node, if it has one, with that of a newcomer.
+fn replace(view: &View, node: &Stored<Node>, request: &Join, newcomer: Newcomer<'_>) -> Result<Write> {
+    let Newcomer { principal, lease_id, process, records } = newcomer;
+    let Stored { value: node, mod_revision, .. } = node;
     let earlier = find(view, &node.id)?;
 
     let mut write = lease::create(view, principal, lease_id, false, request.ttl_ms)?;
     add_reference(&mut write, cascade(key(&node.id)));
-    write.guards.push(Compare::written_at(item::key(&node.id), mod_revision));
+    write.guards.push(Compare::written_at(item::key(&node.id), *mod_revision));
     write.guards.push(guard(&node.id, earlier.as_ref().map_or(0, |earlier| earlier.token)));
 
     let stored = StoredPresence {
@@ -157,12 +215,22 @@ pub fn join(view: &View, principal: &str, lease_id: u64, request: &Join) -> Resu
         add_reference(&mut state, lease::reference(lease_id));
         write = write.with(state);
     }
+    write.transaction.then.extend(records);
+    let mut scopes = vec![links::SCOPE];
+    if view.has_reached(features::SERVICES)? {
+        write.transaction.then.push(last_presence::begin(&node.id, &request.node, process));
+        scopes.extend([damping::SCOPE, engine::SCOPE]);
+    }
     // These come last: by now presence and state reference the new lease, and are not deleted with the old one.
     if let Some(earlier) = earlier {
-        write.transaction.then.push(Operation::Delete { key: links::key(&node.id) });
+        for key in scopes.into_iter().map(|scope| scope.key(node.id.as_bytes())) {
+            if write.written_keys().all(|written| *written != key) {
+                write.transaction.then.push(Operation::Delete { key });
+            }
+        }
         write.transaction.then.push(Operation::Delete { key: lease::reference(earlier.lease).key });
     }
-    Ok((write, node))
+    Ok(write)
 }
 
 fn add_reference(write: &mut Write, reference: Reference) {

@@ -70,7 +70,7 @@ fn is_in_mesh(view: &View, address: &str, mesh: &str) -> Result<bool> {
 }
 
 /// The address of a node, if it exists.
-fn stored(view: &View, node_id: &str) -> Result<Option<String>> {
+pub(crate) fn stored(view: &View, node_id: &str) -> Result<Option<String>> {
     let entries = view.record(&item::key(node_id))?.map(|record| record.entries).unwrap_or_default();
     let entry = entries.iter().find(|entry| entry.unique && entry.scope == UNIQUE_NODE_NAME);
     Ok(entry.map(|entry| String::from_utf8_lossy(&entry.key).into_owned()))

@@ -119,7 +119,7 @@ pub(super) fn index_prefix(name: &str) -> Vec<u8> {
 }
 
 /// The ids that an index lists under a name, in its order.
-pub(super) fn ids_under(view: &View, index: u32, name: &str, chunk: usize) -> Result<Vec<String>> {
+pub(crate) fn ids_under(view: &View, index: u32, name: &str, chunk: usize) -> Result<Vec<String>> {
     let mut start = index_prefix(name);
     let end = prefix_end(&start);
     let mut ids = Vec::new();

@@ -214,7 +214,8 @@ impl Node {
     }
 
     /// Whether the cluster may have run another release before this one, to which its operator may want to go back.
-    pub(crate) fn was_upgraded(&self) -> bool {
+    #[doc(hidden)]
+    pub fn was_upgraded(&self) -> bool {
         let is_own = |record: &Record| {
             codec::decode::<LevelRecord>(Kind::FeatureLevel, &record.value)
                 .is_ok_and(|level| level.by_version == env!("CARGO_PKG_VERSION"))

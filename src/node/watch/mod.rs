@@ -250,6 +250,9 @@ impl Observer for Hub {
     }
 
     fn leads(&self, term: u64) {
+        if term > 1 {
+            self.queues.take_over();
+        }
         if let Some(next_observer) = &self.next_observer {
             next_observer.leads(term);
         }

@@ -24,6 +24,10 @@ const MEMORY: Duration = Duration::from_secs(60);
 const MAX_IDLE_QUEUES: usize = 10_000;
 /// The most cancelled calls that a queue remembers.
 const MAX_CANCELLED: usize = 1_024;
+/// For how long a consumer may be between two calls.
+const CALL_GAP: Duration = Duration::from_secs(1);
+/// For how long consumers may look for a new leader.
+const FAILOVER: Duration = Duration::from_secs(4);
 /// The time constant of rates.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 
@@ -31,6 +35,8 @@ const RATE_WINDOW: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub struct Queues {
     by_name: Mutex<HashMap<Vec<u8>, Arc<Queue>>>,
+    /// When this node last took over from another leader.
+    took_over_at: Mutex<Option<Instant>>,
     /// Held by the one call that puts old records into queues.
     pub backfill: tokio::sync::Mutex<()>,
 }
@@ -167,6 +173,12 @@ impl Queue {
         self.signal.notify_one();
     }
 
+    /// Whether a receive call is in progress.
+    #[doc(hidden)]
+    pub fn has_calls(&self) -> bool {
+        self.consumers().activity.calls > 0
+    }
+
     /// Waits until there may be something to take.
     pub async fn woken(&self) {
         self.signal.notified().await;
@@ -177,6 +189,18 @@ impl Queues {
     /// The queue with this name. It is signalled for as long as the result is kept.
     pub fn open(&self, name: &[u8]) -> Arc<Queue> {
         Arc::clone(lock(&self.by_name).entry(name.to_vec()).or_default())
+    }
+
+    /// Whether a queue may have a consumer that is about to call.
+    #[doc(hidden)]
+    pub fn expects_consumer(&self, queue: &Queue) -> bool {
+        let was_active = queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < CALL_GAP);
+        was_active || lock(&self.took_over_at).is_some_and(|at| at.elapsed() < FAILOVER)
+    }
+
+    /// Notes that this node has become the leader.
+    pub(crate) fn take_over(&self) {
+        *lock(&self.took_over_at) = Some(Instant::now());
     }
 
     /// The statistics of up to `limit` queues whose names have a prefix, in order of their names.

@@ -1,12 +1,14 @@
 //! The table `[etcd]`: settings of etcd's API.
 
-use meshstore_api::limits;
+use meshstore_api::{limits, model::service::is_dns_label};
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::{Invalid, file::Source};
 
 const YEAR_S: u64 = 365 * 86_400;
+/// Leaves room in a domain name for the labels of mesh, service and node.
+const DNS_ZONE_BYTES: usize = 90;
 
 /// Settings of etcd's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +30,7 @@ impl Default for Etcd {
 pub(super) struct EtcdTable {
     request_kib: Option<Spanned<u64>>,
     token_ttl_s: Option<Spanned<u64>>,
+    dns_zone: Option<Spanned<String>>,
 }
 
 pub(super) fn read(source: &Source<'_>, table: &EtcdTable) -> Result<Etcd, Invalid> {
@@ -39,4 +42,16 @@ pub(super) fn read(source: &Source<'_>, table: &EtcdTable) -> Result<Etcd, Inval
         request_bytes: usize::try_from(request_kib << 10).unwrap_or(usize::MAX),
         token_ttl_ms: (token_ttl_s > 0).then_some(token_ttl_s * 1_000),
     })
+}
+
+/// The zone in lower case, without a final dot.
+pub(super) fn dns_zone(source: &Source<'_>, table: &EtcdTable) -> Result<Option<String>, Invalid> {
+    let Some(given) = &table.dns_zone else { return Ok(None) };
+    let zone = given.get_ref().strip_suffix('.').unwrap_or(given.get_ref()).to_ascii_lowercase();
+    if zone.len() > DNS_ZONE_BYTES || !zone.split('.').all(is_dns_label) {
+        let rule =
+            format!("dns_zone must be a domain name of at most {DNS_ZONE_BYTES} characters, such as \"mesh.internal\"");
+        return Err(source.invalid(&given.span(), rule));
+    }
+    Ok(Some(zone))
 }

@@ -14,6 +14,7 @@ pub struct Settings {
     pub config: Config,
     pub(crate) auth: AuthSettings,
     pub(super) memory: MemorySettings,
+    dns_zone: Option<String>,
 }
 
 /// The settings of `[auth]` that [`Tls`](super::Tls) does not hold.
@@ -65,7 +66,14 @@ impl Settings {
         let file = file::read(text, path)?;
         let auth = file.auth.clone();
         let memory = file.memory;
-        Ok(Self { config: Config::from_file(file, text, path, flags)?, auth, memory })
+        let dns_zone = file.dns_zone.clone();
+        Ok(Self { config: Config::from_file(file, text, path, flags)?, auth, memory, dns_zone })
+    }
+
+    /// The DNS zone in which the services of meshes are published, if they are.
+    #[doc(hidden)]
+    pub fn dns_zone(&self) -> Option<&str> {
+        self.dns_zone.as_deref()
     }
 
     /// The name of a setting that is in use, and that the [`Config`] alone would lose.
@@ -74,6 +82,7 @@ impl Settings {
         let mut rules = issuers.values().flat_map(|issuer| &issuer.rules);
         let in_use = [
             ("node_memory_mib", self.memory.limit.is_some()),
+            ("dns_zone", self.dns_zone.is_some()),
             ("common_names", *common_names),
             ("shared_bundle", !shared_bundles.is_empty()),
             ("token_type", issuers.values().any(|issuer| !issuer.token_types.is_empty())),
@@ -87,6 +96,6 @@ impl Settings {
 
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
-        Self { config, auth: AuthSettings::default(), memory: MemorySettings::default() }
+        Self { config, auth: AuthSettings::default(), memory: MemorySettings::default(), dns_zone: None }
     }
 }

@@ -238,7 +238,7 @@ needs! {
         rule(Permission::Write, Surface::NodeState, &request.node),
         Rule { permission: Permission::Write, resource: Resource::all(Surface::Leases) },
     ];
-    JoinPresenceRequest
+    JoinPresenceRequest StartEngineRequest
 }
 
 // The Raft log contains writes of all surfaces.

@@ -19,7 +19,7 @@ pub(crate) mod mailbox;
 mod mesh;
 pub mod migrations;
 mod policy;
-mod presence;
+pub(crate) mod presence;
 pub mod registry;
 mod session;
 mod slow_hashes;
@@ -75,7 +75,7 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
         false => handlers.storage(&Arc::new(storage)),
     }
     handlers.topology(&Arc::new(topology::Topology::new(node())));
-    handlers.presence(&Arc::new(presence::Presence::new(node())));
+    handlers.presence(&Arc::new(presence::Presence::new(node(), searches())));
     handlers.broker(&auditor.audited(broker));
     handlers.registry(&auditor.audited(registry::Registry::new(node(), searches())));
     handlers.migrations(&auditor.audited(migrations::Migrations(node())));

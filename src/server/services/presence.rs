@@ -1,23 +1,44 @@
-//! The `Presence` service: which nodes of a mesh are up, their link reports, and the paths between them.
+//! The `Presence` service: which nodes of a mesh are up, their link reports and services, and the paths between them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use meshstore_api::{
     Error, Result, limits,
-    model::{Key, OperationResult, Outcome, features, lease::Fence, presence::fence, topology::ItemKind},
-    proto::{convert::presence::links, v1},
+    model::{
+        Key, OperationResult, Outcome,
+        document::Permission,
+        features,
+        lease::Fence,
+        policy::{Resource, Rule, Surface},
+        presence::fence,
+        topology::{self, ItemKind},
+    },
+    proto::{
+        ReadResponse,
+        convert::{list, presence::links},
+        v1,
+    },
 };
-use meshstore_core::View;
+use meshstore_core::{Interest, View};
 use meshstore_domain::{
-    lease,
-    presence::{self, Join, Reporter, graph},
+    Write, lease,
+    presence::{
+        self, Join, Reporter,
+        engine::{self, Start},
+        graph,
+        health::Observer,
+        last_presence::Process,
+        meshes::{Mesh, Meshes},
+    },
 };
 use meshstore_node::Node;
 use meshstore_platform::sabotage::Bug;
+use tokio::time::timeout_at;
 use tonic::{Request, Response};
 
 use super::{
     handlers::{self, Answer},
+    lock::operations::wait_deadline_within,
     topology::find,
 };
 use crate::{
@@ -25,30 +46,32 @@ use crate::{
     execution::{
         self, Decision, DependsOn,
         results::{Executed, Keep, change_with_result},
+        searches::Searches,
     },
 };
 
 /// The `Presence` service.
 pub(super) struct Presence {
     node: Arc<Node>,
+    searches: Searches,
 }
 
 impl Presence {
-    pub(super) fn new(node: Arc<Node>) -> Self {
-        Self { node }
+    pub(super) fn new(node: Arc<Node>, searches: Searches) -> Self {
+        Self { node, searches }
     }
-}
 
-impl handlers::Presence for Presence {
-    async fn join(self: Arc<Self>, request: Request<v1::JoinPresenceRequest>) -> Answer<v1::JoinPresenceResponse> {
-        let (call, v1::JoinPresenceRequest { attempt, mesh, node, ttl_ms, state_json }) = Call::open(request).await?;
-        let ttl_ms = if ttl_ms == 0 { limits::PRESENCE_TTL_DEFAULT_MS } else { ttl_ms };
-        let join = Join { mesh, node, ttl_ms, state_json };
-        let principal = call.principal.clone();
-        self.node.require(features::ENGINES, call.deadline).await?;
+    /// Makes a node present by the write that `join` returns for the id of a new lease.
+    async fn admit(
+        &self,
+        call: Call,
+        attempt: Option<v1::Attempt>,
+        ttl_ms: u64,
+        join: impl Fn(&View, u64) -> Result<(Write, topology::Node)>,
+    ) -> Answer<v1::JoinPresenceResponse> {
         let decide = |view: &View| {
             let lease_id = lease::generate_id(self.node.id_parts().1);
-            let (mut write, node) = presence::join(view, &principal, lease_id, &join)?;
+            let (mut write, node) = join(view, lease_id)?;
             if Bug::ReplacedLeaseKept.is_on() {
                 use meshstore_api::model::transaction::Operation::Delete;
                 write
@@ -77,6 +100,53 @@ impl handlers::Presence for Presence {
             node_id,
         }))
     }
+}
+
+/// What a node knows about meshes besides its state.
+pub(crate) fn observer(node: &Node) -> Observer {
+    Observer { wall_ms: node.wall_ms(), knows_all_joins: node.has_reached(features::SERVICES) || !node.was_upgraded() }
+}
+
+impl handlers::Presence for Presence {
+    async fn join(self: Arc<Self>, request: Request<v1::JoinPresenceRequest>) -> Answer<v1::JoinPresenceResponse> {
+        let (call, v1::JoinPresenceRequest { attempt, mesh, node, ttl_ms, state_json }) = Call::open(request).await?;
+        let ttl_ms = if ttl_ms == 0 { limits::PRESENCE_TTL_DEFAULT_MS } else { ttl_ms };
+        let join = Join { mesh, node, ttl_ms, state_json };
+        let principal = call.principal.clone();
+        self.node.require(features::ENGINES, call.deadline).await?;
+        self.node.reach_unless_upgraded(features::SERVICES, call.deadline).await;
+        self.admit(call, attempt, ttl_ms, |view, lease_id| presence::join(view, &principal, lease_id, &join)).await
+    }
+
+    async fn start_engine(
+        self: Arc<Self>,
+        request: Request<v1::StartEngineRequest>,
+    ) -> Answer<v1::JoinPresenceResponse> {
+        let (call, request) = Call::open(request).await?;
+        let ttl_ms = if request.ttl_ms == 0 { limits::PRESENCE_TTL_DEFAULT_MS } else { request.ttl_ms };
+        let started_at_ms = self.node.wall_ms().saturating_sub(request.running_ms);
+        let start = Start {
+            join: Join { mesh: request.mesh, node: request.node, ttl_ms, state_json: request.state_json },
+            process: Process { instance: request.instance, started_at_ms },
+            previous_token: request.previous_token,
+            node_id: request.node_id,
+            has_handler: request.has_handler,
+            assumes_links: request.assume_links,
+            links: links(request.links)?,
+            services: list::try_convert("services", request.services)?,
+        };
+        let principal = call.principal.clone();
+        self.node.require(features::SERVICES, call.deadline).await?;
+        let join = |view: &View, lease_id| start.decide(view, &principal, lease_id, self.node.wall_ms());
+        self.admit(call, request.attempt, ttl_ms, join).await
+    }
+
+    async fn advertise(self: Arc<Self>, request: Request<v1::AdvertiseRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::AdvertiseRequest { attempt, node, token, services }) = Call::open(request).await?;
+        let reporter = Reporter { node, token };
+        let services = list::try_convert("services", services)?;
+        call.change(&self.node, attempt, |view| engine::advertise(view, &reporter, &services)).await
+    }
 
     async fn report_links(
         self: Arc<Self>,
@@ -87,7 +157,7 @@ impl handlers::Presence for Presence {
         let reports = links(reports)?;
         // The node must be present, so its Join has raised the feature level.
         let decide = |view: &View| {
-            let reported = presence::links::report(view, &reporter, &reports)?;
+            let reported = presence::links::report_damped(view, &reporter, &reports, self.node.log_time_ms())?;
             Ok(Decision { write: reported.write, found: reported.unknown_peers })
         };
         let caller = call.caller(attempt)?;
@@ -122,6 +192,42 @@ impl handlers::Presence for Presence {
             graph::read(view, mesh.value.id())
         };
         call.read(&self.node, read, None, show).await
+    }
+
+    async fn show_health(
+        self: Arc<Self>,
+        request: Request<v1::ShowMeshHealthRequest>,
+    ) -> Answer<v1::ShowMeshHealthResponse> {
+        let (call, v1::ShowMeshHealthRequest { read, mesh_id, mesh_name }) = Call::open(request).await?;
+        let observer = observer(&self.node);
+        let permit = call.permit.clone();
+        let show = move |view: &View| {
+            let mesh = find(view, ItemKind::Mesh, "mesh_id", &mesh_id, &mesh_name)?;
+            observer.health(view, Meshes::read(view)?.get(mesh.value.id()).unwrap_or(&Mesh::default()))
+        };
+        let (header, mut health) = call.scan(&self.node, &self.searches, read, show).await?;
+        for node in &mut health.nodes {
+            let needed =
+                Rule { permission: Permission::Read, resource: Resource::one(Surface::Messages, &node.address) };
+            node.backlog.take_if(|_| permit.as_ref().is_some_and(|permit| !permit.allows(&needed)));
+        }
+        Ok(Response::new(ReadResponse::with_header(header, health)))
+    }
+
+    async fn list_services(
+        self: Arc<Self>,
+        request: Request<v1::ListServicesRequest>,
+    ) -> Answer<v1::ListServicesResponse> {
+        let (call, v1::ListServicesRequest { read, mesh_id, after_revision, wait_ms }) = Call::open(request).await?;
+        let wait = Duration::from_millis(wait_ms.min(limits::RECEIVE_WAIT_MAX_MS));
+        let mut watcher = self.node.watches().watcher()?;
+        watcher.follow_only([Interest::all_of(engine::SCOPE)]);
+        let (_, accounts) = self.node.accounts(&[engine::SCOPE]);
+        if accounts.iter().flatten().all(|account| account.last_revision <= after_revision) {
+            // Either way the call reads what there is.
+            let _ = timeout_at(wait_deadline_within(call.deadline, wait), watcher.woken()).await;
+        }
+        call.read(&self.node, read, None, |view| engine::changed_services(view, &mesh_id, after_revision)).await
     }
 
     async fn paths(self: Arc<Self>, request: Request<v1::PathsRequest>) -> Answer<v1::PathsResponse> {

@@ -62,6 +62,10 @@ pub const QUOTA: &str = "quota";
 pub const LEASE: &str = "lease";
 /// A mailbox's subscription to a subject.
 pub const SUBSCRIPTION: &str = "subscription";
+/// A ready instance of a service in a mesh.
+pub const SERVICE: &str = "service";
+/// A consumer of a mailbox.
+pub const CONSUMER: &str = "consumer";
 /// A lock that is held, or waited for.
 pub const LOCK: &str = "lock";
 /// A contract of the registry.
@@ -118,6 +122,8 @@ pub fn known(name: &str) -> &'static str {
         QUOTA,
         LEASE,
         SUBSCRIPTION,
+        SERVICE,
+        CONSUMER,
         LOCK,
         CONTRACT,
         CONTRACT_VERSION,

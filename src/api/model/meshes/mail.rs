@@ -11,6 +11,30 @@ use crate::model::{
     millis,
 };
 
+/// The header with the name of the service to which a message was sent.
+pub const SERVICE_HEADER: &str = "meshstore-service";
+/// The header of a reply with the error of the handler.
+pub const ERROR_HEADER: &str = "meshstore-error";
+/// The header of a notice with the reason why a message was not delivered: `expired`, `no-such-node` or `hop-limit`.
+pub const UNDELIVERABLE_HEADER: &str = "meshstore-undeliverable";
+/// The header of a notice with the id of that message.
+pub const MESSAGE_ID_HEADER: &str = "meshstore-message-id";
+/// The header of a notice with the destination of that message.
+pub const DESTINATION_HEADER: &str = "meshstore-destination";
+
+const REPLY_PREFIX: &str = "_reply/";
+
+/// The address to which the reply to a request is sent.
+pub fn reply_address(request_id: u128) -> String {
+    format!("{REPLY_PREFIX}{request_id:032x}")
+}
+
+/// The id of the request, if this is a [`reply_address`].
+pub fn request_of(address: &str) -> Option<u128> {
+    let request_id = u128::from_str_radix(address.strip_prefix(REPLY_PREFIX)?, 16).ok()?;
+    (reply_address(request_id) == address).then_some(request_id)
+}
+
 /// What a message carries besides its content. It stays with the message when that is forwarded. Empty texts and zeros are unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -62,6 +86,8 @@ pub struct Mail {
     pub forwards: String,
     /// Whether forwarded mail has content and an id of its own.
     pub replaces_content: bool,
+    /// The service to whose nearest instance an engine sends the message, which then names no receiver. Empty: none.
+    pub service: String,
 }
 
 impl Mail {
@@ -74,6 +100,11 @@ impl Mail {
     pub fn publication(from: impl Into<String>, subject: impl Into<String>, content: impl Into<Bytes>) -> Self {
         let envelope = Envelope { subject: subject.into(), ..Envelope::default() };
         Self { envelope, ..Self::new(from, "", content) }
+    }
+
+    /// A message from an engine to the nearest instance of a service in its mesh.
+    pub fn for_service(from: impl Into<String>, service: impl Into<String>, content: impl Into<Bytes>) -> Self {
+        Self { service: service.into(), ..Self::new(from, "", content) }
     }
 
     /// Passes a received message on, with its id, content and envelope. The same transaction must acknowledge it.
@@ -158,7 +189,11 @@ impl Mail {
 
     /// Whether an [`OutgoingMessage`] could express it.
     pub fn is_plain(&self) -> bool {
-        self.envelope.is_empty() && self.delay_ms == 0 && self.ttl_ms == 0 && self.forwards.is_empty()
+        self.envelope.is_empty()
+            && self.delay_ms == 0
+            && self.ttl_ms == 0
+            && self.forwards.is_empty()
+            && self.service.is_empty()
     }
 }
 

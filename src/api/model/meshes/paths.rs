@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use petgraph::{
     algo::dijkstra,
     graph::{DiGraph, NodeIndex},
-    visit::EdgeRef,
+    visit::{EdgeFiltered, EdgeRef},
 };
 
 use crate::{
@@ -104,11 +104,9 @@ impl Graph {
     ///
     /// Errors: `NotFound` if `from`, or a node or route in `options`, is not in the graph.
     pub fn paths(&self, from: &str, options: &PathOptions) -> Result<PathTree> {
-        let mut names: Vec<String> = self.nodes.values().map(|node| node.name.clone()).collect();
-        names.sort_unstable();
-        let mut tree = PathTree { names, reached: BTreeMap::new() };
+        let mut tree = PathTree::without_paths(self);
         let origin = tree.position(from)?;
-        let hops = self.hops(&tree, from, options)?;
+        let hops = self.hops(&tree, options, |node| node.status != DRAINED || node.name == from)?;
         for (node, cost) in dijkstra(&hops, origin, None, |hop| *hop.weight()) {
             tree.reached.insert(node, Reached { cost, ..Reached::default() });
         }
@@ -117,7 +115,8 @@ impl Graph {
         Ok(tree)
     }
 
-    fn hops(&self, tree: &PathTree, from: &str, options: &PathOptions) -> Result<Hops> {
+    /// `forwards`: whether hops may begin at a node.
+    fn hops(&self, tree: &PathTree, options: &PathOptions, forwards: impl Fn(&Node) -> bool) -> Result<Hops> {
         let failed_nodes: BTreeSet<NodeIndex> =
             options.without_nodes.iter().map(|name| tree.position(name)).collect::<Result<_>>()?;
         let mut failed_routes = BTreeSet::new();
@@ -141,7 +140,6 @@ impl Graph {
             if route.status == DRAINED || failed_nodes.contains(&start) || failed_nodes.contains(&end) {
                 continue;
             }
-            let forwards = |node: &Node| node.status != DRAINED || node.name == from;
             if forwards(source)
                 && let Some(weight) = self.weight(route, source, target, options)
             {
@@ -182,7 +180,66 @@ fn unordered(a: NodeIndex, b: NodeIndex) -> [NodeIndex; 2] {
     [a.min(b), a.max(b)]
 }
 
+/// The hops of a mesh by cost, prepared once for routing from any of its nodes.
+#[derive(Debug)]
+pub struct HopTable {
+    /// Only for the positions of the nodes.
+    nodes: PathTree,
+    hops: Hops,
+    drained: BTreeSet<NodeIndex>,
+}
+
+/// The cost and the first next hop from one node of a [`HopTable`] to each other, by position.
+#[derive(Debug, Default)]
+pub struct RoutingTable(Vec<Option<(u64, NodeIndex)>>);
+
+impl HopTable {
+    /// Prepares the hops that are up.
+    pub fn new(graph: &Graph) -> Self {
+        let nodes = PathTree::without_paths(graph);
+        // Only options can name what is not in the graph.
+        let hops = graph.hops(&nodes, &PathOptions::default(), |_| true).unwrap_or_default();
+        let drained = graph.nodes.values().filter(|node| node.status == DRAINED);
+        let drained = drained.filter_map(|node| nodes.position(&node.name).ok()).collect();
+        Self { nodes, hops, drained }
+    }
+
+    /// The routes from the node with this name; none if it is not in the mesh.
+    pub fn routes_from(&self, from: &str) -> RoutingTable {
+        let Ok(origin) = self.nodes.position(from) else { return RoutingTable::default() };
+        let usable =
+            EdgeFiltered::from_fn(&self.hops, |hop| hop.source() == origin || !self.drained.contains(&hop.source()));
+        // The low bits of a distance hold the position of its first hop, so the least one has the first next hop by name.
+        let distances = dijkstra(&usable, origin, None, |hop| {
+            let first_hop = if hop.source() == origin { hop.target().index() } else { 0 };
+            u128::from(*hop.weight()) << u64::BITS | first_hop as u128
+        });
+        let route = |distance: &u128| ((distance >> u64::BITS) as u64, NodeIndex::new(*distance as u32 as usize));
+        RoutingTable(self.hops.node_indices().map(|node| distances.get(&node).map(route)).collect())
+    }
+
+    /// The cost of the shortest path to a node, if there is one.
+    pub fn cost(&self, routes: &RoutingTable, to: &str) -> Option<u64> {
+        self.route(routes, to).map(|(cost, _)| cost)
+    }
+
+    /// Like [`PathTree::next_hop`].
+    pub fn next_hop(&self, routes: &RoutingTable, to: &str) -> Option<&str> {
+        self.route(routes, to).filter(|(cost, _)| *cost > 0).map(|(_, hop)| self.nodes.name(hop))
+    }
+
+    fn route(&self, routes: &RoutingTable, to: &str) -> Option<(u64, NodeIndex)> {
+        *routes.0.get(self.nodes.position(to).ok()?.index())?
+    }
+}
+
 impl PathTree {
+    fn without_paths(graph: &Graph) -> Self {
+        let mut names: Vec<String> = graph.nodes.values().map(|node| node.name.clone()).collect();
+        names.sort_unstable();
+        Self { names, reached: BTreeMap::new() }
+    }
+
     /// The first by name of the neighbours over which a shortest path leads to a node; `None` if no path reaches it, and for the
     /// origin.
     pub fn next_hop(&self, to: &str) -> Option<&str> {
@@ -442,6 +499,18 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2_000))]
+
+        #[test]
+        fn routing_tables_agree_with_floyd_warshall(sample in sample(), origin in 0..NODES) {
+            let sample = Sample { failed_node: None, fails_route: false, metric: Metric::Cost, assume_up: false, ..sample };
+            let hops = HopTable::new(&sample.graph());
+            let routes = hops.routes_from(&name(origin));
+            for (to, expected) in sample.expected(origin).into_iter().enumerate() {
+                let first_hop = expected.as_ref().and_then(|path| path.nodes.get(1));
+                prop_assert_eq!(hops.next_hop(&routes, &name(to)), first_hop.map(String::as_str));
+                prop_assert_eq!(hops.cost(&routes, &name(to)), expected.map(|path| path.cost));
+            }
+        }
 
         #[test]
         fn paths_agree_with_floyd_warshall(sample in sample(), origin in 0..NODES) {

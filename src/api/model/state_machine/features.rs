@@ -36,6 +36,7 @@ pub const LEVELS: &[(u32, &str)] = &[
     (RESULTS, "results of any size for retried writes, and renaming fields whose value is null"),
     (BOUNDED_APPLY, "large deletions in bounded memory"),
     (MAIL, "envelopes, subjects and node names per mesh"),
+    (SERVICES, "running engines, routed mail, requests and services"),
 ];
 /// Messages with large content, and retention rules for messages.
 pub const LARGE_MESSAGES: u32 = 2;
@@ -88,8 +89,10 @@ pub const BOUNDED_APPLY: u32 = 23;
 /// Messages with envelopes or without list indexes, subscriptions, counters of discarded mail, and nodes whose address is not their
 /// name.
 pub const MAIL: u32 = 24;
+/// Services, requests, parked mail, damped links, and the record of why a node is absent.
+pub const SERVICES: u32 = 25;
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = MAIL;
+pub const LEVEL: u32 = SERVICES;
 
 /// A short description of what a level introduced.
 pub fn describe_level(level: u32) -> &'static str {

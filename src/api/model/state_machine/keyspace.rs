@@ -139,6 +139,14 @@ pub const DISCARDED_MAIL: Keyspace = 0x57;
 /// What is still to be done with the mail of renamed and removed nodes: `revision u64 BE | ordinal u32 BE`. Also the addresses
 /// that they have left: `FF | address`.
 pub const MAIL_MOVES: Keyspace = 0x58;
+/// The services and settings of a running engine, by the id of its node. They reference its presence.
+pub const ENGINES: Keyspace = 0x59;
+/// The last presence of a node, and how it has ended, by the id of the node.
+pub const LAST_PRESENCES: Keyspace = 0x5A;
+/// The penalties of the links of a node that have gone down recently, by its id. They reference its presence.
+pub const LINK_FLAPS: Keyspace = 0x5B;
+/// The state of each request, with its reply, by its id (16 bytes). They expire.
+pub const REQUESTS: Keyspace = 0x5C;
 
 /// The first keyspace to which transactions may write records; [`LAST_RECORD`] is the last.
 pub const FIRST_RECORD: Keyspace = 0x10;
@@ -199,6 +207,8 @@ pub const INDEX_MESSAGE_UNLISTED: u32 = 10;
 pub const INDEX_MESSAGE_EXPIRY: u32 = 11;
 /// Index: subscriptions by mailbox: `escaped mailbox`.
 pub const INDEX_SUBSCRIPTION_MAILBOX: u32 = 12;
+/// Index: messages that were routed: `escaped id of the node at which they are in transit`, which is empty for the others.
+pub const INDEX_MESSAGE_ROUTED: u32 = 13;
 
 /// Indexes that are ordered by arrival like the [`QUEUE_INDEXES`], but not counted. An entry key ends with `ordinal u32 BE`.
 pub const ARRIVAL_INDEXES: std::ops::Range<u32> = 256..QUEUE_INDEXES.start;
@@ -221,6 +231,8 @@ pub const INDEX_MESSAGE_DELAYED: u32 = 514;
 pub const INDEX_MESSAGE_DEAD: u32 = 515;
 /// Queue index: messages that wait for an earlier one with their ordering key: `escaped to | escaped ordering key | ordinal`.
 pub const INDEX_MESSAGE_BLOCKED: u32 = 516;
+/// Queue index: messages that wait for a path: `escaped to | escaped destination | ordinal`.
+pub const INDEX_MESSAGE_PARKED: u32 = 517;
 
 /// Unique: names of meshes.
 pub const UNIQUE_MESH_NAME: u32 = 1;
@@ -290,6 +302,10 @@ pub fn name(keyspace: Keyspace) -> Option<&'static str> {
         PUBLICATIONS => Some("mesh_publications"),
         DISCARDED_MAIL => Some("mesh_discarded_mail"),
         MAIL_MOVES => Some("mesh_mail_moves"),
+        ENGINES => Some("mesh_engines"),
+        LAST_PRESENCES => Some("mesh_last_presences"),
+        LINK_FLAPS => Some("mesh_link_flaps"),
+        REQUESTS => Some("mesh_requests"),
         _ => None,
     }
 }

@@ -121,7 +121,8 @@ pub mod list {
         items.into_iter().map(B::from).collect()
     }
 
-    pub(crate) fn try_convert<A, B: TryFrom<A, Error: Into<Error>>>(_field: &str, items: Vec<A>) -> Result<Vec<B>> {
+    /// Converts each item of a list, or fails with the first error.
+    pub fn try_convert<A, B: TryFrom<A, Error: Into<Error>>>(_field: &str, items: Vec<A>) -> Result<Vec<B>> {
         items.into_iter().map(|item| B::try_from(item).map_err(Into::into)).collect()
     }
 }

@@ -35,9 +35,11 @@ fn from_wire(envelope: Option<v1::Envelope>) -> Envelope {
 }
 
 impl From<Mail> for v1::Mail {
-    fn from(Mail { message, dedup_key, envelope, delay_ms, ttl_ms, forwards, replaces_content }: Mail) -> Self {
+    fn from(
+        Mail { message, dedup_key, envelope, delay_ms, ttl_ms, forwards, replaces_content, service }: Mail,
+    ) -> Self {
         let message = Some(message.into());
-        Self { message, dedup_key, envelope: to_wire(envelope), delay_ms, ttl_ms, forwards, replaces_content }
+        Self { message, dedup_key, envelope: to_wire(envelope), delay_ms, ttl_ms, forwards, replaces_content, service }
     }
 }
 
@@ -45,9 +47,18 @@ impl TryFrom<v1::Mail> for Mail {
     type Error = Error;
 
     fn try_from(mail: v1::Mail) -> Result<Self> {
-        let v1::Mail { message, dedup_key, envelope, delay_ms, ttl_ms, forwards, replaces_content } = mail;
+        let v1::Mail { message, dedup_key, envelope, delay_ms, ttl_ms, forwards, replaces_content, service } = mail;
         let message = required("message", message)?.into();
-        Ok(Self { message, dedup_key, envelope: from_wire(envelope), delay_ms, ttl_ms, forwards, replaces_content })
+        Ok(Self {
+            message,
+            dedup_key,
+            envelope: from_wire(envelope),
+            delay_ms,
+            ttl_ms,
+            forwards,
+            replaces_content,
+            service,
+        })
     }
 }
 

@@ -13,6 +13,7 @@ mod macros;
 pub mod audit;
 pub mod consensus_log;
 pub mod documents;
+mod engines;
 mod history;
 pub mod insight;
 pub mod kv;

@@ -10,7 +10,7 @@ use meshstore_api::{
         key::{prefix_end, unescape},
         keyspace::{
             INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD, INDEX_MESSAGE_DELAYED,
-            INDEX_MESSAGE_ORDER, INDEX_MESSAGE_READY,
+            INDEX_MESSAGE_ORDER, INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY,
         },
         mail::Envelope,
         mesh::{Message, Stored},
@@ -30,8 +30,14 @@ use crate::{
 };
 
 /// The indexes of all states.
-pub(super) const ALL_STATES: [u32; 5] =
-    [INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_READY, INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD];
+pub(super) const ALL_STATES: [u32; 6] = [
+    INDEX_MESSAGE_BLOCKED,
+    INDEX_MESSAGE_PARKED,
+    INDEX_MESSAGE_READY,
+    INDEX_MESSAGE_DELAYED,
+    INDEX_MESSAGE_CLAIMED,
+    INDEX_MESSAGE_DEAD,
+];
 
 /// The state of a message. Times are log time, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +46,7 @@ pub(super) enum State {
     Claimed { until_ms: u64 },
     Delayed { until_ms: u64 },
     Blocked,
+    Parked,
     Dead,
 }
 
@@ -94,12 +101,21 @@ pub(super) struct QueueEntry {
     pub(super) deliveries: Deliveries,
     /// Empty if the message has none, or is a dead letter.
     pub(super) ordering_key: String,
+    /// The node to which a parked message waits for a path. Not stored in any other state.
+    pub(super) destination: String,
 }
 
 impl QueueEntry {
     /// The entry of a message that has just arrived.
     pub(super) fn new(mailbox: String, ordinal: u32) -> Self {
-        Self { mailbox, state: State::Ready, ordinal, deliveries: Deliveries::default(), ordering_key: String::new() }
+        Self {
+            mailbox,
+            state: State::Ready,
+            ordinal,
+            deliveries: Deliveries::default(),
+            ordering_key: String::new(),
+            destination: String::new(),
+        }
     }
 
     /// All index entries that make up the state.
@@ -122,10 +138,12 @@ impl QueueEntry {
             State::Claimed { until_ms } => (INDEX_MESSAGE_CLAIMED, Some(until_ms)),
             State::Delayed { until_ms } => (INDEX_MESSAGE_DELAYED, Some(until_ms)),
             State::Blocked => (INDEX_MESSAGE_BLOCKED, None),
+            State::Parked => (INDEX_MESSAGE_PARKED, None),
             State::Dead => (INDEX_MESSAGE_DEAD, None),
         };
         let mut key = match self.state {
             State::Blocked => index::names_key(&[&self.mailbox, &self.ordering_key]),
+            State::Parked => index::names_key(&[&self.mailbox, &self.destination]),
             _ => index::names_key(&[&self.mailbox]),
         };
         key.extend(until_ms.into_iter().flat_map(u64::to_be_bytes));
@@ -148,6 +166,7 @@ impl QueueEntry {
                 INDEX_MESSAGE_CLAIMED => State::Claimed { until_ms: until_ms()? },
                 INDEX_MESSAGE_DELAYED => State::Delayed { until_ms: until_ms()? },
                 INDEX_MESSAGE_BLOCKED => State::Blocked,
+                INDEX_MESSAGE_PARKED => State::Parked,
                 INDEX_MESSAGE_DEAD => State::Dead,
                 _ => return None,
             };
@@ -156,7 +175,8 @@ impl QueueEntry {
                 Some(order_entry) => index::first_name(unescape(&order_entry.key)?.1)?,
                 None => String::new(),
             };
-            Some(Self { mailbox, state, ordinal: u32::from_be_bytes(*ordinal), deliveries, ordering_key })
+            let destination = if state == State::Parked { index::first_name(rest)? } else { String::new() };
+            Some(Self { mailbox, state, ordinal: u32::from_be_bytes(*ordinal), deliveries, ordering_key, destination })
         };
         decode_key().ok_or_else(|| view.fault(Fault::new("the key of a queue entry is damaged")))
     }
@@ -331,11 +351,13 @@ mod tests {
         let deliveries = Deliveries { count: 1, token: 2, lease: 3, request_id: 4, reason: "r".into() };
         let claimed = QueueEntry { state: State::Claimed { until_ms: 258 }, deliveries, ..new.clone() };
         let blocked = QueueEntry { state: State::Blocked, ordering_key: "k".into(), ..new.clone() };
+        let parked = QueueEntry { state: State::Parked, destination: "d".into(), ..new.clone() };
         let order_entry = blocked.order_entry().unwrap();
         assert_eq!((order_entry.scope, order_entry.key.as_ref()), (256, &b"m\0\x01k\0\x01\0\0\0\x02"[..]));
         for (entry, scope, key, payload) in [
             (new, 512, &b"m\0\x01\0\0\0\x02"[..], &b""[..]),
             (claimed, 513, b"m\0\x01\0\0\0\0\0\0\x01\x02\0\0\0\x02", b"\x01\x02\x03\x04\x01r"),
+            (parked, 517, b"m\0\x01d\0\x01\0\0\0\x02", b""),
             (blocked, 516, b"m\0\x01k\0\x01\0\0\0\x02", b""),
         ] {
             let encoded = entry.encode();

@@ -17,15 +17,20 @@ use meshstore_core::{
 use super::{
     BATCH_BYTES,
     discarded::{Cause, Discards},
+    enqueue,
     entry::{QueuedMessage, State},
     ordering,
     receive::has_ended,
+    routing::{self, Undeliverable},
+    send::Arrivals,
 };
 use crate::{Write, list::successor, mesh::message::index};
 
 const EXPIRING: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_EXPIRY);
 /// The pause between two passes, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
+/// Keeps the notices of a batch within the size of a transaction, even with the longest names.
+const NOTICE_WEIGHT: usize = 32 << 10;
 
 /// The index entry of a message that expires at this time; 0: never.
 pub(super) fn entry(expires_at_ms: u64) -> Option<Entry> {
@@ -38,12 +43,21 @@ pub(super) fn is_due(record: &Record, wall_ms: u64) -> bool {
     record.entries.iter().any(|entry| entry.scope == INDEX_MESSAGE_EXPIRY && entry.key.as_ref() <= now.as_slice())
 }
 
-/// Adds to a write that expired messages are deleted and counted.
-pub(super) fn discard(view: &View, write: &mut Write, expired: &[QueuedMessage]) -> Result<()> {
+/// What the deletion of an expired message counts towards the bytes of a batch.
+pub(super) fn weight(message: &QueuedMessage) -> usize {
+    message.record.value.len() + if routing::is_routed(message) { NOTICE_WEIGHT } else { 0 }
+}
+
+/// Adds to a write that expired messages are deleted and counted, and that the origins of routed ones are notified.
+pub(super) fn discard(view: &View, write: &mut Write, expired: &[QueuedMessage], wall_ms: u64) -> Result<()> {
     let mut discards = Discards::default();
+    let mut arrivals = Arrivals::new(view, 0, false);
     for message in expired {
         message.delete(write);
         discards.count(Cause::Expired, &message.entry.mailbox);
+        if routing::is_routed(message) {
+            routing::notify(view, write, &mut arrivals, message, Undeliverable::Expired, wall_ms)?;
+        }
     }
     ordering::unblock_successors(view, write, expired)?;
     discards.add_to(view, write)
@@ -74,7 +88,7 @@ impl Sweep for Expire {
         for found in due {
             self.from = successor(&found.position);
             let message = QueuedMessage::at(&view, &found)?;
-            bytes += message.record.value.len();
+            bytes += weight(&message);
             let is_claimed = matches!(message.entry.state, State::Claimed { .. });
             if !is_claimed || has_ended(&view, message.entry.deliveries.lease)? {
                 expired.push(message);
@@ -84,7 +98,8 @@ impl Sweep for Expire {
             }
         }
         let mut write = Write::default();
-        discard(&view, &mut write, &expired)?;
+        discard(&view, &mut write, &expired, context.wall_ms)?;
+        let write = enqueue(&view, write)?;
         Ok(if expired.is_empty() { Step::Next } else { Step::Propose(write.guards, write.transaction) })
     }
 

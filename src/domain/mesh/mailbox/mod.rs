@@ -18,7 +18,7 @@
 //!
 //! Nothing happens at the moment when a claim or a delay runs out. From then on the claim is refused, and the next consumer that
 //! looks for messages [puts the message back](receive::requeue), or takes it. A message is *blocked* while an earlier one has its
-//! [ordering key](ordering).
+//! [ordering key](ordering), and *parked* while no [path](routing) leads to its destination.
 //!
 //! Queue entries need a feature level. Messages that were stored before it was reached get theirs from [`backfill`].
 
@@ -33,6 +33,8 @@ pub mod moves;
 mod ordering;
 pub mod purge;
 pub mod receive;
+pub mod request;
+pub mod routing;
 pub mod send;
 pub mod settings;
 pub mod settle;

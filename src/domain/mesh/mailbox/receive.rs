@@ -265,7 +265,7 @@ impl Claiming<'_> {
             }
             let message = QueuedMessage::at(view, found)?;
             if expiry::is_due(&message.record, self.now.wall_ms) {
-                bytes += message.record.value.len();
+                bytes += expiry::weight(&message);
                 claimed.keys.push(message.key.clone());
                 expired.push(message);
                 continue;
@@ -303,7 +303,7 @@ impl Claiming<'_> {
             }
         }
         claimed.leaves_more = candidates.len() >= wanted || claimed.keys.len() < candidates.len();
-        expiry::discard(view, &mut claimed.write, &expired)?;
+        expiry::discard(view, &mut claimed.write, &expired, self.now.wall_ms)?;
         deliveries.sort_by_key(|(position, _)| *position);
         claimed.mail = deliveries.into_iter().map(|(_, mail)| mail).collect();
         Ok(claimed)

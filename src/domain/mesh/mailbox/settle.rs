@@ -104,6 +104,11 @@ impl Claims {
         Ok(examined)
     }
 
+    /// The messages whose claims last. Errors: those of [`examine`](Self::examine).
+    pub(super) fn held(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Vec<QueuedMessage>> {
+        Ok(self.examine(view, now_ms, write)?.held)
+    }
+
     /// The claimed messages. Errors: `NotFound` if a claim is lost; those of [`examine`](Self::examine).
     fn messages(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Vec<QueuedMessage>> {
         let Examined { held, lost } = self.examine(view, now_ms, write)?;
@@ -198,7 +203,7 @@ fn delete(view: &View, write: &mut Write, acknowledged: &[QueuedMessage]) -> Res
 /// `now_ms`: log time. Errors: `Refused` if they are too large together.
 pub fn release(view: &View, claims: &Claims, taken_by: Option<Claimant>, now_ms: u64) -> Result<Write> {
     let mut write = Write::default();
-    let mut messages = claims.examine(view, now_ms, &mut write)?.held;
+    let mut messages = claims.held(view, now_ms, &mut write)?;
     if let Some(claimant) = taken_by {
         let selects = |claim: &Deliveries| match claimant {
             Claimant::Request(request_id) => claim.request_id == request_id,

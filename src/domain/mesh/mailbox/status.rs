@@ -7,10 +7,11 @@ use bytes::Bytes;
 use meshstore_api::{
     Result, limits,
     model::{
+        health::Backlog,
         key::prefix_end,
         keyspace::{
             self, INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD, INDEX_MESSAGE_DELAYED,
-            INDEX_MESSAGE_READY, INDEX_MESSAGE_TO,
+            INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY, INDEX_MESSAGE_TO,
         },
         mail::{MailboxReport, TotalsReport},
         mailbox::{MailboxSettings, MailboxStatus, MailboxTotals},
@@ -50,6 +51,13 @@ pub fn report(view: &View, mailbox: &str, now: Now) -> Result<MailboxReport> {
         report.discarded = discarded::of(view, mailbox)?;
     }
     Ok(report)
+}
+
+/// The messages of a mailbox, from its lengths alone.
+pub(crate) fn backlog(view: &View, mailbox: &str) -> Result<Backlog> {
+    let lengths = view.queue_lengths(mailbox.as_bytes())?;
+    let dead_letters = lengths.of(INDEX_MESSAGE_DEAD);
+    Ok(Backlog { messages: lengths.total() - dead_letters, parked: lengths.of(INDEX_MESSAGE_PARKED), dead_letters })
 }
 
 fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
@@ -92,7 +100,7 @@ fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
             Ok(())
         })?;
     }
-    status.delayed += lengths.of(INDEX_MESSAGE_BLOCKED);
+    status.delayed += lengths.of(INDEX_MESSAGE_BLOCKED) + lengths.of(INDEX_MESSAGE_PARKED);
     Ok(MailboxStatus { oldest_age_ms: oldest.age_ms(view, now)?, ..status })
 }
 

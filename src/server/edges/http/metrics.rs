@@ -1,8 +1,11 @@
 //! `/metrics`: everything that a node counts and measures, in Prometheus' text format. `docs/guides/monitoring.md` explains the metrics;
 //! the dashboard in `docs/grafana.json` shows them.
 
-use meshstore_api::model::mail::TotalsReport;
-use meshstore_domain::mesh::mailbox;
+use meshstore_api::model::{
+    health::{Health, MeshHealth, NodeState},
+    mail::TotalsReport,
+};
+use meshstore_domain::{mesh::mailbox, presence::meshes::Meshes};
 use meshstore_node::{Counts, Node, Status, WatchCounts};
 use meshstore_platform::metrics::{Text, resident_bytes};
 
@@ -21,6 +24,7 @@ pub(super) fn text(node: &Node, MetricSources { calls, backups }: &MetricSources
     write_reads(node, &counts, &mut text);
     write_watches(node, &mut text);
     write_mailboxes(node, &mut text);
+    write_meshes(node, &mut text);
     write_backups(node, backups, &mut text);
     write_erasure(node, &status, &mut text);
     if let Some(bytes) = resident_bytes() {
@@ -239,6 +243,38 @@ fn write_mailboxes(node: &Node, text: &mut Text) {
         ),
     ];
     counters(text, rows);
+}
+
+/// Totals only, as for mailboxes.
+fn write_meshes(node: &Node, text: &mut Text) {
+    let observer = services::presence::observer(node);
+    let read = || -> meshstore_api::Result<Vec<MeshHealth>> {
+        let view = node.local_view()?;
+        Meshes::read(&view)?.iter().map(|mesh| observer.health(&view, mesh)).collect()
+    };
+    let meshes = blocking(read).unwrap_or_default();
+    text.head("meshes", "gauge", "Meshes, by their observed health.");
+    for health in Health::ALL {
+        let count = meshes.iter().filter(|mesh| mesh.health == health).count();
+        text.value("meshes", &format!("health=\"{}\"", health.name()), count as u64);
+    }
+    let nodes = || meshes.iter().flat_map(|mesh| &mesh.nodes);
+    text.head("mesh_nodes", "gauge", "Nodes of all meshes, by whether their engines are present or why not.");
+    for state in NodeState::ALL {
+        for drained in [false, true] {
+            let count = nodes().filter(|node| node.state == state && node.drained == drained).count();
+            text.value("mesh_nodes", &format!("state=\"{}\",drained=\"{drained}\"", state.name()), count as u64);
+        }
+    }
+    let down = meshes.iter().map(|mesh| u64::from(mesh.links_down)).sum();
+    let damped = nodes().map(|node| node.damped_peers.len() as u64).sum();
+    let parked = nodes().filter_map(|node| node.backlog).map(|backlog| backlog.parked).sum();
+    let rows = [
+        ("mesh_links_down", "Routes between present nodes that are reported as down.", down),
+        ("mesh_links_damped", "Reports of a link as up that are withheld because it flaps.", damped),
+        ("mesh_parked_messages", "Messages that wait for a path to their destination.", parked),
+    ];
+    gauges(text, rows);
 }
 
 fn write_members(status: &Status, text: &mut Text) {

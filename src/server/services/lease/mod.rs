@@ -12,7 +12,7 @@ use meshstore_api::{
     proto::v1,
 };
 use meshstore_core::View;
-use meshstore_domain::{lease, lease_keys};
+use meshstore_domain::{lease, lease_keys, presence::last_presence};
 use meshstore_node::Node;
 use tonic::{Request, Response};
 
@@ -47,7 +47,7 @@ impl handlers::Lease for Lease {
 
     async fn revoke(self: Arc<Self>, request: Request<v1::RevokeLeaseRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::RevokeLeaseRequest { attempt, id }) = Call::open(request).await?;
-        call.change(&self.node, attempt, |view| lease::revoke(view, id)).await
+        call.change(&self.node, attempt, |view| last_presence::revoke(view, id)).await
     }
 
     async fn show(self: Arc<Self>, request: Request<v1::ShowLeaseRequest>) -> Answer<v1::ShowLeaseResponse> {

@@ -2,9 +2,11 @@
 
 mod operations;
 mod receive;
+mod request;
+mod routing;
 mod sabotage;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use meshstore_api::{
     Error, Result, limits,
@@ -27,17 +29,21 @@ use meshstore_domain::{
     mesh::mailbox::{
         self, Now, dead_letters,
         purge::{Purge, Purged},
-        send::TraceContext,
+        request::RequestState,
+        routing::Route,
+        send::{SendContext, TraceContext},
         settings,
         settle::Claims,
         status,
         topics::subscriptions,
     },
+    presence::engine,
 };
 use meshstore_node::Node;
+use tokio::time::Instant;
 use tonic::{Request, Response};
 
-use self::{operations::MailRequest, receive::Received};
+use self::{operations::MailRequest, receive::Received, request::RequestCall, routing::MeshCache};
 use super::handlers::{self, Answer};
 use crate::{
     door::call::{Call, write_response},
@@ -48,11 +54,12 @@ use crate::{
 pub(super) struct Mailbox {
     node: Arc<Node>,
     searches: Searches,
+    meshes: MeshCache,
 }
 
 impl Mailbox {
     pub(super) fn new(node: Arc<Node>, searches: Searches) -> Self {
-        Self { node, searches }
+        Self { node, searches, meshes: MeshCache::default() }
     }
 
     /// Commits the mail of `Send` or `Ack`, whose sessions keep the result in its released form.
@@ -64,7 +71,8 @@ impl Mailbox {
     ) -> Result<(WriteResult, Vec<v1::SentMessage>)> {
         let target = Target::Store(self.node.as_ref());
         let (result, sent) =
-            operations::commit::<SentMessage>(&self.node, &target, call.caller(attempt)?, request).await?;
+            operations::commit::<SentMessage>(&self.node, &self.meshes, &target, call.caller(attempt)?, request)
+                .await?;
         Ok((result, list::convert(sent)))
     }
 
@@ -145,7 +153,8 @@ impl handlers::Mailbox for Mailbox {
         let mesh = std::mem::take(&mut request.mesh);
         let request = MailRequest { field: "mail", mailbox, mesh, trace, content: MailTransaction::try_from(request)? };
         let target = call.enter(self.node.as_ref()).await?;
-        let committing = operations::commit::<MailReceipt>(&self.node, &target, call.caller(attempt)?, request);
+        let committing =
+            operations::commit::<MailReceipt>(&self.node, &self.meshes, &target, call.caller(attempt)?, request);
         let (WriteResult { revision, succeeded }, receipts) = committing.await?;
         let receipts = list::convert(receipts);
         Ok(Response::new(v1::CommitMailResponse { revision, leader_id: self.node.id(), succeeded, receipts }))
@@ -167,6 +176,37 @@ impl handlers::Mailbox for Mailbox {
         let (call, v1::ReleaseClaimsRequest { mailbox, claims, request_id }) = Call::open(request).await?;
         let claims = Claims::new(mailbox, list::convert(claims))?;
         Ok(write_response(&self.node, receive::release(&self.node, call.caller(None)?, &claims, request_id).await?))
+    }
+
+    async fn route(self: Arc<Self>, request: Request<v1::RouteMailRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::RouteMailRequest { mailbox, claims, include_ready }) = Call::open(request).await?;
+        let route = Route { claims: Claims::new(mailbox, list::convert(claims))?, include_ready };
+        Ok(write_response(&self.node, routing::route(&self.node, &self.meshes, call.caller(None)?, &route).await?))
+    }
+
+    async fn request(self: Arc<Self>, request: Request<v1::RequestReplyRequest>) -> Answer<v1::RequestReplyResponse> {
+        use v1::request_reply_response::State;
+        let trace = trace_of(&request);
+        let (call, v1::RequestReplyRequest { request_id, from, to, service, mesh, content, timeout_ms }) =
+            Call::open(request).await?;
+        let Self { node, meshes, .. } = self.as_ref();
+        let mut mail = Mail::new(&from, &to, content);
+        mail.service = service;
+        let context =
+            SendContext { call_id: 0, wall_ms: node.wall_ms(), mesh: mesh.clone(), trace, has_mail_level: true };
+        let request = mailbox::request::Request::new(&request_id, mail, timeout_ms, context)?;
+        let mailbox = Some(engine::mailbox_of(&node.local_view()?, &mesh, &from, &to)?).filter(|name| !name.is_empty());
+        let expires_at = Instant::now() + Duration::from_millis(timeout_ms);
+        let state = RequestCall { node, meshes, request, mailbox, expires_at }.run(call.caller(None)?).await?;
+        let pending =
+            v1::RequestReplyResponse { revision: node.revision(), leader_id: node.id(), ..Default::default() };
+        Ok(Response::new(match state {
+            RequestState::Pending => pending,
+            RequestState::TimedOut => v1::RequestReplyResponse { state: State::TimedOut.into(), ..pending },
+            RequestState::Replied { from, content, headers } => {
+                v1::RequestReplyResponse { state: State::Replied.into(), from, content, headers, ..pending }
+            }
+        }))
     }
 
     async fn purge(self: Arc<Self>, request: Request<v1::PurgeMailboxRequest>) -> Answer<v1::PurgeMailboxResponse> {

@@ -31,7 +31,7 @@ use meshstore_platform::sabotage::Bug;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, timeout_at};
 
-use super::sabotage;
+use super::{routing::MeshCache, sabotage};
 use crate::execution::{
     Caller, Decision, DependsOn, Done, blocking, change_depending,
     results::{Executed, Keep, change_with_result},
@@ -105,6 +105,7 @@ pub(super) struct MailRequest {
 /// write.
 pub(super) async fn commit<R>(
     node: &Node,
+    meshes: &MeshCache,
     target: &Target<'_, Node>,
     caller: Caller,
     request: MailRequest,
@@ -129,6 +130,7 @@ where
     let permit = caller.permit.clone();
     let decide = |view: &View| {
         let now_ms = node.log_time_ms();
+        let outbox = outbox.with_receivers(|lookup| meshes.get(node)?.resolve(view, lookup))?;
         let (write, receipts) = match settle::commit(view, claims.as_ref(), &outbox, &changes, now_ms) {
             Err(Error::NotFound { .. }) if Bug::ClaimNotChecked.is_on() => {
                 settle::commit(view, None, &outbox, &Write::default(), now_ms)?

@@ -31,7 +31,7 @@ use crate::{
 const UNLISTED_DEPTH: u64 = 1_024;
 
 /// The messages that a write has stored so far.
-pub(super) struct Arrivals<'v> {
+pub(in crate::mesh::mailbox) struct Arrivals<'v> {
     view: &'v View,
     /// Log time.
     now_ms: u64,
@@ -46,7 +46,7 @@ struct Filling {
 }
 
 impl<'v> Arrivals<'v> {
-    pub(super) fn new(view: &'v View, now_ms: u64, may_be_unlisted: bool) -> Self {
+    pub(in crate::mesh::mailbox) fn new(view: &'v View, now_ms: u64, may_be_unlisted: bool) -> Self {
         Self { view, now_ms, may_be_unlisted, mailboxes: BTreeMap::new() }
     }
 
@@ -61,13 +61,13 @@ impl<'v> Arrivals<'v> {
     }
 
     /// Whether a mailbox has fewer than `max` messages, and would not refuse another.
-    pub(super) fn has_capacity(&mut self, mailbox: &str, max: u64) -> Result<bool> {
+    pub(in crate::mesh::mailbox) fn has_capacity(&mut self, mailbox: &str, max: u64) -> Result<bool> {
         let capacity = settings::capacity(self.view, mailbox)?.unwrap_or(u64::MAX);
         Ok(self.mailbox(mailbox)?.length < capacity.min(max))
     }
 
     /// Adds a message to a write. `envelope` is the one that applies, which a copy of a publication does not hold itself.
-    pub(super) fn add(
+    pub(in crate::mesh::mailbox) fn add(
         &mut self,
         write: &mut Write,
         key: Key,

@@ -5,15 +5,16 @@
 mod arrivals;
 mod dedup;
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Key, kind,
-        mail::{Envelope, Mail, MailReceipt},
+        Key, features, kind,
+        mail::{Envelope, Mail, MailReceipt, SERVICE_HEADER, request_of},
         mailbox::{OutgoingMessage, SentMessage},
         mesh::Message,
+        service,
         session::Attempt,
         trace::TraceParent,
         transaction::{Compare, Operation, Put},
@@ -21,13 +22,14 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 use meshstore_store::codec;
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-use self::{arrivals::Arrivals, dedup::Deduplication};
+pub(super) use self::arrivals::Arrivals;
+use self::dedup::Deduplication;
 use super::{
     discarded::{Cause, Discards},
     entry::QueuedMessage,
-    envelope,
+    envelope, request,
     topics::{self, subscriptions},
 };
 use crate::{
@@ -65,6 +67,19 @@ pub struct TraceContext {
     pub parent: TraceParent,
     /// The header `tracestate`.
     pub state: Option<String>,
+}
+
+/// A message for a service that needs a receiver.
+#[derive(Clone, Copy, Debug)]
+pub struct ServiceLookup<'a> {
+    /// The name of the mesh.
+    pub mesh: &'a str,
+    /// The address of the sender.
+    pub sender: &'a str,
+    /// The name of the service.
+    pub service: &'a str,
+    /// Chooses among the instances that are equally near.
+    pub hash: u64,
 }
 
 /// The mail that one call sends, checked and with its ids.
@@ -115,8 +130,30 @@ impl Outbox {
         Self::of_plain("send", messages, SendContext { call_id, wall_ms, ..SendContext::default() })
     }
 
+    /// Prepares the message of a request. Errors: `InvalidArgument`.
+    pub(super) fn of_request(mail: Mail, context: SendContext) -> Result<Self> {
+        check_length("mesh", context.mesh.len(), limits::ID_BYTES)?;
+        Ok(Self { field: "request", mail: vec![Prepared::new(mail, context.call_id, context.wall_ms)?], context })
+    }
+
     fn of_plain(field: &'static str, messages: Vec<OutgoingMessage>, context: SendContext) -> Result<Self> {
         Self::new(field, messages.into_iter().map(Mail::from).collect(), context)
+    }
+
+    /// This outbox with a receiver for each message to a service. `resolve` returns the name of a node. Errors: those of `resolve`.
+    #[doc(hidden)]
+    pub fn with_receivers(&self, resolve: impl Fn(ServiceLookup<'_>) -> Result<String>) -> Result<Cow<'_, Self>> {
+        if self.mail.iter().all(|prepared| prepared.mail.service.is_empty()) {
+            return Ok(Cow::Borrowed(self));
+        }
+        let mut outbox = self.clone();
+        for Prepared { mail, .. } in outbox.mail.iter_mut().filter(|prepared| !prepared.mail.service.is_empty()) {
+            let Mail { message, envelope, service, .. } = mail;
+            let key = if envelope.ordering_key.is_empty() { &message.id } else { &envelope.ordering_key };
+            let hash = xxh3_64(key.as_bytes());
+            message.to = resolve(ServiceLookup { mesh: &self.context.mesh, sender: &message.from, service, hash })?;
+        }
+        Ok(Cow::Owned(outbox))
     }
 
     /// Notes that the cluster has reached the feature level `MAIL`.
@@ -174,6 +211,7 @@ impl Outbox {
             view,
             context: &self.context,
             acknowledged,
+            now_ms,
             write: Write::default(),
             arrivals: Arrivals::new(view, now_ms, self.context.has_mail_level),
             deduplication: Deduplication::new(self.context.call_id),
@@ -199,6 +237,10 @@ impl Outbox {
 
 impl Prepared {
     fn new(mut mail: Mail, generated_id: u128, wall_ms: u64) -> Result<Self> {
+        if !mail.service.is_empty() {
+            service::check_name(&mail.service)?;
+            mail.envelope.headers.insert(SERVICE_HEADER.into(), mail.service.clone());
+        }
         check(&mail)?;
         let has_chosen_id = !mail.message.id.is_empty();
         if !has_chosen_id {
@@ -228,7 +270,10 @@ fn check(mail: &Mail) -> Result<()> {
     check_length("dedup_key", dedup_key.len(), limits::ID_BYTES)?;
     check_length("id", message.id.len(), limits::ID_BYTES)?;
     check_name("from", &message.from, limits::ID_BYTES)?;
-    if envelope.subject.is_empty() {
+    if !mail.service.is_empty() {
+        let has_receiver = [&message.to, &envelope.subject, &envelope.destination].iter().any(|name| !name.is_empty());
+        forbid(has_receiver, "service", "must not be set together with a receiver, a subject or a destination")?;
+    } else if envelope.subject.is_empty() {
         check_name("to", &message.to, limits::ID_BYTES)?;
     } else {
         forbid(!message.to.is_empty(), "to", "must be empty for a publication, which goes to its subscribers")?;
@@ -252,6 +297,8 @@ struct Sending<'a> {
     view: &'a View,
     context: &'a SendContext,
     acknowledged: &'a [QueuedMessage],
+    /// Log time.
+    now_ms: u64,
     write: Write,
     arrivals: Arrivals<'a>,
     deduplication: Deduplication,
@@ -267,7 +314,11 @@ impl Sending<'_> {
         let Prepared { mail, has_chosen_id, .. } = prepared;
         let Message { id, from, to, content, timestamp, .. } = &mail.message;
         let to = address::resolve(self.view, &self.context.mesh, from, to)?;
-        if let Some(earlier) = self.deduplication.check(self.view, &mut self.write, mail, &to)? {
+        // A duplicate may be on its way to another instance of the service.
+        let service = (!mail.service.is_empty()).then(|| format!("service/{}", mail.service));
+        if let Some(earlier) =
+            self.deduplication.check(self.view, &mut self.write, mail, service.as_ref().unwrap_or(&to))?
+        {
             return Ok(earlier.into());
         }
         let body = Body::Inline(content.clone());
@@ -282,13 +333,23 @@ impl Sending<'_> {
         if prepared.is_publication() {
             return self.publish(prepared, record);
         }
+        let receipt = SentMessage { id: id.clone(), duplicate: false }.into();
+        if let Some(request_id) = request_of(&record.to)
+            && self.view.has_reached(features::SERVICES)?
+        {
+            if mail.delay_ms > 0 {
+                return Err(Error::invalid("delay_ms", "", "must not be set for the reply to a request"));
+            }
+            request::reply(self.view, &mut self.write, request_id, record, self.now_ms)?;
+            return Ok(receipt);
+        }
         let key = message::key(id)?;
         if *has_chosen_id {
             self.check_may_overwrite(&key, id, from)?;
         }
         let envelope = record.envelope.clone();
         self.arrivals.add(&mut self.write, key, record, &envelope, mail.delay_ms)?;
-        Ok(SentMessage { id: id.clone(), duplicate: false }.into())
+        Ok(receipt)
     }
 
     /// Gives a message the envelope and the content of the one that it forwards. Errors: `InvalidArgument`.

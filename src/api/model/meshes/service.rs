@@ -1,0 +1,102 @@
+//! The services that the nodes of a mesh advertise.
+
+use crate::{Error, Result, limits};
+
+/// A service that a node offers for as long as it is present.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Service {
+    /// A DNS label: 1 to 63 of `a-z`, `0-9` and `-`, without `-` at either end.
+    pub name: String,
+    /// The port at the node's IP address; 0 if the service is only reached by mail.
+    pub port: u16,
+    /// Up to 16 tags of 1 to 63 bytes.
+    pub tags: Vec<String>,
+    /// A service that is not ready is shown to operators, but never resolved.
+    pub ready: bool,
+}
+
+impl Service {
+    /// A service that is ready, and has neither a port nor tags.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), port: 0, tags: Vec::new(), ready: true }
+    }
+
+    /// Sets the port.
+    #[must_use]
+    pub fn port(self, port: u16) -> Self {
+        Self { port, ..self }
+    }
+
+    /// Adds a tag.
+    #[must_use]
+    pub fn tag(mut self, tag: impl Into<String>) -> Self {
+        self.tags.push(tag.into());
+        self
+    }
+
+    /// Sets whether it is ready.
+    #[must_use]
+    pub fn ready(self, ready: bool) -> Self {
+        Self { ready, ..self }
+    }
+}
+
+/// All services of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeServices {
+    /// The id of the node.
+    pub node_id: String,
+    /// The token of the presence with which they end.
+    pub token: u64,
+    /// In order of their names.
+    pub services: Vec<Service>,
+}
+
+/// The nodes whose services have changed up to a revision.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChangedServices {
+    /// The nodes.
+    pub nodes: Vec<NodeServices>,
+    /// The revision.
+    pub until_revision: u64,
+}
+
+/// Whether a name is a DNS label in lower case.
+pub fn is_dns_label(name: &str) -> bool {
+    (1..=limits::SERVICE_NAME_BYTES).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
+        && name.trim_matches('-') == name
+}
+
+/// Checks the name of a service. Errors: `InvalidArgument`.
+pub fn check_name(name: &str) -> Result<()> {
+    let rule = "must have 1 to 63 of the characters a-z, 0-9 and -, and no - at either end";
+    if is_dns_label(name) { Ok(()) } else { Err(Error::invalid("service", name, rule)) }
+}
+
+/// Checks the services of one node. Errors: `InvalidArgument`.
+pub fn check(services: &[Service]) -> Result<()> {
+    if services.len() > limits::NODE_SERVICES {
+        let rule = format!("a node can have at most {}", limits::NODE_SERVICES);
+        return Err(Error::invalid("services", services.len().to_string(), rule));
+    }
+    for Service { name, tags, .. } in services {
+        check_name(name)?;
+        if services.iter().filter(|other| other.name == *name).count() > 1 {
+            return Err(Error::invalid("service", name, "must not be given twice"));
+        }
+        if tags.len() > limits::SERVICE_TAGS {
+            let rule = format!("a service can have at most {}", limits::SERVICE_TAGS);
+            return Err(Error::invalid("tags", tags.len().to_string(), rule));
+        }
+        if let Some(tag) = tags.iter().find(|tag| !(1..=limits::SERVICE_NAME_BYTES).contains(&tag.len())) {
+            return Err(Error::invalid(
+                "tags",
+                tag,
+                format!("must have 1 to {} bytes each", limits::SERVICE_NAME_BYTES),
+            ));
+        }
+    }
+    Ok(())
+}

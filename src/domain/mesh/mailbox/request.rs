@@ -1,0 +1,168 @@
+//! Requests: messages whose sender waits for a reply.
+//!
+//! A request has a record of its own besides its message, which expires shortly after its timeout. The record keeps a repeated call
+//! from sending the request again, and receives the reply. So a reply needs neither a mailbox nor a deletion, and survives a change
+//! of the leader. Reply and timeout both overwrite the record, so only one of them happens.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    limits,
+    model::{
+        Key, Record, ScopeId, keyspace, kind,
+        mail::{Mail, reply_address},
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{
+    send::{Outbox, SendContext, ServiceLookup},
+    topics,
+};
+use crate::{
+    Write,
+    check::check_range,
+    mesh::message::{
+        self,
+        record::{Body, MessageRecord},
+    },
+};
+
+const SCOPE: ScopeId = ScopeId::new(keyspace::REQUESTS, keyspace::NO_SCOPE);
+/// For how long the record outlasts the timeout, so that a late attempt of the call still finds it, in milliseconds.
+const GRACE_MS: u64 = 2_000;
+const ID_BYTES: usize = 16;
+
+/// The value of a request's record. Frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RequestState {
+    /// There is no reply yet.
+    Pending,
+    /// The sender has stopped waiting.
+    TimedOut,
+    /// The reply.
+    Replied {
+        /// Its sender.
+        from: String,
+        /// Its content.
+        content: Bytes,
+        /// Its headers.
+        headers: BTreeMap<String, String>,
+    },
+}
+
+/// A request, checked and with its id.
+#[derive(Debug)]
+pub struct Request {
+    id: u128,
+    timeout_ms: u64,
+    outbox: Outbox,
+}
+
+impl Request {
+    /// Errors: `InvalidArgument`.
+    pub fn new(request_id: &[u8], mail: Mail, timeout_ms: u64, context: SendContext) -> Result<Self> {
+        if request_id.len() != ID_BYTES {
+            return Err(Error::invalid("request_id", "", format!("must have {ID_BYTES} bytes")));
+        }
+        check_range("timeout_ms", timeout_ms, 1..=limits::REQUEST_TIMEOUT_MAX_MS)?;
+        let id = xxh3_128(&[request_id, mail.message.from.as_bytes()].concat());
+        let mut mail = mail.with_reply_to(reply_address(id));
+        mail.ttl_ms = timeout_ms;
+        let outbox = Outbox::of_request(mail, SendContext { call_id: id, ..context })?;
+        Ok(Self { id, timeout_ms, outbox })
+    }
+
+    /// The key of its record.
+    pub fn key(&self) -> Key {
+        key(self.id)
+    }
+
+    /// `None` if it was not sent, or its record has expired.
+    pub fn state(&self, view: &View) -> Result<Option<RequestState>> {
+        view.record(&self.key())?.map(|record| decode(view, &record)).transpose()
+    }
+
+    /// The write that sends it, if it has no record yet. Errors: those of `resolve` and of sending.
+    pub fn send(&self, view: &View, resolve: impl Fn(ServiceLookup<'_>) -> Result<String>) -> Result<Write> {
+        // The caller chooses what the id is made of, and must not overwrite the mail of others with it.
+        let id = topics::id_text(self.id);
+        if view.record(&message::key(&id)?)?.is_some() {
+            return Err(Error::AlreadyExists { kind: kind::MESSAGE, name: id });
+        }
+        let (mut write, _) = self.outbox.with_receivers(resolve)?.decide(view, &[], 0)?;
+        write.guards.push(Compare::Exists { key: self.key(), exists: false });
+        write.transaction.then.push(put(self.id, &RequestState::Pending, self.timeout_ms + GRACE_MS));
+        Ok(write)
+    }
+
+    /// The write that deletes its message and refuses the reply; `None` unless it is pending.
+    pub fn time_out(&self, view: &View) -> Result<Option<Write>> {
+        let mut write = Write::default();
+        if pending(view, &mut write, self.id)?.is_none() {
+            return Ok(None);
+        }
+        write.transaction.then.push(put(self.id, &RequestState::TimedOut, GRACE_MS));
+        write.transaction.then.push(Operation::Delete { key: message::key(&topics::id_text(self.id))? });
+        Ok(Some(write))
+    }
+}
+
+/// Adds to a write that a request gets its reply, if it is pending. `now_ms`: log time. Errors: `InvalidArgument`.
+pub(super) fn reply(view: &View, write: &mut Write, id: u128, reply: MessageRecord, now_ms: u64) -> Result<()> {
+    let MessageRecord { from, body: Body::Inline(content), envelope, .. } = reply else {
+        return Err(Error::invalid("content", "", "of a reply must have at most 1 MiB"));
+    };
+    let is_replied = write.written_keys().any(|written| *written == key(id));
+    if !is_replied && let Some(record) = pending(view, write, id)? {
+        let ttl_ms = record.expires_at_ms.unwrap_or_default().saturating_sub(now_ms).max(GRACE_MS);
+        write.transaction.then.push(put(
+            id,
+            &RequestState::Replied { from, content, headers: envelope.headers },
+            ttl_ms,
+        ));
+    }
+    Ok(())
+}
+
+/// The record of a request, if that is pending. Guards the write by what it has found.
+fn pending(view: &View, write: &mut Write, id: u128) -> Result<Option<Record>> {
+    let record = view.record(&key(id))?;
+    write.guards.push(Compare::written_at(key(id), record.as_ref().map_or(0, |record| record.mod_revision)));
+    let Some(record) = record else { return Ok(None) };
+    Ok((decode(view, &record)? == RequestState::Pending).then_some(record))
+}
+
+fn key(id: u128) -> Key {
+    SCOPE.key(&id.to_be_bytes())
+}
+
+fn put(id: u128, state: &RequestState, ttl_ms: u64) -> Operation {
+    Operation::Put { key: key(id), put: Put { ttl_ms: Some(ttl_ms), ..Put::value(codec::encode_payload(state)) } }
+}
+
+fn decode(view: &View, record: &Record) -> Result<RequestState> {
+    codec::decode_payload(&record.value)
+        .map_err(|error| view.fault(Fault::bug(format!("a request cannot be read: {error}"))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_have_exactly_these_bytes() {
+        let headers = [("h".into(), "v".into())].into();
+        let replied = RequestState::Replied { from: "f".into(), content: "c".into(), headers };
+        let encoded =
+            [RequestState::Pending, RequestState::TimedOut, replied].map(|state| codec::encode_payload(&state));
+        assert_eq!(encoded, [&b"\0"[..], b"\x01", b"\x02\x01f\x01c\x01\x01h\x01v"]);
+    }
+}

@@ -1,0 +1,329 @@
+//! Mail that travels along the paths of a mesh: forwarding, parking, and notices to the origin.
+//!
+//! The caller knows the paths, and this module knows the queues. A parked message is in an index by mailbox and destination, so any
+//! number of them costs one lookup when the graph changes, and nothing otherwise. A routed message has one more index entry, by which
+//! it is found if the node at which it is in transit fails.
+
+use std::collections::BTreeSet;
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        Entry,
+        key::unescape,
+        keyspace::{INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY, INDEX_MESSAGE_ROUTED},
+        mail::{DESTINATION_HEADER, Envelope, MESSAGE_ID_HEADER, UNDELIVERABLE_HEADER},
+        transaction::Operation,
+    },
+};
+use meshstore_core::View;
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+use super::{
+    BATCH_BYTES, Now,
+    entry::{self, Deliveries, QueueEntry, QueuedMessage, State},
+    envelope, expiry, moves, ordering,
+    send::Arrivals,
+    settle::Claims,
+    topics,
+};
+use crate::{
+    Write,
+    mesh::message::{
+        self, index,
+        record::{Body, MessageRecord},
+    },
+};
+
+/// The most unclaimed messages that one transaction looks at or changes.
+const BATCH: usize = 256;
+/// How long a message waits if the next mailbox is full, in milliseconds.
+const FULL_DELAY_MS: u64 = 1_000;
+/// How long a notice is kept, in milliseconds: its receiver may be a sender that consumes no mailbox.
+const NOTICE_TTL_MS: u64 = 86_400_000;
+
+/// Where a message goes next.
+pub(crate) enum NextHop {
+    /// To the node with this address. `transit_id` is its id, unless it is the destination.
+    Node {
+        address: String,
+        transit_id: Option<String>,
+    },
+    NoPath,
+    NoSuchNode,
+}
+
+/// Why a message will not reach its destination.
+#[derive(Clone, Copy)]
+pub(super) enum Undeliverable {
+    Expired,
+    NoSuchNode,
+    HopLimit,
+}
+
+impl Undeliverable {
+    fn code(self) -> &'static str {
+        match self {
+            Self::Expired => "expired",
+            Self::NoSuchNode => "no-such-node",
+            Self::HopLimit => "hop-limit",
+        }
+    }
+
+    fn reason(self) -> &'static str {
+        match self {
+            Self::Expired => "it expired",
+            Self::NoSuchNode => "its destination is not a node of the mesh",
+            Self::HopLimit => "it reached its hop limit",
+        }
+    }
+}
+
+/// A request to route messages of a node.
+#[derive(Debug)]
+pub struct Route {
+    /// The claimed messages.
+    pub claims: Claims,
+    /// Whether the ready messages at the head of the queue are routed, too.
+    pub include_ready: bool,
+}
+
+impl Route {
+    /// Routes the messages of the node with this name. Errors: `InvalidArgument`; those of `next_hop`.
+    pub(crate) fn decide(
+        &self,
+        view: &View,
+        node_name: &str,
+        now: Now,
+        next_hop: impl Fn(&str) -> Result<NextHop>,
+    ) -> Result<Write> {
+        let mailbox = self.claims.mailbox();
+        let is_transit = |record: &MessageRecord| !["", node_name, mailbox].contains(&&*record.envelope.destination);
+        let mut batch = Batch::new(view, now);
+        for message in self.claims.held(view, now.log_time_ms, &mut batch.write)? {
+            let record = MessageRecord::read(view, &message.key, &message.record)?;
+            if !is_transit(&record) {
+                return Err(Error::invalid(
+                    "claims",
+                    id_of(&message),
+                    "must name messages whose destination is another node",
+                ));
+            }
+            batch.add(next_hop(&record.envelope.destination)?, message, record)?;
+        }
+        let limit = if self.include_ready && !moves::concern(view, mailbox)? { BATCH } else { 0 };
+        let mut read_bytes = 0;
+        for found in entry::read(view, INDEX_MESSAGE_READY, &entry::whole(mailbox), limit)? {
+            if batch.bytes >= limits::PAGE_BYTES || read_bytes >= BATCH_BYTES {
+                break;
+            }
+            let message = QueuedMessage::at(view, &found)?;
+            let record = MessageRecord::read(view, &message.key, &message.record)?;
+            read_bytes += size(&message, &record);
+            if is_transit(&record)
+                && !expiry::is_due(&message.record, now.wall_ms)
+                && ordering::head_before(view, &message)?.is_none()
+            {
+                batch.add(next_hop(&record.envelope.destination)?, message, record)?;
+            }
+        }
+        ordering::unblock_successors(view, &mut batch.write, &batch.departed)?;
+        Ok(batch.write)
+    }
+}
+
+/// A write that routes messages.
+struct Batch<'v> {
+    view: &'v View,
+    now: Now,
+    write: Write,
+    arrivals: Arrivals<'v>,
+    /// The messages that leave the queue.
+    departed: Vec<QueuedMessage>,
+    bytes: usize,
+}
+
+impl<'v> Batch<'v> {
+    fn new(view: &'v View, now: Now) -> Self {
+        let arrivals = Arrivals::new(view, now.log_time_ms, true);
+        Self { view, now, write: Write::default(), arrivals, departed: Vec::new(), bytes: 0 }
+    }
+
+    fn add(&mut self, next_hop: NextHop, message: QueuedMessage, record: MessageRecord) -> Result<()> {
+        self.bytes += size(&message, &record);
+        let Envelope { hops, hop_limit, .. } = record.envelope;
+        let state = match next_hop {
+            NextHop::NoSuchNode => return self.give_up(message, Undeliverable::NoSuchNode),
+            _ if (1..=hops).contains(&hop_limit) => return self.give_up(message, Undeliverable::HopLimit),
+            NextHop::NoPath => State::Parked,
+            NextHop::Node { address, transit_id } => {
+                if self.arrivals.has_capacity(&address, u64::MAX)? {
+                    return self.forward(message, MessageRecord { to: address, ..record }, transit_id);
+                }
+                State::Delayed { until_ms: self.now.log_time_ms + FULL_DELAY_MS }
+            }
+        };
+        let destination = record.envelope.destination;
+        let waiting = QueueEntry { state, destination, deliveries: Deliveries::default(), ..message.entry.clone() };
+        let mut entries = message.record.entries.clone();
+        entries.extend((!is_routed(&message)).then(|| routed_entry(None)));
+        message.reindex(&mut self.write, &entries, &waiting);
+        Ok(())
+    }
+
+    /// Overwrites a message with the one for the next hop.
+    fn forward(&mut self, message: QueuedMessage, mut record: MessageRecord, transit_id: Option<String>) -> Result<()> {
+        let envelope = envelope::forward(record.envelope, &record.from, &Envelope::default())?;
+        record.envelope = envelope.clone();
+        record.from.clone_from(&message.entry.mailbox);
+        record.timestamp = self.now.wall_ms.cast_signed();
+        message.guard(&mut self.write);
+        self.arrivals.add(&mut self.write, message.key.clone(), record, &envelope, 0)?;
+        if let Some(Operation::Put { put, .. }) = self.write.transaction.then.last_mut() {
+            put.entries.push(routed_entry(transit_id));
+        }
+        self.departed.push(message);
+        Ok(())
+    }
+
+    fn give_up(&mut self, message: QueuedMessage, cause: Undeliverable) -> Result<()> {
+        let deliveries = Deliveries { reason: cause.reason().into(), ..Deliveries::default() };
+        let dead = QueueEntry { state: State::Dead, deliveries, ..message.entry.clone() };
+        message.reindex(&mut self.write, &unrouted_entries(&message), &dead);
+        notify(self.view, &mut self.write, &mut self.arrivals, &message, cause, self.now.wall_ms)?;
+        self.departed.push(message);
+        Ok(())
+    }
+}
+
+/// The size of a message when it is stored again. A copy of a publication is larger than its record.
+fn size(message: &QueuedMessage, record: &MessageRecord) -> usize {
+    let content = if let Body::Inline(content) = &record.body { content.as_ref() } else { &[] };
+    super::receive::size_as_read(message, content, &record.envelope)
+}
+
+fn id_of(message: &QueuedMessage) -> String {
+    String::from_utf8_lossy(&message.key.user_bytes()).into_owned()
+}
+
+fn routed_entry(transit_id: Option<String>) -> Entry {
+    index::plain_entry(INDEX_MESSAGE_ROUTED, index::names_key(&[&transit_id.unwrap_or_default()]))
+}
+
+pub(super) fn is_routed(message: &QueuedMessage) -> bool {
+    message.record.entries.iter().any(|entry| entry.scope == INDEX_MESSAGE_ROUTED)
+}
+
+fn unrouted_entries(message: &QueuedMessage) -> Vec<Entry> {
+    message.record.entries.iter().filter(|entry| entry.scope != INDEX_MESSAGE_ROUTED).cloned().collect()
+}
+
+/// Adds to a write that the origin of a message gets a notice, unless its mailbox is full.
+pub(super) fn notify(
+    view: &View,
+    write: &mut Write,
+    arrivals: &mut Arrivals<'_>,
+    message: &QueuedMessage,
+    cause: Undeliverable,
+    wall_ms: u64,
+) -> Result<()> {
+    let Envelope { origin, destination, correlation_id, .. } =
+        MessageRecord::read(view, &message.key, &message.record)?.envelope;
+    if !arrivals.has_capacity(&origin, u64::MAX)? {
+        return Ok(());
+    }
+    let id = id_of(message);
+    let from = message.entry.mailbox.clone();
+    let content = format!("message {id} for {destination} got no further than {from}: {}", cause.reason());
+    let key = message::key(&topics::id_text(xxh3_128_with_seed(id.as_bytes(), view.revision())))?;
+    let mut envelope = Envelope::default();
+    envelope.correlation_id = correlation_id;
+    envelope.expires_at_ms = wall_ms + NOTICE_TTL_MS;
+    envelope.headers.insert(UNDELIVERABLE_HEADER.into(), cause.code().into());
+    envelope.headers.insert(MESSAGE_ID_HEADER.into(), id);
+    envelope.headers.insert(DESTINATION_HEADER.into(), destination);
+    let body = Body::Inline(content.into());
+    let notice = MessageRecord { from, to: origin, timestamp: wall_ms.cast_signed(), body, envelope: envelope.clone() };
+    arrivals.add(write, key, notice, &envelope, 0)
+}
+
+/// Makes a batch of parked messages ready. `must_wait` is asked once for each mailbox and destination.
+pub(crate) fn unpark(view: &View, must_wait: impl Fn(&str, &str) -> Result<bool>) -> Result<Write> {
+    let mut messages = Collected::default();
+    let mut next = Some(Vec::new());
+    while let Some(start) = next.take().filter(|_| messages.has_room())
+        && let Some(first) = view.entries(INDEX_MESSAGE_PARKED, &start, None, 1)?.pop()
+    {
+        let mailbox = index::first_name(&first.entry_key).unwrap_or_default();
+        let destination = unescape(&first.entry_key).and_then(|(_, rest)| index::first_name(rest)).unwrap_or_default();
+        let group = index::with_prefix(&index::names_key(&[&mailbox, &destination]));
+        next = group.end.as_deref().map(Vec::from);
+        if !must_wait(&mailbox, &destination)? {
+            index::scan(view, INDEX_MESSAGE_PARKED, group, |found| Ok(messages.add(QueuedMessage::at(view, &found)?)))?;
+        }
+    }
+    let mut write = Write::default();
+    for message in &messages.messages {
+        message.change_state(&mut write, State::Ready, Deliveries::default());
+    }
+    Ok(write)
+}
+
+/// Returns a batch of the messages that are in transit at the nodes with these ids to their previous hops, if those are present.
+pub(crate) fn recall<'a>(
+    view: &View,
+    absent_ids: impl Iterator<Item = &'a String>,
+    is_present: impl Fn(&str) -> Result<bool>,
+) -> Result<Write> {
+    let mut write = Write::default();
+    let mut messages = Collected::default();
+    let mut absent_senders = BTreeSet::new();
+    for node_id in absent_ids {
+        index::scan(view, INDEX_MESSAGE_ROUTED, index::with_prefix(&index::names_key(&[node_id])), |found| {
+            let message = QueuedMessage::at(view, &found)?;
+            let MessageRecord { from, timestamp, .. } = MessageRecord::decode(view, &message.key, &message.record)?;
+            if absent_senders.contains(&from) || !is_present(&from)? {
+                absent_senders.insert(from);
+                return Ok(true);
+            }
+            // A blocked message follows once its predecessor has left.
+            if matches!(message.entry.state, State::Dead | State::Blocked) {
+                return Ok(true);
+            }
+            let mut entries = index::relist(&unrouted_entries(&message), &from, &from, timestamp);
+            entries.push(routed_entry(None));
+            let ordering_key = message.entry.ordering_key.clone();
+            message.reindex(
+                &mut write,
+                &entries,
+                &QueueEntry { ordering_key, ..QueueEntry::new(from, message.entry.ordinal) },
+            );
+            Ok(messages.add(message))
+        })?;
+        if !messages.has_room() {
+            break;
+        }
+    }
+    ordering::unblock_successors(view, &mut write, &messages.messages)?;
+    Ok(write)
+}
+
+/// The messages for one transaction.
+#[derive(Default)]
+struct Collected {
+    messages: Vec<QueuedMessage>,
+    bytes: usize,
+}
+
+impl Collected {
+    /// Returns whether there is room for another.
+    fn add(&mut self, message: QueuedMessage) -> bool {
+        self.bytes += message.record.value.len();
+        self.messages.push(message);
+        self.has_room()
+    }
+
+    fn has_room(&self) -> bool {
+        self.messages.len() < BATCH && self.bytes < BATCH_BYTES
+    }
+}

@@ -1,0 +1,242 @@
+//! Running engines: processes that join again by themselves, and the services that they advertise.
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        Key, Record, Reference, ScopeId,
+        keyspace::{self, INDEX_ROUTE_SOURCE, INDEX_ROUTE_TARGET},
+        presence::{self, Link, Links},
+        service::{self, ChangedServices, NodeServices, Service},
+        topology::{Item, ItemKind, Node},
+        transaction::Operation,
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Join, Newcomer, Reporter,
+    last_presence::{LastPresence, Process},
+    links,
+};
+use crate::{
+    Write,
+    topology::{address, item, read},
+};
+
+/// The records of running engines, by the ids of their nodes.
+pub const SCOPE: ScopeId = ScopeId::new(keyspace::ENGINES, keyspace::NO_SCOPE);
+/// By how much a process must have started after another to be its successor, in milliseconds. It covers the skew between leaders.
+const START_TOLERANCE_MS: u64 = 2_000;
+
+/// Frozen.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct StoredEngine {
+    pub(super) mesh_id: String,
+    pub(super) has_handler: bool,
+    pub(super) assumes_links: bool,
+    /// In order of their names.
+    services: Vec<StoredService>,
+}
+
+/// Frozen.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct StoredService {
+    name: String,
+    port: u16,
+    tags: Vec<String>,
+    ready: bool,
+}
+
+impl StoredEngine {
+    fn read(view: &View, node_id: &str) -> Result<Option<Self>> {
+        let key = SCOPE.key(node_id.as_bytes());
+        view.record(&key)?.map(|record| Self::decode(view, &key, &record)).transpose()
+    }
+
+    pub(super) fn decode(view: &View, key: &Key, record: &Record) -> Result<Self> {
+        super::decode_payload(view, key, record)
+    }
+
+    pub(super) fn services(&self) -> Vec<Service> {
+        let convert = |StoredService { name, port, tags, ready }: &StoredService| {
+            tags.iter().fold(Service::new(name).port(*port).ready(*ready), Service::tag)
+        };
+        self.services.iter().map(convert).collect()
+    }
+
+    pub(super) fn offers(&self, name: &str) -> bool {
+        self.services.iter().any(|service| service.ready && service.name == name)
+    }
+
+    /// Stores it with these services. Errors: `InvalidArgument`.
+    fn put(mut self, node_id: &str, services: &[Service]) -> Result<Operation> {
+        service::check(services)?;
+        let convert = |Service { name, port, tags, ready, .. }| StoredService { name, port, tags, ready };
+        self.services = services.iter().cloned().map(convert).collect();
+        self.services.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(super::put_with_presence(SCOPE, node_id, codec::encode_payload(&self)))
+    }
+}
+
+/// A request of a running engine to become present.
+#[derive(Clone, Debug)]
+pub struct Start {
+    /// The presence.
+    pub join: Join,
+    /// The process.
+    pub process: Process,
+    /// The token of its last presence; 0 if it has had none.
+    pub previous_token: u64,
+    /// The id of the node, if the process has been present; otherwise empty.
+    pub node_id: String,
+    /// Whether it consumes the node's mailbox.
+    pub has_handler: bool,
+    /// Whether the links to all neighbours are up unless it reports otherwise.
+    pub assumes_links: bool,
+    /// Its link reports.
+    pub links: Links,
+    /// Its services.
+    pub services: Vec<Service>,
+}
+
+impl Start {
+    /// Like [`join`](super::join). Errors: those of that; `Fenced` if the process has a successor.
+    pub fn decide(&self, view: &View, principal: &str, lease_id: u64, wall_ms: u64) -> Result<(Write, Node)> {
+        if self.process.instance == 0 {
+            return Err(Error::invalid("instance", "0", "must be a random number that identifies the process"));
+        }
+        let stored = match self.node_id.as_str() {
+            "" => self.join.find_node(view)?,
+            id => Some(super::node_at(view, "node", &self.join.node)?)
+                .filter(|node| node.value.id == id)
+                .ok_or_else(|| item::missing(ItemKind::Node, &self.join.node))?,
+        };
+        let node = &stored.value;
+        let last = LastPresence::read(view, &node.id)?;
+        if let Some(last) = &last
+            && self.is_succeeded_by(last, super::find(view, &node.id)?.is_some(), wall_ms)
+        {
+            let token = self.previous_token;
+            return Err(Error::Fenced { lock: presence::fence(&node.id, token).lock, token, newest: last.token() });
+        }
+        let Self { has_handler, assumes_links, process, .. } = *self;
+        let engine = StoredEngine { mesh_id: node.mesh_id.clone(), has_handler, assumes_links, services: Vec::new() };
+        let mut records = vec![engine.put(&node.id, &self.services)?];
+        let reports = self.reports(view, node)?;
+        if !reports.is_empty() {
+            records.push(links::put(view, node, reports)?);
+        }
+        let mut write = super::replace(view, &stored, &self.join, Newcomer { principal, lease_id, process, records })?;
+        write.guards.push(LastPresence::guard(last.as_ref(), &node.id));
+        Ok((write, stored.value))
+    }
+
+    /// A successor counts even while it is absent, since it may be about to join again. One that started while this process was
+    /// still trying to join is known only by the clock, so it counts only while it is present, and not if it is from the future.
+    fn is_succeeded_by(&self, last: &LastPresence, is_present: bool, wall_ms: u64) -> bool {
+        let Process { instance, started_at_ms } = last.process();
+        if instance == self.process.instance {
+            return false;
+        }
+        if self.previous_token > 0 {
+            return last.token() > self.previous_token;
+        }
+        is_present && (self.process.started_at_ms + START_TOLERANCE_MS..=wall_ms).contains(&started_at_ms)
+    }
+
+    fn reports(&self, view: &View, node: &Node) -> Result<Links> {
+        links::check(&node.name, &self.links)?;
+        let mut reports: Links =
+            self.links.iter().map(|(peer, link)| (peer.clone(), links::effective(*link))).collect();
+        let assumed = if self.assumes_links { neighbours(view, &node.id)? } else { Vec::new() };
+        for peer in assumed {
+            if reports.len() < limits::LINK_REPORTS {
+                reports.entry(peer).or_insert_with(Link::up);
+            }
+        }
+        Ok(reports)
+    }
+}
+
+/// The names of the nodes that a route connects with this one, in either direction.
+fn neighbours(view: &View, node_id: &str) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for index in [INDEX_ROUTE_SOURCE, INDEX_ROUTE_TARGET] {
+        for route_id in item::ids_under(view, index, node_id, limits::LINK_REPORTS)? {
+            let Some(Item::Route(route)) = item::read(view, &route_id)? else { continue };
+            let other = if route.source_node_id == node_id { route.target_node_id } else { route.source_node_id };
+            if let Some(Item::Node(neighbour)) = item::read(view, &other)? {
+                names.push(neighbour.name);
+            }
+        }
+    }
+    Ok(names)
+}
+
+/// Replaces the services of a node. Errors: `InvalidArgument`; `NotFound`; `Fenced`; `Refused` if it is no running engine.
+pub fn advertise(view: &View, reporter: &Reporter, services: &[Service]) -> Result<Write> {
+    let node = reporter.check(view)?;
+    let presence = super::find(view, &node.id)?.ok_or_else(|| reporter.not_present())?;
+    let refusal = || Error::Refused(format!("node {} cannot advertise services: join it with StartEngine", node.name));
+    let engine = StoredEngine::read(view, &node.id)?.ok_or_else(refusal)?;
+    Ok(Write::guarded(vec![super::guard(&node.id, presence.token)], vec![engine.put(&node.id, services)?]))
+}
+
+/// The services of the nodes of a mesh that have changed them after a revision, as many as fit into a page. Errors:
+/// `InvalidArgument`.
+pub fn changed_services(view: &View, mesh_id: &str, after_revision: u64) -> Result<ChangedServices> {
+    item::check_id("mesh_id", mesh_id, ItemKind::Mesh)?;
+    let mut records = Vec::new();
+    super::for_each_record(view, SCOPE, |key, record| {
+        records.extend((record.mod_revision > after_revision).then(|| (key.clone(), record.clone())));
+        Ok(())
+    })?;
+    // Each transaction writes at most one of them, so a page can end after any.
+    records.sort_by_key(|(_, record)| record.mod_revision);
+    let mut changed = ChangedServices { nodes: Vec::new(), until_revision: view.revision() };
+    let mut bytes = 0;
+    for (key, record) in records {
+        let engine = StoredEngine::decode(view, &key, &record)?;
+        let node_id = item::id_of(&key);
+        let Some(presence) = super::find(view, &node_id)?.filter(|_| engine.mesh_id == mesh_id) else { continue };
+        changed.nodes.push(NodeServices { node_id, token: presence.token, services: engine.services() });
+        bytes += record.value.len();
+        if bytes >= limits::PAGE_BYTES {
+            changed.until_revision = record.mod_revision;
+            break;
+        }
+    }
+    Ok(changed)
+}
+
+/// The mailbox for which `name` stands in the mesh of a sender. `mesh` is empty if names are addresses.
+pub fn mailbox_of(view: &View, mesh: &str, sender: &str, name: &str) -> Result<String> {
+    address::resolve(view, mesh, sender, name)
+}
+
+/// Whether an engine with a handler is present at this address.
+pub fn has_handler(view: &View, address: &str) -> Result<bool> {
+    let Some(node) = read::node_at(view, address)? else { return Ok(false) };
+    Ok(StoredEngine::read(view, &node.value.id)?.is_some_and(|engine| engine.has_handler))
+}
+
+/// The reference by which a record ends with the engine of a node.
+pub fn reference(node_id: &str) -> Reference {
+    super::cascade(SCOPE.key(node_id.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_engine_has_exactly_these_bytes() {
+        let engine =
+            StoredEngine { mesh_id: "m".into(), has_handler: true, assumes_links: false, services: Vec::new() };
+        let Ok(Operation::Put { key, put }) = engine.put("n", &[Service::new("s").port(80).tag("t")]) else { panic!() };
+        assert_eq!(key.as_bytes().as_ref(), b"\x59\0\0\0\0n");
+        assert_eq!(put.value.as_ref(), b"\x01m\x01\0\x01\x01s\x50\x01\x01t\x01");
+    }
+}

@@ -1,0 +1,78 @@
+//! Gathers what is observed about a mesh and each of its nodes.
+
+use meshstore_api::{
+    Result,
+    model::{
+        health::{MeshHealth, NodeHealth, NodeState},
+        presence::DRAINED,
+        topology::Node,
+    },
+};
+use meshstore_core::View;
+
+use super::{
+    damping::Flaps,
+    engine::StoredEngine,
+    last_presence::{End, LastPresence},
+    meshes::Mesh,
+};
+use crate::{
+    mesh::mailbox::status,
+    topology::{address, item},
+};
+
+/// What the state does not tell.
+#[derive(Clone, Copy, Debug)]
+pub struct Observer {
+    /// Milliseconds since 1970.
+    pub wall_ms: u64,
+    /// Whether every join is recorded, so that a node without a record has never joined.
+    pub knows_all_joins: bool,
+}
+
+impl Observer {
+    /// The health of a mesh that was read from this view.
+    pub fn health(&self, view: &View, mesh: &Mesh) -> Result<MeshHealth> {
+        let mut nodes: Vec<_> =
+            mesh.graph.nodes.values().map(|node| self.node(view, mesh, node)).collect::<Result<_>>()?;
+        nodes.sort_by(|a, b| a.node_name.cmp(&b.node_name));
+        Ok(MeshHealth::assess(&mesh.graph, nodes))
+    }
+
+    fn node(&self, view: &View, mesh: &Mesh, node: &Node) -> Result<NodeHealth> {
+        let address = address::stored(view, &node.id)?.unwrap_or_default();
+        let (state, since_ms) = match mesh.graph.presences.get(&node.id) {
+            Some(presence) => (NodeState::Present, presence.since_ms),
+            None => self.absence(view, &node.id, &address)?,
+        };
+        Ok(NodeHealth {
+            node_id: node.id.clone(),
+            node_name: node.name.clone(),
+            state,
+            since_ms,
+            drained: node.status == DRAINED,
+            services: mesh.engines.get(&node.id).map(StoredEngine::services).unwrap_or_default(),
+            damped_peers: Flaps::read(view, &node.id)?.damped_peers(),
+            backlog: Some(status::backlog(view, &address)?),
+            address,
+        })
+    }
+
+    /// Why a node is absent, and since when.
+    fn absence(&self, view: &View, node_id: &str, address: &str) -> Result<(NodeState, u64)> {
+        let Some(last) = LastPresence::read(view, node_id)?.filter(|last| last.was_at(address)) else {
+            let created_at_ms = view.record(&item::key(node_id))?.map_or(0, |record| record.created_at_ms);
+            return Ok(if self.knows_all_joins {
+                (NodeState::NeverJoined, created_at_ms)
+            } else {
+                (NodeState::Absent, 0)
+            });
+        };
+        Ok(match last.end() {
+            Some(End::Left) => (NodeState::Left, last.updated_at_ms),
+            Some(End::Failed) => (NodeState::Failed, last.updated_at_ms),
+            // The leader is about to record it.
+            None => (NodeState::Failed, self.wall_ms),
+        })
+    }
+}

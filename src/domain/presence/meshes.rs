@@ -1,0 +1,227 @@
+//! All meshes as they are observed at one revision, in memory: what the leader routes mail and resolves services by.
+//!
+//! An engine therefore needs no copy of the graph to forward mail. With a copy in each, every join in a mesh of `n` engines would be
+//! sent `n` times.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+};
+
+use meshstore_api::{
+    Error, Result,
+    model::{
+        ScopeId, kind,
+        paths::{HopTable, RoutingTable},
+        presence::{DRAINED, Graph},
+        service::Service,
+        topology::{Item, Node},
+        transaction::Compare,
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec::Kind;
+
+use super::{
+    StoredPresence,
+    engine::{self, StoredEngine},
+    for_each_record, links,
+};
+use crate::{
+    Write,
+    mesh::mailbox::{
+        Now,
+        routing::{NextHop, Route},
+        send::ServiceLookup,
+    },
+    topology::{PRESENCES, address, item, mail_moves, read},
+};
+
+/// The scopes that [`Meshes`] are read from.
+pub const SCOPES: [ScopeId; 4] = [item::SCOPE, PRESENCES, engine::SCOPE, links::SCOPE];
+/// The most entries in the cached routing tables of a mesh.
+const CACHED_ROUTES: usize = 1 << 18;
+/// Up to this many nodes, reading all meshes is cheap enough to be done after every change.
+const FEW_NODES: u64 = 200;
+
+/// All meshes.
+#[derive(Default)]
+pub struct Meshes {
+    revision: u64,
+    by_id: BTreeMap<String, Mesh>,
+}
+
+/// One mesh.
+#[derive(Default)]
+pub struct Mesh {
+    /// Its name.
+    pub name: String,
+    pub(super) graph: Graph,
+    /// By the ids of their nodes.
+    pub(super) engines: BTreeMap<String, StoredEngine>,
+    hops: OnceLock<HopTable>,
+    /// By the name of the node.
+    routes: Mutex<HashMap<String, Arc<RoutingTable>>>,
+}
+
+impl Meshes {
+    /// Reads them in one pass.
+    pub fn read(view: &View) -> Result<Self> {
+        let mut meshes = Self { revision: view.revision(), by_id: BTreeMap::new() };
+        let mut mesh_ids = HashMap::new();
+        // By their ids, nodes come before routes.
+        for_each_record(view, item::SCOPE, |key, record| {
+            let id = item::id_of(key);
+            if !["mesh_", "node_", "route_"].iter().any(|prefix| id.starts_with(prefix)) {
+                return Ok(());
+            }
+            match item::decode(view, key, record)? {
+                Item::Mesh(mesh) => meshes.entry(&id).name = mesh.name,
+                Item::Node(node) => {
+                    mesh_ids.insert(id.clone(), node.mesh_id.clone());
+                    meshes.entry(&node.mesh_id).graph.nodes.insert(id, node);
+                }
+                Item::Route(route) => {
+                    if let Some(mesh_id) = mesh_ids.get(&route.source_node_id) {
+                        meshes.entry(mesh_id).graph.routes.insert(id, route);
+                    }
+                }
+                Item::Region(_) => {}
+            }
+            Ok(())
+        })?;
+        for_each_record(view, PRESENCES, |key, record| {
+            let stored: StoredPresence = super::decode(view, Kind::Presence, key, record)?;
+            let graph = &mut meshes.entry(&stored.mesh_id).graph;
+            graph.presences.insert(item::id_of(key), stored.into_info(item::id_of(key), record));
+            Ok(())
+        })?;
+        for_each_record(view, links::SCOPE, |key, record| {
+            let reports = links::decode(view, key, record)?;
+            meshes.entry(&reports.mesh_id).graph.links.insert(item::id_of(key), reports.links);
+            Ok(())
+        })?;
+        for_each_record(view, engine::SCOPE, |key, record| {
+            let engine = StoredEngine::decode(view, key, record)?;
+            meshes.entry(&engine.mesh_id).engines.insert(item::id_of(key), engine);
+            Ok(())
+        })?;
+        Ok(meshes)
+    }
+
+    fn entry(&mut self, mesh_id: &str) -> &mut Mesh {
+        self.by_id.entry(mesh_id.into()).or_default()
+    }
+
+    /// The revision at which they were read.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// For how long they may be used although the state has changed, in milliseconds. It bounds the share of time spent reading them.
+    pub fn max_lag_ms(&self) -> u64 {
+        self.iter().map(|mesh| mesh.graph.nodes.len() as u64).sum::<u64>().saturating_sub(FEW_NODES) / 4
+    }
+
+    /// The mesh with this id.
+    pub fn get(&self, mesh_id: &str) -> Option<&Mesh> {
+        self.by_id.get(mesh_id)
+    }
+
+    /// Each mesh.
+    pub fn iter(&self) -> impl Iterator<Item = &Mesh> {
+        self.by_id.values()
+    }
+
+    /// Where a message goes from a node. The meshes may be older than the view, so the view decides which nodes exist.
+    pub(super) fn next_hop(&self, view: &View, from: &Node, destination: &str) -> Result<NextHop> {
+        let Some(destination) = node_in_mesh(view, &from.mesh_id, destination)? else { return Ok(NextHop::NoSuchNode) };
+        if let Some(mesh) = self.get(&from.mesh_id)
+            && let Some(hop) = mesh.hops().next_hop(&mesh.routes_from(&from.name), &destination)
+            && let Some(hop_id) = read::node_id_in_mesh(view, &from.mesh_id, hop)?
+            && let Some(address) = address::stored(view, &hop_id)?
+        {
+            return Ok(NextHop::Node { address, transit_id: (hop != destination).then_some(hop_id) });
+        }
+        Ok(NextHop::NoPath)
+    }
+
+    /// The name of the node that gets a message for a service. For a sender outside of the mesh, all instances are equally near.
+    ///
+    /// Errors: `InvalidArgument` without a mesh; `NotFound`.
+    pub fn resolve(&self, view: &View, lookup: ServiceLookup<'_>) -> Result<String> {
+        let ServiceLookup { mesh: mesh_name, sender, service, hash } = lookup;
+        if mesh_name.is_empty() {
+            return Err(Error::invalid("service", service, "needs a mesh: send the message from an engine"));
+        }
+        let sender = read::node_at(view, sender)?.map(|node| node.value);
+        // An engine keeps sending the name under which it has joined.
+        let mesh = self.iter().find(|mesh| mesh.name == mesh_name).or_else(|| self.get(&sender.as_ref()?.mesh_id));
+        let nearest = mesh.map(|mesh| mesh.nearest_handlers(sender.as_ref(), service)).unwrap_or_default();
+        let chosen = hash.checked_rem(nearest.len() as u64).and_then(|position| nearest.get(position as usize));
+        chosen
+            .map(|node| node.name.clone())
+            .ok_or_else(|| Error::NotFound { kind: kind::SERVICE, name: service.into() })
+    }
+}
+
+/// The name of the node of a mesh that has this name or address.
+fn node_in_mesh(view: &View, mesh_id: &str, name: &str) -> Result<Option<String>> {
+    if read::node_id_in_mesh(view, mesh_id, name)?.is_some() {
+        return Ok(Some(name.into()));
+    }
+    Ok(read::node_at(view, name)?.map(|node| node.value).filter(|node| node.mesh_id == mesh_id).map(|node| node.name))
+}
+
+/// Routes messages of a node. `meshes` is called only if there are any. Errors: `InvalidArgument`; `NotFound` for the node.
+pub fn route(view: &View, request: &Route, now: Now, meshes: impl Fn() -> Result<Arc<Meshes>>) -> Result<Write> {
+    let node = super::node_at(view, "mailbox", request.claims.mailbox())?.value;
+    let read = OnceLock::new();
+    let next_hop = |destination: &str| read.get_or_init(&meshes).clone()?.next_hop(view, &node, destination);
+    let mut write = request.decide(view, &node.name, now, next_hop)?;
+    // A next hop may be renamed or removed before the write is applied.
+    write.guards.push(Compare::unchanged_since(mail_moves::SCOPE, view.revision()));
+    Ok(write)
+}
+
+impl Mesh {
+    /// Each running engine, with those of its services that can be resolved.
+    pub fn advertised(&self) -> impl Iterator<Item = (&Node, Vec<Service>)> {
+        self.running().map(|(node, engine)| {
+            (node, engine.services().into_iter().filter(|service| service.ready && node.status != DRAINED).collect())
+        })
+    }
+
+    fn running(&self) -> impl Iterator<Item = (&Node, &StoredEngine)> {
+        self.engines.iter().filter_map(|(node_id, engine)| Some((self.graph.nodes.get(node_id)?, engine)))
+    }
+
+    fn hops(&self) -> &HopTable {
+        self.hops.get_or_init(|| HopTable::new(&self.graph))
+    }
+
+    fn routes_from(&self, name: &str) -> Arc<RoutingTable> {
+        let mut cached = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        if cached.len() * self.graph.nodes.len() > CACHED_ROUTES {
+            cached.clear();
+        }
+        Arc::clone(cached.entry(name.into()).or_insert_with(|| Arc::new(self.hops().routes_from(name))))
+    }
+
+    /// The nodes with a handler for a service that are nearest to a sender.
+    fn nearest_handlers(&self, sender: Option<&Node>, service: &str) -> Vec<&Node> {
+        let routes =
+            sender.filter(|node| self.graph.nodes.contains_key(&node.id)).map(|node| self.routes_from(&node.name));
+        let mut by_cost: BTreeMap<u64, Vec<&Node>> = BTreeMap::new();
+        for (node, engine) in self.running() {
+            if engine.has_handler
+                && engine.offers(service)
+                && node.status != DRAINED
+                && let Some(cost) = routes.as_ref().map_or(Some(0), |routes| self.hops().cost(routes, &node.name))
+            {
+                by_cost.entry(cost).or_default().push(node);
+            }
+        }
+        by_cost.into_values().next().unwrap_or_default()
+    }
+}

@@ -1,0 +1,255 @@
+//! What the leader does when a mesh has changed: it records failures, reports assumed and damped links, and moves mail that waits.
+//!
+//! Each duty names the scopes that it depends on, and runs only after one of them has changed. So a mesh at rest costs nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshstore_api::{
+    Result, limits,
+    model::{
+        ScopeId, features,
+        keyspace::{self, INDEX_MESSAGE_PARKED, INDEX_MESSAGE_ROUTED},
+        presence::{Link, Links},
+        topology::Item,
+        transaction::{Compare, Operation},
+    },
+};
+use meshstore_core::{
+    View,
+    scope::Account,
+    sweep::{Step, Sweep, SweepContext},
+};
+
+use super::{
+    damping::{self, Flaps},
+    engine, for_each_record,
+    last_presence::{self, End, LastPresence},
+    links,
+    meshes::{self, Meshes},
+};
+use crate::{
+    Write,
+    mesh::mailbox::routing::{self, NextHop},
+    topology::{PRESENCES, item, read},
+};
+
+const PARKED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_PARKED);
+const ROUTED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_ROUTED);
+/// The pause between two looks at the scopes while any node is present, in milliseconds.
+const BUSY_PAUSE_MS: u64 = 250;
+const IDLE_PAUSE_MS: u64 = 1_000;
+/// The most nodes whose last presence one transaction changes. It fails if any of them joins meanwhile.
+const BATCH_NODES: usize = 256;
+
+type Decide = Box<dyn Fn(&View, &Meshes) -> Result<Write> + Send>;
+
+/// Work that follows from the state.
+struct Duty {
+    /// There is nothing to do while all of these are empty.
+    subjects: Vec<ScopeId>,
+    /// The scopes after whose change there may be work, in addition.
+    triggers: Vec<ScopeId>,
+    /// The accounts of both at the last step.
+    accounts: Vec<Account>,
+    is_due: bool,
+    decide: Decide,
+}
+
+impl Duty {
+    fn observe(&mut self, account: impl Fn(&ScopeId) -> Account) {
+        let accounts: Vec<Account> = self.subjects.iter().chain(&self.triggers).map(account).collect();
+        let has_subjects = accounts.iter().take(self.subjects.len()).any(|subject| subject.count > 0);
+        self.is_due = has_subjects && (self.is_due || accounts != self.accounts);
+        self.accounts = accounts;
+    }
+}
+
+/// The sweep that does the duties, in turns.
+pub struct Upkeep {
+    duties: Vec<Duty>,
+    meshes: Meshes,
+}
+
+impl Upkeep {
+    /// The duties of presence and mail.
+    pub fn of_meshes() -> Self {
+        Self::new(vec![
+            duty(&[PRESENCES, last_presence::SCOPE], &[item::SCOPE, features::SCOPE], record_presences),
+            duty(&[engine::SCOPE], &[item::SCOPE, PRESENCES], assume_links),
+            duty(&[PARKED], &meshes::SCOPES, unpark),
+            duty(&[ROUTED], &[PRESENCES], recall),
+        ])
+    }
+
+    /// Proposes what `decide` returns whenever services or nodes have changed, until that is an empty write.
+    pub fn of_services(decide: impl Fn(&View, &Meshes) -> Result<Write> + Send + 'static) -> Self {
+        Self::new(vec![duty(&[engine::SCOPE], &[item::SCOPE], decide)])
+    }
+
+    fn new(duties: Vec<Duty>) -> Self {
+        Self { duties, meshes: Meshes::default() }
+    }
+}
+
+fn duty(
+    subjects: &[ScopeId],
+    triggers: &[ScopeId],
+    decide: impl Fn(&View, &Meshes) -> Result<Write> + Send + 'static,
+) -> Duty {
+    Duty {
+        subjects: subjects.into(),
+        triggers: triggers.into(),
+        accounts: Vec::new(),
+        is_due: true,
+        decide: Box::new(decide),
+    }
+}
+
+impl Sweep for Upkeep {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        let account = |scope: &ScopeId| (context.account)(*scope);
+        // Read before the view is opened, so that the view shows every change that they count.
+        self.duties.iter_mut().for_each(|duty| duty.observe(account));
+        if self.duties.iter().any(|duty| duty.is_due) {
+            let view = (context.view)()?;
+            if meshes::SCOPES.iter().any(|scope| account(scope).last_revision > self.meshes.revision()) {
+                self.meshes = Meshes::read(&view)?;
+            }
+            // A duty whose proposals keep failing must not starve the others.
+            self.duties.rotate_left(1);
+            for duty in self.duties.iter_mut().filter(|duty| duty.is_due) {
+                let Write { guards, transaction, .. } = (duty.decide)(&view, &self.meshes)?;
+                if !transaction.then.is_empty() {
+                    return Ok(Step::Propose(guards, transaction));
+                }
+                duty.is_due = false;
+            }
+        }
+        let pause_ms = if account(&PRESENCES).count > 0 { BUSY_PAUSE_MS } else { IDLE_PAUSE_MS };
+        Ok(Step::Rest(pause_ms.max(self.meshes.max_lag_ms())))
+    }
+
+    fn begin_anew(&mut self) {
+        self.meshes = Meshes::default();
+        self.duties.iter_mut().for_each(|duty| duty.is_due = true);
+    }
+}
+
+/// Brings the last presences in line with the nodes and their presences.
+fn record_presences(view: &View, _: &Meshes) -> Result<Write> {
+    let mut write = Write::default();
+    if !view.has_reached(features::SERVICES)? {
+        return Ok(write);
+    }
+    let mut unrecorded = BTreeSet::new();
+    for_each_record(view, PRESENCES, |key, _| {
+        unrecorded.insert(item::id_of(key));
+        Ok(())
+    })?;
+    for_each_record(view, last_presence::SCOPE, |key, record| {
+        let node_id = item::id_of(key);
+        if unrecorded.remove(&node_id) || write.transaction.then.len() >= BATCH_NODES {
+            return Ok(());
+        }
+        let last = LastPresence::decode(view, key, record)?;
+        if view.record(&item::key(&node_id))?.is_none() {
+            write.transaction.then.push(Operation::Delete { key: key.clone() });
+        } else if last.end().is_none() {
+            write.transaction.then.push(last.ended(End::Failed));
+        } else {
+            return Ok(());
+        }
+        write.guards.push(LastPresence::guard(Some(&last), &node_id));
+        Ok(())
+    })?;
+    for node_id in unrecorded.iter().take(BATCH_NODES) {
+        write.guards.push(LastPresence::guard(None, node_id));
+        write.guards.push(Compare::Exists { key: super::key(node_id), exists: true });
+        write.transaction.then.push(last_presence::adopt(view, node_id)?);
+    }
+    Ok(write)
+}
+
+/// Reports the links of new routes as up for the engines that assume their links.
+fn assume_links(view: &View, meshes: &Meshes) -> Result<Write> {
+    let mut write = Write::default();
+    let mut reports = 0;
+    for mesh in meshes.iter() {
+        let graph = &mesh.graph;
+        let mut missing: BTreeMap<&String, Links> = BTreeMap::new();
+        for route in graph.routes.values() {
+            let [source, target] = [&route.source_node_id, &route.target_node_id];
+            for (node_id, peer_id) in [(source, target), (target, source)] {
+                if mesh.engines.get(node_id).is_some_and(|engine| engine.assumes_links)
+                    && let Some(peer) = graph.nodes.get(peer_id)
+                    && graph.links.get(node_id).is_none_or(|links| !links.contains_key(&peer.name))
+                {
+                    missing.entry(node_id).or_default().insert(peer.name.clone(), Link::up());
+                }
+            }
+        }
+        for (node_id, assumed) in missing {
+            let Some((node, presence)) = graph.nodes.get(node_id).zip(graph.presences.get(node_id)) else { continue };
+            let stored = links::read(view, node_id)?;
+            let count = stored.links.len() + assumed.len();
+            if reports + count <= limits::LINK_REPORTS {
+                reports += count;
+                write.guards.push(super::guard(node_id, presence.token));
+                stored.update(view, &mut write, node, assumed)?;
+            }
+        }
+    }
+    Ok(write)
+}
+
+/// Makes the parked messages ready that their engine can now forward or give up.
+fn unpark(view: &View, meshes: &Meshes) -> Result<Write> {
+    routing::unpark(view, |mailbox, destination| {
+        let Some(node) = read::node_at(view, mailbox)?.map(|node| node.value) else { return Ok(true) };
+        let has_arrived = [mailbox, &node.name].contains(&destination);
+        Ok(!has_arrived && matches!(meshes.next_hop(view, &node, destination)?, NextHop::NoPath))
+    })
+}
+
+/// Takes the mail that is in transit away from absent nodes.
+fn recall(view: &View, meshes: &Meshes) -> Result<Write> {
+    let graphs = meshes.iter().map(|mesh| &mesh.graph);
+    let absent = graphs.flat_map(|graph| graph.nodes.keys().filter(|id| !graph.presences.contains_key(*id)));
+    routing::recall(view, absent, |address| {
+        let Some(node) = read::node_at(view, address)? else { return Ok(false) };
+        Ok(view.record(&super::key(&node.value.id))?.is_some())
+    })
+}
+
+/// The sweep that ends the damping of links. Its function returns the log time.
+pub struct ReuseLinks<F>(pub F);
+
+impl<F: Fn() -> u64 + Send> Sweep for ReuseLinks<F> {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        if (context.account)(damping::SCOPE).count == 0 {
+            return Ok(Step::Rest(IDLE_PAUSE_MS));
+        }
+        let view = (context.view)()?;
+        let now_ms = (self.0)();
+        let mut write = Write::default();
+        let mut reports = 0;
+        for_each_record(&view, damping::SCOPE, |key, _| {
+            let node_id = item::id_of(key);
+            let mut flaps = Flaps::read(&view, &node_id)?;
+            let released = flaps.release(now_ms);
+            if flaps.has_changed()
+                && reports < BATCH_NODES
+                && let Some(Item::Node(node)) = item::read(&view, &node_id)?
+            {
+                let stored = links::read(&view, &node_id)?;
+                reports += 1 + stored.links.len();
+                flaps.add_to(&mut write, &node_id);
+                stored.update(&view, &mut write, &node, released)?;
+            }
+            Ok(())
+        })?;
+        Ok(if reports == 0 { Step::Rest(IDLE_PAUSE_MS) } else { Step::Propose(write.guards, write.transaction) })
+    }
+
+    fn begin_anew(&mut self) {}
+}

@@ -1,0 +1,117 @@
+//! Requests: the leader sends the message, and holds the call until the reply is applied.
+
+use std::time::Duration;
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{ReadMode, features, kind},
+};
+use meshstore_core::{Interest, View};
+use meshstore_domain::{
+    Write,
+    mesh::mailbox::{
+        request::{Request, RequestState},
+        status,
+    },
+    presence::engine,
+};
+use meshstore_node::Node;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{
+    now,
+    operations::{change_guarded, require_queues},
+    routing::MeshCache,
+};
+use crate::{execution::Caller, services::lock::operations::wait_deadline_within};
+
+/// How often a waiting call looks whether this node still leads.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a call looks for a consumer that is expected back.
+const CONSUMER_INTERVAL: Duration = Duration::from_millis(5);
+
+/// One call for a request.
+pub(super) struct RequestCall<'a> {
+    pub(super) node: &'a Node,
+    pub(super) meshes: &'a MeshCache,
+    pub(super) request: Request,
+    /// The mailbox of the receiver; `None` for a service.
+    pub(super) mailbox: Option<String>,
+    pub(super) expires_at: Instant,
+}
+
+impl RequestCall<'_> {
+    /// Sends the request unless that was done, and waits for a while. Errors: `NotFound` if nobody serves it; those of sending.
+    pub(super) async fn run(self, caller: Caller) -> Result<RequestState> {
+        let Self { node, request, expires_at, .. } = &self;
+        let deadline = caller.deadline;
+        let until = wait_deadline_within(deadline, Duration::from_millis(limits::REQUEST_POLL_MS)).min(*expires_at);
+        require_queues(node, deadline).await?;
+        node.require(features::SERVICES, deadline).await?;
+        if !node.is_current() {
+            node.read(ReadMode::Linearizable, None, deadline).await?;
+        }
+        let mut watcher = node.watches().watcher()?;
+        if request.state(&node.local_view()?)?.is_none() {
+            self.send(caller, until).await?;
+        }
+        watcher.follow_only([Interest::Key(request.key())]);
+        loop {
+            let state = request.state(&node.local_view()?)?.unwrap_or(RequestState::TimedOut);
+            if state != RequestState::Pending {
+                return Ok(state);
+            }
+            watcher.check_open()?;
+            node.check_leads()?;
+            if Instant::now() >= *expires_at {
+                self.time_out(deadline).await?;
+            } else if Instant::now() >= until {
+                return Ok(state);
+            } else {
+                // Either way the loop looks again.
+                let _ = timeout_at(until.min(Instant::now() + CHECK_INTERVAL), watcher.woken()).await;
+            }
+        }
+    }
+
+    async fn send(&self, caller: Caller, until: Instant) -> Result<()> {
+        let Self { node, meshes, request, .. } = self;
+        let unserved = match &self.mailbox {
+            Some(mailbox) if !self.is_served(mailbox, until).await? => Some(mailbox),
+            _ => None,
+        };
+        let decide = |view: &View| match (request.state(view)?, unserved) {
+            (Some(_), _) => Ok((Write::default(), ())),
+            (None, Some(mailbox)) => Err(Error::NotFound { kind: kind::CONSUMER, name: mailbox.clone() }),
+            (None, None) => Ok((request.send(view, |lookup| meshes.get(node)?.resolve(view, lookup))?, ())),
+        };
+        change_guarded(node, caller, decide).await.map(drop)
+    }
+
+    /// Whether a mailbox has a consumer. It waits for one that is between two calls, or has yet to find a new leader.
+    async fn is_served(&self, mailbox: &str, until: Instant) -> Result<bool> {
+        let queues = self.node.watches().queues();
+        let queue = queues.open(mailbox.as_bytes());
+        loop {
+            let view = self.node.local_view()?;
+            if queue.has_calls()
+                || engine::has_handler(&view, mailbox)?
+                || status::report(&view, mailbox, now(self.node))?.status.claimed > 0
+            {
+                return Ok(true);
+            }
+            drop(view);
+            if !queues.expects_consumer(&queue) || Instant::now() >= until {
+                return Ok(false);
+            }
+            sleep(CONSUMER_INTERVAL).await;
+        }
+    }
+
+    /// The node does this in its own name: the message may have been forwarded, and the caller's fence may have ended.
+    async fn time_out(&self, deadline: Instant) -> Result<()> {
+        let write = self.request.time_out(&self.node.local_view()?)?;
+        let Some(Write { guards, transaction, .. }) = write else { return Ok(()) };
+        self.node.propose(meshstore_node::Request::own(guards, transaction), deadline).await.map(drop)
+    }
+}

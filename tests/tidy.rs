@@ -26,6 +26,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "src/dev/",
             "src/check/report/",
             "src/client/credentials/source.rs",
+            "src/client/mesh/run/cache.rs",
             "src/client/testing.rs",
             "src/main.rs",
             "src/store/index/sled",
@@ -45,7 +46,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ),
     ("tokio_rustls", &["src/platform/security/"]),
     ("x509_parser", &["src/platform/security/"]),
-    ("std::time::SystemTime", &["src/platform/"]),
+    ("std::time::SystemTime", &["src/platform/", "src/client/mesh/run/"]),
     ("std::time::Instant", &["src/platform/"]),
     ("rustix::time", &["src/api/uptime.rs"]),
     // macOS lacks these, or they mean something else there.

@@ -6,8 +6,9 @@ use std::time::Duration;
 use meshstore::{
     Client, Result,
     client::{
-        Delivery, Engine, Transaction,
-        presence::{Link, Paths},
+        Delivery, Transaction,
+        presence::Link,
+        run::{EngineOptions, EngineRunner, HandlerError, RunStatus, Service},
     },
 };
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,9 @@ pub(crate) const MESH: &str = "geant";
 /// The prefix of the keys in shared state that record arrivals.
 pub(crate) const ARRIVALS: &str = "arrived/";
 /// Short, so that the death of an engine shows soon; longer than an election.
-const TTL: Duration = Duration::from_secs(5);
+pub(crate) const TTL: Duration = Duration::from_secs(5);
+/// An engine would wait for its store forever. Those of the demo end, so that stopping the cluster cleans up.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The content of a message without a destination. It tells an engine that its link to a neighbour has failed, or works again.
 #[derive(Serialize, Deserialize)]
@@ -39,41 +42,32 @@ pub(crate) fn encode(content: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(content).unwrap_or_default()
 }
 
-/// Runs until the presence ends, which it does soon after the cluster is stopped.
 pub(crate) async fn run(client: Client, name: &str) -> Result<()> {
-    let engine = client.engine(MESH, name).ttl(TTL).join().await?;
-    let paths = engine.paths().await?;
-    let graph = paths.graph();
-    engine.presence().report_links(graph.neighbours(name).into_iter().map(|peer| (peer, Link::up()))).await?;
-    while let Some(delivery) = engine.receive().await? {
-        if let Err(error) = handle(&engine, &paths, &delivery).await {
-            println!("{name} leaves a message to be delivered again: {error}");
-        }
-    }
+    let engine = client.engine(MESH, name).ttl(TTL).runner(EngineOptions::default())?;
+    engine.advertise(Service::new("traffic"))?;
+    tokio::spawn(stop_when_abandoned(engine.clone()));
+    let handle_of_engine = engine.clone();
+    println!("{name} was {}", engine.run(move |delivery| handle(handle_of_engine.clone(), delivery)).await?);
     Ok(())
 }
 
-async fn handle(engine: &Engine, paths: &Paths, delivery: &Delivery) -> Result<()> {
-    match delivery.envelope().destination.as_str() {
-        "" => change_link(engine, delivery).await,
-        destination if destination == engine.name() => record_arrival(engine, delivery).await,
-        destination => match paths.next_hop(destination) {
-            Some(hop) => delivery.relay(hop).await.map(drop),
-            None => delivery.nack(Duration::from_millis(500)).await.map(drop),
-        },
+async fn handle(engine: EngineRunner, delivery: Delivery) -> Result<(), HandlerError> {
+    if !delivery.envelope().destination.is_empty() {
+        return Ok(record_arrival(&engine, &delivery).await?);
     }
+    let LinkChange { peer, up } = serde_json::from_slice(&delivery.message().content)?;
+    Ok(engine.report_link(&peer, if up { Link::up() } else { Link::down() })?)
 }
 
-async fn change_link(engine: &Engine, delivery: &Delivery) -> Result<()> {
-    let LinkChange { peer, up } = match serde_json::from_slice(&delivery.message().content) {
-        Ok(change) => change,
-        Err(error) => return delivery.reject(format!("not of the demo: {:?}", error.classify())).await.map(drop),
-    };
-    engine.report_link(&peer, if up { Link::up() } else { Link::down() }).await?;
-    delivery.ack().await.map(drop)
+async fn stop_when_abandoned(engine: EngineRunner) {
+    while !matches!(engine.status(), RunStatus::Degraded { since, .. } if since.elapsed().unwrap_or_default() > PATIENCE)
+    {
+        tokio::time::sleep(TTL).await;
+    }
+    engine.stop();
 }
 
-async fn record_arrival(engine: &Engine, delivery: &Delivery) -> Result<()> {
+async fn record_arrival(engine: &EngineRunner, delivery: &Delivery) -> Result<()> {
     let envelope = delivery.envelope();
     let arrival = Arrival {
         demand: envelope.correlation_id.clone(),

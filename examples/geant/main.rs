@@ -1,5 +1,5 @@
 //! The program of `scripts/demo`: 22 engines carry the 462 traffic demands of the GÉANT research network hop by hop, while an engine,
-//! a link and the leader of the store fail. At the end every demand must have arrived exactly once.
+//! a link, the leader and then the whole store fail. At the end every demand must have arrived exactly once.
 //!
 //! `scripts/demo` has started the cluster and applied the mesh. Each engine is this program again, as `geant --engine NAME`.
 
@@ -8,7 +8,7 @@
 mod engine;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     env,
     error::Error,
     fs::{self, File},
@@ -33,10 +33,10 @@ const FROM: &str = "pl1.pl";
 const TO: &str = "pt1.pt";
 /// The pause after each demand, so that traffic flows through all failures.
 const PAUSE: Duration = Duration::from_millis(40);
-/// Generous, since a message may go back and forth until two engines have both learnt of a failure.
-const HOP_LIMIT: u32 = 1_000;
+const STORE_NODES: [&str; 3] = ["1", "2", "3"];
+const OUTAGE: Duration = engine::TTL.saturating_mul(2);
 /// How long the demo waits for anything.
-const PATIENCE: Duration = Duration::from_secs(90);
+const PATIENCE: Duration = Duration::from_secs(120);
 /// Where the engines write their output.
 const LOG: &str = ".cluster/engines.log";
 
@@ -83,7 +83,7 @@ impl Network {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome<()> {
     let endpoints = env::var("MESHSTORE_ENDPOINTS").unwrap_or_else(|_| "127.0.0.1:7401".into());
-    let client = Client::builder().endpoints(endpoints.split(',')).deadline(Duration::from_secs(20)).connect().await?;
+    let client = Client::connect(endpoints.split(',')).await?;
     let arguments: Vec<String> = env::args().skip(1).collect();
     let file = match arguments.as_slice() {
         [flag, name] if flag == "--engine" => return Ok(engine::run(client, name).await?),
@@ -104,8 +104,9 @@ async fn main() -> Outcome<()> {
 
     let style = ProgressStyle::with_template("arrived [{bar:40}] {pos}/{len}")?.progress_chars("=> ");
     let progress = ProgressBar::new(demands.len() as u64).with_style(style);
-    let story = Story { client: &client, progress: &progress, paths, engines };
-    tokio::try_join!(send(&client, &demands), story.run(), wait_for_arrivals(&client, &progress, demands.len()))?;
+    let story = Story { client: &client, demands: &demands, progress: &progress, paths, engines };
+    let all_arrive = wait_for_arrivals(&client, &progress, (0..demands.len()).collect());
+    tokio::try_join!(send(&client, &demands), story.run(), all_arrive)?;
     progress.finish();
     verify(&client, &demands).await
 }
@@ -128,11 +129,9 @@ async fn wait_until(paths: &mut Paths, what: &str, holds: impl Fn(&Paths) -> boo
 /// Puts each demand into the mailbox of its source.
 async fn send(client: &Client, demands: &[Demand]) -> Outcome<()> {
     for (number, Demand { source, destination }) in demands.iter().enumerate() {
-        let mail = Mail::new(source, source, "traffic")
-            .with_destination(destination)
-            .with_hop_limit(HOP_LIMIT)
-            .with_correlation_id(number.to_string());
-        client.mailboxes().commit_mail(vec![mail]).await?;
+        let mail =
+            Mail::new(source, source, "traffic").with_destination(destination).with_correlation_id(number.to_string());
+        client.clone().with_deadline(PATIENCE).mailboxes().commit_mail(vec![mail]).await?;
         sleep(PAUSE).await;
     }
     Ok(())
@@ -141,6 +140,7 @@ async fn send(client: &Client, demands: &[Demand]) -> Outcome<()> {
 /// What goes wrong while the traffic flows.
 struct Story<'a> {
     client: &'a Client,
+    demands: &'a [Demand],
     progress: &'a ProgressBar,
     paths: Paths,
     engines: BTreeMap<String, Child>,
@@ -169,10 +169,36 @@ impl Story<'_> {
         sleep(Duration::from_secs(3)).await;
         cluster(&["restart", &leader]).await?;
 
-        self.engines.insert(victim.clone(), start_engine(&victim)?);
         self.set_link(&near_end, &far_end, true).await?;
+
+        for node in STORE_NODES {
+            cluster(&["kill", node]).await?;
+        }
+        self.tell(&format!(
+            "the link works again, but the whole store is killed, for {OUTAGE:?}: twice as long as a presence lasts"
+        ));
+        sleep(OUTAGE).await;
+        cluster(&["up"]).await?;
+
+        let is_of_others = |demand: &Demand| demand.source != victim && demand.destination != victim;
+        let others = (0..).zip(self.demands).filter_map(|(number, demand)| is_of_others(demand).then_some(number));
+        wait_for_arrivals(self.client, self.progress, others.collect()).await?;
+        for (name, process) in &mut self.engines {
+            if let Some(status) = process.try_wait()? {
+                return Err(format!("the engine of {name} has ended with {status}; see {LOG}").into());
+            }
+        }
+        let backlog = self.demands.len() as u64 - self.progress.position();
+        if backlog == 0 {
+            return Err(format!("{victim} was killed too late to have a backlog").into());
+        }
+        self.tell(&format!(
+            "the store is back, no engine has ended, and all has arrived but {backlog} demands from and to {victim}"
+        ));
+
+        self.engines.insert(victim.clone(), start_engine(&victim)?);
         wait_until(&mut self.paths, "the engine is back", |paths| paths.graph().is_present(&victim)).await?;
-        self.tell(&format!("node {leader}, the link and the engine of {victim} are back; its mailbox has waited"));
+        self.tell(&format!("the engine of {victim} is back, and gets its backlog"));
         Ok(())
     }
 
@@ -212,16 +238,20 @@ async fn cluster(arguments: &[&str]) -> Outcome<()> {
     Err(format!("scripts/cluster {} failed:\n{}", arguments.join(" "), String::from_utf8_lossy(&said)).into())
 }
 
-async fn wait_for_arrivals(client: &Client, progress: &ProgressBar, expected: usize) -> Outcome<()> {
+/// Waits until the demands with these numbers have arrived.
+async fn wait_for_arrivals(client: &Client, progress: &ProgressBar, mut missing: BTreeSet<usize>) -> Outcome<()> {
     let give_up_at = Instant::now() + PATIENCE;
     loop {
-        let arrived = client.state().list_all(ARRIVALS).await?.len();
-        progress.set_position(arrived as u64);
-        if arrived >= expected {
+        let arrivals = client.clone().with_deadline(PATIENCE).state().list_all(ARRIVALS).await?;
+        progress.set_position(arrivals.len() as u64);
+        for (_, stored) in arrivals {
+            missing.remove(&serde_json::from_slice::<Arrival>(&stored.value)?.demand.parse()?);
+        }
+        if missing.is_empty() {
             return Ok(());
         }
         if Instant::now() > give_up_at {
-            return Err(format!("only {arrived} of {expected} demands have arrived; see {LOG}").into());
+            return Err(format!("{} demands have not arrived; see {LOG}", missing.len()).into());
         }
         sleep(Duration::from_millis(300)).await;
     }

@@ -159,6 +159,7 @@ pub use self::{
         presence::{self, Paths, Presence, PresenceBuilder},
         retention::Retentions,
         routes::Routes,
+        run,
         state::State,
         topology::{
             Topology, {self},
@@ -344,7 +345,8 @@ impl Client {
         Messages::new(self.clone())
     }
 
-    /// A mesh engine: a node of a mesh with its presence, links, paths and mailbox. It begins with [`EngineBuilder::join`].
+    /// A mesh engine: a node of a mesh with its presence, links, paths and mailbox. It begins with [`EngineBuilder::runner`] or
+    /// [`EngineBuilder::join`].
     pub fn engine(&self, mesh: impl Into<String>, node: impl Into<String>) -> EngineBuilder {
         EngineBuilder::new(self.presence(mesh, node))
     }

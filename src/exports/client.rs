@@ -136,6 +136,8 @@ pub mod mailbox {
     //! | for | start with |
     //! |---|---|
     //! | headers, destination, expiry, ordering key, delay | [`Mailbox::mail_to`], [`Mailbox::send_mail`], [`Delivery::envelope`] |
+    //! | a handler with retries, through outages | [`Mailbox::runner`] |
+    //! | requests | [`Mailbox::request`], [`Delivery::reply`] |
     //! | passing a message on | [`Delivery::relay`] |
     //! | topics | [`Mailbox::subscribe`], [`Mailbox::publish`] |
     //! | several of these in one transaction | [`MailTransaction`], [`Delivery::commit_mail`] |
@@ -147,7 +149,7 @@ pub mod mailbox {
     };
     pub use meshstore_client::mailbox::{
         Ack, Claim, ClaimedMessage, Committed, Consumer, DeadLetter, Delivery, Mailbox, MailboxSettings, MailboxStatus,
-        MailboxTotals, Mailboxes, Nack, OutgoingMessage, Sent, SentMessage, WhenFull,
+        MailboxTotals, Mailboxes, Nack, OutgoingMessage, Recipient, Reply, Sent, SentMessage, WhenFull,
     };
 }
 
@@ -161,6 +163,15 @@ pub mod presence {
     pub use meshstore_client::presence::{
         ApplyFailure, DRAINED, FoundPaths, Graph, GraphChange, GraphItem, Link, Links, Metric, NodePair, Observation,
         Path, PathOptions, PathTree, Paths, Presence, PresenceBuilder, PresenceInfo, ReportedLinks,
+    };
+}
+
+/// Runners, which hand the messages of an [engine](EngineBuilder::runner) or a [mailbox](Mailbox::runner) to a handler, and outlast
+/// any outage of the store.
+pub mod run {
+    pub use meshstore_client::run::{
+        EngineOptions, EngineRunner, HandlerError, Instance, MailboxRunner, PresenceLease, Resolved, RunOptions,
+        RunStatus, Service, StopReason, Undeliverable,
     };
 }
 

@@ -16,10 +16,10 @@ use crate::{
 
 /// The settings of an engine; see [`Client::engine`].
 #[derive(Clone, Debug)]
-#[must_use = "the engine does nothing until join"]
+#[must_use = "the engine does nothing until it runs or joins"]
 pub struct EngineBuilder {
-    presence: PresenceBuilder,
-    claim_time: Option<Duration>,
+    pub(super) presence: PresenceBuilder,
+    pub(super) claim_time: Option<Duration>,
 }
 
 impl EngineBuilder {
@@ -47,11 +47,8 @@ impl EngineBuilder {
     /// Errors: those of [`PresenceBuilder::join`].
     pub async fn join(self) -> Result<Engine> {
         let presence = self.presence.join().await?;
-        let mut mailbox =
-            presence.client().mailbox(presence.address()).in_mesh(presence.mesh()).with_lease(presence.lease());
-        if let Some(claim_time) = self.claim_time {
-            mailbox = mailbox.with_claim_time(claim_time);
-        }
+        let mailbox =
+            presence.client().mailbox(presence.address()).of_engine(presence.mesh(), presence.lease(), self.claim_time);
         Ok(Engine { presence, mailbox })
     }
 }

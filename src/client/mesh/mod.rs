@@ -14,5 +14,6 @@ mod paths;
 pub mod presence;
 pub(crate) mod retention;
 pub(crate) mod routes;
+pub mod run;
 pub(crate) mod state;
 pub mod topology;

@@ -54,6 +54,16 @@ impl LocalCopy {
     }
 }
 
+/// Sets the graph of [`Paths::fed`].
+#[derive(Debug)]
+pub(super) struct GraphFeed(watch::Sender<LocalCopy>);
+
+impl GraphFeed {
+    pub(super) fn set(&self, graph: Arc<Graph>) {
+        self.0.send_replace(LocalCopy { graph, ..LocalCopy::default() });
+    }
+}
+
 impl Paths {
     /// Starts the watch, and waits for the whole graph.
     pub(super) async fn start(client: &Client, mesh_id: &str, from: &str) -> Result<Self> {
@@ -83,6 +93,12 @@ impl Paths {
             });
         });
         Ok(Self { copy, from: from.into(), metric: Metric::default() })
+    }
+
+    /// Paths in whichever graph the returned feed was last given.
+    pub(super) fn fed(from: &str) -> (GraphFeed, Self) {
+        let (sender, copy) = watch::channel(LocalCopy::default());
+        (GraphFeed(sender), Self { copy, from: from.into(), metric: Metric::default() })
     }
 
     /// A clone that has seen all changes so far; `None` if the watch has ended.

@@ -28,11 +28,11 @@ use crate::{Client, LeaseHandle, ReadMode, Written, coordination::clock::Timesta
 #[derive(Clone, Debug)]
 #[must_use = "the node is not present until join"]
 pub struct PresenceBuilder {
-    client: Client,
-    mesh: String,
-    node: String,
-    ttl: Duration,
-    state_json: Option<String>,
+    pub(super) client: Client,
+    pub(super) mesh: String,
+    pub(super) node: String,
+    pub(super) ttl: Duration,
+    pub(super) state_json: Option<String>,
 }
 
 impl PresenceBuilder {
@@ -57,7 +57,7 @@ impl PresenceBuilder {
     /// release without presence.
     pub async fn join(self) -> Result<Presence> {
         let sent_at = Timestamp::now(&self.client.shared.clock);
-        let (address, joined) = self.join_under_either_address().await?;
+        let (address, joined) = self.join_under_either_address(|address| self.join_under(address)).await?;
         let Self { client, mesh, node, ttl, .. } = self;
         let v1::Fence { lock, token } = expected("fence", joined.fence)?;
         let fence = Fence { lock, token };
@@ -76,13 +76,16 @@ impl PresenceBuilder {
 
     /// Joins under the node's name, or else under `MESH/NAME`. A process need not be allowed to read the topology, so it cannot
     /// look up which of the two is the address. Returns that with the response.
-    async fn join_under_either_address(&self) -> Result<(String, v1::JoinPresenceResponse)> {
-        let first_error = match self.join_under(&self.node).await {
+    pub(super) async fn join_under_either_address<F: Future<Output = Result<v1::JoinPresenceResponse>>>(
+        &self,
+        join: impl Fn(String) -> F,
+    ) -> Result<(String, v1::JoinPresenceResponse)> {
+        let first_error = match join(self.node.clone()).await {
             Err(error @ (Error::NotFound { .. } | Error::PermissionDenied(_))) => error,
             outcome => return Ok((self.node.clone(), outcome?)),
         };
         let qualified = qualified_address(&self.mesh, &self.node);
-        match (first_error, self.join_under(&qualified).await) {
+        match (first_error, join(qualified.clone()).await) {
             (Error::PermissionDenied(first), Err(Error::PermissionDenied(second))) => {
                 Err(Error::PermissionDenied(format!("{first}; and under the address {qualified}: {second}")))
             }
@@ -93,11 +96,11 @@ impl PresenceBuilder {
         }
     }
 
-    async fn join_under(&self, address: &str) -> Result<v1::JoinPresenceResponse> {
+    async fn join_under(&self, address: String) -> Result<v1::JoinPresenceResponse> {
         let request = v1::JoinPresenceRequest {
             attempt: None,
             mesh: self.mesh.clone(),
-            node: address.into(),
+            node: address,
             // On the wire 0 means the default, so a time below a millisecond is sent as one, and refused.
             ttl_ms: millis(self.ttl).max(1),
             state_json: self.state_json.clone(),

@@ -545,6 +545,14 @@ impl Topology {
         Paths::start(&self.client, &node.mesh_id, &node.name).await
     }
 
+    /// The observed health of the mesh with this name; `None` if the cluster runs a release that does not report it.
+    #[doc(hidden)] // For the CLI.
+    pub async fn health(&self, mesh: &str) -> Result<Option<meshstore_api::model::health::MeshHealth>> {
+        let read = Some(self.client.read_options());
+        let request = v1::ShowMeshHealthRequest { read, mesh_id: String::new(), mesh_name: mesh.into() };
+        self.client.call_if_implemented(request).await?.map(TryInto::try_into).transpose()
+    }
+
     /// Which nodes have applied the last change of their mesh.
     ///
     /// Errors: `InvalidArgument`; `NotFound`.

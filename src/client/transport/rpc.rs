@@ -38,7 +38,7 @@ pub(crate) trait Rpc: Clone + Send + Sync + 'static {
 pub(crate) struct Method {
     pub(super) path: &'static str,
     /// Its name in error messages.
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     pub(super) kind: Kind,
     pub(super) injected_field: InjectedField,
 }

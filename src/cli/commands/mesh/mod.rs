@@ -3,11 +3,13 @@
 mod address;
 mod change;
 mod file;
+mod health;
 mod inspect;
 mod item;
 mod path;
 pub(super) mod presence;
 pub(super) mod render;
+mod up;
 
 use clap::{Args, Subcommand};
 use meshstore_client::topology::{Edit, JoinPolicy, Status, Topology};

@@ -1,13 +1,19 @@
 //! A claimed message, and the calls that settle it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
     model::{
         kind,
-        mail::ClaimedMail,
+        mail::{ClaimedMail, SERVICE_HEADER, request_of},
         millis,
         trace::{TRACEPARENT, TRACESTATE},
     },
@@ -31,11 +37,13 @@ pub struct Delivery {
     mailbox: Arc<Mailbox>,
     claimed: ClaimedMessage,
     envelope: Envelope,
+    /// Shared by its clones, so that a runner does not settle what the handler has.
+    is_settled: Arc<AtomicBool>,
 }
 
 impl Delivery {
     pub(super) fn new(mailbox: Arc<Mailbox>, ClaimedMail { claimed, envelope }: ClaimedMail) -> Self {
-        Self { mailbox, claimed, envelope }
+        Self { mailbox, claimed, envelope, is_settled: Arc::default() }
     }
 
     /// The message. Content of more than 1 MiB is missing; see [`content`](Self::content).
@@ -51,6 +59,16 @@ impl Delivery {
     /// What the message carries besides its content. It is empty if the sender gave none.
     pub fn envelope(&self) -> &Envelope {
         &self.envelope
+    }
+
+    /// The service to which the message was sent, if it was sent to one.
+    pub fn service(&self) -> Option<&str> {
+        self.envelope.headers.get(SERVICE_HEADER).map(String::as_str)
+    }
+
+    /// Whether the sender waits for a [reply](Self::reply) in [`Mailbox::request`].
+    pub fn is_request(&self) -> bool {
+        request_of(&self.envelope.reply_to).is_some()
     }
 
     /// The OpenTelemetry context in which the message was sent, as the parent for a handler's span. It is empty if the message has
@@ -92,7 +110,25 @@ impl Delivery {
 
     /// Deletes the message.
     pub async fn ack(&self) -> Result<Sent> {
-        self.in_trace(self.mailbox.ack([self.claim()])).await
+        self.settle(self.mailbox.ack([self.claim()])).await
+    }
+
+    /// Deletes the message and sends a reply in the same transaction.
+    ///
+    /// Errors: `InvalidArgument` if the message has no `reply_to`; `NotFound` of the kind `claim` also if a request has timed out.
+    pub async fn reply(&self, content: impl Into<Bytes>) -> Result<MailReceipt> {
+        self.commit_mail(vec![self.reply_mail(content)?]).await?.into_receipt()
+    }
+
+    /// The mail that [`reply`](Self::reply) sends. Add headers or other changes, and pass it to [`commit_mail`](Self::commit_mail).
+    ///
+    /// Errors: `InvalidArgument` if the message has no `reply_to`.
+    pub fn reply_mail(&self, content: impl Into<Bytes>) -> Result<Mail> {
+        let Envelope { reply_to, correlation_id, .. } = &self.envelope;
+        if reply_to.is_empty() {
+            return Err(Error::invalid("reply_to", "", "is not set, so the sender of this message expects no reply"));
+        }
+        Ok(self.mailbox.mail_to(reply_to, content).with_correlation_id(correlation_id))
     }
 
     /// Deletes the message and passes it on in the same transaction, with its id, envelope and content. The content may have any
@@ -128,29 +164,46 @@ impl Delivery {
 
     /// Deletes the message, sends others and changes records, in one transaction; see [`Mailbox::commit`].
     pub async fn commit(&self, send: Vec<OutgoingMessage>, transaction: Transaction) -> Result<Sent> {
-        self.in_trace(self.mailbox.commit(Ack { claims: vec![self.claim()], send, transaction })).await
+        self.settle(self.mailbox.commit(Ack { claims: vec![self.claim()], send, transaction })).await
     }
 
     /// Deletes the message in a transaction that also sends, forwards or publishes mail; see [`Mailbox::commit_mail`].
     pub async fn commit_mail(&self, transaction: impl Into<MailTransaction>) -> Result<Committed> {
-        self.in_trace(self.mailbox.commit_mail(transaction.into().ack(self.claim()))).await
+        self.settle(self.mailbox.commit_mail(transaction.into().ack(self.claim()))).await
     }
 
     /// Gives the message back, to be delivered again after a delay.
     pub async fn nack(&self, delay: Duration) -> Result<Written> {
         let nack = Nack { delay_ms: millis(delay), ..Nack::default() };
-        self.in_trace(self.mailbox.nack([self.claim()], nack)).await
+        self.settle(self.mailbox.nack([self.claim()], nack)).await
     }
 
     /// Makes the message a dead letter.
     pub async fn reject(&self, reason: impl Into<String>) -> Result<Written> {
         let nack = Nack { dead_letter: true, reason: reason.into(), ..Nack::default() };
-        self.in_trace(self.mailbox.nack([self.claim()], nack)).await
+        self.settle(self.mailbox.nack([self.claim()], nack)).await
     }
 
     /// Lets the claim last for `claim_time` from now.
     pub async fn extend(&self, claim_time: Duration) -> Result<Written> {
         self.in_trace(self.mailbox.extend([self.claim()], Some(claim_time))).await
+    }
+
+    pub(in crate::mesh) fn mailbox(&self) -> &Mailbox {
+        &self.mailbox
+    }
+
+    pub(in crate::mesh) fn is_settled(&self) -> bool {
+        self.is_settled.load(Relaxed)
+    }
+
+    #[doc(hidden)] // For the packages in other languages, which settle messages with calls of their own.
+    pub fn mark_settled(&self) {
+        self.is_settled.store(true, Relaxed);
+    }
+
+    async fn settle<T>(&self, call: impl Future<Output = Result<T>>) -> Result<T> {
+        self.in_trace(call).await.inspect(|_| self.mark_settled())
     }
 
     fn in_trace<F: Future>(&self, call: F) -> impl Future<Output = F::Output> + use<F> {

@@ -7,6 +7,7 @@ mod consumer;
 mod delivery;
 mod manage;
 mod receive;
+mod request;
 mod send;
 mod subscriptions;
 
@@ -23,9 +24,11 @@ pub use meshstore_api::model::{
     },
 };
 
+pub(super) use self::receive::POLL;
 pub use self::{
     consumer::Consumer,
     delivery::Delivery,
+    request::{Recipient, Reply},
     send::{Committed, Sent},
 };
 use crate::Client;
@@ -45,7 +48,7 @@ impl Mailboxes {
 /// The messages to one receiver; see [`Client::mailbox`]. It need not be created.
 #[derive(Clone, Debug)]
 pub struct Mailbox {
-    client: Client,
+    pub(super) client: Client,
     name: String,
     claim_time: Option<Duration>,
     lease: u64,
@@ -75,8 +78,8 @@ impl Mailbox {
         Self { lease, ..self }
     }
 
-    /// Returns this handle with receivers that are nodes of this mesh, even if another mesh has nodes with the same names.
-    pub(crate) fn in_mesh(self, mesh: &str) -> Self {
-        Self { mesh: mesh.into(), ..self }
+    /// Returns this handle for an engine, whose receivers are nodes of its mesh even if another has nodes with the same names.
+    pub(super) fn of_engine(self, mesh: &str, lease: u64, claim_time: Option<Duration>) -> Self {
+        Self { mesh: mesh.into(), lease, claim_time, ..self }
     }
 }

@@ -13,10 +13,10 @@ use meshstore_api::{
 use tokio::time::Instant;
 
 use super::{Claim, Delivery, Mailbox, Nack};
-use crate::Written;
+use crate::{Written, transport::endpoints::Preference};
 
 /// The longest time that one request waits for messages. A node that has frozen is noticed only after it.
-pub(super) const POLL: Duration = Duration::from_secs(5);
+pub(in crate::mesh) const POLL: Duration = Duration::from_secs(5);
 
 /// The length of a claim on the wire, where 0 stands for that of the mailbox.
 pub(super) fn claim_ms(claim_time: Option<Duration>) -> u64 {
@@ -103,6 +103,12 @@ impl Mailbox {
     /// Errors: `InvalidArgument`.
     pub async fn release(&self, claims: impl IntoIterator<Item = Claim>) -> Result<()> {
         self.send_release(claims.into_iter().collect(), 0).await
+    }
+
+    /// Forwards or parks the messages of an engine that are for other nodes: the claimed ones, and optionally those that are next.
+    pub(in crate::mesh) async fn route(&self, claims: Vec<Claim>, include_ready: bool) -> Result<()> {
+        let request = v1::RouteMailRequest { mailbox: self.name.clone(), claims: list::convert(claims), include_ready };
+        self.client.call(Preference::Leader, request).await.map(drop)
     }
 
     #[doc(hidden)] // For the CLI and the Python package, whose callers may stop waiting after the response has arrived.

@@ -1,0 +1,167 @@
+//! `meshstore mesh up`: keeps a node present for a program that has no client.
+
+use std::{convert::Infallible, time::Duration};
+
+use clap::Args;
+use meshstore_api::{
+    Error,
+    model::{lease::Fence, service},
+};
+use meshstore_client::{
+    presence::{Link, Links},
+    run::{EngineOptions, EngineRunner, RunStatus, Service, StopReason},
+};
+use serde_json::json;
+
+use super::address;
+use crate::{
+    failure::Failure,
+    input::{self, options::duration},
+    output,
+    session::Session,
+    signals::Signals,
+};
+
+/// How long `up` asks the cluster why its presence has ended. The reason may be that no node responds.
+const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Args, Debug)]
+pub(crate) struct UpArgs {
+    /// Name of the mesh
+    mesh: String,
+    /// Name of the node, which must be in the mesh
+    node: String,
+    /// How long the node stays present if this process is killed; 1s to 30d
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
+    ttl: Duration,
+    /// Node state as JSON, which is stored under the address of the node while it is present; @FILE reads a file, - standard input
+    #[arg(long, value_name = "JSON")]
+    state: Option<String>,
+    /// Report the links to all nodes that routes now connect with this one as up
+    #[arg(long)]
+    all_links: bool,
+    /// Wait out any outage of the store, and join again; the line is printed for each presence
+    #[arg(long)]
+    stay: bool,
+    /// Advertise a service while the node is present; implies --stay, and can be repeated
+    #[arg(long, value_name = "NAME:PORT[,TAG...]", value_parser = parse_service)]
+    advertise: Vec<Service>,
+}
+
+fn parse_service(text: &str) -> Result<Service, &'static str> {
+    let (name, rest) = text.split_once(':').ok_or("must be like billing:8443 or billing:8443,v2")?;
+    let mut parts = rest.split(',');
+    let port = parts.next().and_then(|port| port.parse().ok()).filter(|port| *port > 0);
+    Ok(parts.fold(Service::new(name).port(port.ok_or("must have a port from 1 to 65535")?), Service::tag))
+}
+
+impl UpArgs {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        if self.stay || !self.advertise.is_empty() {
+            self.stay_present(session).await
+        } else {
+            self.join_once(session).await
+        }
+    }
+
+    async fn stay_present(&self, session: &Session) -> Result<(), Failure> {
+        service::check(&self.advertise)?;
+        let mut builder = session.writer()?.engine(&self.mesh, &self.node).ttl(self.ttl);
+        if let Some(state) = &self.state {
+            builder = builder.state_json(input::json(state)?);
+        }
+        let engine = builder.runner(EngineOptions::default().assume_links(self.all_links))?;
+        self.advertise.iter().try_for_each(|service| engine.advertise(service.clone()))?;
+        let mut signals = Signals::listen()?;
+        let stop_on_signal = async {
+            signals.next().await;
+            engine.stop();
+            std::future::pending().await
+        };
+        let reason = tokio::select! {
+            biased;
+            reason = engine.stay_present() => reason?,
+            Err(failure) = self.print_changes(session, &engine) => return Err(failure),
+            never = stop_on_signal => never,
+        };
+        match reason {
+            StopReason::Stopped => Ok(()),
+            StopReason::Replaced => Err(self.ended("another process has joined under its name")),
+            _ => Err(self.ended("it was removed from the mesh, or renamed")),
+        }
+    }
+
+    /// Prints each presence as a result, and each outage as a note.
+    async fn print_changes(&self, session: &Session, engine: &EngineRunner) -> Result<Infallible, Failure> {
+        let mut status = engine.watch_status();
+        let mut printed = None;
+        let mut is_degraded = false;
+        while status.changed().await.is_ok() {
+            let current = status.borrow_and_update().clone();
+            if let RunStatus::Degraded { reason, .. } = &current
+                && !std::mem::replace(&mut is_degraded, true)
+            {
+                session.out.note(&format!("retrying: {}", output::visible(reason)));
+            } else if current == RunStatus::Connected
+                && let Ok(presence) = engine.presence().await
+            {
+                is_degraded = false;
+                match printed.replace(presence.lease) == Some(presence.lease) {
+                    true => session.out.note("connected again"),
+                    false => self.print_presence(session, &presence.address, presence.lease, presence.fence)?,
+                }
+            }
+        }
+        std::future::pending().await
+    }
+
+    fn print_presence(&self, session: &Session, address: &str, lease: u64, fence: Fence) -> Result<(), Failure> {
+        let Fence { lock, token } = fence;
+        let fence = format!("{lock}:{token}");
+        let json = json!({ "node": self.node, "address": address, "token": token, "lease": lease, "fence": fence });
+        let node = address::label(&self.node, address);
+        session.out.answer(&json, || format!("{} is present (--lease {lease} --fence {fence})", output::visible(&node)))
+    }
+
+    fn ended(&self, why: &str) -> Failure {
+        Failure::Unmet(format!("this process no longer keeps {} present: {why}", self.node))
+    }
+
+    async fn join_once(&self, session: &Session) -> Result<(), Failure> {
+        let client = session.writer()?;
+        let mut builder = client.presence(&self.mesh, &self.node).ttl(self.ttl);
+        if let Some(state) = &self.state {
+            builder = builder.state_json(input::json(state)?);
+        }
+        let mut links = Links::new();
+        if self.all_links {
+            let graph = client.topology().graph(&self.mesh).await?;
+            links.extend(graph.neighbours(&self.node).into_iter().map(|peer| (peer.to_owned(), Link::up())));
+        }
+        // Signals are caught first, so that none ends the process before it has left.
+        let mut signals = Signals::listen()?;
+        let presence = builder.join().await?;
+        let stayed = async {
+            if !links.is_empty() {
+                presence.report_links(links).await?;
+            }
+            self.print_presence(session, presence.address(), presence.lease(), presence.fence())?;
+            presence.lost().await;
+            let why = match tokio::time::timeout(EXPLAIN_TIMEOUT, presence.check()).await {
+                Ok(Err(Error::Fenced { newest: 0, .. })) => "its lease has ended, or it was removed from the mesh",
+                Ok(Err(Error::Fenced { .. })) => "another process has joined under its name",
+                _ => "its lease could not be renewed in time",
+            };
+            Err(self.ended(why))
+        };
+        let result = tokio::select! {
+            result = stayed => result,
+            _ = signals.next() => Ok(()),
+        };
+        if presence.is_lost() {
+            return result;
+        }
+        let left = presence.leave().await;
+        result.and(left.map_err(Failure::from))
+    }
+}

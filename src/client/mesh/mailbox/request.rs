@@ -1,0 +1,160 @@
+//! Requests: messages whose sender waits for the reply.
+
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result, limits,
+    model::{mail::ERROR_HEADER, millis, session::Attempt},
+    proto::v1::{self, request_reply_response::State},
+};
+use tokio::time::{Instant, timeout_at};
+
+use super::Mailbox;
+use crate::{
+    Written,
+    transport::{
+        call::{Call, Retryable},
+        endpoints::Preference,
+        rpc::Rpc,
+    },
+};
+
+/// For how long after its timeout a request waits for the store to confirm that it was withdrawn.
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// To whom a message or request goes. A string converts to [`Recipient::Mailbox`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Recipient {
+    /// A mailbox; for an engine, the node of its mesh with this name.
+    Mailbox(String),
+    /// The nearest instance of a service in the engine's mesh.
+    Service(String),
+}
+
+impl Recipient {
+    /// The nearest instance of a service in the engine's mesh.
+    pub fn service(name: impl Into<String>) -> Self {
+        Self::Service(name.into())
+    }
+}
+
+impl<T: Into<String>> From<T> for Recipient {
+    fn from(mailbox: T) -> Self {
+        Self::Mailbox(mailbox.into())
+    }
+}
+
+impl fmt::Display for Recipient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Mailbox(name) => f.write_str(name),
+            Self::Service(name) => write!(f, "service {name}"),
+        }
+    }
+}
+
+/// The reply to a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reply {
+    /// The address of its sender.
+    pub from: String,
+    /// Its content.
+    pub content: Bytes,
+    /// Its headers.
+    pub headers: BTreeMap<String, String>,
+}
+
+impl Mailbox {
+    /// Sends a request from this mailbox's owner, and waits up to `timeout` (at most 5 minutes) for the reply. It is sent once, even
+    /// if the leader changes. This mailbox needs no consumer.
+    ///
+    /// Errors: `NotFound` of the kind `consumer` or `service` if nobody serves the recipient; `Refused` if the handler has failed;
+    /// `DeadlineExceeded`. After that the request is no longer delivered, and unless the error
+    /// [may have applied](Error::may_have_applied), no transaction with a reply to it has succeeded.
+    pub async fn request(
+        &self,
+        to: impl Into<Recipient>,
+        content: impl Into<Bytes>,
+        timeout: Duration,
+    ) -> Result<Reply> {
+        let to = to.into();
+        if !(1..=limits::REQUEST_TIMEOUT_MAX_MS).contains(&millis(timeout)) {
+            return Err(Error::invalid("timeout", format!("{timeout:?}"), "must be from 1 millisecond to 5 minutes"));
+        }
+        let timed_out = |may_have_applied| Error::DeadlineExceeded {
+            deadline_ms: millis(timeout),
+            waiting_for: format!(
+                "the reply of {to}{}",
+                if may_have_applied { "; the store did not respond" } else { "" }
+            ),
+            may_have_applied,
+        };
+        let expires_at = Instant::now() + timeout;
+        let outcome = self.await_outcome(self.new_request(to.clone(), content.into()), expires_at);
+        let response = timeout_at(expires_at + WITHDRAWAL_TIMEOUT, outcome).await.map_err(|_| timed_out(true))??;
+        if response.state() != State::Replied {
+            return Err(timed_out(false));
+        }
+        let v1::RequestReplyResponse { revision, leader_id, from, content, headers, .. } = response;
+        self.client.observe_write(Written { revision, leader_id });
+        match headers.get(ERROR_HEADER) {
+            Some(error) => Err(Error::Refused(format!("the handler of {from} failed: {error}"))),
+            None => Ok(Reply { from, content, headers }),
+        }
+    }
+
+    fn new_request(&self, to: Recipient, content: Bytes) -> v1::RequestReplyRequest {
+        let random = || self.client.shared.trace_ids.next().to_be_bytes();
+        let request = v1::RequestReplyRequest {
+            request_id: [random(), random()].concat().into(),
+            from: self.name.clone(),
+            mesh: self.mesh.clone(),
+            content,
+            ..Default::default()
+        };
+        match to {
+            Recipient::Mailbox(to) => v1::RequestReplyRequest { to, ..request },
+            Recipient::Service(service) => v1::RequestReplyRequest { service, ..request },
+        }
+    }
+
+    /// Repeats the call until the request is no longer pending.
+    async fn await_outcome(
+        &self,
+        request: v1::RequestReplyRequest,
+        expires_at: Instant,
+    ) -> Result<v1::RequestReplyResponse> {
+        let attempts = Attempts { request, expires_at };
+        loop {
+            let wait = expires_at
+                .saturating_duration_since(Instant::now())
+                .min(Duration::from_millis(limits::REQUEST_POLL_MS));
+            let call = Call::new(&self.client, v1::RequestReplyRequest::METHOD.name, Preference::Leader);
+            match call.with_wait(wait).run(&attempts).await.and_then(v1::RequestReplyRequest::decode) {
+                Ok(response) if response.state() == State::Pending => {}
+                Err(error) if error.is_retryable() && !error.is_full() => {
+                    tokio::time::sleep(self.client.shared.jitter.backoff(1)).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+/// Gives each attempt the time that is left, so that a request that is sent late does not outlive its caller's wait.
+struct Attempts {
+    request: v1::RequestReplyRequest,
+    expires_at: Instant,
+}
+
+impl Retryable for Attempts {
+    type Response = Bytes;
+
+    async fn attempt(&self, call: &mut Call<'_>, _: Option<Attempt>) -> Result<Bytes> {
+        let timeout_ms = millis(self.expires_at.saturating_duration_since(Instant::now())).max(1);
+        v1::RequestReplyRequest { timeout_ms, ..self.request.clone() }.encode().attempt(call, None).await
+    }
+}

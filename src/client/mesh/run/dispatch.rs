@@ -1,0 +1,87 @@
+//! Claims as many messages as there are free handlers, and starts their handling.
+//!
+//! Nothing is prefetched, so a message never waits behind a slow handler while another consumer is idle.
+
+use std::{sync::Arc, time::Duration};
+
+use meshstore_api::{Error, Result};
+use tokio::{task::JoinSet, time::timeout};
+
+use super::{
+    control::{Activity, is_loss, is_transient},
+    handling::Worker,
+};
+use crate::{Delivery, Mailbox, mailbox::POLL};
+
+/// How often mail for other nodes is forwarded while all handlers are busy.
+const TRANSIT_INTERVAL: Duration = Duration::from_millis(100);
+/// For how long a run that ends waits for each of its last calls.
+pub(super) const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct Dispatcher {
+    worker: Arc<Worker>,
+    /// Whether mail for other nodes bypasses the handler.
+    forwards: bool,
+    /// Handlers outlive the presence under which they began, and count against the concurrency until they end.
+    handlers: JoinSet<()>,
+}
+
+impl Dispatcher {
+    pub(super) fn new(worker: Worker, forwards: bool) -> Self {
+        Self { worker: Arc::new(worker), forwards, handlers: JoinSet::new() }
+    }
+
+    /// Consumes a mailbox until its fence or lease has ended, and returns that error. Cancel-safe.
+    pub(super) async fn consume(&mut self, mailbox: &Mailbox) -> Error {
+        // At first, and after an error, a call that does not wait tells at once that the store is there.
+        let mut wait = Duration::ZERO;
+        loop {
+            match self.step(mailbox, wait).await {
+                Ok(()) => wait = POLL,
+                Err(error) if is_loss(&error) => return error,
+                Err(error) => {
+                    wait = Duration::ZERO;
+                    self.worker.control.fail(Activity::Receiving, error).await;
+                }
+            }
+        }
+    }
+
+    async fn step(&mut self, mailbox: &Mailbox, wait: Duration) -> Result<()> {
+        let Self { worker, forwards, handlers } = self;
+        while handlers.try_join_next().is_some() {}
+        let free = worker.options.concurrency.saturating_sub(u32::try_from(handlers.len()).unwrap_or(u32::MAX));
+        if free == 0 {
+            if timeout(TRANSIT_INTERVAL, handlers.join_next()).await.is_err() && *forwards {
+                mailbox.route(Vec::new(), true).await?;
+                worker.control.succeed(Activity::Receiving);
+            }
+            return Ok(());
+        }
+        let deliveries = worker.control.monitor(Activity::Receiving, wait, mailbox.receive(free, wait)).await?;
+        let (transit, own): (Vec<_>, _) = deliveries.into_iter().partition(|next| *forwards && worker.is_transit(next));
+        for delivery in own {
+            handlers.spawn(Arc::clone(worker).handle(delivery));
+        }
+        worker.control.succeed(Activity::Receiving);
+        let claims: Vec<_> = transit.iter().map(Delivery::claim).collect();
+        while !claims.is_empty()
+            && let Err(error) = mailbox.route(claims.clone(), true).await
+        {
+            // On a full disk the claims run out, and the mail behind them gets its turn meanwhile.
+            if !is_transient(&error) || error.is_full() {
+                return Err(error);
+            }
+            worker.control.pause().await;
+        }
+        Ok(())
+    }
+
+    /// Waits for the handlers of a run that ends.
+    pub(super) async fn finish(mut self) {
+        let limit = self.worker.options.shutdown_timeout.saturating_add(FAREWELL_TIMEOUT);
+        if timeout(limit, async { while self.handlers.join_next().await.is_some() {} }).await.is_err() {
+            tracing::warn!("the store does not respond, so the last messages will be delivered again");
+        }
+    }
+}

@@ -1,0 +1,389 @@
+//! The runner of an engine: its API, and the run that ties its loops together.
+
+use std::{
+    future::pending,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result, limits,
+    model::{lease::Fence, millis, presence::Link, service},
+    proto::v1,
+};
+use serde::Serialize;
+use tokio::{sync::watch, time::timeout};
+
+use super::{
+    EngineOptions, HandlerError, Resolved, RunStatus, Service, StopReason,
+    cache::CacheFile,
+    control::{Activity, Control},
+    declarations::{Declared, Writer},
+    dispatch::{Dispatcher, FAREWELL_TIMEOUT},
+    handling::{Handler, Worker},
+    membership::{Joined, Membership},
+    replica::Replica,
+};
+use crate::{
+    Delivery, EngineBuilder, Mailbox, Paths,
+    coordination::lease,
+    mailbox::{Mail, Recipient, Reply},
+};
+
+impl EngineBuilder {
+    /// A runner, which keeps the node present and hands its messages to a handler. It reads the cache file, and does not contact the
+    /// store until it [runs](EngineRunner::run).
+    ///
+    /// Errors: `InvalidArgument`.
+    pub fn runner(self, options: impl Into<EngineOptions>) -> Result<EngineRunner> {
+        let options = options.into();
+        options.run.check()?;
+        // Checked now, so that a mistake does not replace a running engine first.
+        let claim_times = limits::CLAIM_MIN_MS..=limits::CLAIM_MAX_MS;
+        if let Some(time) = self.claim_time.filter(|time| !claim_times.contains(&millis(*time))) {
+            return Err(Error::invalid("claim_time", format!("{time:?}"), "must be from 100 milliseconds to 12 hours"));
+        }
+        let presence = &self.presence;
+        let cache = |path| CacheFile { path, mesh: presence.mesh.clone(), node: presence.node.clone() };
+        Ok(EngineRunner(Arc::new(Shared {
+            control: Arc::new(Control::new(presence.client.without_fence())),
+            declared: watch::Sender::new(Declared { state_json: presence.state_json.clone(), ..Declared::default() }),
+            declaring: Mutex::default(),
+            written: watch::Sender::new(None),
+            joined: watch::Sender::new(None),
+            replica: Replica::new(&presence.node, options.cache.clone().map(cache)),
+            options,
+            builder: self,
+        })))
+    }
+}
+
+/// A node of a mesh that stays present through outages; see [`EngineBuilder::runner`]. Clones control the same run.
+///
+/// Links, services, state and subscriptions can be declared at any time. That never waits for the store: the runner writes them in
+/// the background, and again whenever it rejoins. [`ready`](Self::ready) waits until they are written.
+#[derive(Clone, Debug)]
+pub struct EngineRunner(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    builder: EngineBuilder,
+    options: EngineOptions,
+    control: Arc<Control>,
+    declared: watch::Sender<Declared>,
+    /// Held while the declarations are changed.
+    declaring: Mutex<()>,
+    /// The version of the declarations that the current presence has.
+    written: watch::Sender<Option<u64>>,
+    joined: watch::Sender<Option<Joined>>,
+    replica: Replica,
+}
+
+/// What ties records and writes to the current presence of a running engine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PresenceLease {
+    /// The address of the node.
+    pub address: String,
+    /// For [`Client::with_lease`](crate::Client::with_lease).
+    pub lease: u64,
+    /// For [`Client::with_fence`](crate::Client::with_fence).
+    pub fence: Fence,
+}
+
+impl EngineRunner {
+    /// Runs until it is stopped, replaced or evicted, and returns which. It handles messages as [`MailboxRunner::run`](super::MailboxRunner::run) does,
+    /// and forwards those for other nodes.
+    ///
+    /// Errors, only at the start: `InvalidArgument`; `NotFound` for the node; `Unauthenticated`; `PermissionDenied`; `Refused` if it
+    /// has run before, or a member of the cluster is too old.
+    pub async fn run<F>(&self, handler: impl Fn(Delivery) -> F + Send + Sync + 'static) -> Result<StopReason>
+    where
+        F: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        Box::pin(self.0.run(Some(Handler::new(handler)))).await
+    }
+
+    /// Like [`run`](Self::run), but leaves the mailbox alone.
+    #[doc(hidden)] // For `meshstore mesh up`.
+    pub async fn stay_present(&self) -> Result<StopReason> {
+        Box::pin(self.0.run(None)).await
+    }
+
+    /// Makes [`run`](Self::run) withdraw the services, take no more messages, wait for its handlers, leave, and return.
+    pub fn stop(&self) {
+        self.0.control.end(Ok(StopReason::Stopped));
+    }
+
+    /// The name of the node in its mesh.
+    pub fn name(&self) -> &str {
+        &self.0.builder.presence.node
+    }
+
+    /// The current status.
+    pub fn status(&self) -> RunStatus {
+        self.watch_status().borrow().clone()
+    }
+
+    /// A channel with each change of the status.
+    pub fn watch_status(&self) -> watch::Receiver<RunStatus> {
+        self.0.control.status()
+    }
+
+    /// Waits until the engine is connected, and the store has all that was declared before this call.
+    ///
+    /// Errors: that of the run; `Refused` if it has ended without one.
+    pub async fn ready(&self) -> Result<()> {
+        let Shared { control, declared, written, .. } = self.0.as_ref();
+        let version = declared.borrow().version;
+        let ready = async {
+            // The sender lives as long as `self`.
+            let _ = written.subscribe().wait_for(|written| *written >= Some(version)).await;
+            control.connected().await;
+        };
+        control.unless_ending(ready).await
+    }
+
+    /// Advertises a service, or replaces the one with its name.
+    ///
+    /// Errors: `InvalidArgument`, also for more than 32.
+    pub fn advertise(&self, service: Service) -> Result<()> {
+        self.0.declare(|declared| {
+            let others = declared.services.iter().filter(|other| other.name != service.name);
+            let services: Vec<Service> = others.chain([&service]).cloned().collect();
+            service::check(&services).map(|()| declared.services = services)
+        })
+    }
+
+    /// Stops advertising a service.
+    pub fn withdraw(&self, service: &str) {
+        self.0.declare(|declared| declared.services.retain(|other| other.name != service));
+    }
+
+    /// Reports how the link to another node works. A report about a node that is not in the mesh has no effect.
+    ///
+    /// Errors: `InvalidArgument`, also for more than 1,000 peers.
+    pub fn report_link(&self, peer: &str, link: Link) -> Result<()> {
+        if peer == self.name() || !(1..=limits::ID_BYTES).contains(&peer.len()) {
+            return Err(Error::invalid("peer", peer, "must be the name of another node"));
+        }
+        if !(0.0..=1.0).contains(&link.loss) {
+            return Err(Error::invalid("loss", link.loss.to_string(), "must be from 0 to 1"));
+        }
+        self.0.declare(|Declared { links, .. }| {
+            if links.len() >= limits::LINK_REPORTS && !links.contains_key(peer) {
+                return Err(Error::invalid(
+                    "peer",
+                    peer,
+                    format!("an engine can report at most {}", limits::LINK_REPORTS),
+                ));
+            }
+            links.insert(peer.into(), link);
+            Ok(())
+        })
+    }
+
+    /// Replaces the node state, which exists while the engine is present.
+    ///
+    /// Errors: `InvalidArgument`, also for more than 56 KiB.
+    pub fn set_state(&self, state: &(impl Serialize + ?Sized)) -> Result<()> {
+        let state_json =
+            serde_json::to_string(state).map_err(|error| Error::invalid("state", "", error.to_string()))?;
+        if state_json.len() > limits::LEASED_VALUE_BYTES {
+            return Err(Error::invalid("state", "", format!("must have at most {} bytes", limits::LEASED_VALUE_BYTES)));
+        }
+        self.0.declare(|declared| declared.state_json = Some(state_json));
+        Ok(())
+    }
+
+    /// Subscribes to a subject whenever the engine is present. If the store refuses that, a run fails to start, and a running engine
+    /// is degraded until you [`unsubscribe`](Self::unsubscribe).
+    pub fn subscribe(&self, subject: impl Into<String>) {
+        self.0.declare(|declared| declared.subjects.insert(subject.into()));
+    }
+
+    /// Ends a subscription that [`subscribe`](Self::subscribe) has made.
+    pub fn unsubscribe(&self, subject: &str) {
+        self.0.declare(|declared| declared.subjects.remove(subject));
+    }
+
+    /// The mailbox, for envelopes, publications and transactions. Its writes are refused once the current presence has ended, so get
+    /// it anew for each use. It waits while the engine joins.
+    ///
+    /// Errors: `DeadlineExceeded`; as for [`ready`](Self::ready).
+    pub async fn mailbox(&self) -> Result<Mailbox> {
+        Ok(self.0.current().await?.mailbox)
+    }
+
+    /// The lease and the fence of the current presence.
+    ///
+    /// Errors: as for [`mailbox`](Self::mailbox).
+    pub async fn presence(&self) -> Result<PresenceLease> {
+        let Joined { mailbox, lease, fence, .. } = self.0.current().await?;
+        Ok(PresenceLease { address: mailbox.name().into(), lease, fence })
+    }
+
+    /// Puts a message directly into the mailbox of a node, or of the nearest instance of a service. Returns its id.
+    ///
+    /// Errors: `NotFound` for the service; those of [`mailbox`](Self::mailbox) and of [`Mailbox::send_mail`].
+    pub async fn send(&self, to: impl Into<Recipient>, content: impl Into<Bytes>) -> Result<String> {
+        let mailbox = self.mailbox().await?;
+        let mail = match to.into() {
+            Recipient::Mailbox(to) => mailbox.mail_to(to, content),
+            Recipient::Service(service) => Mail::for_service(mailbox.name(), service, content),
+        };
+        Ok(mailbox.send_mail(mail).await?.id)
+    }
+
+    /// Sends a message hop by hop to a node, and lets it wait for a path until `ttl` is over. Returns its id.
+    ///
+    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::send_mail`].
+    pub async fn route(&self, destination: &str, content: impl Into<Bytes>, ttl: Option<Duration>) -> Result<String> {
+        if destination.is_empty() {
+            return Err(Error::invalid("destination", "", "must be the name of a node"));
+        }
+        let mailbox = self.mailbox().await?;
+        let mail = mailbox.mail_to(self.name(), content).with_destination(destination);
+        Ok(mailbox.send_mail(ttl.into_iter().fold(mail, Mail::with_ttl)).await?.id)
+    }
+
+    /// Sends a request directly to a node, or to the nearest instance of a service, and waits for the reply.
+    ///
+    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::request`].
+    pub async fn request(
+        &self,
+        to: impl Into<Recipient>,
+        content: impl Into<Bytes>,
+        timeout: Duration,
+    ) -> Result<Reply> {
+        self.mailbox().await?.request(to, content, timeout).await
+    }
+
+    /// The paths from this node, which are served locally, and follow every change while the engine is present. Without a cache file,
+    /// the first call waits for the graph.
+    ///
+    /// Errors: `PermissionDenied`; as for [`mailbox`](Self::mailbox).
+    pub async fn paths(&self) -> Result<Paths> {
+        self.0.replica.paths(&self.0.control).await
+    }
+
+    /// The ready instances of a service, without those on drained or unreachable nodes. They come from the same copy as the paths.
+    ///
+    /// Errors: `InvalidArgument`; as for [`paths`](Self::paths).
+    pub async fn resolve(&self, service: &str) -> Result<Resolved> {
+        service::check_name(service)?;
+        self.0.replica.resolve(&self.0.control, service).await
+    }
+
+    /// How long ago the store last confirmed the paths and services; `None` before there are any.
+    pub fn graph_age(&self) -> Option<Duration> {
+        self.0.replica.age()
+    }
+}
+
+impl Shared {
+    fn declare<T>(&self, change: impl FnOnce(&mut Declared) -> T) -> T {
+        let _turn = self.declaring.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut declared = self.declared.borrow().clone();
+        let result = change(&mut declared);
+        declared.version += 1;
+        self.declared.send_replace(declared);
+        result
+    }
+
+    async fn next_presence(&self) -> Joined {
+        let joined = self.joined.subscribe().wait_for(Option::is_some).await.ok().and_then(|joined| joined.clone());
+        match joined {
+            Some(joined) => joined,
+            None => pending().await,
+        }
+    }
+
+    async fn current(&self) -> Result<Joined> {
+        let deadline = self.control.client.deadline;
+        self.control.unless_ending(timeout(deadline, self.next_presence())).await?.map_err(|_| {
+            let waiting_for = format!("engine {} to run and be present", self.builder.presence.node);
+            Error::DeadlineExceeded { deadline_ms: millis(deadline), waiting_for, may_have_applied: false }
+        })
+    }
+
+    async fn run(&self, handler: Option<Handler>) -> Result<StopReason> {
+        let Self { builder, options, control, replica, .. } = self;
+        let mut activities = vec![Activity::Membership, Activity::Declarations];
+        activities.extend(handler.as_ref().map(|_| Activity::Receiving));
+        let _running = control.begin(&activities)?;
+        let assume_links = options.assume_links;
+        let template = v1::StartEngineRequest { has_handler: handler.is_some(), assume_links, ..Default::default() };
+        let membership = Membership::new(control, builder, template);
+        let mut dispatcher = handler.map(|handler| {
+            let node = Some(builder.presence.node.clone());
+            let worker = Worker { control: Arc::clone(control), options: options.run.clone(), handler, node };
+            Dispatcher::new(worker, !options.handle_transit)
+        });
+        tokio::select! {
+            biased;
+            _ = control.ending() => {}
+            () = self.stay(&membership, &mut dispatcher) => {}
+            never = replica.keep_cache() => match never {},
+            never = async { replica.follow(control, &self.next_presence().await.mesh_id).await } => match never {},
+        }
+        self.leave(&membership, dispatcher).await;
+        control.ending().await
+    }
+
+    /// Goes from presence to presence, until the run ends.
+    async fn stay(&self, membership: &Membership<'_>, dispatcher: &mut Option<Dispatcher>) {
+        let mut previous = None;
+        while !self.control.is_ending() {
+            let declared = self.declared.borrow().clone();
+            let Some(joined) = membership.join(previous.as_ref(), &declared).await else { continue };
+            if previous.is_some() {
+                self.control.degrade(Activity::Declarations, "the subscriptions are being restored".into());
+            }
+            self.joined.send_replace(Some(joined.clone()));
+            self.control.succeed(Activity::Membership);
+            let consume = async {
+                match dispatcher {
+                    Some(dispatcher) => dispatcher.consume(&joined.mailbox).await,
+                    None => pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = membership.renew(joined.lease) => {}
+                () = Writer::new(&joined, declared).run(&self.control, self.declared.subscribe(), &self.written) => {}
+                _ = consume => {}
+            }
+            self.joined.send_replace(None);
+            self.written.send_replace(None);
+            previous = Some(joined);
+            membership.await_turn().await;
+        }
+    }
+
+    /// Stays present, but without services, until the handlers have ended.
+    async fn leave(&self, membership: &Membership<'_>, dispatcher: Option<Dispatcher>) {
+        let joined = self.joined.borrow().clone();
+        let linger = async {
+            if let Some(joined) = &joined {
+                // If this fails, the services end with the presence.
+                let _ = tokio::join!(joined.advertise(&[]), membership.renew(joined.lease));
+            }
+            pending().await
+        };
+        if let Some(dispatcher) = dispatcher {
+            tokio::select! {
+                biased;
+                () = dispatcher.finish() => {}
+                () = linger => {}
+            }
+        }
+        self.replica.save().await;
+        if let Some(joined) = self.joined.send_replace(None)
+            && !matches!(timeout(FAREWELL_TIMEOUT, lease::revoke(&self.control.client, joined.lease)).await, Ok(Ok(())))
+        {
+            tracing::warn!("the engine could not leave, so its presence will expire");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The runner of a plain mailbox.
+
+use std::sync::Arc;
+
+use meshstore_api::Result;
+use tokio::sync::watch;
+
+use super::{
+    HandlerError, RunOptions, RunStatus, StopReason,
+    control::{Activity, Control},
+    dispatch::Dispatcher,
+    handling::{Handler, Worker},
+};
+use crate::{Delivery, Mailbox};
+
+impl Mailbox {
+    /// A runner, which hands the messages of this mailbox to a handler.
+    ///
+    /// Errors: `InvalidArgument`.
+    pub fn runner(&self, options: RunOptions) -> Result<MailboxRunner> {
+        options.check()?;
+        Ok(MailboxRunner { control: Arc::new(Control::new(self.client.clone())), mailbox: self.clone(), options })
+    }
+}
+
+/// Hands the messages of a mailbox to a handler; see [`Mailbox::runner`]. Clones control the same run.
+#[derive(Clone, Debug)]
+pub struct MailboxRunner {
+    control: Arc<Control>,
+    mailbox: Mailbox,
+    options: RunOptions,
+}
+
+impl MailboxRunner {
+    /// Runs until it is [stopped](Self::stop), through any outage. A handler that returns has acknowledged its message. If it fails
+    /// or panics, the message is retried, and finally becomes a dead letter.
+    ///
+    /// Errors: `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start; `Fenced` or `NotFound` if the mailbox has a
+    /// fence or a lease, and that has ended; `Refused` if it has run before.
+    pub async fn run<F>(&self, handler: impl Fn(Delivery) -> F + Send + Sync + 'static) -> Result<StopReason>
+    where
+        F: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        Box::pin(self.run_with(Handler::new(handler))).await
+    }
+
+    async fn run_with(&self, handler: Handler) -> Result<StopReason> {
+        let Self { control, mailbox, options } = self;
+        let _running = control.begin(&[Activity::Receiving])?;
+        let worker = Worker { control: Arc::clone(control), options: options.clone(), handler, node: None };
+        let mut dispatcher = Dispatcher::new(worker, false);
+        tokio::select! {
+            biased;
+            _ = control.ending() => {}
+            loss = dispatcher.consume(mailbox) => control.end(Err(loss)),
+        }
+        dispatcher.finish().await;
+        control.ending().await
+    }
+
+    /// Makes [`run`](Self::run) take no more messages, wait for its handlers, and return.
+    pub fn stop(&self) {
+        self.control.end(Ok(StopReason::Stopped));
+    }
+
+    /// The current status.
+    pub fn status(&self) -> RunStatus {
+        self.watch_status().borrow().clone()
+    }
+
+    /// A channel with each change of the status.
+    pub fn watch_status(&self) -> watch::Receiver<RunStatus> {
+        self.control.status()
+    }
+
+    /// Waits until the runner is connected.
+    ///
+    /// Errors: that of the run; `Refused` if it has ended without one.
+    pub async fn ready(&self) -> Result<()> {
+        self.control.unless_ending(self.control.connected()).await
+    }
+}

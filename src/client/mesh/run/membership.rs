@@ -1,0 +1,142 @@
+//! Keeps an engine present: joins, renews the lease, and joins again.
+//!
+//! Unlike a [`LeaseHandle`](crate::LeaseHandle), it gives up a presence only when the store says that it has ended. The store ends
+//! none while it has no leader, and the fence protects against one that has ended unnoticed. The store also decides whether joining
+//! again would displace a successor, in the transaction that joins.
+
+use std::time::Duration;
+
+use meshstore_api::{
+    Error, Result,
+    model::{lease::Fence, millis},
+    proto::{
+        convert::{expected, list, presence::link_reports},
+        v1,
+    },
+};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{
+    Service, StopReason,
+    control::{Activity, Control, is_loss},
+    declarations::Declared,
+};
+use crate::{EngineBuilder, Mailbox, transport::endpoints::Preference};
+
+/// Engines that have lost their presences together join again within this time.
+const REJOIN_JITTER: Duration = Duration::from_secs(1);
+/// The longest time between two renewals, which is also how late an engine may notice an outage.
+const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// One presence of an engine.
+#[derive(Clone, Debug)]
+pub(super) struct Joined {
+    /// With the fence and the lease.
+    pub(super) mailbox: Mailbox,
+    pub(super) lease: u64,
+    pub(super) fence: Fence,
+    pub(super) mesh_id: String,
+    node_id: String,
+}
+
+impl Joined {
+    pub(super) async fn advertise(&self, services: &[Service]) -> Result<()> {
+        let Self { mailbox, fence, .. } = self;
+        let services = list::convert(services.to_vec());
+        let request = v1::AdvertiseRequest { attempt: None, node: mailbox.name().into(), token: fence.token, services };
+        mailbox.client.write(request).await.map(drop)
+    }
+}
+
+/// The joins of one run.
+pub(super) struct Membership<'a> {
+    control: &'a Control,
+    builder: &'a EngineBuilder,
+    /// What is the same in all joins.
+    template: v1::StartEngineRequest,
+    started_at: Instant,
+}
+
+impl<'a> Membership<'a> {
+    /// `template` says whether the engine has a handler, and whether it assumes its links.
+    pub(super) fn new(control: &'a Control, builder: &'a EngineBuilder, template: v1::StartEngineRequest) -> Self {
+        let template = v1::StartEngineRequest {
+            mesh: builder.presence.mesh.clone(),
+            ttl_ms: millis(builder.presence.ttl).max(1),
+            instance: control.client.shared.trace_ids.next().max(1),
+            ..template
+        };
+        Self { control, builder, template, started_at: Instant::now() }
+    }
+
+    /// Tries once to join. If that fails, it pauses, and may have ended the run.
+    pub(super) async fn join(&self, previous: Option<&Joined>, declared: &Declared) -> Option<Joined> {
+        let control = self.control;
+        match control.monitor(Activity::Membership, Duration::ZERO, self.try_join(previous, declared)).await {
+            Ok(joined) => return Some(joined),
+            Err(Error::Fenced { .. }) => control.end(Ok(StopReason::Replaced)),
+            Err(Error::NotFound { .. }) if previous.is_some() => control.end(Ok(StopReason::Evicted)),
+            Err(error) => control.fail(Activity::Membership, error).await,
+        }
+        None
+    }
+
+    async fn try_join(&self, previous: Option<&Joined>, declared: &Declared) -> Result<Joined> {
+        let EngineBuilder { presence, claim_time } = self.builder;
+        let client = &self.control.client;
+        let start = |node| async move {
+            let request = v1::StartEngineRequest {
+                node,
+                state_json: declared.state_json.clone(),
+                running_ms: millis(self.started_at.elapsed()),
+                previous_token: previous.map_or(0, |previous| previous.fence.token),
+                node_id: previous.map(|previous| previous.node_id.clone()).unwrap_or_default(),
+                links: link_reports(declared.links.clone()),
+                services: list::convert(declared.services.clone()),
+                ..self.template.clone()
+            };
+            let too_old = || Error::Refused("the cluster cannot run engines: upgrade all of its nodes".into());
+            client.execute_if_implemented(request).await?.ok_or_else(too_old)
+        };
+        let (address, response) = match previous.map(|previous| previous.mailbox.name().to_owned()) {
+            Some(address) => (address.clone(), start(address).await?),
+            None => presence.join_under_either_address(start).await?,
+        };
+        let v1::JoinPresenceResponse { lease, fence, mesh_id, node_id, .. } = response;
+        let v1::Fence { lock, token } = expected("fence", fence)?;
+        let fence = Fence { lock, token };
+        let mailbox = client.with_fence(fence.clone()).mailbox(address).of_engine(&presence.mesh, lease, *claim_time);
+        Ok(Joined { mailbox, lease, fence, mesh_id, node_id })
+    }
+
+    /// Renews a lease until the store says that it has ended.
+    pub(super) async fn renew(&self, lease: u64) {
+        let control = self.control;
+        let interval = (self.builder.presence.ttl / 3).min(MAX_RENEWAL_INTERVAL);
+        // The lease began before the response to the join, perhaps long before. This also spreads the engines that join together.
+        let mut due_at = Instant::now() + control.client.shared.jitter.spread(interval / 2) - interval / 2;
+        loop {
+            sleep_until(due_at).await;
+            let sent_at = Instant::now();
+            let request = v1::KeepAliveRequest { ids: vec![lease] };
+            let renewal = control.client.call_until(sent_at + 2 * interval, Preference::Leader, request);
+            match control.monitor(Activity::Membership, Duration::ZERO, renewal).await {
+                Ok(_) => {
+                    control.succeed(Activity::Membership);
+                    due_at = sent_at + interval;
+                }
+                Err(error) if is_loss(&error) => return,
+                Err(error) => {
+                    control.degrade(Activity::Membership, error.to_string());
+                    due_at = sent_at + interval / 3;
+                }
+            }
+        }
+    }
+
+    /// Waits for a random time before the next join.
+    pub(super) async fn await_turn(&self) {
+        self.control.degrade(Activity::Membership, "the presence has ended".into());
+        sleep(self.control.client.shared.jitter.spread(REJOIN_JITTER) - REJOIN_JITTER).await;
+    }
+}

@@ -1,0 +1,280 @@
+//! An engine's copy of the graph and the services of its mesh.
+//!
+//! It follows the store only once the program has asked for it, or has named a cache file. A graph in which the engine itself is
+//! absent has no paths from it, so the copy skips those, and keeps answering from the last one with its age.
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    future::pending,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use meshstore_api::{
+    Error, Result,
+    model::{
+        millis,
+        presence::{DRAINED, Graph},
+        service::NodeServices,
+    },
+    proto::{convert::expected, v1},
+};
+use tokio::{
+    sync::{Mutex, Notify, watch},
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
+
+use super::{
+    cache::CacheFile,
+    control::{Control, is_transient},
+    wall_time,
+};
+use crate::{Client, Paths, ReadMode, mailbox::POLL, mesh::paths::GraphFeed};
+
+/// The pause after each update, in which a burst of changes becomes one.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(20);
+/// The least time between two writes of the cache file.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An instance of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Instance {
+    /// The name of its node.
+    pub node: String,
+    /// The IP address of that node.
+    pub host: String,
+    /// Its port; 0 if it has none.
+    pub port: u16,
+    /// Its tags.
+    pub tags: Vec<String>,
+    /// The cost of the path to it; 0 on the engine's own node.
+    pub cost: u64,
+}
+
+/// The instances of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Resolved {
+    /// The nearest come first, and those with equal cost in order of their nodes' names.
+    pub instances: Vec<Instance>,
+    /// How long ago the store last confirmed them: up to about 5 seconds while the engine is connected.
+    pub age: Duration,
+}
+
+type ServicesByNode = Arc<BTreeMap<String, NodeServices>>;
+
+/// The mesh as it was last seen.
+#[derive(Clone, Debug)]
+pub(super) struct Snapshot {
+    pub(super) graph: Arc<Graph>,
+    pub(super) services: ServicesByNode,
+    pub(super) confirmed_at: SystemTime,
+}
+
+impl Snapshot {
+    fn age(&self) -> Duration {
+        wall_time().duration_since(self.confirmed_at).unwrap_or_default()
+    }
+}
+
+/// The services as the store has last listed them.
+#[derive(Clone)]
+struct Listed {
+    services: ServicesByNode,
+    at: SystemTime,
+}
+
+#[derive(Debug)]
+pub(super) struct Replica {
+    node: String,
+    cache: Option<CacheFile>,
+    /// An error stands here only while there has been no snapshot.
+    latest: watch::Sender<Option<Result<Snapshot>>>,
+    feed: GraphFeed,
+    paths: Paths,
+    wanted: Notify,
+    /// Held while the cache file is written. Whether the last write has failed.
+    saving: Arc<Mutex<bool>>,
+}
+
+impl Replica {
+    /// Begins with the content of the cache file, if there is one.
+    pub(super) fn new(node: &str, cache: Option<CacheFile>) -> Self {
+        let (feed, paths) = Paths::fed(node);
+        let replica = Self {
+            node: node.into(),
+            cache,
+            latest: watch::Sender::new(None),
+            feed,
+            paths,
+            wanted: Notify::new(),
+            saving: Arc::default(),
+        };
+        if let Some(cache) = &replica.cache {
+            replica.wanted.notify_one();
+            match cache.read() {
+                Ok(cached) => cached.into_iter().for_each(|snapshot| replica.publish(snapshot)),
+                Err(error) => tracing::warn!(path = %cache.path.display(), %error, "the cache file is ignored"),
+            }
+        }
+        replica
+    }
+
+    fn publish(&self, snapshot: Snapshot) {
+        self.latest.send_modify(|latest| {
+            if !Arc::ptr_eq(&self.paths.graph(), &snapshot.graph) {
+                self.feed.set(Arc::clone(&snapshot.graph));
+            }
+            *latest = Some(Ok(snapshot));
+        });
+    }
+
+    fn snapshot(&self) -> Option<Snapshot> {
+        self.latest.borrow().clone()?.ok()
+    }
+
+    pub(super) fn age(&self) -> Option<Duration> {
+        self.snapshot().map(|snapshot| snapshot.age())
+    }
+
+    /// Waits for the first snapshot, and reads the latest together with its paths.
+    async fn read<T>(&self, control: &Control, read: impl Fn(&Snapshot) -> T) -> Result<T> {
+        self.wanted.notify_one();
+        let mut latest = self.latest.subscribe();
+        let first = async {
+            let latest = latest.wait_for(Option::is_some).await.ok()?;
+            latest.as_ref().map(|snapshot| snapshot.as_ref().map(read).map_err(Clone::clone))
+        };
+        let deadline = control.client.deadline;
+        control.unless_ending(timeout(deadline, first)).await?.ok().flatten().unwrap_or_else(|| {
+            let waiting_for = "the graph of the mesh, which needs a running engine or a cache file".into();
+            Err(Error::DeadlineExceeded { deadline_ms: millis(deadline), waiting_for, may_have_applied: false })
+        })
+    }
+
+    pub(super) async fn paths(&self, control: &Control) -> Result<Paths> {
+        expected("paths", self.read(control, |_| self.paths.share()).await?)
+    }
+
+    pub(super) async fn resolve(&self, control: &Control, name: &str) -> Result<Resolved> {
+        self.read(control, |snapshot| Resolved { instances: self.instances(snapshot, name), age: snapshot.age() }).await
+    }
+
+    fn instances(&self, Snapshot { graph, services, .. }: &Snapshot, name: &str) -> Vec<Instance> {
+        let tree = self.paths.tree();
+        let instance = |NodeServices { node_id, token, services }: &NodeServices| {
+            let service = services.iter().find(|service| service.ready && service.name == name)?;
+            graph.presences.get(node_id).filter(|presence| presence.token == *token)?;
+            let node = graph.nodes.get(node_id).filter(|node| node.status != DRAINED)?;
+            let cost = tree.path(&node.name)?.cost;
+            let host = node.ip_address.clone();
+            Some(Instance { node: node.name.clone(), host, port: service.port, tags: service.tags.clone(), cost })
+        };
+        let mut instances: Vec<Instance> = services.values().filter_map(instance).collect();
+        instances.sort_by(|a, b| a.cost.cmp(&b.cost).then_with(|| a.node.cmp(&b.node)));
+        instances
+    }
+
+    /// Follows the mesh once it is wanted.
+    pub(super) async fn follow(&self, control: &Control, mesh_id: &str) -> Infallible {
+        self.wanted.notified().await;
+        let client = control.client.clone().with_read(ReadMode::Linearizable);
+        loop {
+            let listed = watch::Sender::new(None);
+            let Err(error) = tokio::select! {
+                biased;
+                ended = self.follow_graph(&client, mesh_id, listed.subscribe()) => ended,
+                ended = follow_services(control, mesh_id, &listed) => ended,
+            };
+            tracing::debug!(%error, "the graph is read again");
+            if !is_transient(&error) && self.snapshot().is_none() {
+                self.latest.send_replace(Some(Err(error)));
+            }
+            control.pause().await;
+        }
+    }
+
+    async fn follow_graph(
+        &self,
+        client: &Client,
+        mesh_id: &str,
+        mut listed: watch::Receiver<Option<Listed>>,
+    ) -> Result<Infallible> {
+        let mut live = Paths::start(client, mesh_id, &self.node).await?;
+        loop {
+            let graph = live.graph();
+            if let Some(Listed { services, at }) = listed.borrow_and_update().clone()
+                && graph.is_present(&self.node)
+            {
+                self.publish(Snapshot { graph, services, confirmed_at: at });
+            }
+            sleep(UPDATE_INTERVAL).await;
+            tokio::select! {
+                biased;
+                changed = live.changed() => changed?,
+                _ = listed.changed() => {}
+            }
+        }
+    }
+
+    /// Keeps the cache file current.
+    pub(super) async fn keep_cache(&self) -> Infallible {
+        let mut latest = self.latest.subscribe();
+        while self.cache.is_some() && latest.changed().await.is_ok() {
+            self.save().await;
+            sleep(SAVE_INTERVAL).await;
+        }
+        pending().await
+    }
+
+    /// Writes the cache file, if there is one.
+    pub(super) async fn save(&self) {
+        let Some(cache) = self.cache.clone() else { return };
+        // The write keeps the lock even if this future is dropped.
+        let mut has_warned = Arc::clone(&self.saving).lock_owned().await;
+        let Some(snapshot) = self.snapshot() else { return };
+        let write = move || {
+            let result = cache.write(&snapshot);
+            if let Some(error) = result.as_ref().err().filter(|_| !*has_warned) {
+                tracing::warn!(path = %cache.path.display(), %error, "the cache file cannot be written");
+            }
+            *has_warned = result.is_err();
+        };
+        // It fails only while the runtime shuts down.
+        let _ = spawn_blocking(write).await;
+    }
+}
+
+async fn follow_services(
+    control: &Control,
+    mesh_id: &str,
+    listed: &watch::Sender<Option<Listed>>,
+) -> Result<Infallible> {
+    let mut services = ServicesByNode::default();
+    let mut request = v1::ListServicesRequest { mesh_id: mesh_id.into(), ..Default::default() };
+    loop {
+        let response = match control.client.long_poll(Duration::from_millis(request.wait_ms), request.clone()).await {
+            // After an outage the store may be a restored one, so all services are read again.
+            Err(error) if is_transient(&error) => {
+                services = ServicesByNode::default();
+                request = v1::ListServicesRequest { mesh_id: mesh_id.into(), ..Default::default() };
+                control.pause().await;
+                continue;
+            }
+            response => response?,
+        };
+        for node in response.nodes {
+            Arc::make_mut(&mut services).insert(node.node_id.clone(), node.try_into()?);
+        }
+        request.after_revision = response.until_revision;
+        request.wait_ms = 0;
+        if response.until_revision == expected("header", response.header)?.revision {
+            listed.send_replace(Some(Listed { services: Arc::clone(&services), at: wall_time() }));
+            request.wait_ms = millis(POLL);
+            sleep(UPDATE_INTERVAL).await;
+        }
+    }
+}

@@ -118,6 +118,8 @@ mod examples {
     mod registry {}
     #[doc = include_str!("../docs/guides/presence.md")]
     mod presence {}
+    #[doc = include_str!("../docs/guides/services.md")]
+    mod services {}
     #[doc = include_str!("../docs/guides/engines.md")]
     mod engines {}
     #[doc = include_str!("../docs/guides/mailboxes.md")]

@@ -29,7 +29,7 @@ use crate::{
     systems::{Kind, System},
 };
 
-const MESH: &str = "bench";
+pub const MESH: &str = "bench";
 /// Each node has routes to the nodes that come so many places after it, in a ring.
 const STRIDES: [u32; 2] = [1, 45];
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -54,11 +54,11 @@ struct Counts {
     lost_presences: AtomicU64,
 }
 
-fn name(number: u32) -> String {
+pub fn name(number: u32) -> String {
     format!("node-{number:05}")
 }
 
-fn ring(size: u32) -> Spec {
+pub fn ring(size: u32) -> Spec {
     let node = |number| {
         let change = NodeChange { ip_address: Some("192.0.2.1".into()), ..NodeChange::default() };
         NodeSpec { name: name(number), region: None, change }

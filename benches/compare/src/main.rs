@@ -9,6 +9,7 @@ mod footprint;
 mod growth;
 mod large;
 mod load;
+mod outages;
 mod processes;
 mod queue;
 mod report;
@@ -30,6 +31,7 @@ use self::{
     growth::Growth,
     large::Large,
     load::{Cost, Measured, Op, Plan},
+    outages::Outages,
     processes::mib,
     queue::Queue,
     report::Row,
@@ -68,6 +70,8 @@ enum Other {
     Queue(Queue),
     /// Keep thousands of engines present, with link reports and messages, and kill the leader meanwhile
     Engines(Engines),
+    /// Run thousands of engines through outages and overload of the store, and compare a request with a put
+    Outages(Outages),
     /// Measure what encryption at rest costs
     Encryption(Encryption),
     /// Run meshstore under load for a long time, and record speed, memory and disk space
@@ -160,6 +164,7 @@ async fn main() -> ExitCode {
             Some(Other::Large(plan)) => large::run(&shared, plan).await,
             Some(Other::Queue(plan)) => queue::run(&shared, plan).await,
             Some(Other::Engines(plan)) => engines::run(&shared, plan).await,
+            Some(Other::Outages(plan)) => outages::run(&shared, plan).await,
             Some(Other::Encryption(plan)) => encryption::run(&shared, plan).await,
             Some(Other::Timeline(plan)) => timeline::run(&shared, plan).await,
         }

@@ -169,9 +169,10 @@ pub mod presence {
 /// Runners, which hand the messages of an [engine](EngineBuilder::runner) or a [mailbox](Mailbox::runner) to a handler, and outlast
 /// any outage of the store.
 pub mod run {
+    pub use meshstore_api::model::service::Service;
     pub use meshstore_client::run::{
         EngineOptions, EngineRunner, HandlerError, Instance, MailboxRunner, PresenceLease, Resolved, RunOptions,
-        RunStatus, Service, StopReason, Undeliverable,
+        RunStatus, StopReason, Undeliverable,
     };
 }
 

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::cases::leader;
 
 /// Calls of the leader that are not writes in a session.
-const ELSEWHERE: [&str; 12] = [
+const ELSEWHERE: [&str; 14] = [
     // A second one is unused, and expires.
     "Session/OpenSession",
     "Storage/BeginTransaction",
@@ -30,6 +30,9 @@ const ELSEWHERE: [&str; 12] = [
     "Storage/Rollback",
     "Cluster/ListMembers",
     "Mailbox/ListActivity",
+    "Mailbox/Route",
+    // It is identified by its own id, and is repeated in `engines::requests`.
+    "Mailbox/Request",
     // They change Raft's membership, and are repeated in `cluster::members`.
     "Cluster/AddMember",
     "Cluster/RemoveMember",
@@ -451,6 +454,12 @@ async fn topology(script: &mut Script) {
     let reported = script.write("Presence/ReportLinks", json!({"node": "a", "token": token, "links": links})).await;
     assert_eq!(reported["unknownPeers"].as_array().unwrap().len(), script.size.items);
     script.write("Presence/ReportRevision", json!({"node": "a", "token": token, "revision": joined["revision"]})).await;
+    let started =
+        script.write("Presence/StartEngine", json!({"mesh": "m", "node": "a", "ttlMs": 600_000, "instance": 7})).await;
+    let services = json!([{"name": "billing", "ready": true}]);
+    script
+        .write("Presence/Advertise", json!({"node": "a", "token": started["fence"]["token"], "services": services}))
+        .await;
 
     script.write("Topology/DeleteRoute", json!({"meshId": mesh, "sourceNodeId": first, "targetNodeId": second})).await;
     script.write("Topology/LeaveMesh", json!({"meshId": mesh, "nodeId": second})).await;

@@ -8,6 +8,7 @@ mod addresses;
 mod cases;
 mod conflict_privacy;
 mod consumers;
+mod engines;
 mod etcd;
 mod harness;
 mod history;

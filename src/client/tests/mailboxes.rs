@@ -19,13 +19,13 @@ fn received(network: &Network) -> Vec<&'static str> {
 async fn an_engine_sends_plain_messages_to_an_old_node() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
-    assert_eq!(client.mailbox("a").in_mesh("lab").send("b", "hello").await.unwrap(), "sent");
+    assert_eq!(client.mailbox("a").of_engine("lab", 0, None).send("b", "hello").await.unwrap(), "sent");
     assert_eq!(received(&network), ["commit", "send"]);
 
     let fenced = client.with_fence(Fence { lock: "presence:a".into(), token: 1 });
     let rule = "can only be used for writes, not for reads, sessions, the beginning of a transaction, or changes of the cluster";
     network.script(1, [Action::Fail(Error::invalid("fence", "", rule))]);
-    assert_eq!(fenced.mailbox("a").in_mesh("lab").send("b", "hello").await.unwrap(), "sent");
+    assert_eq!(fenced.mailbox("a").of_engine("lab", 0, None).send("b", "hello").await.unwrap(), "sent");
     assert_eq!(received(&network)[2..], ["commit", "send"]);
 }
 
@@ -34,7 +34,7 @@ async fn a_commit_that_may_have_been_executed_is_not_repeated_as_a_send() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     network.script(1, [Action::Disconnect]);
-    let error = client.mailbox("a").in_mesh("lab").send("b", "hello").await.unwrap_err();
+    let error = client.mailbox("a").of_engine("lab", 0, None).send("b", "hello").await.unwrap_err();
     assert!(error.may_have_applied(), "{error}");
     assert!(!received(&network).contains(&"send"));
 }

@@ -14,9 +14,9 @@ use std::{
 use meshstore_api::model::{
     Entry, Record, Reference, ScopeId,
     keyspace::{
-        ATTRIBUTES, COLLECTIONS, DOCUMENTS, GRANTS, INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO, INDEX_MESSAGE_UNLISTED,
-        Keyspace, LEASES, LINK_REPORTS, MESSAGES, NAMESPACES, NODE_STATE, PRESENCE, ROUTING_TABLE, RUNTIME_CONFIG,
-        STATE, TOPOLOGY, TOPOLOGY_CHANGES, VALUES,
+        ATTRIBUTES, COLLECTIONS, DOCUMENTS, ENGINES, GRANTS, INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO,
+        INDEX_MESSAGE_UNLISTED, Keyspace, LEASES, LINK_REPORTS, MESSAGES, NAMESPACES, NODE_STATE, PRESENCE, REQUESTS,
+        ROUTING_TABLE, RUNTIME_CONFIG, STATE, TOPOLOGY, TOPOLOGY_CHANGES, VALUES,
     },
 };
 use meshstore_core::{Change, ChangedRecords as _, Commit, LargeCommit, epoch, history::EPOCH_GAP};
@@ -24,7 +24,7 @@ use meshstore_core::{Change, ChangedRecords as _, Commit, LargeCommit, epoch, hi
 use super::{key_index::NextHit, read_ahead::Reservation};
 
 /// The keyspaces whose changes are kept.
-const WATCHABLE: [Keyspace; 15] = [
+const WATCHABLE: [Keyspace; 17] = [
     MESSAGES,
     STATE,
     NODE_STATE,
@@ -40,6 +40,8 @@ const WATCHABLE: [Keyspace; 15] = [
     COLLECTIONS,
     DOCUMENTS,
     GRANTS,
+    ENGINES,
+    REQUESTS,
 ];
 /// The memory that a change takes besides its key and values, in bytes.
 const CHANGE_BYTES: usize = 512;

@@ -105,3 +105,47 @@ async fn paths_catch_up_with_changes_that_no_node_has_any_more() {
     .await;
     assert_eq!(paths.next_hop("n1"), None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_disk_ends_no_presence_whose_renewals_arrive() {
+    let cluster = fixture::start(1, &[]);
+    let client = cluster.client().with_deadline(Duration::from_secs(120));
+    client.topology().apply(ring(2, &[1]), None).await.unwrap();
+    let ttl = Duration::from_secs(3);
+    let presence = client.presence(MESH, "n0").ttl(ttl).join().await.unwrap();
+    let renew = async {
+        loop {
+            // Like any client, it gives up on an attempt that takes too long.
+            let _ = client.clone().with_deadline(ttl / 3).leases().keep_alive(presence.lease()).await;
+            tokio::time::sleep(ttl / 10).await;
+        }
+    };
+    let overload = async {
+        cluster.slow_disk("all", ttl + Duration::from_secs(1));
+        let state = client.state();
+        let puts = ["a", "b", "c", "d", "e", "f"].map(|key| state.put(key, vec![0; 1 << 20]));
+        futures_util::future::try_join_all(puts).await.unwrap();
+    };
+    tokio::select! {
+        () = renew => {}
+        checked = async { overload.await; presence.check().await } => checked.unwrap(),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn engines_join_and_report_while_only_deletions_are_accepted() {
+    let cluster = fixture::start(1, &[]);
+    let client = cluster.client();
+    let presences = square(&client).await;
+    cluster.run(["shrink-disk", "all", "--free-mib", "16"]);
+    let mut number = 0;
+    let refusal = until("writes are refused", async || {
+        number += 1;
+        client.state().put(&format!("key{number}"), vec![0; 256 << 10]).await.err()
+    })
+    .await;
+    assert!(refusal.to_string().contains("deletes are accepted"), "{refusal}");
+    presences[0].report_link("n1", Link::down()).await.unwrap();
+    let joined = cluster.client().presence(MESH, "n1").state_json("{}").join().await.unwrap();
+    joined.leave().await.unwrap();
+}

@@ -35,3 +35,4 @@ use meshstore::client::run::RunStatus as _;
 use meshstore::client::run::Service as _;
 use meshstore::client::run::StopReason as _;
 use meshstore::client::run::Undeliverable as _;
+const _: fn(&meshstore::client::run::HandlerError) = |_: &Box<dyn std::error::Error + Send + Sync>| ();

@@ -79,7 +79,7 @@ impl Mailbox {
     }
 
     /// Returns this handle for an engine, whose receivers are nodes of its mesh even if another has nodes with the same names.
-    pub(super) fn of_engine(self, mesh: &str, lease: u64, claim_time: Option<Duration>) -> Self {
+    pub(crate) fn of_engine(self, mesh: &str, lease: u64, claim_time: Option<Duration>) -> Self {
         Self { mesh: mesh.into(), lease, claim_time, ..self }
     }
 }

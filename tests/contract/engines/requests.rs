@@ -1,0 +1,205 @@
+//! Requests, and mail for services.
+
+use std::collections::BTreeSet;
+
+use meshstore::{
+    Error,
+    client::{
+        Delivery, Transaction,
+        mailbox::{Mail, MailTransaction, Recipient},
+        presence::{DRAINED, Link},
+        run::{RunOptions, Service},
+    },
+};
+use meshstore_api::proto::v1::{RequestReplyRequest, mailbox_client::MailboxClient, request_reply_response::State};
+use meshstore_test_support::nodes::Nodes;
+use tokio::time::{sleep, timeout};
+
+use super::{HOUR, MINUTE, Running, SECOND, SQUARE, with_mesh};
+use crate::contract::harness::wire_of;
+
+async fn advertise(running: &Running, ready: bool) {
+    running.engine.advertise(Service::new("billing").ready(ready)).unwrap();
+    running.engine.ready().await.unwrap();
+}
+
+#[test]
+fn a_reply_is_one_transaction_with_the_acknowledgement_or_the_request_times_out() {
+    with_mesh("a", async |lab| {
+        let caller = lab.restricted_to("a").await.mailbox("a");
+        for (work, is_in_time) in [(12 * SECOND, true), (25 * SECOND, false)] {
+            let key = format!("{work:?}");
+            let serve = async {
+                let delivery = lab.client.mailbox("jobs").next().await.unwrap();
+                sleep(work).await;
+                let change = MailTransaction::from(Transaction::default().put_state(&key, "done"));
+                delivery.commit_mail(change.send(delivery.reply_mail("pong").unwrap())).await
+            };
+            let request = async {
+                sleep(SECOND).await;
+                caller.request("jobs", "ping", 20 * SECOND).await
+            };
+            match tokio::join!(serve, request) {
+                (Ok(_), Ok(reply)) if is_in_time => assert_eq!(reply.content, "pong"),
+                (Err(Error::NotFound { .. }), Err(Error::DeadlineExceeded { may_have_applied: false, .. }))
+                    if !is_in_time => {}
+                other => panic!("{other:?}"),
+            }
+            assert_eq!(lab.client.state().get(&key).await.is_ok(), is_in_time);
+            assert_eq!(lab.client.mailboxes().list_all("").await.unwrap(), []);
+        }
+    });
+}
+
+#[test]
+fn a_reply_wakes_its_call_and_a_repeated_call_sends_nothing() {
+    with_mesh("a-b", async |lab| {
+        lab.restricted_to("a").await;
+        let b = lab.start("b").await;
+        let mut wire = MailboxClient::new(wire_of(&lab.nodes, "service/billing").await);
+        let request_id = vec![7; 16].into();
+        let request = RequestReplyRequest {
+            request_id,
+            from: "a".into(),
+            to: "b".into(),
+            timeout_ms: 60_000,
+            ..Default::default()
+        };
+        for _ in 0..3 {
+            // In simulated time, and before the call would look again by itself.
+            let response = timeout(SECOND * 2 / 5, wire.request(request.clone())).await.unwrap().unwrap();
+            assert_eq!(response.get_ref().state(), State::Replied);
+            sleep(20 * SECOND).await;
+        }
+        assert_eq!(b.handled.len(), 1);
+    });
+}
+
+#[test]
+fn a_request_whose_caller_has_gone_and_a_late_reply_leave_nothing() {
+    with_mesh("a", async |lab| {
+        let jobs = lab.client.mailbox("jobs");
+        let request = async {
+            sleep(SECOND).await;
+            lab.client.mailbox("a").request("jobs", "ping", 10 * SECOND).await
+        };
+        let delivery = tokio::select! {
+            delivery = jobs.next() => delivery.unwrap(),
+            outcome = request => panic!("{outcome:?}"),
+        };
+        delivery.nack(HOUR).await.unwrap();
+        sleep(15 * SECOND).await;
+        jobs.send(&delivery.envelope().reply_to, "late").await.unwrap();
+        assert_eq!(lab.client.mailboxes().list_all("").await.unwrap(), []);
+    });
+}
+
+#[test]
+fn a_request_that_cannot_be_served_fails_and_is_not_stored() {
+    with_mesh("a-b", async |lab| {
+        let a = lab.start("a").await;
+        for (to, expected) in [
+            (Recipient::from("b"), "consumer not found: b"),
+            (Recipient::service("billing"), "service not found: billing"),
+            (Recipient::service("No Label"), "invalid service"),
+            (Recipient::from(""), "invalid to"),
+        ] {
+            let error = a.engine.request(to, "", MINUTE).await.unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+        let plain = lab.client.mailbox("shop");
+        for outcome in [
+            plain.request(Recipient::service("billing"), "", MINUTE).await,
+            plain.request("a", "", HOUR).await,
+            plain.request("a", vec![0; 2 << 20], MINUTE).await,
+        ] {
+            assert!(matches!(outcome, Err(Error::InvalidArgument { .. })), "{outcome:?}");
+        }
+        assert_eq!(lab.client.mailboxes().list_all("").await.unwrap(), []);
+    });
+}
+
+#[test]
+fn a_failing_handler_fails_a_request_and_makes_a_message_a_dead_letter() {
+    with_mesh("a", async |lab| {
+        let runner = lab.client.mailbox("a").runner(RunOptions::default()).unwrap();
+        let use_it = async {
+            runner.ready().await.unwrap();
+            let error = lab.client.mailbox("shop").request("a", "", MINUTE).await.unwrap_err();
+            assert!(matches!(&error, Error::Refused(why) if why.contains("äää")), "{error}");
+            lab.client.mailbox("shop").send("a", "").await.unwrap();
+            // The delays add up to 15 seconds.
+            for dead_letters in [0, 1] {
+                sleep(12 * SECOND).await;
+                assert_eq!(lab.node("a").await.backlog.unwrap().dead_letters, dead_letters);
+            }
+            runner.stop();
+        };
+        let handler = |_: Delivery| async { Err("ä".repeat(500).into()) };
+        tokio::join!(runner.run(handler), use_it).0.unwrap();
+    });
+}
+
+// In real time, since a simulation ends with the first panic.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_of_the_handler_is_a_failure() {
+    let nodes = Nodes::start(1, "memory").await;
+    let client = nodes.ready().await;
+    let runner = client.mailbox("jobs").runner(RunOptions::default()).unwrap();
+    let request = async {
+        runner.ready().await.unwrap();
+        let error = client.mailbox("shop").request("jobs", "", MINUTE).await.unwrap_err();
+        assert!(matches!(&error, Error::Refused(why) if why.contains("on purpose")), "{error}");
+        runner.stop();
+    };
+    tokio::join!(runner.run(|_| async { panic!("on purpose") }), request).0.unwrap();
+    nodes.discard().await;
+}
+
+#[test]
+fn the_store_and_resolve_agree_on_the_nearest_instances() {
+    with_mesh(SQUARE, async |lab| {
+        let [a, b, c, d] = lab.start_all(["a", "b", "c", "d"]).await;
+        let assert_instances = async |resolved: &str, serving: &str| {
+            sleep(SECOND).await;
+            let instances = a.engine.resolve("billing").await.unwrap().instances;
+            assert_eq!(instances.into_iter().map(|instance| instance.node).collect::<String>(), resolved);
+            let mut responders = BTreeSet::new();
+            for _ in 0..32 {
+                responders
+                    .extend(a.engine.request(Recipient::service("billing"), "", MINUTE).await.map(|reply| reply.from));
+            }
+            assert_eq!(responders.into_iter().collect::<String>(), serving);
+        };
+        for running in [&d, &c, &b] {
+            advertise(running, true).await;
+        }
+        assert_instances("bcd", "bc").await;
+        lab.set_status("b", DRAINED).await;
+        assert_instances("cd", "c").await;
+        advertise(&c, false).await;
+        assert_instances("d", "d").await;
+        c.engine.report_link("d", Link::down()).unwrap();
+        assert_instances("", "").await;
+        advertise(&a, true).await;
+        assert_instances("a", "a").await;
+    });
+}
+
+#[test]
+fn keys_of_mail_for_a_service_hold_across_its_instances() {
+    with_mesh(SQUARE, async |lab| {
+        let [a, b, c] = lab.start_all(["a", "b", "c"]).await;
+        advertise(&b, true).await;
+        advertise(&c, true).await;
+        let mailbox = a.engine.mailbox().await.unwrap();
+        for number in 0..20 {
+            let mail = Mail::for_service("a", "billing", "");
+            assert_eq!(mailbox.send_mail(mail.clone().with_dedup_key("once")).await.unwrap().duplicate, number > 0);
+            mailbox.send_mail(mail.with_ordering_key("customer")).await.unwrap();
+        }
+        sleep(30 * SECOND).await;
+        let counts = [b.handled.len(), c.handled.len()];
+        assert!(matches!(counts, [21, 0] | [20, 1] | [1, 20] | [0, 21]), "{counts:?}");
+    });
+}

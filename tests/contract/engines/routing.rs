@@ -1,0 +1,154 @@
+//! Mail for other nodes: forwarding, parking, and notices.
+
+use meshstore::client::{
+    mailbox::{Mail, MailboxSettings, WhenFull},
+    presence::Link,
+    topology::Spec,
+};
+use meshstore_test_support::processes::until;
+use tokio::time::sleep;
+
+use super::{Lab, MINUTE, Running, SECOND, SQUARE, spec, with_mesh};
+
+fn numbered(count: usize, destination: &str) -> Vec<Mail> {
+    (0..count).map(|number| Mail::new("a", "a", number.to_string()).with_destination(destination)).collect()
+}
+
+async fn until_parked(lab: &Lab, node: &str, count: u64) {
+    until("the mail is parked", async || (lab.node(node).await.backlog?.parked == count).then_some(())).await;
+}
+
+/// Takes the numbered messages in order, and checks that nothing else is left.
+async fn assert_arrive_once(lab: &Lab, receiver: &mut Running, count: usize) {
+    for number in 0..count {
+        assert_eq!(receiver.next().await.message().content, number.to_string());
+    }
+    sleep(5 * SECOND).await;
+    assert!(receiver.handled.is_empty());
+    assert_eq!(lab.client.mailboxes().list_all("").await.unwrap(), []);
+}
+
+#[test]
+fn an_engine_with_the_least_permissions_forwards_along_the_shortest_path() {
+    with_mesh(SQUARE, async |lab| {
+        let b = Running::start(&lab.restricted_to("b").await, "b", |options| options).await;
+        let [a, _c, mut d] = lab.start_all(["a", "c", "d"]).await;
+        let id = a.engine.route("d", "first", None).await.unwrap();
+        let first = d.next().await;
+        assert_eq!((&first.message().id, &*first.message().from), (&id, "b"));
+        assert_eq!((&*first.envelope().origin, first.envelope().hops), ("a", 2));
+        assert!(b.handled.is_empty() && a.handled.is_empty());
+
+        b.engine.report_link("d", Link::up().loss(1.0)).unwrap();
+        b.engine.ready().await.unwrap();
+        a.engine.route("d", "second", None).await.unwrap();
+        assert_eq!(d.next().await.message().from, "c");
+    });
+}
+
+#[test]
+fn a_handler_that_asks_for_transit_sees_it_before_it_is_forwarded() {
+    with_mesh("a-b b-c", async |lab| {
+        let mut b = Running::start(&lab.client, "b", |options| options.handle_transit(true)).await;
+        let [_a, mut c] = lab.start_all(["a", "c"]).await;
+        lab.client.mailboxes().commit_mail(numbered(3, "c")).await.unwrap();
+        assert_arrive_once(lab, &mut c, 3).await;
+        assert_arrive_once(lab, &mut b, 3).await;
+    });
+}
+
+#[test]
+fn parked_mail_is_not_delivered_until_there_is_a_path() {
+    with_mesh("a-b b-c", async |lab| {
+        let [a, mut b] = lab.start_all(["a", "b"]).await;
+        lab.client.mailboxes().commit_mail(numbered(600, "c")).await.unwrap();
+        until_parked(lab, "a", 600).await;
+        a.engine.route("b", "passes", None).await.unwrap();
+        assert_eq!(b.next().await.message().content, "passes");
+        sleep(MINUTE).await;
+        let activity = lab.client.mailboxes().activity("a").await.unwrap();
+        assert!(activity[0].deliveries_per_second < 0.01, "{activity:?}");
+
+        drop(a);
+        let [_a, mut c] = lab.start_all(["a", "c"]).await;
+        assert_arrive_once(lab, &mut c, 600).await;
+    });
+}
+
+#[test]
+fn mail_in_transit_at_a_dead_node_takes_another_path() {
+    for ordering_key in ["", "key"] {
+        with_mesh(SQUARE, async move |lab| {
+            let [_a, b, _c, mut d] = lab.start_all(["a", "b", "c", "d"]).await;
+            drop(b);
+            let mail = numbered(5, "d").into_iter().map(|mail| mail.with_ordering_key(ordering_key));
+            lab.client.mailboxes().commit_mail(mail.collect::<Vec<_>>()).await.unwrap();
+            until("b has the mail", async || (lab.node("b").await.backlog?.messages == 5).then_some(())).await;
+            assert_arrive_once(lab, &mut d, 5).await;
+        });
+    }
+}
+
+#[test]
+fn mail_waits_while_the_next_mailbox_is_full() {
+    with_mesh("a-b", async |lab| {
+        let settings = MailboxSettings { max_messages: Some(2), when_full: WhenFull::Refuse, ..Default::default() };
+        lab.client.mailbox("b").configure(settings).await.unwrap();
+        let [_a, mut b] = lab.start_all(["a", "b"]).await;
+        lab.client.mailboxes().commit_mail(numbered(20, "b")).await.unwrap();
+        let mut contents = std::collections::BTreeSet::new();
+        while contents.len() < 20 {
+            assert!(contents.insert(b.next().await.message().content.clone()));
+        }
+    });
+}
+
+#[test]
+fn the_origin_is_told_what_cannot_be_delivered() {
+    with_mesh("a-b b-c c-d d-e", async |lab| {
+        let _b = Running::start(&lab.restricted_to("b").await, "b", |options| options).await;
+        let [mut a, _c] = lab.start_all(["a", "c"]).await;
+        let to = |destination| Mail::new("a", "a", "text").with_destination(destination).with_correlation_id("7");
+        for (mail, reason, node) in [
+            (to("nowhere"), "no-such-node", "a"),
+            (to("c").with_hop_limit(1), "hop-limit", "b"),
+            (to("d").with_ttl(5 * SECOND), "expired", "a"),
+        ] {
+            let id = lab.client.mailbox("a").send_mail(mail).await.unwrap().id;
+            let notice = a.next_notice().await;
+            assert_eq!(
+                [notice.message_id, notice.reason, notice.node, notice.correlation_id],
+                [&id, reason, node, "7"]
+            );
+        }
+        a.engine.route("e", "its destination is removed", None).await.unwrap();
+        until_parked(lab, "a", 1).await;
+        lab.client.topology().apply(spec("a-b b-c c-d"), None).await.unwrap();
+        assert_eq!(a.next_notice().await.reason, "no-such-node");
+        assert_eq!(lab.node("a").await.backlog.unwrap().dead_letters, 2);
+        assert!(a.handled.is_empty() && a.notices.is_empty());
+    });
+}
+
+#[test]
+fn a_new_route_between_running_engines_is_used() {
+    with_mesh("a b", async |lab| {
+        let [_a, mut b] = lab.start_all(["a", "b"]).await;
+        lab.client.mailboxes().commit_mail(numbered(1, "b")).await.unwrap();
+        until_parked(lab, "a", 1).await;
+        lab.client.topology().apply(spec("a-b"), None).await.unwrap();
+        assert_arrive_once(lab, &mut b, 1).await;
+    });
+}
+
+#[test]
+fn mail_stays_in_its_mesh_although_another_has_the_same_names() {
+    with_mesh("a", async |lab| {
+        lab.client.topology().apply(Spec { mesh: "other".into(), ..spec("b-c") }, None).await.unwrap();
+        lab.client.topology().apply(spec("a-b b-c"), None).await.unwrap();
+        let [a, _b, mut c] = lab.start_all(["a", "b", "c"]).await;
+        a.engine.route("c", "0", None).await.unwrap();
+        assert_eq!(a.engine.request("b", "", MINUTE).await.unwrap().from, "lab/b");
+        assert_arrive_once(lab, &mut c, 1).await;
+    });
+}

@@ -22,7 +22,21 @@ except ImportError as error:
         "install a wheel for this platform, or build one: pip install ./clients/python"
     ) from error
 
-from . import _client, _connecting, _consumer, _documents, _engine, _locks, _mailbox, _paths, _results, _values, _watch
+from . import (
+    _client,
+    _connecting,
+    _consumer,
+    _documents,
+    _engine,
+    _engine_runner,
+    _locks,
+    _mailbox,
+    _paths,
+    _results,
+    _run,
+    _values,
+    _watch,
+)
 from . import aio as aio
 from ._arguments import text
 from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
@@ -30,15 +44,18 @@ from ._connector import Connector
 from ._contract import Contract
 from ._declared import check_dates
 from ._documents import Index, Updated
-from ._engine import LinkReport, ReportedLinks
-from ._graph import FoundPaths, Path
+from ._engine import ReportedLinks
+from ._engine_runner import Instance, Resolved
 from ._link import Dates, Link
+from ._link_report import LinkReport
 from ._locks import Holder
-from ._mail import Envelope, Outgoing, Publication, Relay, Sent
+from ._mail import Envelope, Outgoing, Publication, Relay, Reply, Sent, Service
 from ._mailbox import Committed, DeadLetter, DiscardedMail, MailboxSettings, MailboxStatus, Subscription, Writes
 from ._mesh import Message
 from ._modes import Blocking, block_on
+from ._paths import FoundPaths, Path
 from ._results import Entry
+from ._run import RunStatus, StopReason, Undeliverable
 from ._watch import Change
 from .errors import (
     AlreadyExists,
@@ -86,6 +103,7 @@ __all__ = [
     "DiscardedMail",
     "DuplicateKey",
     "Engine",
+    "EngineRunner",
     "Entry",
     "Envelope",
     "Error",
@@ -94,12 +112,14 @@ __all__ = [
     "Holder",
     "Index",
     "InsertOne",
+    "Instance",
     "InvalidArgument",
     "Lease",
     "LinkReport",
     "Lock",
     "LockLost",
     "Mailbox",
+    "MailboxRunner",
     "MailboxSettings",
     "MailboxStatus",
     "Message",
@@ -112,20 +132,27 @@ __all__ = [
     "Path",
     "Paths",
     "PermissionDenied",
+    "Presence",
     "Publication",
     "QuotaExceeded",
     "Refused",
     "Relay",
     "ReplaceOne",
+    "Reply",
     "ReportedLinks",
+    "Resolved",
     "RevisionGone",
+    "RunStatus",
     "Sent",
+    "Service",
+    "StopReason",
     "Store",
     "Subscription",
     "Transaction",
     "TransactionAborted",
     "Unauthenticated",
     "Unavailable",
+    "Undeliverable",
     "UnsupportedType",
     "UpdateMany",
     "UpdateOne",
@@ -153,6 +180,9 @@ Mailbox = _mailbox.Mailbox[Blocking]
 Delivery = _mailbox.Delivery[Blocking]
 Consumer = _consumer.Consumer[Blocking]
 Engine = _engine.Engine[Blocking]
+EngineRunner = _engine.EngineRequest[Blocking]
+MailboxRunner = _run.MailboxRunner[Blocking]
+Presence = _engine_runner.Presence[Blocking]
 Paths = _paths.Paths[Blocking]
 Pages = _results.Pages[Blocking, _T]
 Watch = _watch.Watch[Blocking, _T]
@@ -164,9 +194,10 @@ def connect(
     service: str = "",
     env: Mapping[str, str] | None = None,
     dates: Dates = "declared",
+    lazy: bool = False,
     **credentials: Unpack[_connecting.Credentials],
 ) -> Client:
-    """Connects to a cluster, and returns once a node has responded.
+    """Connects to a cluster, and returns once a node has responded. With `lazy` it returns at once, and connects on first use.
 
     `url` has the form `meshstore://node-1,node-2:7402/?deadline=2s`, and defaults to `MESHSTORE_ENDPOINTS` or `127.0.0.1:7401`.
     `service` owns the collections whose names have no dot. For TLS, pass `ca` with `token`, `token_file`, or `cert` and `key`;
@@ -177,5 +208,6 @@ def connect(
     target = _connecting.target(url, credentials, env)
     service = text("service", service)
     dates = check_dates(dates)
-    connection = block_on(_native.Connection.open(target.settings()))
+    settings = target.settings()
+    connection = _native.Connection.lazy(settings) if lazy else block_on(_native.Connection.open(settings))
     return _client.Client(Link(Blocking(), Connector(target, connection), service, dates=dates))

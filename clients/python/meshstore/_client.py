@@ -6,12 +6,13 @@ import dataclasses
 import inspect
 from collections.abc import Awaitable, Coroutine, Mapping
 from contextlib import suppress
-from typing import Any, Callable, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Callable, TypeVar, overload
 
 from . import _json, _mesh, _models
 from ._arguments import Seconds, positive_milliseconds, text
 from ._documents import Collection
 from ._engine import EngineRequest
+from ._engine_runner import EngineOptions
 from ._link import Fields, Handle, Link
 from ._locks import Lease, LeaseRequest, Lock
 from ._mail import Envelope, Publication, Sent, mail_fields, sent_of
@@ -25,6 +26,9 @@ from ._transactions import Attempt, Isolation, transact
 from ._values import Namespace
 from ._writes import write_operation
 from .errors import Error, invalid, wrong_type
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T")
 
@@ -169,13 +173,21 @@ class Store(Data[M]):
         return Mailboxes(self._link)
 
     def engine(
-        self, mesh: str, node: str, *, ttl: Seconds = 10, state: object = None, claim_time: Seconds | None = None
+        self,
+        mesh: str,
+        node: str,
+        *,
+        ttl: Seconds = 10,
+        state: object = None,
+        claim_time: Seconds | None = None,
+        **options: Unpack[EngineOptions],
     ) -> EngineRequest[M]:
-        """The engine of the named mesh and node, for use in `with`. If this process dies, its presence expires after `ttl`.
+        """The engine of the named mesh and node. Call `run`, to which `options` apply, or use `with` for a single presence.
 
-        `state` is stored as the node state while it is present. `claim_time` is as for `mailbox`.
+        If this process dies, its presence expires after `ttl`. `state` is stored as the node state while it is present.
+        `claim_time` is as for `mailbox`.
         """
-        return EngineRequest(self._link, mesh, node, ttl=ttl, state=state, claim_time=claim_time)
+        return EngineRequest(self._link, mesh, node, ttl=ttl, state=state, claim_time=claim_time, options=options)
 
     def transaction(
         self, *, isolation: Isolation = "serializable", timeout: Seconds = 30, despite_failures: bool = False
@@ -263,7 +275,7 @@ class Client(Store[M], Scope[M, "Client[M]"]):
 
     @operation
     async def close(self) -> None:
-        """Stops watches and consumers, releases locks, leases and engines, and closes the session. Affects only this process."""
+        """Ends the runners, watches, consumers, locks, leases, engines and the session of this process."""
         await self._exit(failed=False)
 
     async def _enter(self) -> Client[M]:
@@ -271,7 +283,11 @@ class Client(Store[M], Scope[M, "Client[M]"]):
 
     async def _exit(self, *, failed: bool) -> None:
         resources = self._link.resources
-        self._link.connector.closed = True
+        try:
+            # First, since their handlers may still need the client.
+            await self._mode.finish(*[runner.close() for runner in list(resources.runners)])
+        finally:
+            self._link.connector.closed = True
         # Errors are ignored: claims, leases and the session expire automatically.
         with suppress(Error):
             # Before the engines leave, after which their acknowledgements would be refused.

@@ -25,6 +25,7 @@ class Resources:
     # Strong references: a lock must not be released because a variable went out of scope.
     guards: set[_native.LeaseGuard] = field(default_factory=set)
     consumers: weakref.WeakSet[_native.Consumer] = field(default_factory=weakref.WeakSet)
+    runners: weakref.WeakSet[_native.Runner] = field(default_factory=weakref.WeakSet)
     watches: weakref.WeakSet[Any] = field(default_factory=weakref.WeakSet)
 
 

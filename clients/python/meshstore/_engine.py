@@ -6,39 +6,29 @@ that was replaced can neither send nor acknowledge, and the messages that a dead
 
 from __future__ import annotations
 
-import threading
 import time
 from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from . import _json, _native
-from ._arguments import Seconds, microseconds, non_negative, positive_milliseconds, text, timeout_ms
-from ._graph import Metric, checked_metric
-from ._link import Fields, Link
+from ._arguments import Seconds, non_negative, text, timeout_ms
+from ._engine_runner import EngineOptions, EngineRunner
+from ._link import Link
+from ._link_report import LinkReport, link_fields
 from ._locks import Lease, release_oldest
 from ._mail import Envelope, Outgoing, Publication, Sent
 from ._mailbox import Delivery, Mailbox
 from ._modes import M, Scope, Stream, operation
-from ._paths import GraphFollower, Paths
+from ._paths import Metric, Paths, SharedGraph
 from ._process import ProcessLocal
-from .errors import Closed, DeadlineExceeded, Error, LockLost, NotFound, Unavailable, invalid, wrong_type
+from .errors import Closed, Error, LockLost, NotFound, Unavailable, invalid, wrong_type
 
 if TYPE_CHECKING:
     from ._client import Store
-
-
-@dataclass(frozen=True)
-class LinkReport:
-    """What a node observes about its link to another."""
-
-    up: bool = True
-    latency: Seconds | None = None
-    """None: not measured."""
-    loss: float = 0.0
-    """The share of packets that are lost, 0 to 1."""
 
 
 @dataclass(frozen=True)
@@ -73,8 +63,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
         """A client whose writes raise `LockLost` once the presence has ended."""
         self.mailbox: Mailbox[M] = Mailbox(fenced, self.address, claim_time=claim_time, lease=self.id, mesh=mesh)
         """The mailbox, for batches, dead letters and settings. A receiver's name stands for the node of this mesh."""
-        self._follower: GraphFollower | None = None
-        self._follower_lock = threading.Lock()
+        self._graph = SharedGraph(name, partial(self._link.native.follow_graph, name, self.address))
 
     @operation
     async def report_link(self, peer: str, *, up: bool = True, latency: Seconds | None = None, loss: float = 0) -> int:
@@ -107,18 +96,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
     @operation
     async def paths(self, metric: Metric = "cost", *, timeout: Seconds = 10) -> Paths[M]:
         """The paths from this node. The first call starts a watch, and waits for the whole graph; later calls share it."""
-        checked_metric(metric)
-        wait_ms = timeout_ms(timeout)
-        with self._follower_lock:
-            if self._has_left:
-                raise Closed(f"the engine {self.name} has left, so it has no paths; join again")
-            if self._follower is None or self._follower.error is not None:
-                self._follower = GraphFollower(self._link.connection, self.name, self.address)
-                self._link.resources.watches.add(self._follower)
-            follower = self._follower
-        if not await follower.wait(self._mode, 0, wait_ms):
-            raise DeadlineExceeded(f"the graph for the paths of {self.name} did not arrive in {wait_ms} ms; try again")
-        return Paths(self._link, follower, metric)
+        return await self._graph.paths(self._link, metric, timeout)
 
     @operation
     async def send(
@@ -176,10 +154,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
         return self._guard not in self._link.resources.guards
 
     async def _release(self, *, quietly: bool = False) -> None:
-        with self._follower_lock:
-            self._link.resources.guards.discard(self._guard)
-            if self._follower is not None:
-                self._follower.close()
+        self._graph.close()
         await super()._release(quietly=quietly)
 
     async def _next(self) -> Delivery[M]:
@@ -221,7 +196,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
         return shown["presence"] is not None and shown["presence"]["token"] != self.token
 
     async def _report_links(self, links: Mapping[str, LinkReport]) -> ReportedLinks:
-        reports = [_link_fields(peer, report) for peer, report in links.items()]
+        reports = [link_fields(peer, report) for peer, report in links.items()]
         request = {"node": self.address, "token": self.token, "links": reports}
         response = await self._link.call("Presence/ReportLinks", request)
         return ReportedLinks(response["revision"], response["unknown_peers"])
@@ -232,21 +207,21 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
         return await self._link.write("Presence/ReportRevision", request)
 
 
-class EngineRequest(Scope[M, Engine[M]]):
-    """An engine that joins with `with`, or by `join`."""
+class EngineRequest(EngineRunner[M], Scope[M, Engine[M]]):
+    """An engine that either runs, or has a single presence that begins with `with` or `join`."""
 
     def __init__(
-        self, link: Link[M], mesh: str, node: str, *, ttl: Seconds, state: object, claim_time: Seconds | None
+        self,
+        link: Link[M],
+        mesh: str,
+        node: str,
+        *,
+        ttl: Seconds,
+        state: object,
+        claim_time: Seconds | None,
+        options: EngineOptions,
     ) -> None:
-        self._link = link
-        self._mode = link.mode
-        self._mesh = text("mesh", mesh)
-        self._node = text("node", node)
-        self._ttl_ms = positive_milliseconds("ttl", ttl)
-        self._state_json = None if state is None else _json.dumps("state", state)
-        # Checked now, so that a mistake does not replace a running engine first.
-        positive_milliseconds("claim_time", claim_time)
-        self._claim_time = claim_time
+        super().__init__(link, mesh, node, ttl=ttl, state=state, claim_time=claim_time, options=options)
         self._entered: ProcessLocal[deque[Engine[M]]] = ProcessLocal(deque)
 
     @operation
@@ -255,12 +230,17 @@ class EngineRequest(Scope[M, Engine[M]]):
         return await self._join()
 
     async def _join(self) -> Engine[M]:
-        joining = self._link.connection.join(self._mesh, self._node, self._ttl_ms, self._state_json)
+        for name in self._options:
+            raise invalid(name, "is an option of `run`, and has no effect with `join` or `with`")
+        if self._is_runner:
+            raise invalid("engine", "has been used as a runner, so call `run`; or call client.engine() again to join")
+        settings = self._settings
+        joining = self._link.connection.join(settings.mesh, self.name, settings.ttl_ms, settings.state_json)
         guard = await self._mode.acquire(joining, undo=_native.LeaseGuard.release)
         if self._link.closed:
             await self._mode.finish(guard.release())
-            raise Closed(f"the client was closed while the engine {self._node} joined")
-        return Engine(self._link, guard, self._mesh, self._node, self._claim_time)
+            raise Closed(f"the client was closed while the engine {self.name} joined")
+        return Engine(self._link, guard, settings.mesh, self.name, self._claim_time)
 
     async def _enter(self) -> Engine[M]:
         entered = self._entered.get()
@@ -271,12 +251,3 @@ class EngineRequest(Scope[M, Engine[M]]):
 
     async def _exit(self, *, failed: bool) -> None:
         await release_oldest(self._entered.get(), quietly=failed)
-
-
-def _link_fields(peer: str, report: LinkReport) -> Fields:
-    if not isinstance(report, LinkReport):
-        raise wrong_type("links", "a dict of LinkReport by peer", report)
-    if not isinstance(report.up, bool):
-        raise wrong_type("up", "a bool", report.up)
-    latency_us = None if report.latency is None else microseconds("latency", report.latency)
-    return {"peer": peer, "up": report.up, "latency_us": latency_us, "loss": report.loss}

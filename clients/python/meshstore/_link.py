@@ -84,7 +84,7 @@ class Link(Generic[M]):
     def __getstate__(self) -> dict[str, Any]:
         if self.pinned is not None:
             raise UnsupportedType(
-                "a transaction, held lock, lease, engine or watch belongs to its process, so neither it nor its handles "
+                "a transaction, held lock, lease, engine, runner or watch belongs to its process, so neither it nor its handles "
                 "can be pickled; pass the client instead"
             )
         return vars(self)

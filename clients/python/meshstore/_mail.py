@@ -28,7 +28,7 @@ class Envelope:
     origin: str = ""
     """The first sender. The store sets it when the message has a destination or is forwarded."""
     destination: str = ""
-    """The final receiver. The store does not route by it."""
+    """The final receiver. Running engines route by it."""
     hop_limit: int = 0
     """A message that is forwarded more often arrives as a dead letter. 0: 64 with a destination, and otherwise no limit."""
     hops: int = 0
@@ -46,10 +46,26 @@ class Envelope:
 
 
 @dataclass(frozen=True)
+class Service:
+    """As a receiver: the nearest instance of this service in the sender's mesh. Only engines can send to it."""
+
+    name: str
+
+
+@dataclass(frozen=True)
+class Reply:
+    """The reply to a request."""
+
+    sender: str
+    content: bytes
+    headers: Mapping[str, str] = field(hash=False)
+
+
+@dataclass(frozen=True)
 class Outgoing:
     """A message to be sent."""
 
-    receiver: str
+    receiver: str | Service
     content: bytes | str
     """Up to 1 MiB. A str is sent in UTF-8."""
     dedup_key: str = ""
@@ -120,13 +136,24 @@ def mail_fields(sender: str, mail: Mail) -> Fields:
             "ttl_ms": positive_milliseconds("ttl", mail.ttl),
         }
         if isinstance(mail, Outgoing):
-            fields["message"].update(id=mail.id, to=text("receiver", mail.receiver))
+            receiver = receiver_fields(mail.receiver)
+            fields["message"].update(id=mail.id, to=receiver.get("to"))
+            fields["service"] = receiver.get("service")
         elif text("subject", mail.subject):
             fields["envelope"]["subject"] = mail.subject
         else:
             raise invalid("subject", "must not be empty")
     fields["delay_ms"] = milliseconds("delay", mail.delay)
     return {name: value for name, value in fields.items() if value}
+
+
+def receiver_fields(receiver: str | Service) -> Fields:
+    """Either the field `to` or the field `service`."""
+    if not isinstance(receiver, Service):
+        return {"to": text("receiver", receiver)}
+    if not text("service", receiver.name):
+        raise invalid("service", "must not be empty")
+    return {"service": receiver.name}
 
 
 def is_plain(mail: Fields) -> bool:

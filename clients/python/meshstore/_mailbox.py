@@ -3,26 +3,46 @@
 from __future__ import annotations
 
 import copy
+import re
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Literal
+from typing import TYPE_CHECKING, Callable, Literal
 
 from . import _mesh, _native
 from ._arguments import Seconds, as_list, data, milliseconds, non_negative, positive_milliseconds, text, timeout_ms
 from ._consumer import Consumer
 from ._link import Fields, Handle, Link
 from ._locks import Lease, lease_id
-from ._mail import Envelope, Mail, Outgoing, Publication, Relay, Sent, envelope_of, is_plain, mail_fields, sent_of
+from ._mail import (
+    Envelope,
+    Mail,
+    Outgoing,
+    Publication,
+    Relay,
+    Reply,
+    Sent,
+    Service,
+    envelope_of,
+    is_plain,
+    mail_fields,
+    receiver_fields,
+    sent_of,
+)
 from ._mesh import Message, message_of
 from ._modes import M, Stream, operation
 from ._results import Pages, datetime_from_ms
+from ._run import MailboxRunner, RunOptions, StopReason
 from .errors import Closed, ConditionFailed, NotFound, invalid, wrong_type
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 # The longest time that one request waits. A node answers sooner if the attempt has less time.
 POLL_MS = 5_000
 _MAX_PREFETCH = 1_000
+_REPLY_ADDRESS = re.compile("_reply/[0-9a-f]{32}")
 
 RecordKind = Literal["state", "node_states", "routes", "config"]
 
@@ -185,9 +205,27 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         self._mesh = mesh
 
     @operation
+    async def run(self, handler: Callable[[Delivery[M]], object], **options: Unpack[RunOptions]) -> StopReason:
+        """Short for `runner(**options).run(handler)`. It runs until Ctrl-C, cancellation, or the client is closed."""
+        return await self.runner(**options)._run(handler)
+
+    def runner(self, **options: Unpack[RunOptions]) -> MailboxRunner[M]:
+        """A runner, which hands the messages of this mailbox to a handler until it is stopped."""
+        return MailboxRunner(self._link, self, options)
+
+    @operation
+    async def request(self, receiver: str | Service, content: bytes | str, *, timeout: Seconds = 10) -> Reply:
+        """Sends a request from this mailbox's owner, and waits up to `timeout` (at most 5 minutes) for the reply.
+
+        Raises `NotFound` if nobody serves the receiver, and `Refused` if its handler has failed. After `DeadlineExceeded` the
+        request is deleted, and no transaction with a reply to it has succeeded.
+        """
+        return await self._request(receiver, content, timeout)
+
+    @operation
     async def send(
         self,
-        receiver: str,
+        receiver: str | Service,
         content: bytes | str,
         *,
         dedup_key: str = "",
@@ -390,16 +428,31 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         response = await self._link.call("Mailbox/Send", {"messages": mail})
         return sent_of(response["sent"], response["revision"])
 
+    async def _request(self, receiver: str | Service, content: bytes | str, timeout: Seconds) -> Reply:
+        request = {
+            **receiver_fields(receiver),
+            "from": self.name,
+            "mesh": self._mesh,
+            "content": data("content", content),
+            "timeout_ms": milliseconds("timeout", timeout),
+        }
+        reply = await self._mode.wait(self._link.connection.request(request, **self._link.trace_headers()))
+        return Reply(reply["from"], reply["content"], reply["headers"])
+
     async def _commit(
         self, deliveries: Iterable[Delivery[M]], send: Iterable[Mail], writes: Writes | None
     ) -> Committed:
+        deliveries = as_list("deliveries", deliveries)
         request = self._claims(deliveries)
         mail = self._mail("send", send)
         if isinstance(writes, Writes):
             request.update(preconditions=writes._preconditions, changes=writes._changes)
         elif writes is not None:
             raise wrong_type("writes", "a Writes", writes)
-        return await self._commit_request(request, mail)
+        committed = await self._commit_request(request, mail)
+        for delivery in deliveries:
+            delivery._is_settled = True
+        return committed
 
     async def _commit_request(self, request: Fields, mail: list[Fields]) -> Committed:
         if response := await self._commit_unless_plain({**request, "mail": mail}):
@@ -488,6 +541,8 @@ class Delivery(Handle[M]):
         self._mailbox = mailbox._within_trace(self.envelope.headers)
         self._large: Fields | None = fields["message"]["large"]
         self._token: int = fields["token"]
+        # Saves a runner the attempt to acknowledge it.
+        self._is_settled = False
         self._position: int = fields["version"]["mod_revision"]
         self.message = message_of(fields)
         """Its `content` is None if it has more than 1 MiB; `content()` returns any."""
@@ -496,6 +551,16 @@ class Delivery(Handle[M]):
         self.claim_time: float = fields["claim_ms"] / 1000
         """For how many seconds the claim lasted when the message was received."""
         self.arrived_at = datetime_from_ms(fields["version"]["updated_at_ms"])
+
+    @property
+    def service(self) -> str | None:
+        """The service to which the message was sent, if it was sent to one."""
+        return self.envelope.headers.get("meshstore-service")
+
+    @property
+    def is_request(self) -> bool:
+        """Whether the sender waits for a reply in `request`."""
+        return _REPLY_ADDRESS.fullmatch(self.envelope.reply_to) is not None
 
     @operation
     async def content(self) -> bytes:
@@ -516,6 +581,17 @@ class Delivery(Handle[M]):
     async def ack(self) -> int:
         """Deletes the message, and returns the revision."""
         return (await self._mailbox._commit([self], (), None)).revision
+
+    @operation
+    async def reply(
+        self, content: bytes | str, *, headers: Mapping[str, str] | None = None, writes: Writes | None = None
+    ) -> Sent:
+        """Deletes the message, sends a reply and changes records, in one transaction."""
+        if not self.envelope.reply_to:
+            raise invalid("reply_to", "is not set, so the sender of this message expects no reply")
+        envelope = Envelope({} if headers is None else headers, correlation_id=self.envelope.correlation_id)
+        reply = Outgoing(self.envelope.reply_to, content, envelope=envelope)
+        return (await self._mailbox._commit([self], [reply], writes)).sent[0]
 
     @operation
     async def relay(self, receiver: str, *, headers: Mapping[str, str] | None = None, delay: Seconds = 0) -> Sent:

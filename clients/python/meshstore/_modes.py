@@ -11,7 +11,6 @@ have blocking methods, and objects in asyncio belong to subclasses in which the 
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import functools
 import inspect
 import select
@@ -70,10 +69,6 @@ class Blocking:
             pending.wait()
 
     @staticmethod
-    async def wait_for_thread(future: concurrent.futures.Future[None], seconds: float) -> None:
-        concurrent.futures.wait([future], seconds)
-
-    @staticmethod
     async def sleep(seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 (blocking is what this mode does)
 
@@ -114,15 +109,6 @@ class Asyncio:
     async def finish(*pendings: Pending[Any]) -> None:
         """Makes shielded clean-up calls: they complete even if the task is cancelled, as anyio does at every `await`."""
         await asyncio.gather(*map(_start, pendings))
-
-    @staticmethod
-    async def wait_for_thread(future: concurrent.futures.Future[None], seconds: float) -> None:
-        """Waits until another thread completes the future, or the timeout expires."""
-        wrapped = asyncio.wrap_future(future)
-        try:
-            await asyncio.wait([wrapped], timeout=seconds)
-        finally:
-            wrapped.cancel()
 
     @staticmethod
     async def sleep(seconds: float) -> None:

@@ -1,107 +1,50 @@
-"""Locally computed paths: a thread keeps a copy of the mesh's graph current through one watch.
-
-It is a thread in asyncio, too. So the paths belong to no event loop, and follow changes while a loop is blocked. The copy always
-shows one revision: a transaction is applied atomically, and a resync is buffered separately.
-"""
+"""Shortest paths. Those of an engine are computed locally, in a copy of the graph that the native module keeps current."""
 
 from __future__ import annotations
 
-import os
 import threading
-from concurrent.futures import Future
+from dataclasses import dataclass
+from typing import Callable, Literal
 
 from . import _native
-from ._arguments import FOREVER_MS, Seconds, text, timeout_ms
-from ._graph import FoundPaths, Graph, Metric, Path, checked_metric
+from ._arguments import Seconds, text, timeout_ms
 from ._link import Fields, Handle, Link
-from ._modes import Asyncio, Blocking, M, block_on, operation
-from .errors import Closed
+from ._modes import M, operation
+from .errors import Closed, DeadlineExceeded, invalid
+
+Metric = Literal["cost", "latency"]
 
 
-class GraphFollower:
-    """The copy of a graph, and the thread that keeps it current until `close`."""
+@dataclass(frozen=True)
+class Path:
+    """The shortest paths to one destination."""
 
-    def __init__(self, connection: _native.Connection, node: str, address: str) -> None:
-        self._connection = connection
-        self._address = address
-        self._pid = os.getpid()
-        self._empty = Graph(node, 0, {})
-        self.graph = self._empty
-        """Empty, and at revision 0, until the whole graph has arrived."""
-        self.error: Exception | None = None
-        """Why the graph no longer follows changes."""
-        self._lock = threading.Lock()
-        self._waiters: set[Future[None]] = set()
-        self._stream: _native.Watch | None = None
-        threading.Thread(target=self._run, name=f"meshstore paths of {node}", daemon=True).start()
+    cost: int
+    """The sum of the routes' costs, or of the latencies in microseconds."""
+    next_hops: tuple[str, ...]
+    """All neighbours that lie on a shortest path, ordered by name."""
+    nodes: tuple[str, ...]
+    """The names along one shortest path, with both of its ends."""
 
-    async def wait(self, mode: Blocking | Asyncio, after: int, wait_ms: int) -> bool:
-        """Waits until the graph is newer than a revision, and returns whether that happened in time."""
-        if self._pid != os.getpid():
-            raise Closed(f"the paths of {self._empty.source} follow changes only in the process that has joined")
-        waiter: Future[None] = Future()
-        with self._lock:
-            must_wait = self.graph.revision <= after and self.error is None
-            self._waiters.add(waiter)
-        try:
-            if must_wait:
-                await mode.wait_for_thread(waiter, wait_ms / 1000)
-        finally:
-            with self._lock:
-                self._waiters.discard(waiter)
-        if self.graph.revision <= after and self.error is not None:
-            raise self.error
-        return self.graph.revision > after
 
-    def close(self) -> None:
-        self._end(Closed(f"the engine {self._empty.source} has left, so its paths no longer change; join again"))
+@dataclass(frozen=True)
+class FoundPaths:
+    """The paths from one node at one revision."""
 
-    def _end(self, error: Exception) -> None:
-        with self._lock:
-            self.error = self.error or error
-        self._wake()
-        if self._stream is not None:
-            self._stream.close()
+    revision: int
+    paths: dict[str, Path]
+    """Keyed by destination name."""
+    unreachable: list[str]
 
-    def _wake(self) -> None:
-        with self._lock:
-            waiters, self._waiters = self._waiters, set()
-        for waiter in waiters:
-            if waiter.set_running_or_notify_cancel():
-                waiter.set_result(None)
 
-    def _run(self) -> None:
-        try:
-            node = block_on(self._connection.call("Topology/ShowNode", {"node_name": self._address}))["node"]
-            request = {"graph": {"mesh_id": node["mesh_id"]}, "current": True}
-            while self.error is None:
-                self._stream = block_on(self._connection.watch(request))
-                self._follow(self._stream)
-                self._stream.close()
-        except Exception as error:
-            self._end(error)
+def checked_metric(metric: Metric) -> Metric:
+    if metric not in ("cost", "latency"):
+        raise invalid("metric", "must be cost or latency")
+    return metric
 
-    def _follow(self, stream: _native.Watch) -> None:
-        """Applies the events of a watch, until the follower is closed, or the watch has missed deletions."""
-        graph = self._empty
-        collected: dict[str, Fields] = {}
-        while self.error is None:
-            event = stream.take()
-            if event is None:
-                block_on(stream.ready(FOREVER_MS))
-                continue
-            kind, revision, changes = event
-            if kind == "reset":
-                return
-            collected.update((change["graph"]["key"], change["graph"]) for change in changes)
-            if kind in ("changes", "current"):
-                graph = graph.changed(revision, collected)
-                collected = {}
-                if kind == "current":
-                    graph = Graph(graph.source, revision, graph.items)
-                if graph.revision > self.graph.revision:
-                    self.graph = graph
-                    self._wake()
+
+def path_of(fields: Fields) -> Path:
+    return Path(fields["cost"], tuple(fields["next_hops"]), tuple(fields["nodes"]))
 
 
 class Paths(Handle[M]):
@@ -110,16 +53,17 @@ class Paths(Handle[M]):
     Only `changed` blocks. While the cluster is unreachable, results reflect the last known revision.
     """
 
-    def __init__(self, link: Link[M], follower: GraphFollower, metric: Metric) -> None:
+    def __init__(self, link: Link[M], follower: _native.GraphFollower, node: str, metric: Metric) -> None:
         super().__init__(link)
         self._follower = follower
-        self._metric = checked_metric(metric)
-        self._seen_revision = follower.graph.revision
+        self._node = node
+        self._metric = metric
+        self._seen_revision = 0
 
     @property
     def revision(self) -> int:
         """The revision of the last change of the graph, or the one at which it was read."""
-        return self._follower.graph.revision
+        return self._follower.graph().revision
 
     def next_hop(self, to: str) -> str | None:
         """The next hop to a node, with ties broken by name. None if the node is unreachable or is the engine's own."""
@@ -128,20 +72,19 @@ class Paths(Handle[M]):
 
     def path(self, to: str) -> Path | None:
         """The cost, all next hops and one complete path to a node; None if it is unreachable."""
-        return self._follower.graph.paths(self._metric).get(text("to", to))
+        fields = self._follower.graph().path(self._metric, text("to", to))
+        return None if fields is None else path_of(fields)
 
     def snapshot(self) -> FoundPaths:
         """A consistent snapshot of the paths to all other nodes. It does not reflect later changes."""
-        graph = self._follower.graph
-        paths = graph.paths(self._metric)
-        others = sorted(graph.nodes.keys() - {graph.source})
-        reached = {name: paths[name] for name in others if name in paths}
-        return FoundPaths(graph.revision, reached, [name for name in others if name not in paths])
+        graph = self._follower.graph()
+        others = sorted(graph.destinations())
+        reached = {name: path_of(fields) for name in others if (fields := graph.path(self._metric, name))}
+        return FoundPaths(graph.revision, reached, [name for name in others if name not in reached])
 
     def node(self, name: str) -> Fields | None:
         """A node of the mesh, with its `ip_address` and `port`; None if there is none of this name."""
-        node = self._follower.graph.nodes.get(text("name", name))
-        return None if node is None else dict(node)
+        return self._follower.graph().node(text("name", name))
 
     @operation
     async def changed(self, timeout: Seconds | None = None) -> bool:
@@ -149,7 +92,43 @@ class Paths(Handle[M]):
 
         The paths may be the same as before. Raises the error that has ended the watch: `Closed` once the engine has left.
         """
-        if not await self._follower.wait(self._mode, self._seen_revision, timeout_ms(timeout)):
-            return False
-        self._seen_revision = self.revision
-        return True
+        return await self._changed(timeout_ms(timeout))
+
+    async def _changed(self, wait_ms: int) -> bool:
+        has_changed = await self._mode.wait(self._follower.changed(self._seen_revision, wait_ms))
+        if has_changed is None:
+            raise Closed(f"the engine {self._node} has left, so its paths no longer change; join again")
+        if has_changed:
+            self._seen_revision = self.revision
+        return has_changed
+
+
+class SharedGraph:
+    """The copy of the graph that all paths of one engine share. It is requested when it is first needed."""
+
+    def __init__(self, node: str, follow: Callable[[], _native.GraphFollower]) -> None:
+        self._node = node
+        self._follow = follow
+        self._lock = threading.Lock()
+        self._follower: _native.GraphFollower | None = None
+        self._is_closed = False
+
+    async def paths(self, link: Link[M], metric: Metric, timeout: Seconds) -> Paths[M]:
+        checked_metric(metric)
+        wait_ms = timeout_ms(timeout)
+        with self._lock:
+            if self._is_closed or link.closed:
+                raise Closed(f"the engine {self._node} has left, so it has no paths; join again")
+            if self._follower is None or self._follower.has_failed():
+                self._follower = self._follow()
+                link.resources.watches.add(self._follower)
+            paths = Paths(link, self._follower, self._node, metric)
+        if not await paths._changed(wait_ms):
+            raise DeadlineExceeded(f"the graph for the paths of {self._node} did not arrive in {wait_ms} ms; try again")
+        return paths
+
+    def close(self) -> None:
+        with self._lock:
+            self._is_closed = True
+            if self._follower is not None:
+                self._follower.close()

@@ -9,9 +9,9 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from ._arguments import Seconds, as_list, non_negative, positive_milliseconds, text
-from ._graph import FoundPaths, Metric, Path, checked_metric
 from ._link import Fields, Handle, Link
 from ._modes import M, operation
+from ._paths import FoundPaths, Metric, checked_metric, path_of
 from ._results import Pages
 from ._watch import Watch
 from ._writes import write_operation
@@ -263,9 +263,7 @@ class Topology(Handle[M]):
         response = await self._link.call("Presence/Paths", request)
         if destinations == []:
             return FoundPaths(response["header"]["revision"], {}, [])
-        paths = {
-            path["to"]: Path(path["cost"], tuple(path["next_hops"]), tuple(path["nodes"])) for path in response["paths"]
-        }
+        paths = {path["to"]: path_of(path) for path in response["paths"]}
         return FoundPaths(response["header"]["revision"], paths, response["unreachable"])
 
     def watch(self, *, after: int | None = None) -> Watch[M, Fields]:

@@ -18,11 +18,13 @@ from . import (
     _consumer,
     _documents,
     _engine,
+    _engine_runner,
     _locks,
     _mailbox,
     _native,
     _paths,
     _results,
+    _run,
     _values,
     _watch,
 )
@@ -32,15 +34,18 @@ from ._connector import Connector
 from ._contract import Contract
 from ._declared import check_dates
 from ._documents import Index, Updated
-from ._engine import LinkReport, ReportedLinks
-from ._graph import FoundPaths, Path
+from ._engine import ReportedLinks
+from ._engine_runner import Instance, Resolved
 from ._link import Dates, Link
+from ._link_report import LinkReport
 from ._locks import Holder
-from ._mail import Envelope, Outgoing, Publication, Relay, Sent
+from ._mail import Envelope, Outgoing, Publication, Relay, Reply, Sent, Service
 from ._mailbox import Committed, DeadLetter, DiscardedMail, MailboxSettings, MailboxStatus, Subscription, Writes
 from ._mesh import Message
 from ._modes import Asyncio, asyncio_class
+from ._paths import FoundPaths, Path
 from ._results import Entry
+from ._run import RunStatus, StopReason, Undeliverable
 from ._watch import Change
 from .errors import (
     AlreadyExists,
@@ -88,6 +93,7 @@ __all__ = [
     "DiscardedMail",
     "DuplicateKey",
     "Engine",
+    "EngineRunner",
     "Entry",
     "Envelope",
     "Error",
@@ -96,12 +102,14 @@ __all__ = [
     "Holder",
     "Index",
     "InsertOne",
+    "Instance",
     "InvalidArgument",
     "Lease",
     "LinkReport",
     "Lock",
     "LockLost",
     "Mailbox",
+    "MailboxRunner",
     "MailboxSettings",
     "MailboxStatus",
     "Message",
@@ -114,20 +122,27 @@ __all__ = [
     "Path",
     "Paths",
     "PermissionDenied",
+    "Presence",
     "Publication",
     "QuotaExceeded",
     "Refused",
     "Relay",
     "ReplaceOne",
+    "Reply",
     "ReportedLinks",
+    "Resolved",
     "RevisionGone",
+    "RunStatus",
     "Sent",
+    "Service",
+    "StopReason",
     "Store",
     "Subscription",
     "Transaction",
     "TransactionAborted",
     "Unauthenticated",
     "Unavailable",
+    "Undeliverable",
     "UnsupportedType",
     "UpdateMany",
     "UpdateOne",
@@ -154,6 +169,9 @@ if TYPE_CHECKING:
     Delivery = _mailbox.Delivery[Asyncio]
     Consumer = _consumer.Consumer[Asyncio]
     Engine = _engine.Engine[Asyncio]
+    EngineRunner = _engine.EngineRequest[Asyncio]
+    MailboxRunner = _run.MailboxRunner[Asyncio]
+    Presence = _engine_runner.Presence[Asyncio]
     Paths = _paths.Paths[Asyncio]
     Pages = _results.Pages[Asyncio, _T]
     Watch = _watch.Watch[Asyncio, _T]
@@ -170,6 +188,9 @@ else:
     Delivery = asyncio_class(_mailbox.Delivery)
     Consumer = asyncio_class(_consumer.Consumer)
     Engine = asyncio_class(_engine.Engine)
+    EngineRunner = asyncio_class(_engine.EngineRequest)
+    MailboxRunner = asyncio_class(_run.MailboxRunner)
+    Presence = _engine_runner.Presence
     Paths = asyncio_class(_paths.Paths)
     Pages = asyncio_class(_results.Pages)
     Watch = asyncio_class(_watch.Watch)
@@ -181,33 +202,38 @@ def connect(
     service: str = "",
     env: Mapping[str, str] | None = None,
     dates: Dates = "declared",
+    lazy: bool = False,
     **credentials: Unpack[_connecting.Credentials],
 ) -> Connecting:
     """Like `meshstore.connect`, for use with `await` or `async with`."""
-    return Connecting(_connecting.target(url, credentials, env), text("service", service), check_dates(dates))
+    return Connecting(_connecting.target(url, credentials, env), text("service", service), check_dates(dates), lazy)
 
 
 class Connecting:
     """A client that `await` or `async with` connects."""
 
-    def __init__(self, target: _connecting.Target, service: str, dates: Dates = "declared") -> None:
+    def __init__(self, target: _connecting.Target, service: str, dates: Dates = "declared", lazy: bool = False) -> None:
         self._target = target
         self._settings = target.settings()
         self._service = service
         self._dates = dates
+        self._lazy = lazy
 
     def __await__(self) -> Generator[Any, None, Client]:
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Client:
-        connection = await Asyncio.wait(_native.Connection.open(self._settings))
+        if self._lazy:
+            connection = _native.Connection.lazy(self._settings)
+        else:
+            connection = await Asyncio.wait(_native.Connection.open(self._settings))
         connector = Connector(self._target, connection)
         self._client = _client.Client(Link(Asyncio(), connector, self._service, dates=self._dates))
         return self._client
 
     def __reduce__(self) -> tuple[object, ...]:
         # Without the settings, which hold the secrets.
-        return Connecting, (self._target, self._service, self._dates)
+        return Connecting, (self._target, self._service, self._dates, self._lazy)
 
     async def __aexit__(self, *_: object) -> None:
         await self._client.close()

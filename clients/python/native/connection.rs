@@ -3,15 +3,17 @@
 use std::{path::PathBuf, time::Duration};
 
 use meshstore_api::{Error, proto::v1, telemetry};
-use meshstore_client::{Builder, Client, CredentialSource, Tls};
+use meshstore_client::{Builder, Client, CredentialSource, Tls, mailbox::Recipient};
 use pyo3::prelude::*;
 
 use crate::{
     errors::{self, Failure},
+    graph::GraphFollower,
     lease::LeaseGuard,
     message::{self, Decoded, text},
     pending::Pending,
     receive::{Consumer, Received, mailbox_of},
+    run::{EngineSettings, RunSettings, Runner},
     runtime::{ProcessLocal, ProcessRuntime},
     watch::Watch,
 };
@@ -153,6 +155,53 @@ impl Connection {
         Consumer::start(self.0.runtime, mailbox, request.max_messages).map_err(errors::to_exception)
     }
 
+    /// Makes the request that a `RequestReplyRequest` describes. The outcome is a `RequestReplyResponse`.
+    #[pyo3(signature = (request, traceparent = None, tracestate = None))]
+    fn request(
+        &self,
+        request: &Bound<'_, PyAny>,
+        traceparent: Option<&str>,
+        tracestate: Option<&str>,
+    ) -> PyResult<Pending> {
+        let v1::RequestReplyRequest { from, to, service, mesh, content, timeout_ms, .. } =
+            convert("RequestReplyRequest", request)?;
+        let recipient = if service.is_empty() { Recipient::Mailbox(to) } else { Recipient::Service(service) };
+        self.pending(|client| {
+            let call = async move {
+                let mailbox = client.mailbox(from).of_engine(&mesh, 0, None);
+                let reply = mailbox.request(recipient, content, Duration::from_millis(timeout_ms)).await?;
+                let response = v1::RequestReplyResponse {
+                    from: reply.from,
+                    content: reply.content,
+                    headers: reply.headers,
+                    ..Default::default()
+                };
+                Ok(Decoded::from_typed("RequestReplyResponse", &response)?)
+            };
+            telemetry::within_headers(traceparent, tracestate, call)
+        })
+    }
+
+    /// A runner for the mailbox that a `ReceiveRequest` names.
+    fn mailbox_runner(&self, request: &Bound<'_, PyAny>, settings: RunSettings) -> PyResult<Runner> {
+        let mailbox = mailbox_of(self.0.get()?, &convert("ReceiveRequest", request)?);
+        Runner::of_mailbox(self.0.runtime, self.0.get()?, &mailbox, &settings).map_err(errors::to_exception)
+    }
+
+    fn engine_runner(&self, engine: EngineSettings, settings: RunSettings) -> PyResult<Runner> {
+        Runner::of_engine(self.0.runtime, self.0.get()?, engine, &settings).map_err(errors::to_exception)
+    }
+
+    /// Follows the graph of the mesh of a node.
+    fn follow_graph(&self, node: String, address: String) -> PyResult<GraphFollower> {
+        let topology = self.0.get()?.topology();
+        Ok(GraphFollower::start(self.0.runtime, node, move || {
+            let topology = topology.clone();
+            let address = address.clone();
+            async move { topology.follow_paths(&address).await }
+        }))
+    }
+
     /// Starts the watch that a `WatchRequest` describes.
     fn watch(&self, request: &Bound<'_, PyAny>) -> PyResult<Pending> {
         let runtime = self.0.runtime;
@@ -253,7 +302,7 @@ fn encode_as(message_name: &str, fields: &Bound<'_, PyAny>) -> PyResult<bytes::B
 }
 
 /// Converts a dictionary into the generated type of this name.
-fn convert<T: prost::Message + Default>(message_name: &str, fields: &Bound<'_, PyAny>) -> PyResult<T> {
+pub(crate) fn convert<T: prost::Message + Default>(message_name: &str, fields: &Bound<'_, PyAny>) -> PyResult<T> {
     let decoded = T::decode(encode_as(message_name, fields)?);
     decoded.map_err(|error| errors::to_exception(Error::invalid("request", "", error.to_string())))
 }

@@ -86,7 +86,7 @@ pub(crate) fn wrong_type(field: &str, expected: &str, given: &Bound<'_, PyAny>) 
 
 /// The exception for the use of something that was inherited through `fork`.
 pub(crate) fn used_after_fork() -> PyErr {
-    let text = "this transaction, lock, lease, engine or watch belongs to the parent of this forked process; \
+    let text = "this transaction, lock, lease, engine, runner or watch belongs to the parent of this forked process; \
                 open another with the client";
     new_exception("Closed", text, |_| Ok(()))
 }

@@ -6,11 +6,13 @@
 
 mod connection;
 mod errors;
+mod graph;
 mod lease;
 mod mailbox;
 mod message;
 mod pending;
 mod receive;
+mod run;
 mod runtime;
 mod socket_pair;
 mod watch;
@@ -21,10 +23,12 @@ mod native {
     #[pymodule_export]
     use super::{
         connection::Connection,
+        graph::{Graph, GraphFollower},
         lease::LeaseGuard,
         mailbox::Mailbox,
         pending::Pending,
         receive::{Consumer, Received},
+        run::{Job, Runner},
         watch::Watch,
     };
 

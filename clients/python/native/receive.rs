@@ -115,7 +115,8 @@ impl Consumer {
     }
 }
 
-fn to_python(delivery: &Delivery) -> Result<Decoded> {
+/// A delivery as the message `Delivery` of the protos.
+pub(crate) fn to_python(delivery: &Delivery) -> Result<Decoded> {
     let claimed = ClaimedMessage {
         stored: delivery.stored().clone(),
         token: delivery.claim().token,

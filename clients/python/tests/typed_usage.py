@@ -32,6 +32,10 @@ def blocking(db: meshstore.Client) -> None:
             assert_type(delivery, meshstore.Delivery)
             assert_type(delivery.content(), bytes)
         engine.paths("hops")  # type: ignore[arg-type]
+    running: meshstore.EngineRunner = db.engine("mesh", "a", cache="a.graph", concurrency=8)
+    assert_type(running.run(lambda delivery: delivery.reply("text")), meshstore.StopReason)
+    assert_type(running.request(meshstore.Service("billing"), "text").content, bytes)
+    db.mailbox("a").runner(cache="a.graph")  # type: ignore[call-arg]
     orders.insert({"number": 1})  # type: ignore[arg-type]
     assert_type(orders.bulk_write([meshstore.InsertOne(Order(1)), meshstore.DeleteOne({})]).deleted_count, int)
     assert_type(orders.aggregate([{"$count": "n"}]).to_list(), list[dict[str, Any]])
@@ -53,5 +57,6 @@ async def awaited(url: str) -> None:
             assert_type(await engine.mailbox.receive(10), list[meshstore.aio.Delivery])
             async for delivery in engine:
                 delivery.ack()  # type: ignore[unused-coroutine]
+        assert_type(await db.mailbox("a").run(lambda delivery: delivery.ack()), meshstore.StopReason)
     storage: meshstore.registry.StorageBackend = await meshstore.registry.create_storage(meshstore.registry.Settings())
     assert_type(await storage.contracts.get("a"), Optional[meshstore.Contract])

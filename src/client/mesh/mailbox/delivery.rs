@@ -193,11 +193,17 @@ impl Delivery {
         &self.mailbox
     }
 
+    /// The client that has claimed the message, with its fence.
+    #[doc(hidden)] // For the Python package.
+    pub fn client(&self) -> &crate::Client {
+        &self.mailbox.client
+    }
+
     pub(in crate::mesh) fn is_settled(&self) -> bool {
         self.is_settled.load(Relaxed)
     }
 
-    #[doc(hidden)] // For the packages in other languages, which settle messages with calls of their own.
+    #[doc(hidden)] // For the Python package, which settles messages with calls of its own.
     pub fn mark_settled(&self) {
         self.is_settled.store(true, Relaxed);
     }

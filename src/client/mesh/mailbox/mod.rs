@@ -79,7 +79,9 @@ impl Mailbox {
     }
 
     /// Returns this handle for an engine, whose receivers are nodes of its mesh even if another has nodes with the same names.
-    pub(crate) fn of_engine(self, mesh: &str, lease: u64, claim_time: Option<Duration>) -> Self {
+    #[doc(hidden)] // For the Python package.
+    #[must_use]
+    pub fn of_engine(self, mesh: &str, lease: u64, claim_time: Option<Duration>) -> Self {
         Self { mesh: mesh.into(), lease, claim_time, ..self }
     }
 }

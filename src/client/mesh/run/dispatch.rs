@@ -2,14 +2,15 @@
 //!
 //! Nothing is prefetched, so a message never waits behind a slow handler while another consumer is idle.
 
-use std::{sync::Arc, time::Duration};
+use std::{iter, sync::Arc, time::Duration};
 
 use meshstore_api::{Error, Result};
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
+use tracing::instrument::WithSubscriber;
 
 use super::{
     control::{Activity, is_loss, is_transient},
-    handling::Worker,
+    handling::{Slot, Worker},
 };
 use crate::{Delivery, Mailbox, mailbox::POLL};
 
@@ -22,13 +23,16 @@ pub(super) struct Dispatcher {
     worker: Arc<Worker>,
     /// Whether mail for other nodes bypasses the handler.
     forwards: bool,
-    /// Handlers outlive the presence under which they began, and count against the concurrency until they end.
+    /// Handlers outlive the presence under which they began.
     handlers: JoinSet<()>,
+    /// A permit for each free [`Slot`].
+    slots: Arc<Semaphore>,
 }
 
 impl Dispatcher {
     pub(super) fn new(worker: Worker, forwards: bool) -> Self {
-        Self { worker: Arc::new(worker), forwards, handlers: JoinSet::new() }
+        let slots = Arc::new(Semaphore::new(worker.options.concurrency as usize));
+        Self { worker: Arc::new(worker), forwards, handlers: JoinSet::new(), slots }
     }
 
     /// Consumes a mailbox until its fence or lease has ended, and returns that error. Cancel-safe.
@@ -48,11 +52,11 @@ impl Dispatcher {
     }
 
     async fn step(&mut self, mailbox: &Mailbox, wait: Duration) -> Result<()> {
-        let Self { worker, forwards, handlers } = self;
+        let Self { worker, forwards, handlers, slots } = self;
         while handlers.try_join_next().is_some() {}
-        let free = worker.options.concurrency.saturating_sub(u32::try_from(handlers.len()).unwrap_or(u32::MAX));
+        let free = u32::try_from(slots.available_permits()).unwrap_or(u32::MAX);
         if free == 0 {
-            if timeout(TRANSIT_INTERVAL, handlers.join_next()).await.is_err() && *forwards {
+            if timeout(TRANSIT_INTERVAL, slots.acquire()).await.is_err() && *forwards {
                 mailbox.route(Vec::new(), true).await?;
                 worker.control.succeed(Activity::Receiving);
             }
@@ -60,8 +64,10 @@ impl Dispatcher {
         }
         let deliveries = worker.control.monitor(Activity::Receiving, wait, mailbox.receive(free, wait)).await?;
         let (transit, own): (Vec<_>, _) = deliveries.into_iter().partition(|next| *forwards && worker.is_transit(next));
-        for delivery in own {
-            handlers.spawn(Arc::clone(worker).handle(delivery));
+        let permits = iter::from_fn(|| Arc::clone(slots).try_acquire_owned().ok());
+        for (delivery, permit) in own.into_iter().zip(permits) {
+            let slot = Slot { _permit: Arc::new(permit) };
+            handlers.spawn(Arc::clone(worker).handle(delivery, slot).with_current_subscriber());
         }
         worker.control.succeed(Activity::Receiving);
         let claims: Vec<_> = transit.iter().map(Delivery::claim).collect();

@@ -102,7 +102,13 @@ impl EngineRunner {
     where
         F: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        Box::pin(self.0.run(Some(Handler::new(handler)))).await
+        self.run_with(Handler::new(handler)).await
+    }
+
+    /// Like [`run`](Self::run).
+    #[doc(hidden)] // For the Python package.
+    pub async fn run_with(&self, handler: Handler) -> Result<StopReason> {
+        Box::pin(self.0.run(Some(handler))).await
     }
 
     /// Like [`run`](Self::run), but leaves the mailbox alone.

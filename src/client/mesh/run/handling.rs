@@ -1,6 +1,6 @@
 //! The handling of one message: runs the handler, keeps the claim alive meanwhile, and settles the message by the result.
 
-use std::{future::pending, pin::Pin, sync::Arc, time::Duration};
+use std::{fmt, future::pending, pin::Pin, sync::Arc, time::Duration};
 
 use meshstore_api::{
     Error, Result, limits,
@@ -11,7 +11,7 @@ use meshstore_api::{
     },
 };
 use opentelemetry::trace::FutureExt;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::{sync::OwnedSemaphorePermit, task::JoinSet, time::sleep};
 
 use super::{
     RunOptions,
@@ -24,15 +24,35 @@ pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 
 type HandlerFuture = Pin<Box<dyn Future<Output = Result<(), HandlerError>> + Send>>;
 
+/// One unit of a runner's concurrency. It is free again when all of its clones are dropped.
+#[derive(Clone, Debug)]
+pub struct Slot {
+    pub(super) _permit: Arc<OwnedSemaphorePermit>,
+}
+
 /// A handler of any type, so that the loops are compiled only once.
-pub(super) struct Handler(Box<dyn Fn(Delivery) -> HandlerFuture + Send + Sync>);
+pub struct Handler(Box<dyn Fn(Delivery, Slot) -> HandlerFuture + Send + Sync>);
 
 impl Handler {
     pub(super) fn new<F>(handler: impl Fn(Delivery) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        Self(Box::new(move |delivery| Box::pin(handler(delivery))))
+        Self::with_slot(move |delivery, _| handler(delivery))
+    }
+
+    /// A handler whose work goes on when its future is dropped, such as that of a thread. It keeps the slot until that work ends.
+    pub fn with_slot<F>(handler: impl Fn(Delivery, Slot) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        Self(Box::new(move |delivery, slot| Box::pin(handler(delivery, slot))))
+    }
+}
+
+impl fmt::Debug for Handler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Handler").finish_non_exhaustive()
     }
 }
 
@@ -89,9 +109,9 @@ impl Worker {
         self.node.as_deref().is_some_and(|node| !["", node, delivery.mailbox().name()].contains(&destination))
     }
 
-    pub(super) async fn handle(self: Arc<Self>, delivery: Delivery) {
+    pub(super) async fn handle(self: Arc<Self>, delivery: Delivery, slot: Slot) {
         let handling = async {
-            let verdict = self.run_handler(&delivery).await;
+            let verdict = self.run_handler(&delivery, slot.clone()).await;
             self.settle(&delivery, &verdict).await;
         };
         tokio::select! {
@@ -101,11 +121,11 @@ impl Worker {
         }
     }
 
-    async fn run_handler(self: &Arc<Self>, delivery: &Delivery) -> Verdict {
+    async fn run_handler(self: &Arc<Self>, delivery: &Delivery, slot: Slot) -> Verdict {
         let RunOptions { handler_timeout, shutdown_timeout, .. } = self.options;
         // A task of its own turns a panic into an error. It is aborted with the set.
         let mut task = JoinSet::new();
-        task.spawn(Arc::clone(self).call(delivery.clone()).with_context(delivery.trace_context()));
+        task.spawn(Arc::clone(self).call(delivery.clone(), slot).with_context(delivery.trace_context()));
         let shutdown = async {
             drop(self.control.ending().await);
             sleep(shutdown_timeout).await;
@@ -124,8 +144,8 @@ impl Worker {
         Verdict::Failed(shorten(reason))
     }
 
-    async fn call(self: Arc<Self>, delivery: Delivery) -> Result<(), HandlerError> {
-        let Some(notice) = Undeliverable::of(&delivery) else { return (self.handler.0)(delivery).await };
+    async fn call(self: Arc<Self>, delivery: Delivery, slot: Slot) -> Result<(), HandlerError> {
+        let Some(notice) = Undeliverable::of(&delivery) else { return (self.handler.0)(delivery, slot).await };
         (self.options.on_undeliverable.0)(notice);
         Ok(())
     }

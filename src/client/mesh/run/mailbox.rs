@@ -44,7 +44,9 @@ impl MailboxRunner {
         Box::pin(self.run_with(Handler::new(handler))).await
     }
 
-    async fn run_with(&self, handler: Handler) -> Result<StopReason> {
+    /// Like [`run`](Self::run).
+    #[doc(hidden)] // For the Python package.
+    pub async fn run_with(&self, handler: Handler) -> Result<StopReason> {
         let Self { control, mailbox, options } = self;
         let _running = control.begin(&[Activity::Receiving])?;
         let worker = Worker { control: Arc::clone(control), options: options.clone(), handler, node: None };

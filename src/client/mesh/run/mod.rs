@@ -28,7 +28,7 @@ pub use meshstore_api::model::service::Service;
 pub use self::{
     control::{RunStatus, StopReason},
     engine::{EngineRunner, PresenceLease},
-    handling::{HandlerError, Undeliverable},
+    handling::{Handler, HandlerError, Slot, Undeliverable},
     mailbox::MailboxRunner,
     options::{EngineOptions, RunOptions},
     replica::{Instance, Resolved},

@@ -234,17 +234,17 @@ impl Replica {
     pub(super) async fn save(&self) {
         let Some(cache) = self.cache.clone() else { return };
         // The write keeps the lock even if this future is dropped.
-        let mut has_warned = Arc::clone(&self.saving).lock_owned().await;
+        let mut has_failed = Arc::clone(&self.saving).lock_owned().await;
         let Some(snapshot) = self.snapshot() else { return };
+        let path = cache.path.clone();
         let write = move || {
-            let result = cache.write(&snapshot);
-            if let Some(error) = result.as_ref().err().filter(|_| !*has_warned) {
-                tracing::warn!(path = %cache.path.display(), %error, "the cache file cannot be written");
-            }
-            *has_warned = result.is_err();
+            let error = cache.write(&snapshot).err();
+            let had_failed = std::mem::replace(&mut *has_failed, error.is_some());
+            error.filter(|_| !had_failed)
         };
-        // It fails only while the runtime shuts down.
-        let _ = spawn_blocking(write).await;
+        if let Ok(Some(error)) = spawn_blocking(write).await {
+            tracing::warn!(path = %path.display(), %error, "the cache file cannot be written");
+        }
     }
 }
 

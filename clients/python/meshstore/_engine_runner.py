@@ -1,0 +1,264 @@
+"""A running engine: a node that stays present through outages, with its links, services and paths."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic
+
+from . import _json, _native
+from ._arguments import Seconds, as_list, positive_milliseconds, text
+from ._link import Link
+from ._link_report import LinkReport, link_fields
+from ._mail import Envelope, Outgoing, Reply, Sent, Service
+from ._mailbox import Delivery, Mailbox
+from ._modes import M, operation
+from ._paths import Metric, Paths, SharedGraph
+from ._run import Runner, RunOptions, run_settings
+from .errors import invalid, wrong_type
+
+if TYPE_CHECKING:
+    from ._client import Store
+
+
+class EngineOptions(RunOptions, total=False):
+    """How an engine runs."""
+
+    cache: str | os.PathLike[str] | None
+    """Keeps the graph and the services in this file, and answers from it at the next start until the store responds."""
+    assume_links: bool
+    """Whether the links to all neighbours count as up until the engine reports otherwise. Default: True."""
+    handle_transit: bool
+    """Whether the handler also gets the mail for other nodes. What it does not settle is then forwarded. Default: False."""
+
+
+@dataclass(frozen=True)
+class EngineSettings:
+    """What the native module needs to run an engine."""
+
+    mesh: str
+    node: str
+    ttl_ms: int
+    state_json: str | None
+    claim_ms: int
+    cache: str | None
+    assume_links: bool
+    handle_transit: bool
+
+
+@dataclass(frozen=True)
+class Instance:
+    """An instance of a service."""
+
+    node: str
+    host: str
+    """The IP address of its node."""
+    port: int
+    """0 if it has none."""
+    tags: list[str]
+    cost: int
+    """The cost of the path to it; 0 on the engine's own node."""
+
+
+@dataclass(frozen=True)
+class Resolved:
+    """The instances of a service."""
+
+    instances: list[Instance]
+    """The nearest come first, and those with equal cost in order of their nodes' names."""
+    age: float
+    """How many seconds ago the store last confirmed them: up to about 5 while the engine is connected."""
+
+
+@dataclass(frozen=True)
+class Presence(Generic[M]):
+    """One presence of a running engine. Once it has ended, writes through `client` and `mailbox` raise `LockLost`."""
+
+    address: str
+    lease: int
+    """For `lease=`: what is written with it is deleted when this presence ends."""
+    token: int
+    """The fencing token."""
+    client: Store[M]
+    mailbox: Mailbox[M]
+
+
+class EngineRunner(Runner[M]):
+    """A node of a mesh that is present while it runs. It forwards the mail for other nodes, and rejoins after any outage.
+
+    Links, services, state and subscriptions can be declared at any time. That never waits, so it is not awaited: the runner
+    writes them in the background, and again whenever it rejoins. `ready` waits until they are written.
+    """
+
+    def __init__(
+        self,
+        link: Link[M],
+        mesh: str,
+        node: str,
+        *,
+        ttl: Seconds,
+        state: object,
+        claim_time: Seconds | None,
+        options: EngineOptions,
+    ) -> None:
+        super().__init__(link, options)
+        self.name = text("node", node)
+        """The name of the node in its mesh."""
+        self._claim_time = claim_time
+        self._settings = EngineSettings(
+            mesh=text("mesh", mesh),
+            node=node,
+            ttl_ms=positive_milliseconds("ttl", ttl),
+            state_json=None if state is None else _json.dumps("state", state),
+            # Checked now, so that a mistake does not replace a running engine first.
+            claim_ms=positive_milliseconds("claim_time", claim_time),
+            cache=_cache_path(options.get("cache")),
+            assume_links=_flag("assume_links", options.get("assume_links", True)),
+            handle_transit=_flag("handle_transit", options.get("handle_transit", False)),
+        )
+        self._run_settings = run_settings(options, EngineOptions)
+
+    def advertise(self, name: str, *, port: int = 0, tags: Iterable[str] = (), ready: bool = True) -> None:
+        """Advertises a service, or replaces the one with its name. One that is not `ready` is shown, but never resolved."""
+        service = {"name": text("name", name), "port": port, "tags": as_list("tags", tags)}
+        self._native_runner.advertise({**service, "ready": _flag("ready", ready)})
+
+    def withdraw(self, name: str) -> None:
+        """Stops advertising a service."""
+        self._native_runner.withdraw(text("name", name))
+
+    def report_link(self, peer: str, *, up: bool = True, latency: Seconds | None = None, loss: float = 0) -> None:
+        """Reports how the link to a node works. A report about a node that is not in the mesh has no effect."""
+        self._native_runner.report_link(link_fields(text("peer", peer), LinkReport(up, latency, loss)))
+
+    def set_state(self, state: object) -> None:
+        """Replaces the node state, which exists while the engine is present."""
+        self._native_runner.set_state(_json.dumps("state", state))
+
+    def subscribe(self, subject: str) -> None:
+        """Subscribes to a subject whenever the engine is present.
+
+        If the store refuses that, a run fails to start, and a running engine is degraded until you `unsubscribe`.
+        """
+        self._native_runner.subscribe(text("subject", subject))
+
+    def unsubscribe(self, subject: str) -> None:
+        """Ends a subscription that `subscribe` has made."""
+        self._native_runner.unsubscribe(text("subject", subject))
+
+    @operation
+    async def presence(self) -> Presence[M]:
+        """The current presence. It ends when the engine is cut off, so get it anew for each use. Waits while the engine joins."""
+        return await self._presence()
+
+    @operation
+    async def send(
+        self,
+        receiver: str | Service,
+        content: bytes | str,
+        *,
+        dedup_key: str = "",
+        id: str = "",
+        envelope: Envelope | None = None,
+        delay: Seconds = 0,
+        ttl: Seconds | None = None,
+    ) -> Sent:
+        """Puts a message directly into the mailbox of a node, or of the nearest instance of a service."""
+        return await self._send(Outgoing(receiver, content, dedup_key, id, envelope, delay, ttl))
+
+    @operation
+    async def route(self, destination: str, content: bytes | str, *, ttl: Seconds | None = None) -> Sent:
+        """Sends a message hop by hop to a node. It waits for a path until `ttl` is over."""
+        if not text("destination", destination):
+            raise invalid("destination", "must be the name of a node")
+        return await self._send(Outgoing(self.name, content, envelope=Envelope(destination=destination), ttl=ttl))
+
+    @operation
+    async def request(self, receiver: str | Service, content: bytes | str, *, timeout: Seconds = 10) -> Reply:
+        """Sends a request directly to a node, or to the nearest instance of a service; see `Mailbox.request`."""
+        return await (await self._presence()).mailbox._request(receiver, content, timeout)
+
+    @operation
+    async def paths(self, metric: Metric = "cost", *, timeout: Seconds = 10) -> Paths[M]:
+        """The paths from this node, which are served locally. Without a cache file, the first call waits for the graph."""
+        return await self._state.graph.paths(self._state.link, metric, timeout)
+
+    @operation
+    async def resolve(self, service: str) -> Resolved:
+        """The ready instances of a service, without those on drained or unreachable nodes. They are served like the paths."""
+        resolved = await self._mode.wait(self._native_runner.resolve(text("service", service)))
+        return Resolved([Instance(**fields) for fields in resolved["instances"]], resolved["age"])
+
+    @property
+    def graph_age(self) -> float | None:
+        """How many seconds ago the store last confirmed the paths and services; None before there are any."""
+        return self._native_runner.graph_age()
+
+    def __repr__(self) -> str:
+        return f"<EngineRunner {self.name!r}>"
+
+    @property
+    def _is_runner(self) -> bool:
+        return "_run_state" in vars(self)
+
+    @property
+    def _state(self) -> _RunState:
+        """It is made when it is first used. Until then, this object can be pickled, or passed to a forked child."""
+        if not self._is_runner:
+            native = self._link.connection.engine_runner(self._settings, self._run_settings)
+            # Threads that race all get the winner's.
+            graph = SharedGraph(self.name, native.follow_graph)
+            vars(self).setdefault("_run_state", _RunState(self._link.pin(), native, graph))
+        state: _RunState = vars(self)["_run_state"]
+        return state
+
+    @property
+    def _native_runner(self) -> _native.Runner:
+        return self._state.native
+
+    def _end(self) -> None:
+        self._state.graph.close()
+
+    def _delivery(self, job: _native.Job) -> Delivery[M]:
+        fields = job.delivery()
+        return self._mailbox(job.connection(), fields["message"]["to"], lease=None)._delivery(fields)
+
+    def _mailbox(self, fenced: _native.Connection, address: str, *, lease: int | None) -> Mailbox[M]:
+        link = self._link.pin(fenced)
+        return Mailbox(link, address, claim_time=self._claim_time, lease=lease, mesh=self._settings.mesh)
+
+    async def _presence(self) -> Presence[M]:
+        from ._client import Store  # noqa: PLC0415 (a store has engines, and an engine has a store)
+
+        fields = await self._mode.wait(self._native_runner.presence())
+        mailbox = self._mailbox(fields.pop("connection"), fields["address"], lease=fields["lease"])
+        return Presence(client=Store(mailbox._link), mailbox=mailbox, **fields)
+
+    async def _send(self, mail: Outgoing) -> Sent:
+        return (await (await self._presence()).mailbox._send([mail]))[0]
+
+
+@dataclass(frozen=True)
+class _RunState:
+    link: Link[Any]
+    """It is pinned, so that it refuses to be pickled."""
+    native: _native.Runner
+    graph: SharedGraph
+
+
+def _flag(name: str, value: bool) -> bool:
+    if not isinstance(value, bool):
+        raise wrong_type(name, "a bool", value)
+    return value
+
+
+def _cache_path(path: str | os.PathLike[str] | None) -> str | None:
+    if path is None:
+        return None
+    if not isinstance(path, (str, os.PathLike)):
+        raise wrong_type("cache", "a path", path)
+    if not os.fspath(path):
+        raise invalid("cache", "must not be empty")
+    # The program may change its working directory.
+    return os.path.abspath(path)

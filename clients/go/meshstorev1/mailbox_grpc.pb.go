@@ -37,6 +37,23 @@ type MailboxClient interface {
 	Consume(ctx context.Context, in *ConsumeRequest, opts ...grpc.CallOption) (*ConsumeResponse, error)
 	// Gives back messages that no handler has seen. Unlike Nack it does not count the delivery, and skips claims that are lost.
 	Release(ctx context.Context, in *ReleaseClaimsRequest, opts ...grpc.CallOption) (*WriteResponse, error)
+	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, by the first shortest path by
+	// cost. It skips claims that are lost, and requires feature level 25. NOT_FOUND if the mailbox is not that of a node.
+	//
+	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. One whose destination is
+	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent returns to
+	// the previous hop.
+	//
+	// If a routed message expires or becomes a dead letter in this way, its origin gets a *notice*, which expires after a day. That has
+	// an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
+	// `no-such-node` or `hop-limit`), `meshstore-message-id` and `meshstore-destination`.
+	Route(ctx context.Context, in *RouteMailRequest, opts ...grpc.CallOption) (*WriteResponse, error)
+	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the time that is
+	// left. It requires feature level 25. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
+	//
+	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The first mail to that address is the reply,
+	// and later ones are dropped. A reply with the header `meshstore-error` reports that the handler has failed.
+	Request(ctx context.Context, in *RequestReplyRequest, opts ...grpc.CallOption) (*RequestReplyResponse, error)
 	// Deletes as many messages of a mailbox as fit into one transaction, in any state. Repeat it until `count` is 0.
 	Purge(ctx context.Context, in *PurgeMailboxRequest, opts ...grpc.CallOption) (*PurgeMailboxResponse, error)
 	// Subscribes a mailbox to a subject, or replaces that subscription. It covers the publications of all later revisions.
@@ -136,6 +153,24 @@ func (c *mailboxClient) Consume(ctx context.Context, in *ConsumeRequest, opts ..
 func (c *mailboxClient) Release(ctx context.Context, in *ReleaseClaimsRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
 	out := new(WriteResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Release", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) Route(ctx context.Context, in *RouteMailRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
+	out := new(WriteResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Route", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) Request(ctx context.Context, in *RequestReplyRequest, opts ...grpc.CallOption) (*RequestReplyResponse, error) {
+	out := new(RequestReplyResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Request", in, out, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -265,6 +300,23 @@ type MailboxServer interface {
 	Consume(context.Context, *ConsumeRequest) (*ConsumeResponse, error)
 	// Gives back messages that no handler has seen. Unlike Nack it does not count the delivery, and skips claims that are lost.
 	Release(context.Context, *ReleaseClaimsRequest) (*WriteResponse, error)
+	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, by the first shortest path by
+	// cost. It skips claims that are lost, and requires feature level 25. NOT_FOUND if the mailbox is not that of a node.
+	//
+	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. One whose destination is
+	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent returns to
+	// the previous hop.
+	//
+	// If a routed message expires or becomes a dead letter in this way, its origin gets a *notice*, which expires after a day. That has
+	// an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
+	// `no-such-node` or `hop-limit`), `meshstore-message-id` and `meshstore-destination`.
+	Route(context.Context, *RouteMailRequest) (*WriteResponse, error)
+	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the time that is
+	// left. It requires feature level 25. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
+	//
+	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The first mail to that address is the reply,
+	// and later ones are dropped. A reply with the header `meshstore-error` reports that the handler has failed.
+	Request(context.Context, *RequestReplyRequest) (*RequestReplyResponse, error)
 	// Deletes as many messages of a mailbox as fit into one transaction, in any state. Repeat it until `count` is 0.
 	Purge(context.Context, *PurgeMailboxRequest) (*PurgeMailboxResponse, error)
 	// Subscribes a mailbox to a subject, or replaces that subscription. It covers the publications of all later revisions.
@@ -318,6 +370,12 @@ func (UnimplementedMailboxServer) Consume(context.Context, *ConsumeRequest) (*Co
 }
 func (UnimplementedMailboxServer) Release(context.Context, *ReleaseClaimsRequest) (*WriteResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Release not implemented")
+}
+func (UnimplementedMailboxServer) Route(context.Context, *RouteMailRequest) (*WriteResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Route not implemented")
+}
+func (UnimplementedMailboxServer) Request(context.Context, *RequestReplyRequest) (*RequestReplyResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Request not implemented")
 }
 func (UnimplementedMailboxServer) Purge(context.Context, *PurgeMailboxRequest) (*PurgeMailboxResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Purge not implemented")
@@ -505,6 +563,42 @@ func _Mailbox_Release_Handler(srv interface{}, ctx context.Context, dec func(int
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(MailboxServer).Release(ctx, req.(*ReleaseClaimsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_Route_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RouteMailRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).Route(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/Route",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).Route(ctx, req.(*RouteMailRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_Request_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RequestReplyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).Request(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/Request",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).Request(ctx, req.(*RequestReplyRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -742,6 +836,14 @@ var _Mailbox_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Release",
 			Handler:    _Mailbox_Release_Handler,
+		},
+		{
+			MethodName: "Route",
+			Handler:    _Mailbox_Route_Handler,
+		},
+		{
+			MethodName: "Request",
+			Handler:    _Mailbox_Request_Handler,
 		},
 		{
 			MethodName: "Purge",

@@ -20,10 +20,21 @@ type PresenceClient interface {
 	// Makes a node present: grants a lease and stores the node's state, in one transaction. If the node is present already, the
 	// earlier presence ends in the same transaction. NOT_FOUND if the mesh has no node with this address.
 	Join(ctx context.Context, in *JoinPresenceRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error)
+	// Joins like Join, with links and services, for a process that joins again whenever it has lost its presence. It never replaces a
+	// successor: FAILED_PRECONDITION with the reason FENCED if another process has joined since `previous_token`, or, without that,
+	// if one is present that started more than 2 seconds after this one. It raises the cluster to feature level 25.
+	StartEngine(ctx context.Context, in *StartEngineRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error)
+	// Replaces the services of a node. They end with its presence. FENCED as for ReportLinks. FAILED_PRECONDITION unless the node has
+	// joined by StartEngine.
+	Advertise(ctx context.Context, in *AdvertiseRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Reports how the links from a node to others work. Reports about peers that are not named stay.
 	//
 	// A report that differs little from the stored one is not stored, so that it costs no write and wakes no watcher: `up` is the
 	// same, the latency differs by at most a tenth of the stored one or by at most 100 microseconds, and the loss by at most 0.01.
+	//
+	// A link with the loss 1 is stored as down. From feature level 25 on, a link that flaps is *damped*: each change to down adds 1 to
+	// its penalty, which halves every 15 seconds and is at most 8. Above 4 the link stays down, until the penalty has fallen to 2.
+	// The store then applies the last report.
 	//
 	// FAILED_PRECONDITION with the reason FENCED if the node is not present with `token`. NOT_FOUND if there is no such node, if
 	// none of the peers is a node of its mesh, or, without a token, if the node is not present.
@@ -36,6 +47,14 @@ type PresenceClient interface {
 	// Shows the graph of a mesh at one revision: its nodes and routes, who is present, and all link reports. To keep a copy current,
 	// or to read a graph of more than 4 MiB, watch it (`WatchGraph`). NOT_FOUND if there is no such mesh.
 	ShowGraph(ctx context.Context, in *ShowGraphRequest, opts ...grpc.CallOption) (*ShowGraphResponse, error)
+	// Shows the health of a mesh as it is observed, and the state of each node. NOT_FOUND if there is no such mesh.
+	ShowHealth(ctx context.Context, in *ShowMeshHealthRequest, opts ...grpc.CallOption) (*ShowMeshHealthResponse, error)
+	// Lists the services of those nodes of a mesh that have changed them after a revision, and waits if there are none. The end of a
+	// presence is not listed: an item counts only while the graph shows its node as present with its `token`.
+	//
+	// To *resolve* a name from a node, take the ready services of that name on nodes that are not drained and that a path by COST
+	// reaches, which includes the node itself. Order them by that cost, and then by the name of the node.
+	ListServices(ctx context.Context, in *ListServicesRequest, opts ...grpc.CallOption) (*ListServicesResponse, error)
 	// Computes the shortest paths from a node to the others of its mesh, at one revision. Clients that compute paths from the graph
 	// themselves get the same result by these rules. Names are compared by their UTF-8 bytes.
 	//
@@ -71,6 +90,24 @@ func NewPresenceClient(cc grpc.ClientConnInterface) PresenceClient {
 func (c *presenceClient) Join(ctx context.Context, in *JoinPresenceRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error) {
 	out := new(JoinPresenceResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Presence/Join", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *presenceClient) StartEngine(ctx context.Context, in *StartEngineRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error) {
+	out := new(JoinPresenceResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Presence/StartEngine", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *presenceClient) Advertise(ctx context.Context, in *AdvertiseRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
+	out := new(WriteResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Presence/Advertise", in, out, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +150,24 @@ func (c *presenceClient) ShowGraph(ctx context.Context, in *ShowGraphRequest, op
 	return out, nil
 }
 
+func (c *presenceClient) ShowHealth(ctx context.Context, in *ShowMeshHealthRequest, opts ...grpc.CallOption) (*ShowMeshHealthResponse, error) {
+	out := new(ShowMeshHealthResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Presence/ShowHealth", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *presenceClient) ListServices(ctx context.Context, in *ListServicesRequest, opts ...grpc.CallOption) (*ListServicesResponse, error) {
+	out := new(ListServicesResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Presence/ListServices", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *presenceClient) Paths(ctx context.Context, in *PathsRequest, opts ...grpc.CallOption) (*PathsResponse, error) {
 	out := new(PathsResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Presence/Paths", in, out, opts...)
@@ -129,10 +184,21 @@ type PresenceServer interface {
 	// Makes a node present: grants a lease and stores the node's state, in one transaction. If the node is present already, the
 	// earlier presence ends in the same transaction. NOT_FOUND if the mesh has no node with this address.
 	Join(context.Context, *JoinPresenceRequest) (*JoinPresenceResponse, error)
+	// Joins like Join, with links and services, for a process that joins again whenever it has lost its presence. It never replaces a
+	// successor: FAILED_PRECONDITION with the reason FENCED if another process has joined since `previous_token`, or, without that,
+	// if one is present that started more than 2 seconds after this one. It raises the cluster to feature level 25.
+	StartEngine(context.Context, *StartEngineRequest) (*JoinPresenceResponse, error)
+	// Replaces the services of a node. They end with its presence. FENCED as for ReportLinks. FAILED_PRECONDITION unless the node has
+	// joined by StartEngine.
+	Advertise(context.Context, *AdvertiseRequest) (*WriteResponse, error)
 	// Reports how the links from a node to others work. Reports about peers that are not named stay.
 	//
 	// A report that differs little from the stored one is not stored, so that it costs no write and wakes no watcher: `up` is the
 	// same, the latency differs by at most a tenth of the stored one or by at most 100 microseconds, and the loss by at most 0.01.
+	//
+	// A link with the loss 1 is stored as down. From feature level 25 on, a link that flaps is *damped*: each change to down adds 1 to
+	// its penalty, which halves every 15 seconds and is at most 8. Above 4 the link stays down, until the penalty has fallen to 2.
+	// The store then applies the last report.
 	//
 	// FAILED_PRECONDITION with the reason FENCED if the node is not present with `token`. NOT_FOUND if there is no such node, if
 	// none of the peers is a node of its mesh, or, without a token, if the node is not present.
@@ -145,6 +211,14 @@ type PresenceServer interface {
 	// Shows the graph of a mesh at one revision: its nodes and routes, who is present, and all link reports. To keep a copy current,
 	// or to read a graph of more than 4 MiB, watch it (`WatchGraph`). NOT_FOUND if there is no such mesh.
 	ShowGraph(context.Context, *ShowGraphRequest) (*ShowGraphResponse, error)
+	// Shows the health of a mesh as it is observed, and the state of each node. NOT_FOUND if there is no such mesh.
+	ShowHealth(context.Context, *ShowMeshHealthRequest) (*ShowMeshHealthResponse, error)
+	// Lists the services of those nodes of a mesh that have changed them after a revision, and waits if there are none. The end of a
+	// presence is not listed: an item counts only while the graph shows its node as present with its `token`.
+	//
+	// To *resolve* a name from a node, take the ready services of that name on nodes that are not drained and that a path by COST
+	// reaches, which includes the node itself. Order them by that cost, and then by the name of the node.
+	ListServices(context.Context, *ListServicesRequest) (*ListServicesResponse, error)
 	// Computes the shortest paths from a node to the others of its mesh, at one revision. Clients that compute paths from the graph
 	// themselves get the same result by these rules. Names are compared by their UTF-8 bytes.
 	//
@@ -177,6 +251,12 @@ type UnimplementedPresenceServer struct {
 func (UnimplementedPresenceServer) Join(context.Context, *JoinPresenceRequest) (*JoinPresenceResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Join not implemented")
 }
+func (UnimplementedPresenceServer) StartEngine(context.Context, *StartEngineRequest) (*JoinPresenceResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method StartEngine not implemented")
+}
+func (UnimplementedPresenceServer) Advertise(context.Context, *AdvertiseRequest) (*WriteResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Advertise not implemented")
+}
 func (UnimplementedPresenceServer) ReportLinks(context.Context, *ReportLinksRequest) (*ReportLinksResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method ReportLinks not implemented")
 }
@@ -188,6 +268,12 @@ func (UnimplementedPresenceServer) Show(context.Context, *ShowPresenceRequest) (
 }
 func (UnimplementedPresenceServer) ShowGraph(context.Context, *ShowGraphRequest) (*ShowGraphResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method ShowGraph not implemented")
+}
+func (UnimplementedPresenceServer) ShowHealth(context.Context, *ShowMeshHealthRequest) (*ShowMeshHealthResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method ShowHealth not implemented")
+}
+func (UnimplementedPresenceServer) ListServices(context.Context, *ListServicesRequest) (*ListServicesResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method ListServices not implemented")
 }
 func (UnimplementedPresenceServer) Paths(context.Context, *PathsRequest) (*PathsResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Paths not implemented")
@@ -219,6 +305,42 @@ func _Presence_Join_Handler(srv interface{}, ctx context.Context, dec func(inter
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(PresenceServer).Join(ctx, req.(*JoinPresenceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Presence_StartEngine_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StartEngineRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PresenceServer).StartEngine(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Presence/StartEngine",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PresenceServer).StartEngine(ctx, req.(*StartEngineRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Presence_Advertise_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AdvertiseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PresenceServer).Advertise(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Presence/Advertise",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PresenceServer).Advertise(ctx, req.(*AdvertiseRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -295,6 +417,42 @@ func _Presence_ShowGraph_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Presence_ShowHealth_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ShowMeshHealthRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PresenceServer).ShowHealth(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Presence/ShowHealth",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PresenceServer).ShowHealth(ctx, req.(*ShowMeshHealthRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Presence_ListServices_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListServicesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PresenceServer).ListServices(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Presence/ListServices",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PresenceServer).ListServices(ctx, req.(*ListServicesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Presence_Paths_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PathsRequest)
 	if err := dec(in); err != nil {
@@ -322,6 +480,14 @@ var _Presence_serviceDesc = grpc.ServiceDesc{
 			Handler:    _Presence_Join_Handler,
 		},
 		{
+			MethodName: "StartEngine",
+			Handler:    _Presence_StartEngine_Handler,
+		},
+		{
+			MethodName: "Advertise",
+			Handler:    _Presence_Advertise_Handler,
+		},
+		{
 			MethodName: "ReportLinks",
 			Handler:    _Presence_ReportLinks_Handler,
 		},
@@ -336,6 +502,14 @@ var _Presence_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ShowGraph",
 			Handler:    _Presence_ShowGraph_Handler,
+		},
+		{
+			MethodName: "ShowHealth",
+			Handler:    _Presence_ShowHealth_Handler,
+		},
+		{
+			MethodName: "ListServices",
+			Handler:    _Presence_ListServices_Handler,
 		},
 		{
 			MethodName: "Paths",

@@ -41,24 +41,23 @@ func (c *Client) nodeIDAt(ctx context.Context, address string) (string, error) {
 }
 
 // joinByAddress joins under the node's name, or else under its qualified address. It returns the address that has worked.
-func (c *Client) joinByAddress(ctx context.Context, request *pb.JoinPresenceRequest) (*pb.JoinPresenceResponse, string, error) {
-	presence := pb.NewPresenceClient(c)
-	joined, byName := presence.Join(ctx, request)
+func joinByAddress(mesh, node string, join func(address string) (*pb.JoinPresenceResponse, error)) (*pb.JoinPresenceResponse, string, error) {
+	joined, byName := join(node)
 	if !isWrongAddress(byName) {
-		return joined, request.Node, byName
+		return joined, node, byName
 	}
-	request.Node = qualifiedAddress(request.Mesh, request.Node)
-	joined, err := presence.Join(ctx, request)
+	qualified := qualifiedAddress(mesh, node)
+	joined, err := join(qualified)
 	switch {
 	case err == nil:
-		return joined, request.Node, nil
+		return joined, qualified, nil
 	case errors.Is(err, ErrInvalidArgument) && asError(err).Field == "node":
 		return nil, "", byName
 	case !isWrongAddress(err):
 		return nil, "", err
 	case errors.Is(byName, ErrPermissionDenied) || errors.Is(err, ErrPermissionDenied):
 		both := *asError(byName)
-		both.Message += "; joining as " + request.Node + " has failed, too: " + err.Error()
+		both.Message += "; joining as " + qualified + " has failed, too: " + err.Error()
 		return nil, "", &both
 	}
 	return nil, "", byName

@@ -10,8 +10,9 @@
 // A [Client] finds the leader, and retries each call until its deadline. It deduplicates writes through a session, so that none is
 // executed twice. A write whose outcome cannot be determined fails with [ErrUnknownOutcome].
 //
-// An [Engine] represents a mesh node: it maintains the node's presence, reports link state, computes paths to the other nodes, and
-// has a [Mailbox].
+// An [EngineRunner] runs a mesh node: it keeps the node present through outages, advertises its services, forwards the mail of other
+// nodes, and hands its own to a [Handler]. A [MailboxRunner] does the last for any [Mailbox]. An [Engine] is a single presence of a
+// node, for programs with their own loop.
 //
 // RPCs without a method here are available in package meshstorev1, whose generated clients accept a Client as their connection.
 package meshstore
@@ -77,6 +78,21 @@ func Connect(ctx context.Context, connectionString string) (*Client, error) {
 // Errors: ErrInvalidArgument if a setting is invalid; ErrUnauthenticated if the nodes do not accept the token or certificate;
 // ErrUnavailable if no node responds within the deadline.
 func ConnectConfig(ctx context.Context, config Config) (*Client, error) {
+	client, err := NewClient(config)
+	if err != nil {
+		return nil, err
+	}
+	if err := client.cluster.connect(ctx); err != nil {
+		client.Close()
+		return nil, err
+	}
+	return client, nil
+}
+
+// NewClient returns a client that connects with its first call, so that a program can start while the cluster is unreachable.
+//
+// Errors: ErrInvalidArgument if a setting is invalid.
+func NewClient(config Config) (*Client, error) {
 	config, err := config.resolved()
 	if err != nil {
 		return nil, err
@@ -89,15 +105,11 @@ func ConnectConfig(ctx context.Context, config Config) (*Client, error) {
 		end()
 		return nil, err
 	}
-	if err := client.cluster.connect(ctx); err != nil {
-		client.Close()
-		return nil, err
-	}
 	return client, nil
 }
 
-// Close ends the session, and closes all connections. Calls, watches, consumers, leases and engines end with ErrClosed; the leases
-// expire in the store automatically. It always returns nil, and is idempotent.
+// Close ends the session, and closes all connections. Calls, watches, consumers, leases, engines and runners end with ErrClosed; the
+// leases expire in the store automatically. It always returns nil, and is idempotent.
 func (c *Client) Close() error {
 	c.cleanups.run()
 	c.session.close(c.plain())
@@ -171,6 +183,12 @@ func (c *Client) plain() *Client {
 func (c *Client) withFallback(hasFallback bool) *Client {
 	changed := *c
 	changed.hasFallback = hasFallback
+	return &changed
+}
+
+func (c *Client) withoutFence() *Client {
+	changed := *c
+	changed.fence = nil
 	return &changed
 }
 

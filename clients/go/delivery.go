@@ -4,6 +4,7 @@ import (
 	"context"
 	"hash/crc32"
 	"regexp"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/metadata"
@@ -29,6 +30,39 @@ type Delivery struct {
 
 	mailbox *Mailbox
 	claimed *pb.Delivery
+	// settled is shared by all copies, so that a runner does not settle what its handler has.
+	settled *atomic.Bool
+}
+
+// fetchContent reads large content. It returns false if that fails, or the message was overwritten or deleted since it was claimed.
+func (d *Delivery) fetchContent(ctx context.Context) (found bool, _ error) {
+	message, found, err := d.mailbox.client.withContent(ctx, storedMessage(d.claimed.Message, d.claimed.Version))
+	d.Content = message.Content
+	return found, err
+}
+
+// Service returns the service to which the message was sent, or "".
+func (d *Delivery) Service() string { return d.Envelope.Headers[serviceHeader] }
+
+// IsRequest reports whether the sender waits for a Reply in Mailbox.Request.
+func (d *Delivery) IsRequest() bool { return replyAddress.MatchString(d.Envelope.ReplyTo) }
+
+// Reply is Ack that also sends up to 1 MiB to the ReplyTo of the envelope, with its CorrelationID.
+//
+// Errors: ErrInvalidArgument if the message has no ReplyTo; ErrClaimLost also if a request has timed out.
+func (d *Delivery) Reply(ctx context.Context, content []byte, ops ...Op) error {
+	if err := d.check(); err != nil {
+		return err
+	}
+	if d.Envelope.ReplyTo == "" {
+		return invalid("ReplyTo", "is not set, so the sender of the message %s expects no reply", d.ID)
+	}
+	return d.Ack(ctx, append([]Op{d.replyOp(content, nil)}, ops...)...)
+}
+
+func (d *Delivery) replyOp(content []byte, headers map[string]string) Op {
+	envelope := Envelope{CorrelationID: d.Envelope.CorrelationID, Headers: headers}
+	return MailOp(Mail{From: d.mailbox.name, To: d.Envelope.ReplyTo, Content: content, Envelope: envelope})
 }
 
 // Ack deletes the message, and applies the ops in the same transaction. So their effect happens exactly once. See Mailbox.Ack.
@@ -119,6 +153,9 @@ func (d *Delivery) nack(ctx context.Context, request *pb.NackRequest) error {
 	}
 	request.Mailbox, request.Claims = d.mailbox.name, []*pb.Claim{d.claim()}
 	_, err := pb.NewMailboxClient(d.mailbox.client).Nack(d.TraceContext(ctx), request)
+	if err == nil {
+		d.settled.Store(true)
+	}
 	return d.mailbox.engine.explain(err)
 }
 

@@ -10,7 +10,7 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// EngineConfig holds the settings of an Engine. Mesh and Node are required.
+// EngineConfig holds the settings of an Engine or an EngineRunner. Mesh and Node are required.
 type EngineConfig struct {
 	// Mesh and Node name a node of the topology.
 	Mesh, Node string
@@ -24,7 +24,7 @@ type EngineConfig struct {
 	Claim time.Duration
 }
 
-// Engine is a node of a mesh that is present. Many goroutines may use it at once.
+// Engine is a node of a mesh that is present. Many goroutines may use it at once. For one that rejoins by itself, see EngineRunner.
 //
 // The presence ends with Close, when another process joins under the same name, when the node is evicted, or when the store has not
 // heard from it for its TTL. Its link reports, state and claims end with it. From then on the store refuses its writes with
@@ -34,6 +34,7 @@ type Engine struct {
 	client   *Client
 	name     string
 	address  string
+	meshID   string
 	nodeID   string
 	lease    uint64
 	token    uint64
@@ -61,6 +62,14 @@ type Link struct {
 	Loss float64
 }
 
+func (l Link) proto() (*pb.LinkReport, error) {
+	if l.Latency < 0 || l.Latency.Microseconds() >= math.MaxUint32 {
+		return nil, invalid("Latency", "must be from 0 to 71m, is %v for %s", l.Latency, l.Peer)
+	}
+	microseconds := uint32((l.Latency + time.Microsecond - 1).Microseconds())
+	return &pb.LinkReport{Peer: l.Peer, Up: l.Up, LatencyUs: optional(microseconds), Loss: l.Loss}, nil
+}
+
 // Join makes a node of a mesh present, with the default settings; see JoinConfig.
 func (c *Client) Join(ctx context.Context, mesh, node string) (*Engine, error) {
 	return c.JoinConfig(ctx, EngineConfig{Mesh: mesh, Node: node})
@@ -73,19 +82,14 @@ func (c *Client) JoinConfig(ctx context.Context, config EngineConfig) (*Engine, 
 	if err != nil {
 		return nil, err
 	}
-	joined, address, err := c.joinByAddress(ctx, request)
+	joined, address, err := joinByAddress(config.Mesh, config.Node, func(address string) (*pb.JoinPresenceResponse, error) {
+		request.Node = address
+		return pb.NewPresenceClient(c).Join(ctx, request)
+	})
 	if err != nil {
 		return nil, err
 	}
-	engine := &Engine{
-		client: c.WithFence(joined.Fence.GetLock(), joined.Fence.GetToken()),
-		name:   config.Node, address: address, nodeID: joined.NodeId, lease: joined.Lease, token: joined.Fence.GetToken(),
-		metric: config.Metric, ending: newEnding(c.life), changed: make(chan struct{}),
-	}
-	engine.client.mesh = config.Mesh
-	engine.mailbox = engine.client.Mailbox(address).WithClaim(config.Claim)
-	engine.mailbox.lease, engine.mailbox.engine = joined.Lease, engine
-
+	engine := c.newEngine(config, address, joined)
 	loaded := engine.changed
 	go engine.followGraph(joined)
 	go func() {
@@ -107,6 +111,20 @@ func (c *Client) JoinConfig(ctx context.Context, config EngineConfig) (*Engine, 
 	// If this fails, the presence expires by itself.
 	_ = engine.Close()
 	return nil, err
+}
+
+// newEngine returns the engine of a presence. The caller renews its lease, and keeps its graph.
+func (c *Client) newEngine(config EngineConfig, address string, joined *pb.JoinPresenceResponse) *Engine {
+	engine := &Engine{
+		client: c.WithFence(joined.Fence.GetLock(), joined.Fence.GetToken()),
+		name:   config.Node, address: address, meshID: joined.MeshId, nodeID: joined.NodeId,
+		lease: joined.Lease, token: joined.Fence.GetToken(),
+		metric: config.Metric, ending: newEnding(c.life), changed: make(chan struct{}),
+	}
+	engine.client.mesh = config.Mesh
+	engine.mailbox = engine.client.Mailbox(address).WithClaim(config.Claim)
+	engine.mailbox.lease, engine.mailbox.engine = joined.Lease, engine
+	return engine
 }
 
 func (c EngineConfig) request() (*pb.JoinPresenceRequest, error) {
@@ -139,9 +157,7 @@ func (e *Engine) takeNameFromGraph() {
 // would be wrong without anybody knowing.
 func (e *Engine) followGraph(joined *pb.JoinPresenceResponse) {
 	// In this mode a node that is cut off goes on serving the watch.
-	client := e.client.WithRead(AtLeast(joined.Revision))
-	request := &pb.WatchRequest{What: &pb.WatchRequest_Graph{Graph: &pb.WatchGraph{MeshId: joined.MeshId}}}
-	watch, err := client.Watch(e.ending.life, request, Current())
+	watch, err := e.client.WithRead(AtLeast(joined.Revision)).watchGraph(e.ending.life, e.meshID)
 	if err != nil {
 		e.ending.end(err)
 		return
@@ -161,6 +177,10 @@ func (e *Engine) followGraph(joined *pb.JoinPresenceResponse) {
 	e.ending.end(watch.Err())
 }
 
+func (c *Client) watchGraph(ctx context.Context, meshID string) (*Watch[*pb.WatchChange], error) {
+	return c.Watch(ctx, &pb.WatchRequest{What: &pb.WatchRequest_Graph{Graph: &pb.WatchGraph{MeshId: meshID}}}, Current())
+}
+
 // lose ends the engine because its presence has ended.
 func (e *Engine) lose() {
 	e.ending.end(errorf(ErrFenced, "the node %s is no longer present in this process: another process has joined under its name, "+
@@ -172,7 +192,7 @@ func (e *Engine) explain(err error) error {
 	if e == nil || err == nil || errors.Is(err, ErrUnknownOutcome) {
 		return err
 	}
-	if details := asError(err); details.Kind == ErrFenced || details.Kind == ErrNotFound && details.Resource == "lease" {
+	if isLoss(err) {
 		e.lose()
 	}
 	if reason := e.Err(); reason != nil {
@@ -276,6 +296,19 @@ func (e *Engine) Subscribe(ctx context.Context, subject string, options Subscrib
 	return e.mailbox.subscribe(ctx, subject, e.lease, options)
 }
 
+// Request sends a request directly to a node of this mesh, and waits for the reply; see Mailbox.Request.
+func (e *Engine) Request(ctx context.Context, to string, content []byte, timeout time.Duration) (Reply, error) {
+	return e.mailbox.Request(ctx, to, content, timeout)
+}
+
+// RequestService is like Request, for the nearest instance of a service. Errors: ErrNotFound if it has none.
+func (e *Engine) RequestService(ctx context.Context, service string, content []byte, timeout time.Duration) (Reply, error) {
+	if err := checkServiceName(service); err != nil {
+		return Reply{}, err
+	}
+	return e.mailbox.request(ctx, &pb.RequestReplyRequest{Service: service, Content: content}, timeout)
+}
+
 // SaveState replaces the node's state with a value in JSON of up to 56 KiB. It is deleted when the presence ends.
 func (e *Engine) SaveState(ctx context.Context, state any) error {
 	_, err := e.client.WithLease(e.lease).NodeStates().PutJSON(ctx, e.address, state)
@@ -290,14 +323,19 @@ func (e *Engine) ReportLinks(ctx context.Context, links ...Link) error {
 	if len(links) == 0 {
 		return nil
 	}
-	request := &pb.ReportLinksRequest{Node: e.address, Token: e.token}
+	var reports []*pb.LinkReport
 	for _, link := range links {
-		if link.Latency < 0 || link.Latency.Microseconds() >= math.MaxUint32 {
-			return invalid("Latency", "must be from 0 to 71m, is %v for %s", link.Latency, link.Peer)
+		report, err := link.proto()
+		if err != nil {
+			return err
 		}
-		microseconds := uint32((link.Latency + time.Microsecond - 1).Microseconds())
-		request.Links = append(request.Links, &pb.LinkReport{Peer: link.Peer, Up: link.Up, LatencyUs: optional(microseconds), Loss: link.Loss})
+		reports = append(reports, report)
 	}
+	return e.reportLinks(ctx, reports)
+}
+
+func (e *Engine) reportLinks(ctx context.Context, reports []*pb.LinkReport) error {
+	request := &pb.ReportLinksRequest{Node: e.address, Token: e.token, Links: reports}
 	response, err := pb.NewPresenceClient(e.client).ReportLinks(ctx, request)
 	if unknown := response.GetUnknownPeers(); len(unknown) > 0 {
 		missing := errorf(ErrNotFound, "the mesh has no nodes %q; the links to other peers were reported", unknown)

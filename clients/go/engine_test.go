@@ -198,8 +198,10 @@ func TestTheExampleCarriesAMessage(t *testing.T) {
 	square(t, client)
 	program := Build(t, "./examples/engine")
 	lines := make(chan string, 1)
-	for _, arguments := range [][]string{{"a", "d", "hello mesh"}, {"c"}, {"d"}} {
-		process := exec.CommandContext(Context(t), program, append([]string{"mesh"}, arguments...)...)
+	mail := meshstore.Mail{From: "me", To: "a", Content: []byte("hello mesh"), Envelope: meshstore.Envelope{Destination: "d"}}
+	Must(client.SendMail(Context(t), mail))(t)
+	for _, node := range []string{"a", "c", "d"} {
+		process := exec.CommandContext(Context(t), program, "mesh", node)
 		process.Env = cluster.Environment()
 		output := bufio.NewScanner(Must(process.StdoutPipe())(t))
 		process.Stderr = process.Stdout

@@ -7,6 +7,15 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
+// The headers that the store and the runners set.
+const (
+	serviceHeader       = "meshstore-service"
+	errorHeader         = "meshstore-error"
+	undeliverableHeader = "meshstore-undeliverable"
+	messageIDHeader     = "meshstore-message-id"
+	destinationHeader   = "meshstore-destination"
+)
+
 // Envelope is what a message carries besides its content. It stays with the message when that is forwarded. All fields are
 // optional, and each text has at most 255 bytes.
 type Envelope struct {
@@ -15,7 +24,7 @@ type Envelope struct {
 	Headers map[string]string
 	// Origin is the first sender. If it is empty, the node sets it when the message has a Destination or is forwarded.
 	Origin string
-	// Destination is the final receiver. The store does not route by it.
+	// Destination is the final receiver. An EngineRunner forwards the message towards it.
 	Destination string
 	// HopLimit is how often the message may be forwarded. After that it arrives as a dead letter. Default: 64 if there is a
 	// Destination, and otherwise no limit.

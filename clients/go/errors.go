@@ -31,7 +31,7 @@ var (
 	ErrConditionFailed = errors.New("condition failed")
 	// ErrFenced: the write carried the fencing token of a lock or a presence that has ended.
 	ErrFenced = errors.New("fenced")
-	// ErrRefused: the stored data does not allow the change.
+	// ErrRefused: the stored data does not allow the change, or the handler of a request has failed.
 	ErrRefused = errors.New("refused")
 	// ErrConflict: data that the call depends on was modified concurrently. Retry the call.
 	ErrConflict = errors.New("conflict")
@@ -62,7 +62,7 @@ var (
 	ErrLeaseLost = errors.New("lease lost")
 	// ErrUnexpected: a response that this client does not understand.
 	ErrUnexpected = errors.New("unexpected answer")
-	// ErrClosed: the client, engine or lease was closed.
+	// ErrClosed: the client, engine or lease was closed, or the runner has ended.
 	ErrClosed = errors.New("closed")
 )
 
@@ -141,6 +141,19 @@ func (e *Error) retryable() bool {
 		return true
 	}
 	return e.Kind == ErrResourceExhausted && !e.Is(ErrFull)
+}
+
+// isTransient reports whether an outage of the store can cause an error.
+func isTransient(err error) bool {
+	details := asError(err)
+	return details.retryable() || details.MayHaveApplied || details.Is(ErrFull) || details.Kind == ErrSessionExpired ||
+		details.Kind == ErrUnexpected
+}
+
+// isLoss reports whether an error says that the caller's presence, lock or lease has ended.
+func isLoss(err error) bool {
+	details := asError(err)
+	return details.Kind == ErrFenced || details.Kind == ErrNotFound && details.Resource == "lease"
 }
 
 // aboutAddress reports whether the error concerns the address that was called, so that only another address can help.

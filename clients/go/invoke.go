@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -49,8 +50,9 @@ func (c *Client) invoke(ctx context.Context, method *method, request, response p
 	call.isLarge = len(body) > largeRequestBytes
 
 	var answer []byte
+	began := time.Now()
 	send := func(ctx context.Context, to *endpoint, attempt *pb.Attempt) (err *Error) {
-		body := body
+		body := withElapsed(request, time.Since(began), body)
 		if attempt != nil {
 			body = withField(method.request.Fields().ByName("attempt"), attempt, body)
 		}
@@ -128,6 +130,25 @@ func withRequestID(request proto.Message) proto.Message {
 		return consume
 	}
 	return request
+}
+
+// withElapsed corrects the times in an encoded request that count from when it is sent, for an attempt that is this late. Decoders
+// take the last value of a field.
+func withElapsed(request proto.Message, elapsed time.Duration, body []byte) []byte {
+	var correction proto.Message
+	switch request := request.(type) {
+	case *pb.StartEngineRequest:
+		correction = &pb.StartEngineRequest{RunningMs: request.GetRunningMs() + uint64(elapsed.Milliseconds())}
+	case *pb.RequestReplyRequest:
+		timeout := fromMillis(request.GetTimeoutMs())
+		if timeout == 0 || elapsed < time.Millisecond {
+			return body
+		}
+		correction = &pb.RequestReplyRequest{TimeoutMs: uint64(clamp(timeout-elapsed, time.Millisecond, timeout).Milliseconds())}
+	default:
+		return body
+	}
+	return append(body[:len(body):len(body)], encodeNumbers(correction)...)
 }
 
 // withField puts a field in front of an encoded message. Decoders merge the two, so the caller's request is never changed, and

@@ -23,6 +23,8 @@ type Mail struct {
 	Delay time.Duration
 	// TTL makes the message expire this long after it is sent, wherever it is by then.
 	TTL time.Duration
+	// Service, instead of To, sends an engine's message to the nearest instance of a service of its mesh. ErrNotFound if it has none.
+	Service string
 }
 
 // Receipt says what became of a Mail.
@@ -81,7 +83,7 @@ func (m Mail) proto() (*pb.Mail, error) {
 		return nil, err
 	}
 	message := Message{ID: m.ID, From: m.From, To: m.To, Content: m.Content, Timestamp: m.Timestamp}
-	return &pb.Mail{Message: message.proto(), DedupKey: m.DedupKey, Envelope: envelope, DelayMs: delay, TtlMs: ttl}, nil
+	return &pb.Mail{Message: message.proto(), DedupKey: m.DedupKey, Envelope: envelope, DelayMs: delay, TtlMs: ttl, Service: m.Service}, nil
 }
 
 // send sends the mail of a transaction that has nothing else.

@@ -2,6 +2,7 @@ package meshstore
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	pb "meshstore/meshstorev1"
@@ -135,29 +136,35 @@ func (m *Mailbox) receive(ctx context.Context, limit int, wait time.Duration) ([
 	if limit < 1 || limit > maxBatch {
 		return nil, invalid("limit", "must be from 1 to %d, is %d", maxBatch, limit)
 	}
-	claim, err := toMillis("claim", m.claim)
-	if err != nil {
-		return nil, err
-	}
 	call := m.abandoned.takeOrNew(limit)
-	request := &pb.ReceiveRequest{
-		Mailbox: m.name, MaxMessages: uint32(limit), WaitMs: uint64(wait.Milliseconds()), ClaimMs: claim, Lease: m.lease, RequestId: call.id,
-	}
 	var deliveries []*Delivery
 	attempt := func() error {
-		response, err := pb.NewMailboxClient(m.client.withTimeToWait(wait)).Receive(ctx, request)
+		claimed, err := m.claimNext(ctx, call, wait)
 		if err == nil {
-			deliveries, err = m.deliveries(ctx, response.Deliveries)
+			deliveries, err = m.deliveries(ctx, claimed)
 		}
 		return err
 	}
-	err = m.releaseOnFailure(ctx, call, func() error {
+	err := m.releaseOnFailure(ctx, call, func() error {
 		if wait == 0 {
 			return attempt()
 		}
 		return retryWhileUnavailable(ctx, attempt)
 	})
 	return deliveries, err
+}
+
+// claimNext claims messages, and leaves large content in the store. The caller wraps it in releaseOnFailure.
+func (m *Mailbox) claimNext(ctx context.Context, call receiveCall, wait time.Duration) ([]*pb.Delivery, error) {
+	claim, err := toMillis("claim", m.claim)
+	if err != nil {
+		return nil, err
+	}
+	response, err := pb.NewMailboxClient(m.client.withTimeToWait(wait)).Receive(ctx, &pb.ReceiveRequest{
+		Mailbox: m.name, MaxMessages: uint32(call.limit), WaitMs: uint64(wait.Milliseconds()), ClaimMs: claim, Lease: m.lease,
+		RequestId: call.id,
+	})
+	return response.GetDeliveries(), err
 }
 
 // retryWhileUnavailable repeats a call beyond the client's deadline, until it succeeds, fails permanently, or the context ends.
@@ -192,14 +199,19 @@ func (m *Mailbox) deliveries(ctx context.Context, claimed []*pb.Delivery) ([]*De
 
 // delivery fetches large content. It returns nil if the message was overwritten or deleted since, which has ended the claim.
 func (m *Mailbox) delivery(ctx context.Context, claimed *pb.Delivery) (*Delivery, error) {
-	message, found, err := m.client.withContent(ctx, storedMessage(claimed.Message, claimed.Version))
-	if !found {
+	delivery := m.newDelivery(claimed)
+	if found, err := delivery.fetchContent(ctx); !found {
 		return nil, err
 	}
+	return delivery, nil
+}
+
+// newDelivery returns a delivery that lacks large content.
+func (m *Mailbox) newDelivery(claimed *pb.Delivery) *Delivery {
 	return &Delivery{
-		Message: message.Message, Envelope: envelopeFrom(claimed.Envelope), Count: int(claimed.DeliveryCount),
-		Arrived: message.Version.Updated, mailbox: m, claimed: claimed,
-	}, nil
+		Message: messageFrom(claimed.Message), Envelope: envelopeFrom(claimed.Envelope), Count: int(claimed.DeliveryCount),
+		Arrived: versionFrom(claimed.Version).Updated, mailbox: m, claimed: claimed, settled: &atomic.Bool{},
+	}
 }
 
 // Ack deletes up to 1,000 delivered messages, and applies the ops in the same transaction.
@@ -217,7 +229,13 @@ func (m *Mailbox) Ack(ctx context.Context, deliveries []*Delivery, ops ...Op) er
 	if err != nil {
 		return err
 	}
-	return m.engine.explain(m.ack(ctx, claims, sorted))
+	if err := m.ack(ctx, claims, sorted); err != nil {
+		return m.engine.explain(err)
+	}
+	for _, delivery := range deliveries {
+		delivery.settled.Store(true)
+	}
+	return nil
 }
 
 func (m *Mailbox) ack(ctx context.Context, claims []*pb.Claim, sorted transaction) error {
@@ -235,4 +253,10 @@ func (m *Mailbox) ack(ctx context.Context, claims []*pb.Claim, sorted transactio
 		return conditionFailed()
 	}
 	return err
+}
+
+// route forwards or parks the messages of an engine that are for other nodes: the claimed ones, and optionally those that are next.
+func (m *Mailbox) route(ctx context.Context, claims []*pb.Claim, includeReady bool) error {
+	_, err := pb.NewMailboxClient(m.client).Route(ctx, &pb.RouteMailRequest{Mailbox: m.name, Claims: claims, IncludeReady: includeReady})
+	return m.engine.explain(err)
 }

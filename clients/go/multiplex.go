@@ -21,7 +21,19 @@ const (
 	maxMultiplexedBytes = 64 << 10
 	// plainPeriod is how long a node that does not support the Calls service gets ordinary calls. It may be upgraded meanwhile.
 	plainPeriod = time.Minute
+	// crowdedStream is half of the calls that a node serves at once in one stream. It reads no further calls from a full one.
+	crowdedStream = 2048
 )
+
+// urgentCalls keep leases, presences and links current, so they do not queue in a crowded stream.
+var urgentCalls = map[string]bool{
+	"/meshstore.v1.Lease/KeepAlive":      true,
+	"/meshstore.v1.Session/OpenSession":  true,
+	"/meshstore.v1.Presence/Join":        true,
+	"/meshstore.v1.Presence/StartEngine": true,
+	"/meshstore.v1.Presence/ReportLinks": true,
+	"/meshstore.v1.Presence/Advertise":   true,
+}
 
 // errNoMultiplexing means that a call was not executed, and must be made as an ordinary call.
 var errNoMultiplexing = errorf(ErrUnavailable, "the node does not know the service Calls")
@@ -101,7 +113,7 @@ func callHeaders(ctx context.Context) []*pb.CallHeader {
 	return headers
 }
 
-// enqueue returns the stream that has taken the call, or nil if the node needs ordinary calls.
+// enqueue returns the stream that has taken the call, or nil if it must be an ordinary call.
 func (c *connection) enqueue(life context.Context, call *pendingCall) *callStream {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,6 +125,9 @@ func (c *connection) enqueue(life context.Context, call *pendingCall) *callStrea
 		go c.run(life, c.current)
 	}
 	stream := c.current
+	if len(stream.waiting) >= crowdedStream && urgentCalls[call.request.Method] {
+		return nil
+	}
 	stream.lastNumber++
 	call.request.Number = stream.lastNumber
 	stream.queue = append(stream.queue, call)

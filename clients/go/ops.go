@@ -146,7 +146,7 @@ func allEqual(names []string) bool {
 // isPlain reports whether Send and Ack, which all nodes know, can express the mail.
 func (t transaction) isPlain() bool {
 	for _, mail := range t.mail {
-		if mail.Envelope != nil || mail.DelayMs != 0 || mail.TtlMs != 0 || mail.Forwards != "" {
+		if mail.Envelope != nil || mail.DelayMs != 0 || mail.TtlMs != 0 || mail.Forwards != "" || mail.Service != "" {
 			return false
 		}
 	}

@@ -11,6 +11,12 @@ import (
 // drained is the status of a node that carries no transit traffic, and of a route that carries nothing.
 const drained = "STATUS_STOPPING"
 
+// The keys of a graph's presences and link reports are these prefixes and the id of the node.
+const (
+	presencePrefix = "presence/"
+	linksPrefix    = "links/"
+)
+
 // Metric selects the weight that shortest paths minimise.
 type Metric int
 
@@ -51,7 +57,7 @@ type reachedNode struct {
 // Revision returns the revision of the store at which the graph last changed, or was loaded.
 func (p *Paths) Revision() uint64 { return p.revision }
 
-// Changed is closed when the graph has changed, so that Engine.Paths may return other paths.
+// Changed is closed when the graph has changed, so that the engine may have other paths.
 func (p *Paths) Changed() <-chan struct{} { return p.changed }
 
 // Neighbours returns the nodes that this node has a configured route to, whether or not it is up, ordered by name.
@@ -113,12 +119,22 @@ func (g *graph) apply(event Event[*pb.WatchChange]) {
 }
 
 func (g *graph) presenceOf(nodeID string) *pb.PresenceInfo {
-	return g.items["presence/"+nodeID].GetPresence()
+	return g.items[presencePrefix+nodeID].GetPresence()
+}
+
+// isPresent reports whether the node with this name is present.
+func (g *graph) isPresent(name string) bool {
+	for id, item := range g.items {
+		if node := item.GetNode(); node != nil && node.NodeName == name {
+			return g.presenceOf(id) != nil
+		}
+	}
+	return false
 }
 
 // report returns what one node reports about its link to another, or nil.
 func (g *graph) report(from, about *pb.NodeInfo) *pb.LinkReport {
-	links := g.items["links/"+from.NodeId].GetLinks().GetLinks()
+	links := g.items[linksPrefix+from.NodeId].GetLinks().GetLinks()
 	at := sort.Search(len(links), func(i int) bool { return links[i].Peer >= about.NodeName })
 	if at < len(links) && links[at].Peer == about.NodeName {
 		return links[at]
@@ -250,13 +266,4 @@ func union(a, b []string) []string {
 		names[name] = true
 	}
 	return sortedKeys(names)
-}
-
-func sortedKeys[V any](items map[string]V) []string {
-	keys := make([]string, 0, len(items))
-	for key := range items {
-		keys = append(keys, key)
-	}
-	sort.Strings(keys)
-	return keys
 }

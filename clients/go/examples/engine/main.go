@@ -1,58 +1,47 @@
-// Engine is a node of a mesh that carries messages hop by hop. Each hop happens exactly once.
+// Engine is a node of a mesh. It offers a service, forwards the mail of other nodes, and outlasts outages of the store.
 //
-// usage: engine MESH NODE [DESTINATION TEXT]
+//	meshstore mesh apply ../../examples/data/geant-mesh.yaml
+//	go run ./examples/engine geant de1.de    # likewise for nl1.nl and be1.be
+//	meshstore mailbox send --from me --to de1.de --destination be1.be hello
 package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"os"
-	"time"
+	"os/signal"
 
 	"meshstore"
 )
 
 func main() {
-	if len(os.Args) != 3 && len(os.Args) != 5 {
-		log.Fatal("usage: engine MESH NODE [DESTINATION TEXT]")
+	if len(os.Args) != 3 {
+		log.Fatal("usage: engine MESH NODE")
 	}
-	ctx := context.Background()
-	client := must(meshstore.ConnectConfig(ctx, must(meshstore.ConfigFromEnv())))
-	engine := must(client.Join(ctx, os.Args[1], os.Args[2]))
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	client := must(meshstore.NewClient(must(meshstore.ConfigFromEnv())))
+	defer client.Close()
 
-	// A real engine measures its links, and reports them again and again.
-	for _, peer := range engine.Paths().Neighbours() {
-		check(engine.ReportLinks(ctx, meshstore.Link{Peer: peer, Up: true, Latency: 7 * time.Millisecond}))
-	}
-	if len(os.Args) == 5 {
-		envelope := meshstore.Envelope{Destination: os.Args[3]}
-		must(engine.SendMail(ctx, meshstore.Mail{To: engine.Name(), Content: []byte(os.Args[4]), Envelope: envelope}))
-	}
-
-	for {
-		delivery := must(engine.Receive(ctx))
-		destination := delivery.Envelope.Destination
-		if destination == "" || destination == engine.Name() {
-			fmt.Printf("%s got %q by way of %s\n", engine.Name(), delivery.Content, delivery.From)
-			check(delivery.Ack(ctx))
-		} else if hop, ok := engine.Paths().NextHop(destination); ok {
-			check(delivery.Relay(ctx, hop))
-		} else {
-			check(delivery.Nack(ctx, time.Second))
-		}
-	}
-}
-
-// check goes on after a lost claim, since the message is then delivered again.
-func check(err error) {
-	if err != nil && !errors.Is(err, meshstore.ErrClaimLost) {
+	engine := must(client.EngineRunner(meshstore.EngineConfig{Mesh: os.Args[1], Node: os.Args[2]}, meshstore.EngineOptions{}))
+	if err := engine.Advertise(meshstore.Service{Name: "greeter"}); err != nil {
 		log.Fatal(err)
 	}
+	fmt.Println(engine.Name(), "was", must(engine.Run(ctx, handle)))
+}
+
+func handle(ctx context.Context, delivery *meshstore.Delivery) error {
+	fmt.Printf("%s got %q by way of %s\n", delivery.To, delivery.Content, delivery.From)
+	if delivery.IsRequest() {
+		return delivery.Reply(ctx, []byte("hello"))
+	}
+	return nil // acknowledges
 }
 
 func must[T any](value T, err error) T {
-	check(err)
+	if err != nil {
+		log.Fatal(err)
+	}
 	return value
 }

@@ -1,0 +1,231 @@
+// What a program has declared about its engine, and the loop that makes the store agree. Declaring is local, so it neither blocks nor
+// fails during an outage. Each presence begins with the latest declarations.
+
+package meshstore
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"unicode/utf8"
+
+	pb "meshstore/meshstorev1"
+)
+
+const (
+	maxLinks      = 1000
+	maxStateBytes = 56 << 10
+)
+
+// declarations are shared between goroutines, so a change replaces a map instead of writing to it.
+type declarations struct {
+	// version begins at 1, and grows with each declaration.
+	version  uint64
+	links    map[string]*pb.LinkReport
+	services map[string]*pb.ServiceInfo
+	// stateJSON is "" if there is no state.
+	stateJSON string
+	subjects  map[string]bool
+}
+
+// Advertise advertises a service, or replaces the one with its name. Errors: ErrInvalidArgument, also for more than 32.
+func (r *EngineRunner) Advertise(service Service) error {
+	info, err := service.proto()
+	if err != nil {
+		return err
+	}
+	return r.tryDeclare(func(declared *declarations) error {
+		declared.services = withEntry(declared.services, service.Name, info)
+		if len(declared.services) > maxServices {
+			return invalid("service", "a node can have at most %d; withdraw one to advertise %s", maxServices, service.Name)
+		}
+		return nil
+	})
+}
+
+// Withdraw stops advertising a service.
+func (r *EngineRunner) Withdraw(service string) {
+	r.declare(func(declared *declarations) { declared.services = withoutEntry(declared.services, service) })
+}
+
+// ReportLinks reports how the links to other nodes work. Reports about other peers stay, and one about a node that is not in the mesh
+// has no effect. Errors, after which nothing is reported: ErrInvalidArgument, also for more than 1,000 peers.
+func (r *EngineRunner) ReportLinks(links ...Link) error {
+	return r.tryDeclare(func(declared *declarations) error {
+		declared.links = cloneMap(declared.links)
+		for _, link := range links {
+			if link.Peer == r.name || link.Peer == "" || len(link.Peer) > maxNameBytes || !utf8.ValidString(link.Peer) {
+				return invalid("Peer", "must be the name of another node, is %q", link.Peer)
+			}
+			if isShare := link.Loss >= 0 && link.Loss <= 1; !isShare {
+				return invalid("Loss", "must be from 0 to 1, is %v for %s", link.Loss, link.Peer)
+			}
+			report, err := link.proto()
+			if err != nil {
+				return err
+			}
+			declared.links[link.Peer] = report
+		}
+		if len(declared.links) > maxLinks {
+			return invalid("links", "an engine can report at most %d peers", maxLinks)
+		}
+		return nil
+	})
+}
+
+// SetState replaces the node's state with a value in JSON of up to 56 KiB. It exists while the engine is present.
+// Errors: ErrInvalidArgument.
+func (r *EngineRunner) SetState(state any) error {
+	encoded, err := encodeJSON("State", state)
+	if err != nil {
+		return err
+	}
+	if len(encoded) > maxStateBytes || !utf8.Valid(encoded) {
+		return invalid("State", "must be at most %d bytes of UTF-8 as JSON, has %d bytes", maxStateBytes, len(encoded))
+	}
+	r.declare(func(declared *declarations) { declared.stateJSON = string(encoded) })
+	return nil
+}
+
+// Subscribe subscribes to a subject whenever the engine is present; see Mailbox.Subscribe. If the store refuses that, Run fails at the
+// start, and a running engine is degraded until you Unsubscribe.
+func (r *EngineRunner) Subscribe(subject string) {
+	r.declare(func(declared *declarations) { declared.subjects = withEntry(declared.subjects, subject, true) })
+}
+
+// Unsubscribe ends a subscription that Subscribe has made.
+func (r *EngineRunner) Unsubscribe(subject string) {
+	r.declare(func(declared *declarations) { declared.subjects = withoutEntry(declared.subjects, subject) })
+}
+
+func (r *EngineRunner) declare(change func(*declarations)) {
+	_ = r.tryDeclare(func(declared *declarations) error {
+		change(declared)
+		return nil
+	})
+}
+
+// tryDeclare discards a change that fails.
+func (r *EngineRunner) tryDeclare(change func(*declarations) error) (err error) {
+	r.declared.update(func(current *declarations) bool {
+		next := *current
+		next.version++
+		if err = change(&next); err == nil {
+			*current = next
+		}
+		return err == nil
+	})
+	return err
+}
+
+// keepDeclared writes each change for one presence until the context ends, and publishes the version that the store has.
+func (r *EngineRunner) keepDeclared(ctx context.Context, writer *declarationWriter) {
+	for ctx.Err() == nil {
+		latest, changed := r.declared.get()
+		if err := writer.write(ctx, latest); err != nil {
+			r.control.fail(ctx, declaring, err)
+			continue
+		}
+		r.written.set(latest.version)
+		r.control.succeed(declaring)
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// declarationWriter knows what the store has of one presence.
+type declarationWriter struct {
+	engine *Engine
+	// linksVersion is the version whose links were reported. Equal reports are repeated, since their peer may have joined the mesh.
+	linksVersion uint64
+	// services is nil, and stateJSON "", after a write that has failed, since its outcome may be unknown.
+	services  map[string]*pb.ServiceInfo
+	stateJSON string
+	// subjects has those that the store may have, with true if it is known to.
+	subjects map[string]bool
+}
+
+// newDeclarationWriter takes the declarations with which the engine has joined.
+func newDeclarationWriter(engine *Engine, joinedWith declarations) *declarationWriter {
+	return &declarationWriter{
+		engine: engine, linksVersion: joinedWith.version, services: cloneMap(joinedWith.services), stateJSON: joinedWith.stateJSON,
+		subjects: map[string]bool{},
+	}
+}
+
+// write returns the first error. What the store refuses does not hold up the rest.
+func (w *declarationWriter) write(ctx context.Context, declared declarations) error {
+	results := []error{w.writeLinks(ctx, declared), w.writeServices(ctx, declared.services), w.writeState(ctx, declared.stateJSON)}
+	for _, subject := range sortedKeys(declared.subjects) {
+		if !w.subjects[subject] {
+			err := w.engine.Subscribe(ctx, subject, SubscribeOptions{})
+			w.subjects[subject] = err == nil
+			results = append(results, err)
+		}
+	}
+	for _, subject := range sortedKeys(w.subjects) {
+		if !declared.subjects[subject] {
+			results = append(results, w.unsubscribe(ctx, subject))
+		}
+	}
+	for _, err := range results {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *declarationWriter) writeLinks(ctx context.Context, declared declarations) error {
+	if w.linksVersion == declared.version || len(declared.links) == 0 {
+		return nil
+	}
+	err := w.engine.reportLinks(ctx, sortedValues(declared.links))
+	if err != nil && !(errors.Is(err, ErrNotFound) && asError(err).Resource == "node") {
+		return err
+	}
+	w.linksVersion = declared.version
+	return nil
+}
+
+func (w *declarationWriter) writeServices(ctx context.Context, services map[string]*pb.ServiceInfo) error {
+	if w.services != nil && equalMaps(w.services, services) {
+		return nil
+	}
+	w.services = nil
+	err := w.engine.advertise(ctx, sortedValues(services))
+	if err == nil {
+		w.services = cloneMap(services)
+	}
+	return err
+}
+
+func (w *declarationWriter) writeState(ctx context.Context, stateJSON string) error {
+	if w.stateJSON == stateJSON {
+		return nil
+	}
+	w.stateJSON = ""
+	err := w.engine.SaveState(ctx, json.RawMessage(stateJSON))
+	if err == nil {
+		w.stateJSON = stateJSON
+	}
+	return err
+}
+
+func (w *declarationWriter) unsubscribe(ctx context.Context, subject string) error {
+	w.subjects[subject] = false
+	err := w.engine.mailbox.Unsubscribe(ctx, subject)
+	if err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrInvalidArgument) {
+		return err
+	}
+	delete(w.subjects, subject)
+	return nil
+}
+
+// advertise replaces the services of an engine that a runner has started.
+func (e *Engine) advertise(ctx context.Context, services []*pb.ServiceInfo) error {
+	_, err := pb.NewPresenceClient(e.client).Advertise(ctx, &pb.AdvertiseRequest{Node: e.address, Token: e.token, Services: services})
+	return e.explain(err)
+}

@@ -1,0 +1,277 @@
+// The runner of an engine: its API, and the run that ties its loops together.
+
+package meshstore
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	minPresenceTTL     = time.Second
+	defaultPresenceTTL = 10 * time.Second
+	maxPresenceTTL     = 30 * 24 * time.Hour
+)
+
+// EngineRunner is a node of a mesh that stays present through outages of the store. It is safe for concurrent use.
+//
+// Services, links, state and subscriptions can be declared at any time. That never waits for the store: the runner writes them in the
+// background, and again whenever it rejoins. Ready waits until they are written.
+//
+// The methods that send wait while the engine joins, for up to the client's deadline. They fail with ErrFenced if its presence ends
+// during the call. Once the run has ended they fail with its error, or else with ErrClosed.
+type EngineRunner struct {
+	control  *control
+	config   EngineConfig
+	options  EngineOptions
+	name     string
+	replica  *replica
+	declared observable[declarations]
+	// present is the current presence, or nil. written is the version of the declarations that it has, or 0.
+	present observable[*Engine]
+	written observable[uint64]
+}
+
+// Presence ties records and writes to the current presence of a running engine.
+type Presence struct {
+	// Address is the name of the engine's mailbox, state and grants; see Engine.Address.
+	Address string
+	// Lease is for Client.WithLease.
+	Lease uint64
+	// Client sends to the nodes of the engine's mesh. Its writes fail with ErrFenced once this presence has ended.
+	Client *Client
+}
+
+// EngineRunner returns a runner for a node of a mesh. It reads the cache file, and does not contact the store until it runs.
+//
+// Errors: ErrInvalidArgument.
+func (c *Client) EngineRunner(config EngineConfig, options EngineOptions) (*EngineRunner, error) {
+	// All is checked now, so that a mistake does not replace a running engine first.
+	if _, err := config.request(); err != nil {
+		return nil, err
+	}
+	config.TTL = orDefault(config.TTL, defaultPresenceTTL)
+	switch {
+	case config.Mesh == "":
+		return nil, invalid("Mesh", "must not be empty")
+	case config.Node == "":
+		return nil, invalid("Node", "must not be empty")
+	case config.TTL < minPresenceTTL || config.TTL > maxPresenceTTL:
+		return nil, invalid("TTL", "must be 0, or from 1s to 30 days, is %v", config.TTL)
+	}
+	r := &EngineRunner{config: config, options: options, name: strings.TrimPrefix(config.Node, qualifiedAddress(config.Mesh, ""))}
+	r.declared.set(declarations{version: 1})
+	var err error
+	if config.State != nil {
+		err = r.SetState(config.State)
+	}
+	if err == nil {
+		r.control, err = newControl(c.withoutFence(), options.RunOptions)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.replica = newReplica(r.control, cacheFile{path: options.Cache, mesh: config.Mesh, node: r.name})
+	return r, nil
+}
+
+// Run keeps the node present, hands its messages to the handler, and forwards those for other nodes. It returns only when the engine
+// is stopped, replaced or evicted, and says which. A runner runs only once.
+//
+// To stop it, cancel the context. It then withdraws its services, takes no more messages, waits for its handlers, and leaves.
+//
+// Errors: ErrClosed if the client is closed. Otherwise only at the start: ErrInvalidArgument; ErrNotFound if the mesh has no such node;
+// ErrUnauthenticated; ErrPermissionDenied; ErrRefused if it has run before, or a member of the cluster is too old.
+func (r *EngineRunner) Run(ctx context.Context, handler Handler) (StopReason, error) {
+	return r.control.run(ctx, handler, []activity{staying, declaring, receiving}, func() {
+		var background group
+		background.start(r.replica.keepCache)
+		background.start(func() {
+			if engine, err := await(r.control.ending.life, r.control, &r.present, "the engine to join", isPresent); err == nil {
+				r.replica.follow(engine.meshID)
+			}
+		})
+		r.stay(newDispatcher(ctx, worker{control: r.control, handler: handler, node: r.name, forwards: !r.options.HandleTransit}))
+		background.Wait()
+		r.replica.save()
+	})
+}
+
+// stay goes from presence to presence, until the run has ended and its handlers have finished.
+func (r *EngineRunner) stay(dispatcher *dispatcher) {
+	membership := &membership{
+		control: r.control, config: r.config, assumeLinks: !r.options.DisableAssumeLinks, instance: randomID(), started: time.Now(),
+	}
+	for !r.control.isEnding() {
+		declared, _ := r.declared.get()
+		isRejoin := membership.previous != nil
+		engine := membership.join(declared)
+		if engine == nil {
+			continue
+		}
+		if isRejoin {
+			r.control.degrade(declaring, "the subscriptions are being restored")
+		}
+		r.present.set(engine)
+		r.control.succeed(staying)
+		var background group
+		background.start(func() { membership.renew(engine) })
+		r.serve(engine, dispatcher, declared)
+
+		isLeaving := r.control.isEnding()
+		if isLeaving {
+			// The engine stays present for its last handlers. If this fails, the services end with the presence.
+			background.start(func() { _ = engine.advertise(engine.ending.life, nil) })
+			dispatcher.finish()
+			membership.leave(engine)
+		}
+		r.present.set(nil)
+		r.written.set(0)
+		background.Wait()
+		if isLeaving {
+			return
+		}
+		membership.awaitTurn()
+	}
+	dispatcher.finish()
+}
+
+// serve writes the declarations and consumes the mailbox, until the presence or the run ends.
+func (r *EngineRunner) serve(engine *Engine, dispatcher *dispatcher, joinedWith declarations) {
+	ctx, cancel := joinContexts(engine.ending.life, r.control.ending.life)
+	var writing group
+	writing.start(func() { r.keepDeclared(ctx, newDeclarationWriter(engine, joinedWith)) })
+	// Any other error has ended the presence.
+	if err := dispatcher.consume(ctx, engine.mailbox); errors.Is(err, ErrClosed) {
+		r.control.abort(err)
+	}
+	cancel()
+	writing.Wait()
+}
+
+// Name returns the name of the engine's node, as paths and links have it.
+func (r *EngineRunner) Name() string { return r.name }
+
+// Status returns the current status.
+func (r *EngineRunner) Status() RunStatus { return r.control.currentStatus() }
+
+// Ready waits until the engine is connected, and the store has all that was declared before this call.
+//
+// Errors: that of Run; ErrClosed if the run has ended without one.
+func (r *EngineRunner) Ready(ctx context.Context) error {
+	declared, _ := r.declared.get()
+	isWritten := func(version uint64) bool { return version >= declared.version }
+	if _, err := await(ctx, r.control, &r.written, "the engine "+r.name+" to be ready", isWritten); err != nil {
+		return err
+	}
+	return r.control.awaitConnected(ctx)
+}
+
+// Presence returns the current presence. The engine gets another when it rejoins, so ask again for each use.
+func (r *EngineRunner) Presence(ctx context.Context) (Presence, error) {
+	return whenPresent(ctx, r, func(engine *Engine) (Presence, error) {
+		return Presence{Address: engine.address, Lease: engine.lease, Client: engine.client}, nil
+	})
+}
+
+// Send puts a message directly into the mailbox of a node; see Engine.Send.
+func (r *EngineRunner) Send(ctx context.Context, to string, content []byte) (Sent, error) {
+	return whenPresent(ctx, r, func(engine *Engine) (Sent, error) { return engine.Send(ctx, to, content) })
+}
+
+// SendToService puts a message of up to 1 MiB directly into the mailbox of the nearest instance of a service.
+//
+// Errors: ErrNotFound if the service has no instance.
+func (r *EngineRunner) SendToService(ctx context.Context, service string, content []byte) (Sent, error) {
+	if err := checkServiceName(service); err != nil {
+		return Sent{}, err
+	}
+	receipt, err := r.SendMail(ctx, Mail{Service: service, Content: content})
+	return Sent{ID: receipt.ID}, err
+}
+
+// Route sends a message of up to 1 MiB hop by hop to a node. The message waits for a path until its TTL is over; with 0, for ever.
+func (r *EngineRunner) Route(ctx context.Context, destination string, content []byte, ttl time.Duration) (Sent, error) {
+	if destination == "" {
+		return Sent{}, invalid("destination", "must be the name of a node")
+	}
+	receipt, err := r.SendMail(ctx, Mail{To: r.name, Content: content, Envelope: Envelope{Destination: destination}, TTL: ttl})
+	return Sent{ID: receipt.ID}, err
+}
+
+// SendMail sends or publishes a message with an envelope and delivery options; see Engine.SendMail.
+func (r *EngineRunner) SendMail(ctx context.Context, mail Mail, ops ...Op) (Receipt, error) {
+	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.SendMail(ctx, mail, ops...) })
+}
+
+// Request sends a request directly to a node, and waits for the reply; see Mailbox.Request.
+func (r *EngineRunner) Request(ctx context.Context, to string, content []byte, timeout time.Duration) (Reply, error) {
+	return whenPresent(ctx, r, func(engine *Engine) (Reply, error) { return engine.Request(ctx, to, content, timeout) })
+}
+
+// RequestService is like Request, for the nearest instance of a service. Errors: ErrNotFound if it has none.
+func (r *EngineRunner) RequestService(ctx context.Context, service string, content []byte, timeout time.Duration) (Reply, error) {
+	return whenPresent(ctx, r, func(engine *Engine) (Reply, error) { return engine.RequestService(ctx, service, content, timeout) })
+}
+
+// Paths returns the shortest paths from this node, without a call. The result does not change: ask again for each decision. While the
+// engine is not present, they are the last that it knew. Without a cache file, the first call waits for the graph.
+//
+// Errors: ErrPermissionDenied; context.DeadlineExceeded.
+func (r *EngineRunner) Paths(ctx context.Context) (*Paths, error) {
+	latest, err := r.replica.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return latest.graph.pathsBy(r.config.Metric), nil
+}
+
+// Resolve returns the ready instances of a service, nearest first by cost, without those on drained or unreachable nodes. They come
+// from the same copy of the graph as the paths.
+//
+// Errors: ErrInvalidArgument; those of Paths.
+func (r *EngineRunner) Resolve(ctx context.Context, service string) (Resolved, error) {
+	if err := checkServiceName(service); err != nil {
+		return Resolved{}, err
+	}
+	latest, err := r.replica.read(ctx)
+	if err != nil {
+		return Resolved{}, err
+	}
+	instances := latest.services.instances(service, &latest.graph.graph, latest.graph.pathsBy(ByCost))
+	return Resolved{Instances: instances, Age: latest.age()}, nil
+}
+
+// GraphAge returns how long ago the store last confirmed the paths and services, and false before there are any.
+func (r *EngineRunner) GraphAge() (time.Duration, bool) {
+	if latest := r.replica.snapshot(); latest != nil {
+		return latest.age(), true
+	}
+	return 0, false
+}
+
+// whenPresent makes a call with the current presence, and waits for one first.
+func whenPresent[T any](ctx context.Context, r *EngineRunner, call func(*Engine) (T, error)) (T, error) {
+	engine, err := awaitWithinDeadline(ctx, r.control, &r.present, "the engine "+r.name+" to run and be present", isPresent)
+	if err != nil {
+		var zero T
+		return zero, err
+	}
+	return call(engine)
+}
+
+func isPresent(engine *Engine) bool { return engine != nil && engine.Err() == nil }
+
+// group is a set of goroutines that can be waited for.
+type group struct{ sync.WaitGroup }
+
+func (g *group) start(work func()) {
+	g.Add(1)
+	go func() {
+		defer g.Done()
+		work()
+	}()
+}

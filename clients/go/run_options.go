@@ -1,0 +1,94 @@
+// The settings of runners.
+
+package meshstore
+
+import (
+	"log"
+	"time"
+)
+
+const (
+	// maxRetryDelay is where the delay of retries stops doubling.
+	maxRetryDelay = time.Minute
+	maxDelay      = 30 * 24 * time.Hour
+)
+
+// RunOptions say how a runner handles messages. A zero field selects its default.
+type RunOptions struct {
+	// Concurrency is how many messages are handled at once, at most 1,000. Default: 1.
+	Concurrency int
+	// MaxAttempts makes a message a dead letter if the handler fails on this delivery or a later one. Default: 5.
+	MaxAttempts int
+	// RetryDelay is the delay before the first retry, at most 30 days. It doubles with each further one, up to a minute. Default: 1 s.
+	RetryDelay time.Duration
+	// HandlerTimeout is the deadline of a handler's context. Until then its claim is extended. Default: 10 minutes.
+	HandlerTimeout time.Duration
+	// ShutdownTimeout is how long a runner that ends waits for its handlers. It then cancels their contexts, and releases their
+	// messages. Default: 10 s.
+	ShutdownTimeout time.Duration
+	// OnUndeliverable is called instead of the handler with each notice about routed mail from this mailbox. Default: log a warning.
+	OnUndeliverable func(Undeliverable)
+	// Logger gets the runner's warnings. Default: the standard logger.
+	Logger *log.Logger
+}
+
+// EngineOptions say how an engine runs.
+type EngineOptions struct {
+	RunOptions
+	// Cache is the path of a file that keeps the graph and the services. At its next start the engine answers from that until the
+	// store responds.
+	Cache string
+	// DisableAssumeLinks is for an engine that measures its links. By default those to all neighbours count as up until it reports
+	// otherwise.
+	DisableAssumeLinks bool
+	// HandleTransit also gives the handler the mail for other nodes. What it does not settle is then forwarded.
+	HandleTransit bool
+}
+
+// resolved checks the options, and returns them with defaults filled in.
+func (o RunOptions) resolved() (RunOptions, error) {
+	switch {
+	case o.Concurrency < 0 || o.Concurrency > maxBatch:
+		return o, invalid("Concurrency", "must be from 1 to %d, or 0 for the default, is %d", maxBatch, o.Concurrency)
+	case o.MaxAttempts < 0:
+		return o, invalid("MaxAttempts", "must not be negative, is %d", o.MaxAttempts)
+	case o.RetryDelay < 0 || o.RetryDelay > maxDelay:
+		return o, invalid("RetryDelay", "must be from 0 to 30 days, is %v", o.RetryDelay)
+	case o.HandlerTimeout < 0:
+		return o, invalid("HandlerTimeout", "must not be negative, is %v", o.HandlerTimeout)
+	case o.ShutdownTimeout < 0:
+		return o, invalid("ShutdownTimeout", "must not be negative, is %v", o.ShutdownTimeout)
+	}
+	o.Concurrency = orDefault(o.Concurrency, 1)
+	o.MaxAttempts = orDefault(o.MaxAttempts, 5)
+	o.RetryDelay = orDefault(o.RetryDelay, time.Second)
+	o.HandlerTimeout = orDefault(o.HandlerTimeout, 10*time.Minute)
+	o.ShutdownTimeout = orDefault(o.ShutdownTimeout, 10*time.Second)
+	o.Logger = orDefault(o.Logger, log.Default())
+	if o.OnUndeliverable == nil {
+		o.OnUndeliverable = func(notice Undeliverable) {
+			o.warnf("the message %q was not delivered to %q: %q", notice.MessageID, notice.Destination, notice.Reason)
+		}
+	}
+	return o, nil
+}
+
+// delayAfter returns the delay of the retry after the handler has failed on this delivery.
+func (o RunOptions) delayAfter(count int) time.Duration {
+	if o.RetryDelay > maxRetryDelay {
+		return o.RetryDelay
+	}
+	return doubled(o.RetryDelay, count-1, maxRetryDelay)
+}
+
+func (o RunOptions) warnf(format string, arguments ...any) {
+	o.Logger.Printf("meshstore: "+format, arguments...)
+}
+
+func orDefault[T comparable](value, fallback T) T {
+	var zero T
+	if value == zero {
+		return fallback
+	}
+	return value
+}

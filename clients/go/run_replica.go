@@ -1,0 +1,252 @@
+// A running engine's copy of the graph and the services of its mesh.
+//
+// It follows the store only once the program has asked for it, or has named a cache file. A graph in which the engine itself is absent
+// has no paths from it, so the copy skips those, and keeps answering from the last one with its age.
+
+package meshstore
+
+import (
+	"context"
+	"math"
+	"sync"
+	"time"
+
+	pb "meshstore/meshstorev1"
+)
+
+const (
+	// updateInterval is the pause after each update, in which a burst of changes becomes one.
+	updateInterval = 20 * time.Millisecond
+	// saveInterval is the least time between two writes of the cache file.
+	saveInterval = time.Second
+	// servicesWait is how long one call waits for a change of the services.
+	servicesWait = 5 * time.Second
+)
+
+// snapshot is the mesh as it was last seen. It never changes.
+type snapshot struct {
+	graph *frozenGraph
+	listing
+}
+
+// listing has the services as the store has last listed them.
+type listing struct {
+	services servicesByNode
+	// confirmed is by the wall clock, which keeps running while the machine is suspended.
+	confirmed time.Time
+}
+
+func (l listing) age() time.Duration { return clamp(time.Since(l.confirmed), 0, math.MaxInt64) }
+
+// frozenGraph is a graph that no longer changes, with the paths from one node.
+type frozenGraph struct {
+	graph
+	meshID, start string
+	// superseded is closed when a later graph is published.
+	superseded chan struct{}
+
+	mu       sync.Mutex
+	computed map[Metric]*Paths
+}
+
+func (g *graph) freeze(meshID, start string) *frozenGraph {
+	return &frozenGraph{
+		graph: graph{revision: g.revision, items: cloneMap(g.items)}, meshID: meshID, start: start,
+		superseded: make(chan struct{}), computed: map[Metric]*Paths{},
+	}
+}
+
+func (g *frozenGraph) pathsBy(metric Metric) *Paths {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.computed[metric] == nil {
+		g.computed[metric] = g.paths(g.start, metric)
+		g.computed[metric].changed = g.superseded
+	}
+	return g.computed[metric]
+}
+
+// replicaState has an error only while there has been no snapshot.
+type replicaState struct {
+	snapshot *snapshot
+	err      error
+}
+
+type replica struct {
+	control *control
+	// cache names the node. Its path is "" if there is no file.
+	cache  cacheFile
+	latest observable[replicaState]
+	// wanted is closed when the replica is to follow the store.
+	wanted   chan struct{}
+	wantOnce sync.Once
+
+	// saved is the snapshot in the cache file, and saveFailed whether the last write has failed. One goroutine saves at a time.
+	saved      *snapshot
+	saveFailed bool
+}
+
+// newReplica begins with the content of the cache file, if there is one.
+func newReplica(control *control, cache cacheFile) *replica {
+	r := &replica{control: control, cache: cache, wanted: make(chan struct{})}
+	if cache.path == "" {
+		return r
+	}
+	r.want()
+	var err error
+	if r.saved, err = cache.read(); err != nil {
+		control.options.warnf("the cache file %s is ignored: %v", cache.path, err)
+	}
+	r.latest.set(replicaState{snapshot: r.saved})
+	return r
+}
+
+func (r *replica) want() { r.wantOnce.Do(func() { close(r.wanted) }) }
+
+// snapshot returns nil before the first.
+func (r *replica) snapshot() *snapshot {
+	latest, _ := r.latest.get()
+	return latest.snapshot
+}
+
+// read returns the latest snapshot, and waits for the first.
+func (r *replica) read(ctx context.Context) (*snapshot, error) {
+	r.want()
+	const waitingFor = "the graph of the mesh, which needs a running engine or a cache file"
+	isKnown := func(state replicaState) bool { return state.snapshot != nil || state.err != nil }
+	latest, err := awaitWithinDeadline(ctx, r.control, &r.latest, waitingFor, isKnown)
+	if err != nil {
+		return nil, err
+	}
+	return latest.snapshot, latest.err
+}
+
+func (r *replica) publish(next *snapshot) {
+	previous := r.snapshot()
+	r.latest.set(replicaState{snapshot: next})
+	if previous != nil && previous.graph != next.graph {
+		close(previous.graph.superseded)
+	}
+}
+
+// follow follows the mesh from when it is wanted until the run ends.
+func (r *replica) follow(meshID string) {
+	life := r.control.ending.life
+	select {
+	case <-r.wanted:
+	case <-life.Done():
+	}
+	for life.Err() == nil {
+		err := r.followUntilError(life, meshID)
+		if life.Err() == nil && !isTransient(err) && r.snapshot() == nil {
+			r.latest.set(replicaState{err: err})
+		}
+		pauseAfterError(life)
+	}
+}
+
+func (r *replica) followUntilError(ctx context.Context, meshID string) error {
+	var background group
+	defer background.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watch, err := r.control.client.WithRead(Linearizable()).watchGraph(ctx, meshID)
+	if err != nil {
+		return err
+	}
+	defer watch.Close()
+	listings, listingFailed := make(chan listing), make(chan error, 1)
+	background.start(func() { listingFailed <- r.followServices(ctx, meshID, listings) })
+
+	var live graph
+	var listed listing
+	// frozen is nil if live has changed since it was published.
+	var frozen *frozenGraph
+	// pause is nil unless the last update was less than updateInterval ago.
+	var pause <-chan time.Time
+	for hasNews := false; ; {
+		select {
+		case event, open := <-watch.Events():
+			if !open {
+				return watch.Err()
+			}
+			live.apply(event)
+			frozen, hasNews = nil, true
+		case listed = <-listings:
+			hasNews = true
+		case err := <-listingFailed:
+			return err
+		case <-pause:
+			pause = nil
+		}
+		if hasNews && pause == nil && listed.services != nil && live.isPresent(r.cache.node) {
+			if frozen == nil {
+				frozen = live.freeze(meshID, r.cache.node)
+			}
+			r.publish(&snapshot{graph: frozen, listing: listed})
+			hasNews, pause = false, time.After(updateInterval)
+		}
+	}
+}
+
+// followServices sends a listing whenever the store has confirmed one, until the context ends or an error lasts.
+func (r *replica) followServices(ctx context.Context, meshID string, listings chan<- listing) error {
+	services, request := servicesByNode{}, &pb.ListServicesRequest{MeshId: meshID}
+	for {
+		response, err := pb.NewPresenceClient(r.control.client.withTimeToWait(fromMillis(request.WaitMs))).ListServices(ctx, request)
+		if err != nil {
+			if !isTransient(err) || !pauseAfterError(ctx) {
+				return err
+			}
+			// After an outage the store may be a restored one, so all services are read again.
+			services, request = servicesByNode{}, &pb.ListServicesRequest{MeshId: meshID}
+			continue
+		}
+		if len(response.Nodes) > 0 {
+			services = cloneMap(services)
+		}
+		for _, node := range response.Nodes {
+			services[node.NodeId] = node
+		}
+		request.AfterRevision, request.WaitMs = response.UntilRevision, 0
+		if response.UntilRevision == response.Header.GetRevision() {
+			select {
+			case listings <- listing{services: services, confirmed: time.Now().Round(0)}:
+			case <-ctx.Done():
+			}
+			request.WaitMs = uint64(servicesWait.Milliseconds())
+			sleep(ctx, updateInterval)
+		}
+	}
+}
+
+// keepCache keeps the cache file current until the run ends.
+func (r *replica) keepCache() {
+	life := r.control.ending.life
+	for r.cache.path != "" && life.Err() == nil {
+		_, changed := r.latest.get()
+		if r.save() {
+			sleep(life, saveInterval)
+		}
+		select {
+		case <-changed:
+		case <-life.Done():
+		}
+	}
+}
+
+// save writes the cache file, if there is one and it is out of date. It reports whether it has tried.
+func (r *replica) save() bool {
+	latest := r.snapshot()
+	if r.cache.path == "" || latest == r.saved {
+		return false
+	}
+	err := r.cache.write(latest)
+	if err == nil {
+		r.saved = latest
+	} else if !r.saveFailed {
+		r.control.options.warnf("the cache file %s cannot be written: %v", r.cache.path, err)
+	}
+	r.saveFailed = err != nil
+	return true
+}

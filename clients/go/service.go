@@ -1,0 +1,99 @@
+// The services that engines advertise, and how a name is resolved to their instances.
+
+package meshstore
+
+import (
+	"regexp"
+	"sort"
+	"time"
+	"unicode/utf8"
+
+	pb "meshstore/meshstorev1"
+)
+
+const (
+	maxServices = 32
+	maxTags     = 16
+	maxTagBytes = 63
+)
+
+var dnsLabel = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+
+// Service is a service that a node offers for as long as it is present.
+type Service struct {
+	// Name is a DNS label: 1 to 63 of a-z, 0-9 and -, without - at either end.
+	Name string
+	// Port is the port at the node's IP address; 0 if the service is only reached by mail.
+	Port uint16
+	// Tags are up to 16, of 1 to 63 bytes each.
+	Tags []string
+	// NotReady takes the service out of use: it is shown to operators, but never resolved.
+	NotReady bool
+}
+
+// Instance is an instance of a service.
+type Instance struct {
+	// Node is the name of its node, and Host the IP address of that.
+	Node, Host string
+	// Port is 0 if it has none.
+	Port uint16
+	Tags []string
+	// Cost is the cost of the path to it; 0 on the engine's own node.
+	Cost uint64
+}
+
+// Resolved holds the instances of a service.
+type Resolved struct {
+	// Instances are ordered by cost, then by the name of the node.
+	Instances []Instance
+	// Age is how long ago the store last confirmed them: up to about 5 s while the engine is connected.
+	Age time.Duration
+}
+
+func checkServiceName(name string) error {
+	if !dnsLabel.MatchString(name) {
+		return invalid("service", "must have 1 to 63 of the characters a-z, 0-9 and -, and no - at either end, is %q", name)
+	}
+	return nil
+}
+
+func (s Service) proto() (*pb.ServiceInfo, error) {
+	if err := checkServiceName(s.Name); err != nil {
+		return nil, err
+	}
+	if len(s.Tags) > maxTags {
+		return nil, invalid("Tags", "a service can have at most %d, %s has %d", maxTags, s.Name, len(s.Tags))
+	}
+	for _, tag := range s.Tags {
+		if tag == "" || len(tag) > maxTagBytes || !utf8.ValidString(tag) {
+			return nil, invalid("Tags", "must be 1 to %d bytes of UTF-8 each, one is %q", maxTagBytes, tag)
+		}
+	}
+	return &pb.ServiceInfo{Name: s.Name, Port: uint32(s.Port), Tags: append([]string(nil), s.Tags...), Ready: !s.NotReady}, nil
+}
+
+// servicesByNode has the services of each node by its id. An item counts only while the node is present with its token.
+type servicesByNode map[string]*pb.NodeServices
+
+// instances resolves a name by the rules of the Presence.ListServices RPC.
+func (s servicesByNode) instances(name string, graph *graph, byCost *Paths) []Instance {
+	var instances []Instance
+	for id, offered := range s {
+		node, presence := graph.items[id].GetNode(), graph.presenceOf(id)
+		if node == nil || node.Status == drained || presence == nil || presence.Token != offered.Token {
+			continue
+		}
+		reached := byCost.reached[node.NodeName]
+		for _, service := range offered.Services {
+			if reached != nil && service.Ready && service.Name == name {
+				tags := append([]string(nil), service.Tags...)
+				instances = append(instances, Instance{Node: node.NodeName, Host: node.IpAddress, Port: uint16(service.Port), Tags: tags, Cost: reached.cost})
+			}
+		}
+	}
+	sort.Slice(instances, func(i, j int) bool {
+		a, b := instances[i], instances[j]
+		return a.Cost < b.Cost || a.Cost == b.Cost && a.Node < b.Node
+	})
+	return instances
+}

@@ -62,7 +62,9 @@ func (c *Client) EngineRunner(config EngineConfig, options EngineOptions) (*Engi
 	case config.TTL < minPresenceTTL || config.TTL > maxPresenceTTL:
 		return nil, invalid("TTL", "must be 0, or from 1s to 30 days, is %v", config.TTL)
 	}
-	r := &EngineRunner{config: config, options: options, name: strings.TrimPrefix(config.Node, qualifiedAddress(config.Mesh, ""))}
+	// As for Join, the node may be given by its address.
+	name := strings.TrimPrefix(config.Node, qualifiedAddress(config.Mesh, ""))
+	r := &EngineRunner{config: config, options: options, name: name}
 	r.declared.set(declarations{version: 1})
 	var err error
 	if config.State != nil {
@@ -198,7 +200,9 @@ func (r *EngineRunner) Route(ctx context.Context, destination string, content []
 	if destination == "" {
 		return Sent{}, invalid("destination", "must be the name of a node")
 	}
-	receipt, err := r.SendMail(ctx, Mail{To: r.name, Content: content, Envelope: Envelope{Destination: destination}, TTL: ttl})
+	receipt, err := whenPresent(ctx, r, func(engine *Engine) (Receipt, error) {
+		return engine.SendMail(ctx, Mail{To: engine.address, Content: content, Envelope: Envelope{Destination: destination}, TTL: ttl})
+	})
 	return Sent{ID: receipt.ID}, err
 }
 

@@ -206,6 +206,20 @@ func TestAnEngineRejoinsWithWhatItHasDeclared(t *testing.T) {
 	Check(t, a.Ready(ctx))
 }
 
+func TestARunnerStaysInItsMeshWhenItsNameIsTaken(t *testing.T) {
+	_, client := single(t)
+	ctx := Context(t)
+	ApplyMesh(t, client, MeshSpec("earlier", []string{"a", "b"}))
+	square(t, client)
+	byName := startEngine(t, client, "a", meshstore.EngineOptions{})
+	byAddress := startEngine(t, client, "mesh/b", meshstore.EngineOptions{})
+	Equal(t, Must(byName.Presence(ctx))(t).Address, "mesh/a")
+	Equal(t, Must(byAddress.Paths(ctx))(t).Neighbours(), []string{"a", "d"})
+	Must(byName.Route(ctx, "b", nil, 0))(t)
+	Equal(t, Next(t, byAddress.received).From, "mesh/a")
+	Equal(t, Must(byAddress.Request(ctx, "a", nil, Patience))(t).From, "mesh/a")
+}
+
 func TestARunSaysWhyItHasEnded(t *testing.T) {
 	cluster, client := single(t)
 	square(t, client)
@@ -290,7 +304,8 @@ func TestAnUnusableCacheFileIsIgnoredWithAWarning(t *testing.T) {
 	Fails(t, ErrorOf(newRunner(t, away, "a", meshstore.EngineOptions{}).Paths(Context(t))), context.DeadlineExceeded, "a cache file")
 
 	logged := new(warnings)
-	options := meshstore.EngineOptions{Cache: filepath.Join(path+".missing", "b.graph"), RunOptions: meshstore.RunOptions{Logger: logged.logger()}}
+	options := meshstore.EngineOptions{Cache: filepath.Join(path+".missing", "b.graph")}
+	options.Logger = logged.logger()
 	unwritable := startEngine(t, client, "b", options)
 	Must(unwritable.Paths(Context(t)))(t)
 	unwritable.stop()

@@ -79,6 +79,33 @@ func TestARequestThatTimesOutLeavesNothingBehind(t *testing.T) {
 	Fails(t, waiting.wait(t), meshstore.ErrUnknownOutcome)
 }
 
+func TestSlowARequestIsSentOnceThroughSeveralCallsAndALostConnection(t *testing.T) {
+	cluster, client := single(t)
+	ctx, prices := Context(t), client.Mailbox("prices")
+	received, finish := make(chan struct{}, 10), make(chan struct{})
+	serve(t, prices, meshstore.RunOptions{Concurrency: 2}, func(ctx context.Context, delivery *meshstore.Delivery) error {
+		received <- struct{}{}
+		<-finish
+		return delivery.Reply(ctx, []byte("3 EUR"))
+	})
+	config, proxies := behindProxies(t, cluster)
+	shop := Connect(t, config).Mailbox("shop")
+	var reply meshstore.Reply
+	waiting := inBackground(t, ctx, func(ctx context.Context) (err error) {
+		reply, err = shop.Request(ctx, "prices", nil, Patience)
+		return err
+	})
+	Next(t, received)
+	Eventually(t, "the first call has ended", func() bool { return Must(prices.Status(ctx))(t).OldestAge > 6*time.Second })
+	proxies[0].Cut()
+	close(finish)
+	waitUntilEmpty(t, prices)
+	proxies[0].Heal()
+	Check(t, waiting.wait(t))
+	Equal(t, string(reply.Content), "3 EUR")
+	Equal(t, len(received), 0)
+}
+
 func TestARequestWithoutAStoreHasAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	_, err := offline(t).Mailbox("shop").Request(Context(t), "prices", nil, time.Millisecond)

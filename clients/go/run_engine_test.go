@@ -240,6 +240,25 @@ func TestARunSaysWhyItHasEnded(t *testing.T) {
 	Fails(t, closed.wait(t), meshstore.ErrClosed)
 }
 
+// The store tells which process is older by the time in its join, so that must be current in each retry.
+func TestSlowAnEngineThatJoinsLateDoesNotReplaceANewerOne(t *testing.T) {
+	cluster, client := single(t)
+	square(t, client)
+	config, proxies := behindProxies(t, cluster)
+	config.Deadline = Patience
+	proxies[0].Cut()
+	older := launch(t, newRunner(t, connectLater(t, config), "a", meshstore.EngineOptions{}))
+	Eventually(t, "the store would tell the two apart", func() bool {
+		status := older.Status()
+		return status.State == meshstore.RunDegraded && time.Since(status.Since) > 8*time.Second
+	})
+	newer := startEngine(t, client, "a", meshstore.EngineOptions{})
+	proxies[0].Heal()
+	Fails(t, older.Ready(Context(t)), meshstore.ErrClosed, "it was replaced")
+	older.endsAs(t, meshstore.Replaced)
+	Must(newer.Send(Context(t), "b", nil))(t)
+}
+
 func TestAnEngineStartsFromItsCacheWhileTheStoreIsAway(t *testing.T) {
 	cluster, client := single(t)
 	ctx := Context(t)
@@ -253,9 +272,7 @@ func TestAnEngineStartsFromItsCacheWhileTheStoreIsAway(t *testing.T) {
 
 	config, proxies := behindProxies(t, cluster)
 	proxies[0].Cut()
-	remote := Must(meshstore.NewClient(config))(t)
-	t.Cleanup(func() { remote.Close() })
-	second := launch(t, newRunner(t, remote, "a", meshstore.EngineOptions{Cache: path}))
+	second := launch(t, newRunner(t, connectLater(t, config), "a", meshstore.EngineOptions{Cache: path}))
 	Equal(t, Must(second.Resolve(ctx, "billing"))(t).Instances[0].Node, "b")
 	Equal(t, Must(second.Paths(ctx))(t).Neighbours(), []string{"b", "c"})
 	age, known := second.GraphAge()

@@ -255,11 +255,16 @@ func TestARunEndsWithItsLeaseOrItsClient(t *testing.T) {
 	Fails(t, nameless.Ready(Context(t)), meshstore.ErrInvalidArgument, "mailbox")
 }
 
-// offline returns a client whose only node does not exist.
-func offline(t *testing.T) *meshstore.Client {
-	client := Must(meshstore.NewClient(meshstore.Config{Endpoints: []string{FreeAddress(t)}, Deadline: 50 * time.Millisecond}))(t)
+// connectLater returns a client that has not contacted a node yet.
+func connectLater(t *testing.T, config meshstore.Config) *meshstore.Client {
+	client := Must(meshstore.NewClient(config))(t)
 	t.Cleanup(func() { client.Close() })
 	return client
+}
+
+// offline returns a client whose only node does not exist.
+func offline(t *testing.T) *meshstore.Client {
+	return connectLater(t, meshstore.Config{Endpoints: []string{FreeAddress(t)}, Deadline: 50 * time.Millisecond})
 }
 
 func TestInvalidRunOptionsAreRefused(t *testing.T) {

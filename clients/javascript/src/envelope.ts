@@ -37,7 +37,7 @@ export interface HopOptions {
 export interface EnvelopeOptions extends HopOptions {
   /** Default: the sender, once the message has a `destination` or is forwarded. */
   origin?: string;
-  /** The final receiver. The store does not route by it. */
+  /** The final receiver. Running engines route by it. */
   destination?: string;
   /** A message that is forwarded more often arrives as a dead letter. Default: 64 with a `destination`, otherwise none. */
   hopLimit?: number;

@@ -221,6 +221,16 @@ export function refused(text: string): Refused {
   return new Refused(`refused: ${text}`, { text });
 }
 
+/** Whether an outage or overload of the store can cause this error, so that the same call may succeed later. */
+export function isRetryable(error: unknown): boolean {
+  return [Unavailable, OutcomeUnknown, DeadlineExceeded, Conflict, QuotaExceeded].some((kind) => error instanceof kind);
+}
+
+/** Whether a resource stays exhausted until an operator frees it, such as a full disk. */
+export function isFull(error: unknown): boolean {
+  return error instanceof QuotaExceeded && error.retryAfterMs === Infinity;
+}
+
 /** Returns an error of the same class with added context. Errors from outside this package are returned unchanged. */
 export function withContext(error: unknown, context: string, details: Details): unknown {
   if (!(error instanceof MeshstoreError)) return error;

@@ -15,6 +15,7 @@ import type { GetMessageResponse } from './generated/meshstore/v1/mesh_pb.js';
 import {
   between,
   bytes,
+  callback,
   flag,
   kindOf,
   listOf,
@@ -51,8 +52,18 @@ import {
   type Sent,
 } from './mail.js';
 import { pages, resultsOf } from './pages.js';
-import { BATCH_LIMIT, closable, longPoll, Receiver, type Claim } from './receiver.js';
+import { BATCH_LIMIT, closable, longPoll, Receiver, type Claim, type Poll } from './receiver.js';
+import {
+  isReplyAddress,
+  REQUEST,
+  sendRequest,
+  type Reply,
+  type ReplyOptions,
+  type RequestOptions,
+} from './request-reply.js';
 import { lease, LINEARIZABLE } from './requests.js';
+import { runSettings, type Handler, type RunOptions } from './run/options.js';
+import { Runner, type Source } from './run/runner.js';
 import { transactionId, type Scope } from './scope.js';
 import { traceOf } from './trace.js';
 import type { Abortable, AbortableOrIndex, Results } from './types.js';
@@ -287,6 +298,19 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return sendMail(mail, this.#scope.until(options));
   }
 
+  /**
+   * Sends a request from this mailbox's owner, and waits for the reply. It is sent once, even if the leader changes. This mailbox
+   * needs no consumer.
+   *
+   * Throws `NotFound` of the kind `consumer` if nobody serves `to`, `Refused` if the handler has failed, and `DeadlineExceeded`.
+   * Unless that has `mayHaveApplied`, the request was withdrawn, and no reply to it has succeeded or will.
+   */
+  async request(to: string, content: Uint8Array | string, options: RequestOptions = {}): Promise<Reply> {
+    const { scope, timeoutMs } = this.#scope.forCall(options, REQUEST);
+    const request = { from: this.name, to: nonEmptyText(to, 'to'), content: bytes(content, 'content') };
+    return sendRequest(request, scope, timeoutMs);
+  }
+
   /** Gives a message to each mailbox that subscribes to the subject. With `transactionId`, that happens at the commit. */
   async publish(
     subject: string,
@@ -320,6 +344,26 @@ export class Mailbox implements AsyncIterable<Delivery> {
   /** The subscriptions of the mailbox, ordered by subject, at one revision. */
   subscriptions(options: Abortable = {}): Results<Subscription> {
     return resultsOf(() => subscriptionPages(this.#scope.until(options), this.name));
+  }
+
+  /**
+   * Hands each message to a handler, through any outage, until the signal is aborted or the store is closed. A handler that returns
+   * has acknowledged its message, unless it has settled it. If it throws, the message is retried, and finally becomes a dead letter.
+   *
+   * Throws `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start, and `LockLost` or `NotFound` if the mailbox has
+   * a lock or a lease, and that has ended.
+   */
+  async run(handler: Handler, options: RunOptions = {}): Promise<void> {
+    callback(handler, 'handler');
+    const settings = runSettings(options, this.name);
+    this.#scope.connection.checkOpen();
+    const source: Source = {
+      name: this.name,
+      connection: this.#scope.connection,
+      receive: (poll) => this.#poll(poll),
+      release: ({ claim }) => this.#receiver.release({ claims: [claim] }),
+    };
+    await new Runner(source, handler, settings).run();
   }
 
   /** Claims the next message; `undefined` if none comes within `waitMs`. */
@@ -362,7 +406,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
       publish: listOf((message, item) => publishedMail(this.name, message, item)),
     });
     const mail = [...send, ...(relay ?? []), ...(publish ?? [])];
-    const { receipts, revision } = await commit({ ...this.#claims(deliveries), mail }, scope);
+    const { receipts, revision } = await settle(deliveries, commit({ ...this.#claims(deliveries), mail }, scope));
     const sent = receipts.splice(0, send.length).map((receipt) => sentOf(receipt, revision, scope));
     const relayed = relay && receipts.splice(0, relay.length).map((receipt) => sentOf(receipt, revision, scope));
     const published = publish && receipts.map((receipt) => publishedOf(receipt, revision, scope));
@@ -377,13 +421,14 @@ export class Mailbox implements AsyncIterable<Delivery> {
       reason,
     } = this.#traced(deliveries).forCall(options, { delayMs: nonNegative, reason: text });
     const request = { ...this.#claims(deliveries), delayMs: BigInt(delayMs), reason };
-    return (await scope.call(method.nack, request)).revision;
+    return (await settle(deliveries, scope.call(method.nack, request))).revision;
   }
 
   /** Makes claimed messages dead letters, and returns the revision. */
   async reject(deliveries: readonly Delivery[], reason: string, options: Abortable = {}): Promise<bigint> {
     const request = { ...this.#claims(deliveries), deadLetter: true, reason: text(reason, 'reason') };
-    return (await this.#traced(deliveries).until(options).call(method.nack, request)).revision;
+    const scope = this.#traced(deliveries).until(options);
+    return (await settle(deliveries, scope.call(method.nack, request))).revision;
   }
 
   /** Lets claims last for `claimMs` from now; without it, as long as a new claim would. Returns the revision. */
@@ -462,9 +507,12 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return statusOf(expected((await this.#scope.until(options).call(method.show, { mailbox: this.name })).status));
   }
 
-  async #receive(maxMessages: number, waitMs: number, signals: Signals): Promise<Delivery[]> {
-    const batch = await longPoll(waitMs, (pollMs) => this.#receiver.receive({ maxMessages, waitMs: pollMs, signals }));
-    return batch.map((fields) => new Delivery(this, fields, this.#scope));
+  #receive(maxMessages: number, waitMs: number, signals: Signals): Promise<Delivery[]> {
+    return longPoll(waitMs, (pollMs) => this.#poll({ maxMessages, waitMs: pollMs, signals }));
+  }
+
+  async #poll(poll: Poll): Promise<Delivery[]> {
+    return (await this.#receiver.receive(poll)).map((fields) => new Delivery(this, fields, this.#scope));
   }
 
   async *#loop(options: unknown, closed: AbortSignal): AsyncGenerator<Delivery, void> {
@@ -505,6 +553,7 @@ export class Delivery {
   readonly #mailbox: Mailbox;
   readonly #scope: Scope;
   readonly #hasEnvelope: boolean;
+  #isSettled = Promise.resolve(false);
 
   /** @internal */
   constructor(mailbox: Mailbox, fields: DeliveryMessage, scope: Scope) {
@@ -518,9 +567,26 @@ export class Delivery {
     this.#hasEnvelope = fields.envelope !== undefined;
   }
 
+  /** Whether the sender waits for a `reply` in `Mailbox.request`. */
+  get isRequest(): boolean {
+    return isReplyAddress(this.envelope.replyTo ?? '');
+  }
+
   /** Deletes the message, and sends, relays and publishes in the same transaction. */
   ack(options: AckOptions = {}): Promise<Acknowledged> {
     return this.#mailbox.ack([this], options);
+  }
+
+  /**
+   * Deletes the message and sends a reply to its `replyTo` in the same transaction. Throws `InvalidArgument` if it has none, and
+   * `NotFound` of the kind `claim` also if a request has timed out.
+   */
+  async reply(content: Uint8Array | string, options: ReplyOptions = {}): Promise<Sent> {
+    const { scope, headers } = this.#scope.forCall(options, { headers: HOP.headers });
+    const { replyTo, correlationId } = this.envelope;
+    if (!replyTo) throw invalid('replyTo', 'is not set, so the sender of this message expects no reply');
+    const envelope = { headers, ...(correlationId && { correlationId }) };
+    return this.#passOn(mailOf(this.#mailbox.name, replyTo, bytes(content, 'content'), envelope), scope);
   }
 
   /** Passes the message on under its id, with its envelope and its content of any size. The hop happens exactly once. */
@@ -562,9 +628,23 @@ export class Delivery {
     return this.#mailbox.extend([this], options);
   }
 
+  /** @internal Waits for the calls that settle the message, which a handler may not have awaited. */
+  isSettled(): Promise<boolean> {
+    return this.#isSettled;
+  }
+
+  /** @internal */
+  noteSettling(call: Promise<unknown>): void {
+    const earlier = this.#isSettled;
+    this.#isSettled = call.then(
+      () => true,
+      () => earlier,
+    );
+  }
+
   async #passOn(mail: Mail, scope: Scope): Promise<Sent> {
     const transaction = { mailbox: this.#mailbox.name, claims: [this.claim], mail: [mail] };
-    const { receipts, revision } = await commit(transaction, withinTrace(scope, this));
+    const { receipts, revision } = await settle([this], commit(transaction, withinTrace(scope, this)));
     return sentOf(expected(receipts[0]), revision, scope);
   }
 }
@@ -572,6 +652,12 @@ export class Delivery {
 function checkDelivery(value: unknown, argument: string): Delivery {
   if (value instanceof Delivery) return value;
   throw invalid(argument, `must be a delivery that a mailbox has returned, not ${kindOf(value)}`);
+}
+
+/** Records the call that settles these deliveries, so that a run does not settle them again. */
+function settle<R>(deliveries: readonly Delivery[], call: Promise<R>): Promise<R> {
+  for (const delivery of deliveries) delivery.noteSettling(call);
+  return call;
 }
 
 function withinTrace(scope: Scope, { envelope }: Delivery): Scope {

@@ -21,7 +21,7 @@ const { method } = Service;
 export const BATCH_LIMIT = 1_000;
 
 /** The longest time that one request waits. It is below the timeout of a first attempt with the default deadline. */
-const POLL_MS = 1_500;
+export const POLL_MS = 1_500;
 
 export interface Claim {
   id: string;

@@ -51,6 +51,18 @@ export function sleep(ms: number, signals: Signals = []): Promise<void> {
   });
 }
 
+/** Waits until `work` is fulfilled or rejected, for at most `ms`. Returns whether it was. */
+export function settlesWithin(work: Promise<unknown>, ms: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, ms, false);
+    const settle = (): void => {
+      clearTimeout(timer);
+      resolve(true);
+    };
+    work.then(settle, settle);
+  });
+}
+
 /**
  * The backoff after this many consecutive failures. It doubles from 20 ms to 1 s, with jitter to spread out competing clients.
  */

@@ -131,6 +131,26 @@ describe.skipIf(!executablePath)('in Chromium', () => {
     expect(await inNewTab(visit, cluster.options)).toEqual(['page', 'hello', 0]);
   });
 
+  test('a page runs a handler, and makes requests', async () => {
+    const visit = async (options) => {
+      const storage = await window.meshstore.open(options);
+      const server = storage.mailbox('echo', { claimMs: 600_000 });
+      // With a claimed message the mailbox counts as served before the run has started.
+      await server.send('echo', 'placeholder');
+      await server.next();
+      const stop = new AbortController();
+      const handler = (delivery) => delivery.reply(delivery.message.content.length > 0 ? 'pong' : undefined);
+      const running = server.run(handler, { signal: stop.signal });
+      const request = (content) => storage.mailbox('page').request('echo', content, { timeoutMs: 60_000 });
+      const { content } = await request('ping');
+      const refusal = await request('').catch(({ name }) => name);
+      stop.abort();
+      await running;
+      return [new TextDecoder().decode(content), refusal];
+    };
+    expect(await inNewTab(visit, cluster.options)).toEqual(['pong', 'Refused']);
+  });
+
   test('IndexedDB keeps its data, and loses no update of two tabs', async () => {
     const increment = async (times) => {
       const counters = (await window.meshstore.open({ backend: 'indexeddb', name: 'tabs' })).namespace();

@@ -23,6 +23,15 @@ async function claim() {
   return storage.mailbox('inbox').receive(1);
 }
 
+/** The name of a mailbox that will reply to one request. Its claimed message makes it count as served. */
+async function replyingOnce() {
+  const server = storage.mailbox('server', { claimMs: 600_000 });
+  await server.send('server', 'placeholder');
+  await server.next();
+  void server.next().then((delivery) => delivery.reply('text'));
+  return server.name;
+}
+
 const VALUES = {
   set: ['k', 1],
   increment: ['k', 1],
@@ -163,12 +172,13 @@ const HANDLES = {
       deadLetters: [],
       redrive: async () => [[(await take(storage.mailbox('inbox').deadLetters()))[0].message.id]],
       redriveAll: [],
+      request: async () => [await replyingOnce(), 'text'],
       purge: [],
       configure: [{}],
       settings: [],
       status: [],
     },
-    others: ['deliveries', 'consumer'],
+    others: ['deliveries', 'consumer', 'run'],
   },
   mailboxes: {
     handle: storage.mailboxes(),

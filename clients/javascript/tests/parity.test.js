@@ -116,7 +116,11 @@ const SUBJECTS = {
   mailboxes: {
     javascript: {
       types: ['Mailbox', 'Mailboxes', 'Delivery'],
-      gaps: { [NO_MESH]: ['commit'], 'it is a field of the message': ['content'] },
+      gaps: {
+        [NO_MESH]: ['commit', 'service'],
+        'it is a field of the message': ['content'],
+        'the options `signal` and `onStatus` of `run` do it': ['runner'],
+      },
     },
     python: {
       types: ['Mailbox', 'Mailboxes', 'Delivery'],
@@ -124,7 +128,7 @@ const SUBJECTS = {
     },
     rust: {
       types: ['Mailbox', 'Mailboxes', 'Delivery'],
-      names: { sendMany: 'send', deliveries: 'next' },
+      names: { sendMany: 'send', deliveries: 'next', run: 'runner' },
       gaps: { '`Client::watch` watches all kinds of data': ['watch'] },
     },
     go: {
@@ -135,6 +139,7 @@ const SUBJECTS = {
         deliveries: 'receive',
         receive: 'receiveBatch',
         commit: 'ack',
+        run: 'runner',
         watch: 'watchMessages',
       },
       gaps: { [GO_STUBS]: ['list', 'settings'], 'it is a field of the message': ['content'] },

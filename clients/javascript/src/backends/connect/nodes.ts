@@ -19,6 +19,7 @@ import {
   fromStatus,
   invalid,
   InvalidArgument,
+  isRetryable,
   MeshstoreError,
   OutcomeUnknown,
   PermissionDenied,
@@ -27,6 +28,7 @@ import {
   Unavailable,
 } from '../../errors.js';
 import { FenceSchema } from '../../generated/meshstore/v1/common_pb.js';
+import { Mailbox } from '../../generated/meshstore/v1/mailbox_pb.js';
 import { call as callOptions, CallOptions_Permission as Permission } from '../../generated/meshstore/v1/options_pb.js';
 import type { ClusterOptions } from '../../options.js';
 import { currentTrace } from '../../trace.js';
@@ -39,6 +41,8 @@ const DEADLINE_MS = 10_000;
 const FIRST_SILENCE_MS = 2_500;
 /** The same for calls that wait for an event, which a node holds back for up to 3 seconds. */
 const FIRST_SILENCE_OF_WAITS_MS = 4_000;
+/** The same for a call that waits for the reply to a request, for up to 5 seconds. */
+const FIRST_SILENCE_OF_REQUESTS_MS = 6_000;
 
 export interface Node {
   url: string;
@@ -110,7 +114,7 @@ export class Nodes {
     call: Call,
   ): Promise<MessageShape<O>> {
     const headers = this.headers(call);
-    const { leader, needs, waits } = getOption(method, callOptions);
+    const { leader, needs } = getOption(method, callOptions);
     // Nodes refuse a fence on all other calls.
     if (call.fence && leader && needs >= Permission.WRITE) {
       headers['meshstore-fence-bin'] = encodeBinaryHeader(call.fence, FenceSchema);
@@ -121,7 +125,7 @@ export class Nodes {
     for (let failures = 0; ; failures += 1) {
       call.signal?.throwIfAborted();
       const node = this.current;
-      const silenceMs = (waits ? FIRST_SILENCE_OF_WAITS_MS : FIRST_SILENCE_MS) * 2 ** silences;
+      const silenceMs = firstSilenceMs(method) * 2 ** silences;
       // After a timeout, an attempt gets all the remaining time if too little would be left for a longer one.
       const isLast = silences > 0 && remainingMs(call) < 2 * silenceMs;
       const attempt = new AbortController();
@@ -182,8 +186,7 @@ export function errorAt({ url }: Node, thrown: unknown): MeshstoreError {
 
 /** Whether the same request may succeed later, or at another node. */
 export function isTransient(error: MeshstoreError): boolean {
-  const kinds = [Unavailable, OutcomeUnknown, DeadlineExceeded, Conflict, QuotaExceeded];
-  return kinds.some((kind) => error instanceof kind) && !isSessionExpired(error);
+  return isRetryable(error) && !isSessionExpired(error);
 }
 
 export function isSessionExpired(error: unknown): boolean {
@@ -194,6 +197,11 @@ export function isSessionExpired(error: unknown): boolean {
 function isUnknownCall(thrown: unknown): boolean {
   const { code, rawMessage } = ConnectError.from(thrown);
   return code === Code.Unimplemented && rawMessage.startsWith('unknown method');
+}
+
+function firstSilenceMs(method: DescMethodUnary): number {
+  if (method === Mailbox.method.request) return FIRST_SILENCE_OF_REQUESTS_MS;
+  return getOption(method, callOptions).waits ? FIRST_SILENCE_OF_WAITS_MS : FIRST_SILENCE_MS;
 }
 
 function remainingMs({ deadlineAt }: Call): number {

@@ -1,0 +1,108 @@
+// Requests: messages whose sender waits for the reply.
+//
+// All calls for a request have its id, so it is sent once. Each tells the node how much time is left, but a backend repeats a call
+// unchanged: after an outage the node may count from too late a start. So when the caller's time is over, a last call with no time
+// left withdraws the request, or finds its reply.
+
+import { DeadlineExceeded, isFull, isRetryable, OutcomeUnknown, refused } from './errors.js';
+import {
+  Mailbox as Service,
+  RequestReplyResponse_State as State,
+  type RequestReplyResponse,
+} from './generated/meshstore/v1/mailbox_pb.js';
+import { between } from './input.js';
+import type { Scope } from './scope.js';
+import type { Abortable } from './types.js';
+import { backoffMs, sleep } from './waiting.js';
+
+const { method } = Service;
+
+/** The header of a reply with the error of the handler. */
+export const ERROR_HEADER = 'meshstore-error';
+
+const REPLY_ADDRESS = /^_reply\/[\da-f]{32}$/;
+const DEFAULT_TIMEOUT_MS = 10_000;
+/** How long after its timeout a request waits for the store to confirm that it was withdrawn. */
+const WITHDRAWAL_MS = 1_000;
+
+export interface RequestOptions extends Abortable {
+  /** How long to wait for the reply, up to 300,000. Default: 10,000. */
+  timeoutMs?: number;
+}
+
+export interface ReplyOptions extends Abortable {
+  /** Up to 64, with 8 KiB in total. */
+  headers?: Readonly<Record<string, string>>;
+}
+
+/** The reply to a request. */
+export interface Reply {
+  from: string;
+  content: Uint8Array;
+  headers: Record<string, string>;
+}
+
+interface Request {
+  from: string;
+  to: string;
+  content: Uint8Array;
+}
+
+export const REQUEST = { timeoutMs: between(1, 300_000) };
+
+/** Whether a sender waits at this address in `sendRequest`. */
+export function isReplyAddress(address: string): boolean {
+  return REPLY_ADDRESS.test(address);
+}
+
+export async function sendRequest(request: Request, scope: Scope, timeoutMs = DEFAULT_TIMEOUT_MS): Promise<Reply> {
+  scope.connection.checkOpen();
+  const identified = { ...request, requestId: crypto.getRandomValues(new Uint8Array(16)) };
+  const expiresAt = performance.now() + timeoutMs;
+  const call = (within: Scope): Promise<RequestReplyResponse> => {
+    const leftMs = Math.max(1, Math.floor(expiresAt - performance.now()));
+    return within.call(method.request, { ...identified, timeoutMs: BigInt(leftMs) });
+  };
+  const response = (await awaitOutcome(call, scope, timeoutMs)) ?? (await awaitOutcome(call, scope, WITHDRAWAL_MS));
+  if (response?.state !== State.REPLIED) {
+    const waitingFor = `the reply of ${request.to}${response ? '' : '; the store did not respond'}`;
+    const details = { deadline_ms: String(timeoutMs), waiting_for: waitingFor, may_have_applied: String(!response) };
+    throw new DeadlineExceeded(`deadline of ${timeoutMs} ms passed, waiting for ${waitingFor}`, details);
+  }
+  const { from, content, headers } = response;
+  if (ERROR_HEADER in headers) throw refused(`the handler of ${from} failed: ${headers[ERROR_HEADER]}`);
+  return { from, content: new Uint8Array(content), headers: { ...headers } };
+}
+
+/** Repeats the call until the request is no longer pending; `undefined` if that takes longer than `limitMs`. */
+async function awaitOutcome(
+  call: (scope: Scope) => Promise<RequestReplyResponse>,
+  scope: Scope,
+  limitMs: number,
+): Promise<RequestReplyResponse | undefined> {
+  const limit = new AbortController();
+  const timer = setTimeout(() => limit.abort(), limitMs);
+  const limited = scope.with({ signals: [...scope.signals, limit.signal, scope.connection.closing] });
+  try {
+    for (let failures = 0; ;) {
+      try {
+        const response = await call(limited);
+        if (response.state !== State.PENDING) return response;
+      } catch (error) {
+        if (!isRetryable(error) || isFull(error)) throw error;
+        await sleep(backoffMs(failures++), limited.signals);
+      }
+    }
+  } catch (error) {
+    if (limit.signal.aborted && error === limit.signal.reason) return undefined;
+    if (scope.connection.isClosed) throw closedWhileWaiting();
+    throw error;
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/** `Unavailable`, the usual error of a closed store, would claim that nothing was sent. */
+function closedWhileWaiting(): OutcomeUnknown {
+  return new OutcomeUnknown('outcome unknown: the store was closed before the reply came; the request may be handled');
+}

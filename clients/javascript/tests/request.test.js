@@ -33,17 +33,17 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
 
   /**
    * Lets a request time out while a consumer holds it. On an overloaded machine the store may not have delivered it, or confirmed
-   * its withdrawal, in time. Then it tries again with a longer timeout.
+   * its withdrawal, in time. Then it tries again. `request` gets the number of the attempt, and sends it as the content.
    */
-  async function timedOutInHand(server, request, firstTimeoutMs) {
-    for (let timeoutMs = firstTimeoutMs; ; timeoutMs *= 2) {
+  async function timedOutInHand(server, request) {
+    for (let attempt = 0; ; attempt += 1) {
       const stop = new AbortController();
       const receiving = server.next({ signal: stop.signal }).catch(() => undefined);
-      const error = await request(String(timeoutMs), { timeoutMs }).catch((thrown) => thrown);
+      const error = await request(attempt).catch((thrown) => thrown);
       expect(error).toMatchObject({ name: 'DeadlineExceeded' });
       stop.abort();
       const delivery = await receiving;
-      const isThisOne = delivery && textOf(delivery.message) === String(timeoutMs);
+      const isThisOne = delivery && textOf(delivery.message) === String(attempt);
       if (isThisOne && !error.mayHaveApplied) return { delivery, error };
     }
   }
@@ -95,8 +95,8 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
 
   test('a request that times out is withdrawn, and its reply fails', async () => {
     const { caller, server } = await pair();
-    const request = (content, limit) => caller.request(server.name, content, limit);
-    const { delivery, error } = await timedOutInHand(server, request, 250);
+    const request = (attempt) => caller.request(server.name, String(attempt), { timeoutMs: 250 * 2 ** attempt });
+    const { delivery, error } = await timedOutInHand(server, request);
     expect(error.message).toMatch(new RegExp(`^deadline of \\d+ ms passed, waiting for the reply of ${server.name}$`));
     await expect(delivery.reply('late')).rejects.toMatchObject(LOST_CLAIM);
   });
@@ -165,12 +165,18 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     const own = await Cluster.start();
     onTestFinished(() => own.stop());
     const { caller, server } = await pair(own.options);
-    const requestDuringOutage = async (content, limit) => {
+    // The node returns about 3 s before the timeout, so it still holds the late call then. An earlier return would prove nothing.
+    let outageMs = 3_500;
+    const requestDuringOutage = async (attempt) => {
       await own.kill(1);
-      const restarting = sleep(3_000).then(() => own.restart(1));
-      return caller.request(server.name, content, limit).finally(() => restarting);
+      const killedAt = performance.now();
+      const restarting = sleep(3_000).then(async () => {
+        await own.restart(1);
+        outageMs = Math.round(performance.now() - killedAt);
+      });
+      return caller.request(server.name, String(attempt), { timeoutMs: outageMs + 3_000 }).finally(() => restarting);
     };
-    const { delivery } = await timedOutInHand(server, requestDuringOutage, 7_000);
+    const { delivery } = await timedOutInHand(server, requestDuringOutage);
     await expect(delivery.reply('too late')).rejects.toMatchObject(LOST_CLAIM);
   });
 

@@ -59,7 +59,7 @@ test('the map and a path follow engines that join, die, lose links and are drain
     );
   };
   await engines.kill('fr1.fr');
-  await station(page, 'fr1.fr').locator('.gone').waitFor();
+  await station(page, 'fr1.fr').locator('.left').waitFor();
   const french = GEANT.edges.filter(({ source, target }) => [names[source], names[target]].includes('fr1.fr'));
   expect(await page.locator('.mesh-line.gone').count()).toBe(french.length);
   await expectPathAvoids('fr1.fr');
@@ -98,7 +98,7 @@ test('the map and a path follow engines that join, die, lose links and are drain
 
   await call(cluster, 'Presence/ReportRevision', { node: 'de1.de', revision: 1, failure: HOSTILE });
   await call(cluster, 'Mailbox/Send', { messages: [{ message: { from: 'nl1.nl', to: 'de1.de' } }] });
-  await station(page, 'de1.de').locator('.failed').click();
+  await station(page, 'de1.de').locator('.apply-failed').click();
   await panel(page).getByText(HOSTILE).waitFor();
   const reports = page.getByRole('list', { name: 'Link reports' }).getByRole('listitem');
   expect(await reports.first().textContent()).toBe('cz1.cz✕ down');
@@ -110,7 +110,7 @@ test('the map and a path follow engines that join, die, lose links and are drain
   // Presence has no history, so the past shows none.
   await page.getByRole('button', { name: 'Earlier' }).click();
   await page.getByText('As it was at revision').waitFor();
-  expect(await page.locator('.gone').count()).toBe(0);
+  expect(await page.locator('.gone, .left').count()).toBe(0);
 });
 
 test('nodes with the same name in two meshes have their own mailbox, state, presence and paths', async () => {
@@ -131,10 +131,10 @@ test('nodes with the same name in two meshes have their own mailbox, state, pres
 
   await page.goto(`${cluster.consoles[0]}/#/mesh/staging?node=gateway`);
   await eventually(() => page.locator('.mesh-mailbox').textContent()).toContain('Depth2');
-  await station(page, 'gateway').locator('.gone').waitFor();
+  await station(page, 'gateway').locator('.never-joined').waitFor();
   expect(await hasLand()).toBe(false);
   await arrive('staging', 'staging/gateway', '{"latitude": 48, "longitude": 2}');
-  await station(page, 'gateway').locator('.gone').waitFor({ state: 'detached' });
+  await station(page, 'gateway').locator('.never-joined').waitFor({ state: 'detached' });
   await page.reload();
   await eventually(hasLand).toBe(true);
   await picture(page, 'qualified-address');
@@ -178,12 +178,15 @@ test('600 nodes are grouped by region, with counts, and open on click and on zoo
   expect([0, 1].map((part) => counts.reduce((sum, each) => sum + each[part], 0))).toEqual([567, 600]);
   expect(await page.locator('.mesh-name.group').allTextContents()).toEqual(expect.arrayContaining(['eu-gr', 'eu-pt']));
   expect(await page.locator('.mesh-node').count()).toBe(0);
+  const messages = ['eu-gr-3', 'eu-gr-4'].map((to) => ({ message: { from: 'shop', to } }));
+  await call(cluster, 'Mailbox/Send', { messages });
+  await eventually(() => page.locator('.mesh-tag').allTextContents()).toEqual(['2']);
   await picture(page, 'groups');
   await expectSound(page);
 
   await bubble(page, 'eu-gr').click();
   await panel(page).getByText('27 of 30').waitFor();
-  await station(page, 'eu-gr-7').locator('.gone').waitFor();
+  await station(page, 'eu-gr-7').locator('.left').waitFor();
   expect(await page.locator('.mesh-node').count()).toBe(30);
   await picture(page, 'groups-open');
   const map = page.getByRole('group', { name: /^Map/ });

@@ -39,6 +39,17 @@ export class Engines {
     while (waiting.length > 0) await Promise.all(waiting.splice(0, 30).map((node) => this.#join(node)));
   }
 
+  /** Makes a node present with services, each `{ name, port, tags, ready }`, and all its links up. */
+  async advertise(node, ...services) {
+    const request = { mesh: this.#mesh, node, ttlMs: HOUR_MS, instance: 1, assumeLinks: true, services };
+    this.#leases.set(node, (await call(this.#cluster, 'Presence/StartEngine', request)).lease);
+  }
+
+  /** Gives a node a presence that expires after a second. */
+  fail(node) {
+    return call(this.#cluster, 'Presence/Join', { mesh: this.#mesh, node, ttlMs: 1_000 });
+  }
+
   kill(node) {
     return call(this.#cluster, 'Lease/Revoke', { id: this.#leases.get(node) });
   }

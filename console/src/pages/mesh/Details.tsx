@@ -6,7 +6,7 @@ import { Loaded } from '../../components/Loaded';
 import { Notice } from '../../components/Notice';
 import { count, pluralize, time } from '../../format';
 import type { RegionInfo } from '../../generated/meshstore/v1/topology_pb';
-import { FailureNotice, LinkReports, NodeMailbox } from './Engine';
+import { FailureNotice, LinkReports, NodeMailbox, NodeServices } from './Engine';
 import {
   decimal,
   nodeFacts,
@@ -33,6 +33,7 @@ import {
   PresenceBadge,
   RouteLink,
   Status,
+  sinceOf,
 } from './widgets';
 
 const LONGEST_JSON = 2_000;
@@ -44,7 +45,7 @@ export function details(scene: Scene): JSX.Element | undefined {
   if (link) return <LinkDetails link={link} scene={scene} />;
   if (region) return <RegionDetails region={region} scene={scene} />;
   if (shortest) return <ShortestPathDetails path={shortest} scene={scene} />;
-  return path && <PathDetails path={path} isPast={scene.step !== undefined} />;
+  return path && <PathDetails path={path} scene={scene} />;
 }
 
 function Heading({ kind, isAbsent, children }: { kind: string; isAbsent?: boolean; children: string }): JSX.Element {
@@ -57,8 +58,16 @@ function Heading({ kind, isAbsent, children }: { kind: string; isAbsent?: boolea
   );
 }
 
-function FactList({ facts, more }: { facts: Facts; more?: Record<string, ComponentChildren> }): JSX.Element {
-  const all = { ...facts, Name: '', Status: <Status status={facts.Status ?? ''} />, ...more };
+interface FactListProps {
+  /** These come first. */
+  observed: Record<string, ComponentChildren>;
+  facts: Facts;
+  more: Record<string, ComponentChildren>;
+}
+
+function FactList({ observed, facts, more }: FactListProps): JSX.Element {
+  const { Status: status = '', ...rest } = facts;
+  const all = { ...observed, Configured: <Status status={status} />, ...rest, Name: '', ...more };
   return (
     <dl class="facts">
       {Object.entries(all)
@@ -84,11 +93,14 @@ export function LinkList({ links, scene }: { links: Link[]; scene: Scene }): JSX
 function NodeDetails({ node, scene }: { node: Node; scene: Scene }): JSX.Element {
   const report = scene.reports.get(node.id);
   const region = node.region?.regionName;
-  const { observed } = scene;
-  const presence = observed?.presences.get(node.id);
-  const more = {
-    Engine: observed && <PresenceBadge node={node} observed={observed} />,
+  const presence = scene.observed?.presences.get(node.id);
+  const mailbox = scene.step ? undefined : scene.addresses.get(node.name);
+  const observed = {
+    Engine: scene.observed && <PresenceBadge node={node} live={scene} />,
     Joined: presence && [time(presence.sinceMs), presence.principal].filter(Boolean).join(', as '),
+    Since: !presence && sinceOf(node, scene),
+  };
+  const more = {
     Region: region && <a href={selectionHref({ region })}>{region}</a>,
     Applied: report && <AppliedBadge report={report} />,
     Reported: report?.reportedAtMs ? time(report.reportedAtMs) : '',
@@ -99,13 +111,10 @@ function NodeDetails({ node, scene }: { node: Node; scene: Scene }): JSX.Element
         {node.name}
       </Heading>
       {report?.failure && <FailureNotice failure={report.failure} />}
-      <FactList facts={nodeFacts(node.info, node.region)} more={more} />
+      <FactList observed={observed} facts={nodeFacts(node.info, node.region)} more={more} />
+      <NodeServices node={node} scene={scene} />
       <LinkReports node={node} scene={scene} />
-      {!scene.step && !node.isAbsent && (
-        <Loaded read={scene.addresses}>
-          {(addressOf) => <NodeMailbox node={node} mailbox={addressOf(node.name)} />}
-        </Loaded>
-      )}
+      {mailbox && !node.isAbsent && <NodeMailbox node={node} mailbox={mailbox} scene={scene} />}
       {!node.isAbsent && <PathForm scene={scene} />}
       <section>
         <h3>
@@ -119,21 +128,21 @@ function NodeDetails({ node, scene }: { node: Node; scene: Scene }): JSX.Element
   );
 }
 
-function LinkDetails({ link, scene: { loads, observed } }: { link: Link; scene: Scene }): JSX.Element {
+function LinkDetails({ link, scene }: { link: Link; scene: Scene }): JSX.Element {
+  const { loads, observed } = scene;
   const state = linkStateOf(link, observed);
   const forth = reportOf(link.source, link.target, observed);
   const back = reportOf(link.target, link.source, observed);
   const more = {
-    Link: state && <LinkStateBadge state={state} />,
     Load: loads.max > 0 && `${count(loads.byLink.get(link.id) ?? 0)} of ${pluralize(loads.paths, 'path')}`,
     From: (
       <>
-        <NodeLink node={link.source} /> {forth && <LinkReportBadge report={forth} />}
+        <NodeLink node={link.source} /> {forth && <LinkReportBadge node={link.source} report={forth} live={scene} />}
       </>
     ),
     To: (
       <>
-        <NodeLink node={link.target} /> {back && <LinkReportBadge report={back} />}
+        <NodeLink node={link.target} /> {back && <LinkReportBadge node={link.target} report={back} live={scene} />}
       </>
     ),
   };
@@ -142,7 +151,14 @@ function LinkDetails({ link, scene: { loads, observed } }: { link: Link; scene: 
       <Heading kind="Route" isAbsent={link.isAbsent}>
         {link.name}
       </Heading>
-      <FactList facts={routeFacts(link.info)} more={more} />
+      <FactList
+        observed={{ Link: state && <LinkStateBadge state={state} /> }}
+        facts={routeFacts(link.info)}
+        more={more}
+      />
+      {state === 'damped' && (
+        <p class="quiet small">It has flapped, so the store holds it down until it has been stable for 15 to 30 s.</p>
+      )}
     </>
   );
 }
@@ -151,15 +167,15 @@ function RegionDetails({ region, scene }: { region: RegionInfo; scene: Scene }):
   const nodes = withoutAbsent(scene.network.nodes).filter(({ info }) => info.regionId === region.regionId);
   const { observed } = scene;
   const missing = nodes.filter(({ id }) => observed?.presences.has(id) === false);
-  const more = {
+  const presence = {
     Present: observed && `${count(countPresent(nodes, observed))} of ${count(nodes.length)}`,
     'Not present': missing.length > 0 && <NodeLinks nodes={missing} limit={MAX_LISTED} />,
-    Nodes: <NodeLinks nodes={nodes} limit={MAX_LISTED} />,
   };
+  const more = { Nodes: <NodeLinks nodes={nodes} limit={MAX_LISTED} /> };
   return (
     <>
       <Heading kind="Region">{region.regionName}</Heading>
-      <FactList facts={regionFacts(region)} more={more} />
+      <FactList observed={presence} facts={regionFacts(region)} more={more} />
     </>
   );
 }
@@ -246,18 +262,24 @@ function ShortestPathDetails({ path, scene }: { path: ShortestPath; scene: Scene
   );
 }
 
-function PathDetails({ path, isPast }: { path: NonNullable<MapSelection['path']>; isPast: boolean }): JSX.Element {
+function PathDetails({ path, scene }: { path: NonNullable<MapSelection['path']>; scene: Scene }): JSX.Element {
   const { links, problem, destination, json } = path;
+  const broken = links.find((link) => ['down', 'damped', 'gone'].includes(linkStateOf(link, scene.observed) ?? ''));
   const sum = (field: 'cost' | 'latency'): string => decimal(links.reduce((all, { info }) => all + info[field], 0));
   return (
     <>
-      <Heading kind={isPast ? 'Path, by today’s routing table' : 'Path'}>{destination}</Heading>
+      <Heading kind={scene.step ? 'Path, by today’s routing table' : 'Path'}>{destination}</Heading>
       {problem ? (
         <Notice tone="warning" title={links.length > 0 ? 'The path breaks off' : 'There is no path to draw'}>
           {problem}
         </Notice>
       ) : (
         <Figures figures={{ Hops: count(links.length), Cost: sum('cost'), 'Latency, ms': sum('latency') }} />
+      )}
+      {broken && (
+        <Notice tone="warning" title="The path uses a link that does not work">
+          <RouteLink link={broken} />
+        </Notice>
       )}
       <Hops path={path} observed={undefined} />
       {json && (

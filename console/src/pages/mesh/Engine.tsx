@@ -1,19 +1,21 @@
-// The parts of a node's details that its engine supplies: a failure to apply a revision, link reports, and its mailbox.
+// The parts of a node's details that its engine supplies: a failure to apply a revision, services, link reports, and its mailbox.
 
 import type { JSX } from 'preact';
 
 import { Loaded } from '../../components/Loaded';
 import { Notice } from '../../components/Notice';
-import { time } from '../../format';
+import { count, time } from '../../format';
 import { Mailbox } from '../../generated/meshstore/v1/mailbox_pb';
 import type { ApplyFailure } from '../../generated/meshstore/v1/topology_pb';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { hrefOf } from '../../shell/route';
 import { EVERY_MS, figuresOf } from '../mailboxes/Counts';
+import { backlogOf } from './health';
 import type { Node } from './network';
+import { instancesOn } from './presence';
 import { selectionHref, type Scene } from './scene';
-import { LinkReportBadge, MAX_LISTED } from './widgets';
+import { LinkReportBadge, MAX_LISTED, ServiceBadge } from './widgets';
 
 export function FailureNotice({ failure }: { failure: ApplyFailure }): JSX.Element {
   return (
@@ -24,7 +26,31 @@ export function FailureNotice({ failure }: { failure: ApplyFailure }): JSX.Eleme
   );
 }
 
-export function LinkReports({ node, scene: { observed } }: { node: Node; scene: Scene }): JSX.Element | null {
+export function NodeServices({ node, scene }: { node: Node; scene: Scene }): JSX.Element | null {
+  const instances = instancesOn([node], scene);
+  if (instances.length === 0) return null;
+  return (
+    <section>
+      <h3>Services</h3>
+      <ul class="mesh-rows" aria-label="Services">
+        {instances.map((instance) => {
+          const { name, port, tags } = instance.service;
+          return (
+            <li key={name}>
+              <span>
+                {port > 0 ? `${name}:${port}` : name} <span class="quiet small">{tags.join(', ')}</span>
+              </span>
+              <ServiceBadge instance={instance} />
+            </li>
+          );
+        })}
+      </ul>
+    </section>
+  );
+}
+
+export function LinkReports({ node, scene }: { node: Node; scene: Scene }): JSX.Element | null {
+  const { observed } = scene;
   if (!observed?.presences.has(node.id)) return null;
   const reports = [...(observed.linkReports.get(node.id)?.values() ?? [])];
   const downFirst = reports.toSorted((one, other) => Number(one.up) - Number(other.up));
@@ -36,7 +62,7 @@ export function LinkReports({ node, scene: { observed } }: { node: Node; scene: 
         {downFirst.slice(0, MAX_LISTED).map((report) => (
           <li key={report.peer}>
             <a href={selectionHref({ node: report.peer })}>{report.peer}</a>
-            <LinkReportBadge report={report} />
+            <LinkReportBadge node={node} report={report} live={scene} />
           </li>
         ))}
       </ul>
@@ -45,7 +71,8 @@ export function LinkReports({ node, scene: { observed } }: { node: Node; scene: 
 }
 
 /** `mailbox` is the address of the node. */
-export function NodeMailbox({ node, mailbox }: { node: Node; mailbox: string }): JSX.Element {
+export function NodeMailbox({ node, mailbox, scene }: { node: Node; mailbox: string; scene: Scene }): JSX.Element {
+  const { parked } = backlogOf([node], scene.health);
   const read = useRead((call) => client(Mailbox).show({ mailbox }, call), [mailbox], { everyMs: EVERY_MS });
   return (
     <section>
@@ -56,12 +83,14 @@ export function NodeMailbox({ node, mailbox }: { node: Node; mailbox: string }):
         {({ status }) =>
           status && status.depth + status.deadLetters > 0n ? (
             <dl class="mesh-mailbox">
-              {Object.entries(figuresOf(status)).map(([title, value]) => (
-                <div key={title}>
-                  <dt>{title}</dt>
-                  <dd>{value}</dd>
-                </div>
-              ))}
+              {Object.entries({ ...figuresOf(status), ...(parked > 0 && { Parked: count(parked) }) }).map(
+                ([title, value]) => (
+                  <div key={title}>
+                    <dt>{title}</dt>
+                    <dd>{value}</dd>
+                  </div>
+                ),
+              )}
             </dl>
           ) : (
             <p class="quiet small">It is empty.</p>

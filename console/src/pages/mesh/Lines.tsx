@@ -123,7 +123,7 @@ function Trunks({ scene, grouping: { hidden, anchors } }: { scene: Scene; groupi
       {trunks.slice(0, MAX_LINES).map(([shape, links]) => {
         const states = links.map((link) => linkStateOf(link, scene.observed));
         const up = states.filter((state) => state === 'up').length;
-        const best = (['up', 'unreported', 'down', 'gone'] as const).find((state) => states.includes(state));
+        const best = (['up', 'unreported', 'down', 'damped', 'gone'] as const).find((state) => states.includes(state));
         return (
           <path
             key={shape}

@@ -10,30 +10,42 @@ import { Tabs } from '../../components/Tabs';
 import { count, time } from '../../format';
 import type { RegionInfo } from '../../generated/meshstore/v1/topology_pb';
 import { hrefWithQuery } from '../../shell/route';
+import { backlogOf, isBacklogHidden, sizeOf, type Backlog, type ServiceInstance } from './health';
 import { causeOf, type Step } from './history';
 import { byRegion } from './Lines';
-import { addressOf, coordinatesOf, decimal, withoutAbsent, type Link, type Node } from './network';
-import { countPresent, linkStateOf } from './presence';
+import { addressOf, byName, coordinatesOf, decimal, withoutAbsent, type Link, type Node } from './network';
+import { countPresent, instancesOn, linkStateOf } from './presence';
 import type { Path } from './routing';
 import { revisionHref, selectionHref, type Scene } from './scene';
 import {
   AppliedBadge,
+  BacklogBadges,
   LinkStateBadge,
   Load,
   NodeLink,
   NodeLinks,
   PresenceBadge,
   RouteLink,
+  ServiceBadge,
   Status,
+  backlogWords,
   presenceWords,
+  sinceOf,
 } from './widgets';
 
 const INITIAL_ROWS = 50;
+
+const STATUS_COLUMN: Column<Node | Link> = {
+  title: 'Configured status',
+  cell: ({ info }) => <Status status={info.status} />,
+  sortBy: ({ info }) => info.status,
+};
 
 const LISTS: [string, string, (props: { scene: Scene }) => JSX.Element][] = [
   ['', 'Nodes', Nodes],
   ['routes', 'Routes', Routes],
   ['regions', 'Regions', Regions],
+  ['services', 'Services', Services],
   ['table', 'Routing table', Routing],
   ['history', 'History', History],
 ];
@@ -103,19 +115,33 @@ function numberColumn<Row>(title: string, value: (row: Row) => number): Column<R
   return { title, cell: (row) => decimal(value(row)), sortBy: value, isNumber: true };
 }
 
-function Nodes({ scene: { network, reports, observed } }: { scene: Scene }): JSX.Element {
+function Nodes({ scene }: { scene: Scene }): JSX.Element {
+  const { network, reports, observed, health } = scene;
   const nodes = withoutAbsent(network.nodes);
   if (nodes.length === 0)
     return <Empty command="meshstore mesh join MESH NODE --address HOST">There are no nodes.</Empty>;
   const region = (node: Node): string => node.region?.regionName ?? '';
+  const since = (node: Node): string => sinceOf(node, scene);
+  const backlog = (node: Node): Backlog => backlogOf([node], health);
   const columns: ListingProps<Node>['columns'] = [
     { title: 'Node', cell: (node) => <NodeLink node={node} />, sortBy: ({ name }) => name },
-    { title: 'Status', cell: ({ info }) => <Status status={info.status} />, sortBy: ({ info }) => info.status },
     observed !== undefined && {
       title: 'Engine',
-      cell: (node) => <PresenceBadge node={node} observed={observed} />,
-      sortBy: (node) => presenceWords(node, observed),
+      cell: (node) => <PresenceBadge node={node} live={scene} />,
+      sortBy: (node) => presenceWords(node, scene),
     },
+    observed !== undefined && { title: 'Since', cell: since, sortBy: since },
+    health !== undefined && {
+      title: 'Backlog',
+      cell: (node) =>
+        isBacklogHidden(node, health) ? (
+          <span class="quiet">not permitted</span>
+        ) : (
+          <BacklogBadges backlog={backlog(node)} />
+        ),
+      sortBy: (node) => sizeOf(backlog(node)),
+    },
+    STATUS_COLUMN,
     reports.size > 0 && {
       title: 'Applied revision',
       cell: ({ id }) => <AppliedBadge report={reports.get(id)} />,
@@ -126,7 +152,14 @@ function Nodes({ scene: { network, reports, observed } }: { scene: Scene }): JSX
     numberColumn('Routes', ({ links }) => links.length),
   ];
   const searchText = (node: Node): string =>
-    `${node.name} ${region(node)} ${addressOf(node.info)} ${node.info.status} ${observed ? presenceWords(node, observed) : ''}`;
+    [
+      node.name,
+      region(node),
+      addressOf(node.info),
+      node.info.status,
+      observed && presenceWords(node, scene),
+      backlogWords(backlog(node)),
+    ].join(' ');
   return <Listing label="Nodes" rows={nodes} columns={columns} rowKey={({ id }) => id} searchText={searchText} />;
 }
 
@@ -135,12 +168,12 @@ function Routes({ scene: { network, loads, observed } }: { scene: Scene }): JSX.
   if (links.length === 0) return <Empty command="meshstore mesh route add FROM TO">There are no routes.</Empty>;
   const columns: ListingProps<Link>['columns'] = [
     { title: 'Route', cell: (link) => <RouteLink link={link} />, sortBy: ({ name }) => name },
-    { title: 'Status', cell: ({ info }) => <Status status={info.status} />, sortBy: ({ info }) => info.status },
     observed !== undefined && {
       title: 'Link',
       cell: (link) => <LinkStateBadge state={linkStateOf(link, observed) ?? 'unreported'} />,
       sortBy: (link) => linkStateOf(link, observed) ?? '',
     },
+    STATUS_COLUMN,
     numberColumn('Cost', ({ info }) => info.cost),
     numberColumn('Latency, ms', ({ info }) => info.latency),
     numberColumn('Bandwidth, Mbit/s', ({ info }) => info.bandwidth),
@@ -163,7 +196,6 @@ function Regions({ scene: { network, observed } }: { scene: Scene }): JSX.Elemen
       cell: ({ regionName }) => <a href={selectionHref({ region: regionName })}>{regionName}</a>,
       sortBy: ({ regionName }) => regionName,
     },
-    { title: 'Status', cell: ({ status }) => <Status status={status} /> },
     observed !== undefined && {
       title: 'Present',
       cell: ({ regionName }) => {
@@ -171,6 +203,7 @@ function Regions({ scene: { network, observed } }: { scene: Scene }): JSX.Elemen
         return `${count(countPresent(nodes, observed))} of ${count(nodes.length)}`;
       },
     },
+    { title: STATUS_COLUMN.title, cell: ({ status }) => <Status status={status} /> },
     { title: 'Type', cell: ({ regionType }) => regionType },
     { title: 'Location', cell: ({ regionLocation }) => regionLocation },
     { title: 'Coordinates', cell: coordinatesOf },
@@ -186,6 +219,35 @@ function Regions({ scene: { network, observed } }: { scene: Scene }): JSX.Elemen
       columns={columns}
       rowKey={({ regionId }) => regionId}
       searchText={searchText}
+    />
+  );
+}
+
+function Services({ scene }: { scene: Scene }): JSX.Element {
+  if (scene.step) return <Empty>Services have no history. Choose “Now” to see them.</Empty>;
+  if (!scene.health) return <Empty>The services are not known.</Empty>;
+  const instances = instancesOn(withoutAbsent(scene.network.nodes), scene);
+  if (instances.length === 0) {
+    return <Empty command="meshstore mesh up MESH NODE --advertise NAME:PORT">No engine advertises a service.</Empty>;
+  }
+  const columns: Column<ServiceInstance>[] = [
+    { title: 'Service', cell: ({ service }) => service.name, sortBy: ({ service }) => service.name },
+    { title: 'Node', cell: ({ node }) => <NodeLink node={node} />, sortBy: ({ node }) => node.name },
+    { title: 'State', cell: (instance) => <ServiceBadge instance={instance} /> },
+    {
+      title: 'Address',
+      cell: ({ node, service: { port } }) =>
+        port > 0 ? <code>{addressOf({ ...node.info, port })}</code> : <span class="quiet">by mail only</span>,
+    },
+    { title: 'Tags', cell: ({ service }) => service.tags.join(', ') },
+  ];
+  return (
+    <Listing
+      label="Services"
+      rows={instances.toSorted((one, other) => byName(one.service, other.service))}
+      columns={columns}
+      rowKey={({ node, service }) => `${node.id}/${service.name}`}
+      searchText={({ node, service }) => [service.name, node.name, ...service.tags].join(' ')}
     />
   );
 }

@@ -3,41 +3,50 @@
 import type { JSX } from 'preact';
 
 import { navigate } from '../../shell/route';
+import { backlogTag } from './BacklogTag';
 import type { Basemap } from './basemap';
 import { BubbleMarker, bubbleLabel, radiusOf } from './Bubbles';
 import type { Camera } from './camera';
 import type { Bubble, Grouping } from './groups';
+import { backlogOf, sizeOf, type AbsenceReason } from './health';
 import { LabelPlacer, truncate, widthOf } from './labels';
 import { LARGE_MESH, type Point } from './layout';
 import { byRegion, curveOf, pointOnCurve, type Curve } from './Lines';
 import { MARK_SIGNS, decimal, statusWord, toneOf, type Link, type Node } from './network';
-import { isDrained, linkStateOf, type LinkState } from './presence';
+import { instancesOn, isDrained, linkStateOf, observedAbsence, type LinkState } from './presence';
 import { selectionHref, type Scene } from './scene';
-import { presenceWords } from './widgets';
+import { LINK_STATE_TONES, backlogWords, presenceWords, sinceOf } from './widgets';
 
 /** With more nodes in view than these, only highlighted ones get a label. */
 export const MAX_LABELS = 200;
 const MAX_POINTERS = 6;
+/** Only the largest backlogs in view get a tag. */
+const MAX_TAGS = 60;
 
-export type NodeStyle = 'silent' | 'present' | 'current' | 'behind' | 'failed' | 'drained' | 'warning' | 'bad' | 'gone';
+export type NodeStyle =
+  'silent' | 'present' | 'current' | 'behind' | 'apply-failed' | 'drained' | 'warning' | 'bad' | AbsenceReason;
 
 const SHAPES: Partial<Record<NodeStyle, string>> = {
   current: 'M-.5 0l.35.4L.5-.35',
   present: 'M-.12 0a.12.12 0 1 0 .24 0a.12.12 0 1 0-.24 0',
-  failed: 'M0-.5V.08M0 .5v.01',
+  'apply-failed': 'M0-.5V.08M0 .5v.01',
   drained: 'M-.25-.4v.8m.5 0v-.8',
   gone: 'M-.45 0h.9',
+  left: 'M-.45 0h.9',
+  failed: 'M-.4-.4l.8.8m0-.8l-.8.8',
   behind: 'M0-.55V0l.42.3',
   warning: 'M0-.5V.08M0 .5v.01',
   bad: 'M-.4-.4l.8.8m0-.8l-.8.8',
 };
 
 /** A missing engine matters most, then trouble with a node, then the revision that it has applied. */
-export function styleOf(node: Node, { reports, observed }: Scene): NodeStyle {
-  if (observed && !observed.presences.has(node.id)) return 'gone';
+export function styleOf(node: Node, scene: Scene): NodeStyle {
+  const { reports, observed } = scene;
+  const absence = observedAbsence(node, scene);
+  if (absence) return absence.reason;
   if (isDrained(node)) return 'drained';
   const report = reports.get(node.id);
-  if (report?.failure) return 'failed';
+  if (report?.failure) return 'apply-failed';
   const tone = toneOf(node.info.status);
   if (tone === 'bad' || tone === 'warning') return tone;
   const syncState = report?.syncState ?? 'silent';
@@ -110,7 +119,7 @@ export function Markers({
   const isLarge = scene.network.nodes.length > LARGE_MESH;
   const hasCost = (link: Link): boolean => {
     const state = linkStateOf(link, scene.observed);
-    if (state === 'down' || (link.mark && highlighted?.has(link.id))) return true;
+    if (state === 'down' || state === 'damped' || (link.mark && highlighted?.has(link.id))) return true;
     if (state === 'gone' || (isLarge && scene.selection.region)) return false;
     return highlighted?.has(link.id) ?? !isLarge;
   };
@@ -130,11 +139,23 @@ export function Markers({
   const offScreen =
     all.length - inView.length <= MAX_POINTERS ? all.filter(({ position }) => !isWithin(position, size)) : [];
   const pointers = offScreen.map(({ node, position }) => pointer(node, position, curves, placer, size));
+  const owners = [
+    ...markers.map(({ node, ...place }) => ({ ...place, key: node.id, backlog: backlogOf([node], scene.health) })),
+    ...bubbles.map(({ bubble, position }) => ({
+      position,
+      radius: radiusOf(bubble),
+      key: bubble.main.name,
+      backlog: backlogOf(bubble.nodes, scene.health),
+    })),
+  ];
+  const tags = owners
+    .filter(({ backlog }) => sizeOf(backlog) > 0)
+    .toSorted((one, other) => sizeOf(other.backlog) - sizeOf(one.backlog))
+    .slice(0, MAX_TAGS)
+    .map((owner) => backlogTag(owner, placer));
   const groupNames = bubbles.map((bubble) => bubbleLabel(bubble, placer));
   const named = markers.filter(({ node }) => !isCrowded || highlighted?.has(node.id)).slice(0, MAX_LABELS);
-  const names = named.map((marker) =>
-    nodeLabel(marker, placer, highlighted?.has(marker.node.id) === false || styleOf(marker.node, scene) === 'gone'),
-  );
+  const names = named.map((marker) => nodeLabel(marker, scene, placer, highlighted?.has(marker.node.id) === false));
   const regions = isCrowded ? [] : regionNames(markers, placer);
   const costs = curves
     .filter(({ link }) => hasCost(link))
@@ -164,6 +185,7 @@ export function Markers({
       </g>
       <g>{groupNames}</g>
       <g>{names}</g>
+      <g>{tags}</g>
       <g>{pointers}</g>
     </>
   );
@@ -191,28 +213,56 @@ function nodeMarker(
       transform={`translate(${position.map((pixels) => pixels.toFixed(1))})`}
       onClick={select}
     >
-      <title>
-        {node.name}: {scene.observed ? presenceWords(node, scene.observed) : statusWord(node.info.status)}
-      </title>
+      <title>{tooltipOf(node, scene)}</title>
       <circle class={isSelected || node.mark ? 'ring lit' : 'ring'} r={radius + 5} />
       <Dot nodeStyle={styleOf(node, scene)} radius={radius} isSquare={basemap.unplaced.has(node.id)} />
     </g>
   );
 }
 
+function tooltipOf(node: Node, scene: Scene): string {
+  const state = scene.observed ? presenceWords(node, scene) : `configured as ${statusWord(node.info.status)}`;
+  const details = {
+    Since: sinceOf(node, scene),
+    Backlog: backlogWords(backlogOf([node], scene.health)),
+    Services: serviceNames(node, scene).join(', '),
+  };
+  const lines = Object.entries(details).flatMap(([title, text]) => (text ? [`${title} ${text}`] : []));
+  return [`${node.name}: ${state}`, ...lines].join('\n');
+}
+
+function serviceNames(node: Node, scene: Scene): string[] {
+  return instancesOn([node], scene).map(({ service }) => service.name);
+}
+
+/** The name, and below it the services if there is room. */
 function nodeLabel(
   { node, position, radius }: Marker,
+  scene: Scene,
   placer: LabelPlacer,
   isDimmed: boolean,
 ): JSX.Element | undefined {
   const text = `${node.mark ? `${MARK_SIGNS[node.mark]} ` : ''}${truncate(node.name)}`;
-  const middle = placer.placeBeside(position, radius + (node.mark ? 8 : 6), [widthOf(text, 12), 13]);
+  const [first, ...others] = serviceNames(node, scene);
+  const services = first && `${truncate(first)}${others.length > 0 ? ` +${others.length}` : ''}`;
+  const gap = radius + (node.mark ? 8 : 6);
+  const width = widthOf(text, 12);
+  const both = services ? placer.placeBeside(position, gap, [Math.max(width, widthOf(services, 10.5)), 25]) : undefined;
+  const middle = both ?? placer.placeBeside(position, gap, [width, 13]);
+  if (!middle) return undefined;
+  const [x, y] = middle;
+  const isFaint = isDimmed || observedAbsence(node, scene) !== undefined;
   return (
-    middle && (
-      <text key={node.id} class={`mesh-name ${node.mark ?? ''} ${isDimmed ? 'faint' : ''}`} x={middle[0]} y={middle[1]}>
+    <g key={node.id}>
+      <text class={`mesh-name ${node.mark ?? ''} ${isFaint ? 'faint' : ''}`} x={x} y={both ? y - 6 : y}>
         {text}
       </text>
-    )
+      {both && (
+        <text class="mesh-name services" x={x} y={y + 6}>
+          {services}
+        </text>
+      )}
+    </g>
   );
 }
 
@@ -249,9 +299,10 @@ function costLabel(
   placer: LabelPlacer,
   isHighlighted: boolean,
 ): JSX.Element | undefined {
-  const tone = state === 'down' ? 'bad' : toneOf(link.info.status);
+  const isDown = state === 'down' || state === 'damped';
+  const tone = isDown ? LINK_STATE_TONES[state] : toneOf(link.info.status);
   const signs = [link.mark && MARK_SIGNS[link.mark], tone === 'bad' && '✕', tone === 'warning' && '▲'].filter(Boolean);
-  const text = [...signs, state === 'down' ? 'down' : decimal(link.info.cost)].join(' ');
+  const text = [...signs, isDown ? state : decimal(link.info.cost)].join(' ');
   const width = widthOf(text, 9.5) + 8;
   // A short line would vanish under its cost.
   const length = Math.hypot(curve[0][0] - curve[2][0], curve[0][1] - curve[2][1]);

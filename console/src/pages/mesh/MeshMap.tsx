@@ -5,28 +5,36 @@ import { useEffect, useMemo, useRef } from 'preact/hooks';
 
 import { count, pluralize } from '../../format';
 import { navigate } from '../../shell/route';
+import { BacklogSegment } from './BacklogTag';
 import { useBasemap, type Basemap } from './basemap';
 import { useCamera } from './camera';
 import { bubblesIn, groupingOf, groupsOf, openScales, type Bubble } from './groups';
+import { backlogOf, kindsIn, type Backlog } from './health';
 import { LARGE_MESH, withoutOutliers, type Point } from './layout';
 import { Lines, MAX_LINES, drawnLinks, highlightedIds } from './Lines';
 import { Dot, Markers, isWithin, styleOf, type NodeStyle } from './Markers';
 import { MARK_SIGNS, withoutAbsent, type Node } from './network';
-import { linkStateOf } from './presence';
+import { instancesOn, linkStateOf } from './presence';
 import { selectionHref, type Scene } from './scene';
-import { LINK_STATE_LABELS } from './widgets';
+import { ABSENCE_LABELS, LINK_STATE_LABELS } from './widgets';
 
 const STYLE_LABELS: [NodeStyle, string][] = [
   ['present', 'present'],
   ['current', 'up to date'],
   ['behind', 'behind'],
   ['silent', 'no report'],
-  ['failed', 'could not apply'],
+  ['apply-failed', 'could not apply'],
   ['drained', 'drained'],
-  ['warning', 'in trouble'],
-  ['bad', 'down'],
-  ['gone', 'not present'],
+  ['warning', 'configured as in trouble'],
+  ['bad', 'configured as down'],
+  ...(Object.entries(ABSENCE_LABELS) as [NodeStyle, string][]),
 ];
+
+const BACKLOG_LABELS: Record<keyof Backlog, string> = {
+  waiting: 'waiting mail',
+  parked: 'parked mail',
+  dead: 'dead letters',
+};
 
 export function MeshMap({ scene }: { scene: Scene }): JSX.Element {
   const basemap = useBasemap(scene);
@@ -127,6 +135,7 @@ function Viewport({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.E
       {allPoints.length > 0 && scene.step && (
         <p class="mesh-stamp">As it was at revision {String(scene.step.revision)}</p>
       )}
+      {allPoints.length > 0 && !scene.step && !observed && <p class="mesh-stamp">As configured</p>}
       <div class="mesh-zoom">
         <button aria-label="Zoom in" title="Zoom in (+)" onClick={() => camera.zoomBy(1.5)}>
           <Icon shape="M3 8h10M8 3v10" />
@@ -177,14 +186,27 @@ function Legend({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.Ele
           {observed ? 'group: present/all' : 'group of nodes'}; click to open
         </li>
       )}
-      {(['down', 'unreported'] as const)
+      {(['down', 'damped', 'unreported', 'gone'] as const)
         .filter((state) => linkStates.has(state))
         .map((state) => (
           <li key={state}>
             <span class={`stroke ${state}`} />
-            link {LINK_STATE_LABELS[state]}
+            {state === 'gone' ? 'route of an absent node' : `link ${LINK_STATE_LABELS[state]}`}
           </li>
         ))}
+      {kindsIn(backlogOf(network.nodes, scene.health)).map((kind) => (
+        <li key={kind}>
+          <svg viewBox="-0.5 -8 16 16" aria-hidden="true">
+            <BacklogSegment kind={kind} />
+          </svg>
+          {BACKLOG_LABELS[kind]}
+        </li>
+      ))}
+      {instancesOn(network.nodes, scene).length > 0 && (
+        <li>
+          <span class="services">name</span>service
+        </li>
+      )}
       {network.regions.length > 0 && (
         <li>
           <span class="area" />

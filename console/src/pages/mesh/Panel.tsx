@@ -11,10 +11,10 @@ import { Figures, LinkList, details } from './Details';
 import { Differences } from './Differences';
 import { causeOf, type Step } from './history';
 import { withoutAbsent, type Link } from './network';
+import { Backlogs, Engines, Services } from './Observations';
 import { PathForm } from './PathForm';
-import { countPresent, isDrained, linkStateOf, type Observed } from './presence';
 import { SELECTION_PARAMETERS, type Scene } from './scene';
-import { NodeLinks, RouteLink } from './widgets';
+import { NodeLinks } from './widgets';
 
 export function Panel({ scene, query }: { scene: Scene; query: URLSearchParams }): JSX.Element {
   const selectionKey = SELECTION_PARAMETERS.map((kind) => query.get(kind)).join();
@@ -78,7 +78,9 @@ function Overview({ scene }: { scene: Scene }): JSX.Element {
           <Differences differences={network.differences} />
         </section>
       )}
-      {scene.observed && <Engines scene={scene} observed={scene.observed} />}
+      <Engines scene={scene} />
+      <Backlogs scene={scene} />
+      <Services scene={scene} />
       <PathForm scene={scene} />
       {nodes.length > 0 && (
         <section>
@@ -108,40 +110,6 @@ function Overview({ scene }: { scene: Scene }): JSX.Element {
         </Loaded>
       </section>
     </>
-  );
-}
-
-/** How many engines are present, and what does not work. */
-function Engines({ scene: { network }, observed }: { scene: Scene; observed: Observed }): JSX.Element {
-  const nodes = withoutAbsent(network.nodes);
-  const missing = nodes.filter(({ id }) => !observed.presences.has(id));
-  const drained = nodes.filter(isDrained);
-  const down = withoutAbsent(network.links).filter((link) => linkStateOf(link, observed) === 'down');
-  const troubles = {
-    'Not present': missing.length > 0 && <NodeLinks nodes={missing} limit={4} />,
-    Drained: drained.length > 0 && <NodeLinks nodes={drained} limit={4} />,
-    'Links down': down.length > 0 && (
-      <span class="mesh-names">
-        {down.slice(0, 3).map((link) => (
-          <RouteLink key={link.id} link={link} />
-        ))}
-        {down.length > 3 && <span class="quiet">and {count(down.length - 3)} more</span>}
-      </span>
-    ),
-  };
-  const rows = Object.entries(troubles).filter(([, value]) => value);
-  return (
-    <section>
-      <h2>Engines</h2>
-      <p role="status">
-        {count(countPresent(nodes, observed))} of {count(nodes.length)} present
-      </p>
-      {rows.length > 0 && (
-        <dl class="facts small">
-          {rows.flatMap(([name, value]) => [<dt key={name}>{name}</dt>, <dd key={`${name}.`}>{value}</dd>])}
-        </dl>
-      )}
-    </section>
   );
 }
 

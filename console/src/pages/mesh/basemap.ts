@@ -5,7 +5,6 @@ import { useMemo } from 'preact/hooks';
 import { Mesh } from '../../generated/meshstore/v1/mesh_pb';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
-import type { AddressOf } from './addresses';
 import { layOut, projectNodes, projectionFor, type Point, type Positions } from './layout';
 import { networkOf, type Node } from './network';
 import { outlineIn, type Outline } from './outline';
@@ -46,11 +45,11 @@ async function fetchStateCoordinates(call: { signal: AbortSignal }): Promise<Pos
 function coordinatesOf(
   nodes: Node[],
   stateCoordinates: Positions | undefined,
-  addressOf: AddressOf | undefined,
+  addresses: Map<string, string>,
 ): Positions {
   const positions: Positions = new Map();
   for (const { id, name, region } of nodes) {
-    const atAddress = addressOf && stateCoordinates?.get(addressOf(name));
+    const atAddress = stateCoordinates?.get(addresses.get(name) ?? name);
     const point = pointOf(region ?? {}) ?? stateCoordinates?.get(id) ?? atAddress;
     if (point) positions.set(id, point);
   }
@@ -64,9 +63,8 @@ export function useBasemap({ network, now, steps, meshId, addresses }: Scene): B
   const stateCoordinates = useRead(async (call) => (needsStates ? fetchStateCoordinates(call) : new Map()), [], {
     everyMs: needsStates ? 10_000 : undefined,
   });
-  const hasStates = stateCoordinates.value !== undefined || stateCoordinates.error !== undefined;
-  const isKnown = hasStates && (!needsStates || addresses.value !== undefined || addresses.error !== undefined);
-  const coordinates = coordinatesOf(isKnown ? nodes : [], stateCoordinates.value, addresses.value);
+  const isKnown = stateCoordinates.value !== undefined || stateCoordinates.error !== undefined;
+  const coordinates = coordinatesOf(isKnown ? nodes : [], stateCoordinates.value, addresses);
   // The projection is chosen once, so that the land does not turn when a node joins.
   const hasCoordinates = coordinates.size > 0;
   const projection = useMemo(

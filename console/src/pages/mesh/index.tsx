@@ -5,30 +5,45 @@
 import './map.css';
 import './mesh.css';
 
-import type { JSX } from 'preact';
+import type { ComponentChildren, JSX } from 'preact';
 import { useMemo } from 'preact/hooks';
 
 import { Loaded } from '../../components/Loaded';
 import { Empty, Notice } from '../../components/Notice';
 import type { MeshInfo } from '../../generated/meshstore/v1/topology_pb';
+import { isTransient } from '../../shell/api';
+import type { Read } from '../../shell/read';
 import { hrefOf, navigate, type Route } from '../../shell/route';
+import { isUnsupported, useHealth, type MeshHealth } from './health';
 import { pendingStepsOf, stateAt, useHistory, type Step } from './history';
 import { Lists } from './Lists';
 import { MeshMap } from './MeshMap';
+import { statusWord } from './network';
 import { Panel } from './Panel';
 import { PendingChange } from './PendingChange';
-import { useScene } from './scene';
+import { revisionIn, useScene } from './scene';
 import { Timeline } from './Timeline';
-import { Status } from './widgets';
+import { HealthBadge } from './widgets';
 
 export function MeshPage({ path: [name], query }: Route): JSX.Element {
   const read = useHistory();
-  const meshes = useMemo(() => [...stateAt(read.value ?? []).meshes.values()], [read.value]);
+  const now = useMemo(() => stateAt(read.value ?? []), [read.value]);
+  const meshes = [...now.meshes.values()];
   const mesh = meshes.find(({ meshName, meshId }) => !name || name === meshName || name === meshId);
   const pendingSteps = useMemo(() => pendingStepsOf(read.value ?? []), [read.value]);
+  const nodeCount = [...now.nodes.values()].filter(({ meshId }) => meshId === mesh?.meshId).length;
+  const isPast = revisionIn(query) !== undefined;
+  const health = useHealth({ meshId: mesh?.meshId, nodeCount, history: read.value, isPast });
   return (
     <>
-      <Title mesh={mesh} meshes={meshes} />
+      <Title mesh={mesh} meshes={meshes}>
+        {mesh && !isPast && (
+          <>
+            <HealthBadge health={health} />
+            <p class="quiet">configured as {statusWord(mesh.status)}</p>
+          </>
+        )}
+      </Title>
       <Loaded read={read}>
         {(history) => {
           if (meshes.length === 0) {
@@ -45,7 +60,7 @@ export function MeshPage({ path: [name], query }: Route): JSX.Element {
               {pendingSteps.map((step) => (
                 <PendingChange key={step.revision} history={history} step={step} onDone={read.reload} />
               ))}
-              <Stage key={meshId} history={history} meshId={meshId} query={query} />
+              <Stage key={meshId} history={history} meshId={meshId} health={health} query={query} />
             </>
           );
         }}
@@ -54,11 +69,17 @@ export function MeshPage({ path: [name], query }: Route): JSX.Element {
   );
 }
 
-function Title({ mesh, meshes }: { mesh: MeshInfo | undefined; meshes: MeshInfo[] }): JSX.Element {
+interface TitleProps {
+  mesh: MeshInfo | undefined;
+  meshes: MeshInfo[];
+  children: ComponentChildren;
+}
+
+function Title({ mesh, meshes, children }: TitleProps): JSX.Element {
   return (
     <div class="row mesh-title">
       <h1>{mesh?.meshName ?? 'Mesh'}</h1>
-      {mesh && <Status status={mesh.status} />}
+      {children}
       {mesh?.meshDescription && <p class="quiet">{mesh.meshDescription}</p>}
       {meshes.some((other) => other !== mesh) && (
         <label>
@@ -80,10 +101,25 @@ function Title({ mesh, meshes }: { mesh: MeshInfo | undefined; meshes: MeshInfo[
   );
 }
 
-function Stage({ history, meshId, query }: { history: Step[]; meshId: string; query: URLSearchParams }): JSX.Element {
-  const scene = useScene(history, meshId, query);
+interface StageProps {
+  history: Step[];
+  meshId: string;
+  health: Read<MeshHealth | undefined>;
+  query: URLSearchParams;
+}
+
+function Stage({ history, meshId, health, query }: StageProps): JSX.Element {
+  const scene = useScene(history, meshId, health, query);
+  if (scene.isLoading) return <div class="mesh-stage loading" />;
   return (
     <>
+      {health.error && !isTransient(health.error) && !scene.step && (
+        <Notice tone="warning" title="Health, backlogs and services are not shown">
+          {isUnsupported(health)
+            ? 'The node that serves this page runs an older release. Upgrade it, and reload the page.'
+            : health.error.rawMessage}
+        </Notice>
+      )}
       {scene.graphError && (
         <Notice tone="warning" title="Presence and links are not followed">
           {scene.graphError.rawMessage}

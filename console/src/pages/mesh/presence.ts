@@ -1,22 +1,28 @@
 // What the engines of a mesh observe: who is present, and which links work. It comes from the watch of the graph.
 
 import type { ConnectError } from '@connectrpc/connect';
-import { useRef, useState } from 'preact/hooks';
+import { useMemo, useRef, useState } from 'preact/hooks';
 
 import type { GraphChange, LinkReport, PresenceInfo } from '../../generated/meshstore/v1/presence_pb';
 import type { WatchChange } from '../../generated/meshstore/v1/watch_pb';
 import { useWatch } from '../../shell/read';
+import { absenceOf, type Absence, type MeshHealth, type ServiceInstance } from './health';
 import type { Link, Node } from './network';
 
-export interface Observed {
+interface Reports {
   /** By the id of the node. */
   presences: Map<string, PresenceInfo>;
   /** By the id of the node that reports, then by the name of its peer. */
   linkReports: Map<string, Map<string, LinkReport>>;
 }
 
+export interface Observed extends Reports {
+  /** The names of the peers whose links are damped, by the id of the node that reports them as up. */
+  dampedPeers: Map<string, string[]>;
+}
+
 export interface Graph {
-  /** `undefined` until the page has seen an engine: a mesh that does not use presence is not dead. */
+  /** `undefined` unless an engine is known to have joined: a mesh that does not use presence is not dead. */
   observed: Observed | undefined;
   /** Grows with the changes of the graph; 0 until its content has arrived. */
   version: number;
@@ -24,8 +30,8 @@ export interface Graph {
   error: ConnectError | undefined;
 }
 
-/** `gone`: an end is not present. Only `up` carries paths. */
-export type LinkState = 'up' | 'down' | 'unreported' | 'gone';
+/** `damped`: held down because it flaps. `gone`: an end is not present. Only `up` carries paths. */
+export type LinkState = 'up' | 'down' | 'damped' | 'unreported' | 'gone';
 
 type Items = Map<string, GraphChange['item']>;
 
@@ -38,19 +44,20 @@ function applyChanges(items: Items, changes: WatchChange[]): void {
   }
 }
 
-function observedIn(items: Items): Observed {
-  const observed: Observed = { presences: new Map(), linkReports: new Map() };
+function reportsIn(items: Items): Reports {
+  const reports: Reports = { presences: new Map(), linkReports: new Map() };
   for (const item of items.values()) {
-    if (item.case === 'presence') observed.presences.set(item.value.nodeId, item.value);
+    if (item.case === 'presence') reports.presences.set(item.value.nodeId, item.value);
     if (item.case === 'links') {
-      observed.linkReports.set(item.value.nodeId, new Map(item.value.links.map((report) => [report.peer, report])));
+      reports.linkReports.set(item.value.nodeId, new Map(item.value.links.map((report) => [report.peer, report])));
     }
   }
-  return observed;
+  return reports;
 }
 
-export function useGraph(meshId: string): Graph {
-  const [graph, setGraph] = useState<Omit<Graph, 'error'>>({ observed: undefined, version: 0 });
+export function useGraph(meshId: string, health: MeshHealth | undefined): Graph {
+  const [{ reports, version }, setWatched] = useState<{ reports?: Reports; version: number }>({ version: 0 });
+  const hasSeenEngine = useRef(false);
   const items = useRef<Items>(new Map());
   // The parts of the content, or of one transaction, are held back until the last, so that the map always shows one revision.
   const parts = useRef<WatchChange[][]>([]);
@@ -68,15 +75,41 @@ export function useGraph(meshId: string): Graph {
         return true;
       },
       onChange: () => {
-        const observed = observedIn(items.current);
-        setGraph((last) => ({
-          observed: last.observed || observed.presences.size > 0 ? observed : undefined,
-          version: last.version + 1,
-        }));
+        const latest = reportsIn(items.current);
+        hasSeenEngine.current ||= latest.presences.size > 0;
+        setWatched((last) => ({ reports: latest, version: last.version + 1 }));
       },
     },
   );
-  return { ...graph, error };
+  const hasEngines = hasSeenEngine.current || (health !== undefined && health.summary !== 'idle');
+  const damping = [...(health?.nodes.values() ?? [])].filter(({ dampedPeers }) => dampedPeers.length > 0);
+  const dampedPeers = new Map(damping.map((node) => [node.nodeId, node.dampedPeers]));
+  // The routes are drawn again whenever this changes, which must not happen at every poll of the health.
+  const observed = useMemo(
+    () => (reports && hasEngines ? { ...reports, dampedPeers } : undefined),
+    [reports, hasEngines, JSON.stringify([...dampedPeers])],
+  );
+  return { observed, version, error };
+}
+
+/** What is known about the engines of a mesh right now. */
+export interface Live {
+  /** `undefined` while a past revision is shown, and in a mesh that does not use presence. */
+  observed: Observed | undefined;
+  /** `undefined` while a past revision is shown, and if it cannot be read. */
+  health: MeshHealth | undefined;
+}
+
+/** `undefined` unless the node is observed to be absent. */
+export function observedAbsence(node: Node, { observed, health }: Live): Absence | undefined {
+  return observed?.presences.has(node.id) === false ? absenceOf(node, health) : undefined;
+}
+
+/** Services end with the presence, which the graph shows sooner than the health. */
+export function instancesOn(nodes: Node[], { observed, health }: Live): ServiceInstance[] {
+  return nodes
+    .filter(({ id }) => observed?.presences.has(id))
+    .flatMap((node) => health?.nodes.get(node.id)?.services.map((service) => ({ node, service })) ?? []);
 }
 
 export function isDrained({ info }: Node | Link): boolean {
@@ -92,10 +125,17 @@ export function reportOf(node: Node, peer: Node, observed: Observed | undefined)
   return observed?.linkReports.get(node.id)?.get(peer.name);
 }
 
+/** Whether `node` reports its link to the peer with this name as up, but the store holds it down. */
+export function isDamped(node: Node, peer: string, observed: Observed | undefined): boolean {
+  const isDown = observed?.linkReports.get(node.id)?.get(peer)?.up === false;
+  return isDown && observed.dampedPeers.get(node.id)?.includes(peer) === true;
+}
+
 /** By the rule of `Presence.Paths`: a link is up if an end reports it as up, and neither as down. */
 export function linkStateOf({ source, target }: Link, observed: Observed | undefined): LinkState | undefined {
   if (!observed) return undefined;
   if (!observed.presences.has(source.id) || !observed.presences.has(target.id)) return 'gone';
+  if (isDamped(source, target.name, observed) || isDamped(target, source.name, observed)) return 'damped';
   const reports = [reportOf(source, target, observed), reportOf(target, source, observed)];
   if (reports.some((report) => report?.up === false)) return 'down';
   return reports.some((report) => report?.up) ? 'up' : 'unreported';

@@ -12,10 +12,10 @@ import {
 import { client } from '../../shell/api';
 import { useRead, type Read } from '../../shell/read';
 import { hrefWithQuery } from '../../shell/route';
-import { useAddresses, type AddressOf } from './addresses';
+import { addressesOf, type MeshHealth } from './health';
 import { pendingStepsOf, restrictToMesh, stateAt, stepsOf, type State, type Step } from './history';
 import { differencesOf, networkOf, type Link, type Network, type Node } from './network';
-import { useGraph, type Observed } from './presence';
+import { useGraph, type Live } from './presence';
 import {
   fetchEntriesOnPath,
   loadsOf,
@@ -51,10 +51,10 @@ export interface MapSelection {
   path?: Path & { destination: string; json: string | undefined };
 }
 
-export interface Scene extends Snapshot {
+export interface Scene extends Snapshot, Live {
   meshId: string;
-  /** Of the nodes as they are now. */
-  addresses: Read<AddressOf>;
+  /** Of the nodes as they are now, by name. */
+  addresses: Map<string, string>;
   routingTable: Read<RoutingTable>;
   /** By destination. */
   paths: Map<string, Path>;
@@ -63,8 +63,8 @@ export interface Scene extends Snapshot {
   applied: Read<ShowAppliedResponse>;
   /** By the id of the node. Empty while a past revision is shown. */
   reports: Map<string, AppliedReport>;
-  /** `undefined` while a past revision is shown, and in a mesh that does not use presence. */
-  observed: Observed | undefined;
+  /** The graph or the health has yet to arrive, so dead nodes would be drawn as configured. */
+  isLoading: boolean;
   graphError: ConnectError | undefined;
   selection: MapSelection;
 }
@@ -88,11 +88,21 @@ export function revisionHref(step?: Step): string {
   return hrefWithQuery(step ? { ...noSelection, at: String(step.revision) } : { at: undefined, against: undefined });
 }
 
-function snapshotOf(history: Step[], meshId: string, atRevision: string, comparesWithNow: boolean): Snapshot {
+/** The past revision that the URL names. */
+export function revisionIn(query: URLSearchParams): bigint | undefined {
+  const text = query.get('at') ?? '';
+  return /^\d+$/.test(text) ? BigInt(text) : undefined;
+}
+
+function snapshotOf(
+  history: Step[],
+  meshId: string,
+  atRevision: bigint | undefined,
+  comparesWithNow: boolean,
+): Snapshot {
   const steps = stepsOf(history, meshId);
-  const step = /^\d+$/.test(atRevision)
-    ? (steps.findLast(({ revision }) => revision <= BigInt(atRevision)) ?? steps[0])
-    : undefined;
+  const step =
+    atRevision === undefined ? undefined : (steps.findLast(({ revision }) => revision <= atRevision) ?? steps[0]);
   const pendingStep = pendingStepsOf(history).findLast((pending) => steps.includes(pending));
   const meshAt = (revision?: bigint): State => restrictToMesh(stateAt(history, revision), meshId);
   const now = meshAt();
@@ -114,15 +124,20 @@ function reportsOf(applied: ShowAppliedResponse | undefined): Map<string, Applie
   return reports;
 }
 
-export function useScene(history: Step[], meshId: string, query: URLSearchParams): Scene {
-  const atRevision = query.get('at') ?? '';
+export function useScene(
+  history: Step[],
+  meshId: string,
+  health: Read<MeshHealth | undefined>,
+  query: URLSearchParams,
+): Scene {
+  const atRevision = revisionIn(query);
   const comparesWithNow = query.get('against') === 'now';
   const snapshot = useMemo(
     () => snapshotOf(history, meshId, atRevision, comparesWithNow),
     [history, meshId, atRevision, comparesWithNow],
   );
   const { network, step, now } = snapshot;
-  const addresses = useAddresses(history, now, meshId);
+  const addresses = useMemo(() => addressesOf(health.value, now, history), [health.value, now]);
   const applied = useRead((call) => client(Topology).showApplied({ nodes: { meshId } }, call), [meshId], {
     everyMs: 2_000,
     reloadOn: history,
@@ -144,11 +159,12 @@ export function useScene(history: Step[], meshId: string, query: URLSearchParams
   const pathLookup = useRead(fetchPathEntries, [destination, needsPathLookup], { reloadOn: paths });
   const entries = needsPathLookup ? pathLookup.value : routingTable.value?.entries;
 
-  const graph = useGraph(meshId);
+  const graph = useGraph(meshId, health.value);
   const from = query.get('from');
   const to = query.get('to');
   const pathQuery = from && to && !step ? { from, to, byLatency: query.get('by') === 'latency' } : undefined;
-  const shortest = useShortestPath(pathQuery, network, graph, addresses.value);
+  const isLoading = !health.error && (!health.value || (graph.version === 0 && !graph.error));
+  const shortest = useShortestPath(isLoading ? undefined : pathQuery, network, graph, addresses);
 
   const selection = useMemo((): MapSelection => {
     const node = network.nodes.find(({ name }) => name === query.get('node'));
@@ -170,6 +186,8 @@ export function useScene(history: Step[], meshId: string, query: URLSearchParams
     applied,
     reports,
     observed,
+    health: step ? undefined : health.value,
+    isLoading,
     graphError: graph.error,
     selection,
   };

@@ -1,11 +1,11 @@
 // The shortest path between two nodes. The store computes it, again after every change of the graph.
 
+import { Code, ConnectError } from '@connectrpc/connect';
 import { useMemo } from 'preact/hooks';
 
 import { PathsRequest_Metric, Presence, type PathInfo } from '../../generated/meshstore/v1/presence_pb';
 import { client } from '../../shell/api';
 import { useRead, type Read } from '../../shell/read';
-import type { AddressOf } from './addresses';
 import { withoutAbsent, type Link, type Network, type Node } from './network';
 import { isDrained, type Graph } from './presence';
 import type { Path } from './routing';
@@ -45,18 +45,18 @@ export function useShortestPath(
   query: PathQuery | undefined,
   network: Network,
   graph: Graph,
-  addressOf: AddressOf | undefined,
+  addresses: Map<string, string>,
 ): ShortestPath | undefined {
   const assumeUp = graph.observed === undefined;
-  const isKnown = graph.version > 0 || graph.error !== undefined;
-  const from = query && addressOf?.(query.from);
+  const from = query && addresses.get(query.from);
   const fetcher = async (call: { signal: AbortSignal }): Promise<PathInfo | null | undefined> => {
-    if (!query || !from || !isKnown) return undefined;
+    if (!query) return undefined;
+    if (!from) throw new ConnectError(`no address is known for a node “${query.from}” of this mesh`, Code.NotFound);
     const metric = query.byLatency ? PathsRequest_Metric.LATENCY : PathsRequest_Metric.COST;
     const { paths } = await client(Presence).paths({ from, to: [query.to], metric, assumeUp }, call);
     return paths[0] ?? null;
   };
-  const answer = useRead(fetcher, [query, from, assumeUp, isKnown], { reloadOn: query && graph.version });
+  const answer = useRead(fetcher, [query, from, assumeUp], { reloadOn: query && graph.version });
   // An answer that equals the last must not make the map draw again.
   const answerKey = JSON.stringify(
     answer.value && [answer.value.nodes, answer.value.nextHops, String(answer.value.cost)],

@@ -2,11 +2,20 @@
 
 import type { JSX } from 'preact';
 
-import { Badge } from '../../components/Notice';
-import { count } from '../../format';
+import { Badge, type Tone } from '../../components/Notice';
+import { count, time } from '../../format';
 import type { LinkReport } from '../../generated/meshstore/v1/presence_pb';
+import type { Read } from '../../shell/read';
+import {
+  kindsIn,
+  type AbsenceReason,
+  type Backlog,
+  type Health,
+  type MeshHealth,
+  type ServiceInstance,
+} from './health';
 import { decimal, statusWord, toneOf, type Link, type Node } from './network';
-import { isDrained, type LinkState, type Observed } from './presence';
+import { isDamped, isDrained, observedAbsence, type LinkState, type Live } from './presence';
 import type { Loads } from './routing';
 import { selectionHref, type AppliedReport } from './scene';
 
@@ -16,25 +25,75 @@ export const MAX_LISTED = 50;
 export const LINK_STATE_LABELS: Record<LinkState, string> = {
   up: 'up',
   down: 'reported down',
+  damped: 'damped',
   unreported: 'not reported',
   gone: 'an end is not present',
 };
 
-export function presenceWords(node: Node, { presences }: Observed): string {
-  if (!presences.has(node.id)) return 'not present';
-  return isDrained(node) ? 'present, drained' : 'present';
+export const ABSENCE_LABELS: Record<AbsenceReason, string> = {
+  failed: 'failed',
+  left: 'left',
+  'never-joined': 'never joined',
+  gone: 'not present',
+};
+
+export const LINK_STATE_TONES: Record<LinkState, Tone> = {
+  up: 'good',
+  down: 'bad',
+  damped: 'warning',
+  unreported: 'plain',
+  gone: 'plain',
+};
+const HEALTH_TONES: Record<Health, Tone> = {
+  healthy: 'good',
+  degraded: 'warning',
+  split: 'bad',
+  down: 'bad',
+  idle: 'plain',
+};
+const BACKLOG_TONES: Record<keyof Backlog, Tone> = { waiting: 'plain', parked: 'warning', dead: 'bad' };
+
+/** After a failed read the last health may be wrong, so it is not shown. */
+export function HealthBadge({ health: { value, error } }: { health: Read<MeshHealth | undefined> }): JSX.Element {
+  const summary = error ? undefined : value?.summary;
+  return (
+    <span class="mesh-health" role="status" aria-label="Observed health">
+      {summary ? (
+        <Badge tone={HEALTH_TONES[summary]}>{summary}</Badge>
+      ) : (
+        (value ?? error) && <Badge>health unknown</Badge>
+      )}
+    </span>
+  );
 }
 
-export function PresenceBadge({ node, observed }: { node: Node; observed: Observed }): JSX.Element {
-  const tone = observed.presences.has(node.id) ? (isDrained(node) ? 'warning' : 'good') : 'plain';
-  return <Badge tone={tone}>{presenceWords(node, observed)}</Badge>;
+/** For a mesh that is observed. */
+export function presenceWords(node: Node, live: Live): string {
+  const absence = observedAbsence(node, live);
+  const words = absence ? ABSENCE_LABELS[absence.reason] : 'present';
+  return isDrained(node) ? `${words}, drained` : words;
+}
+
+/** Since when the node is present or absent; empty if that is not known. */
+export function sinceOf(node: Node, live: Live): string {
+  const sinceMs = (observedAbsence(node, live) ?? live.observed?.presences.get(node.id))?.sinceMs;
+  return sinceMs ? time(sinceMs) : '';
+}
+
+export function PresenceBadge({ node, live }: { node: Node; live: Live }): JSX.Element {
+  const absence = observedAbsence(node, live);
+  const absentTone = absence?.reason === 'failed' ? 'bad' : 'plain';
+  const presentTone = isDrained(node) ? 'warning' : 'good';
+  return <Badge tone={absence ? absentTone : presentTone}>{presenceWords(node, live)}</Badge>;
 }
 
 export function LinkStateBadge({ state }: { state: LinkState }): JSX.Element {
-  return <Badge tone={state === 'up' ? 'good' : state === 'down' ? 'bad' : 'plain'}>{LINK_STATE_LABELS[state]}</Badge>;
+  return <Badge tone={LINK_STATE_TONES[state]}>{LINK_STATE_LABELS[state]}</Badge>;
 }
 
-export function LinkReportBadge({ report: { up, latencyUs, loss } }: { report: LinkReport }): JSX.Element {
+export function LinkReportBadge({ node, report, live }: { node: Node; report: LinkReport; live: Live }): JSX.Element {
+  const { peer, up, latencyUs, loss } = report;
+  if (isDamped(node, peer, live.observed)) return <LinkStateBadge state="damped" />;
   const parts = [
     up ? 'up' : 'down',
     latencyUs !== undefined && `${decimal(latencyUs / 1_000)} ms`,
@@ -43,8 +102,34 @@ export function LinkReportBadge({ report: { up, latencyUs, loss } }: { report: L
   return <Badge tone={up ? 'good' : 'bad'}>{parts.filter(Boolean).join(', ')}</Badge>;
 }
 
+/** `12 waiting, 3 dead`, as `meshstore mesh status` prints it. */
+export function backlogWords(backlog: Backlog): string {
+  return kindsIn(backlog)
+    .map((kind) => `${count(backlog[kind])} ${kind}`)
+    .join(', ');
+}
+
+export function BacklogBadges({ backlog }: { backlog: Backlog }): JSX.Element {
+  return (
+    <span class="mesh-badges">
+      {kindsIn(backlog).map((kind) => (
+        <Badge key={kind} tone={BACKLOG_TONES[kind]}>
+          {count(backlog[kind])} {kind}
+        </Badge>
+      ))}
+    </span>
+  );
+}
+
+export function ServiceBadge({ instance: { node, service } }: { instance: ServiceInstance }): JSX.Element {
+  if (!service.ready) return <Badge tone="warning">not ready</Badge>;
+  return isDrained(node) ? <Badge tone="warning">drained</Badge> : <Badge tone="good">ready</Badge>;
+}
+
+/** A configured status never gets a tick, since nothing has checked it. */
 export function Status({ status }: { status: string }): JSX.Element {
-  return <Badge tone={toneOf(status)}>{statusWord(status)}</Badge>;
+  const tone = toneOf(status);
+  return <Badge tone={tone === 'good' ? 'plain' : tone}>{statusWord(status)}</Badge>;
 }
 
 export function AppliedBadge({ report }: { report: AppliedReport | undefined }): JSX.Element {

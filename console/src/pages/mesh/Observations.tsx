@@ -1,0 +1,150 @@
+// The sections of the overview that sum up what is observed: engines and links, backlogs, and services.
+
+import type { JSX } from 'preact';
+
+import { Badge } from '../../components/Notice';
+import { count, pluralize } from '../../format';
+import { backlogOf, isBacklogHidden, sizeOf } from './health';
+import { byName, withoutAbsent, type Link } from './network';
+import { countPresent, instancesOn, isDrained, linkStateOf, observedAbsence, type LinkState } from './presence';
+import type { Scene } from './scene';
+import { BacklogBadges, NodeLink, NodeLinks, PresenceBadge, RouteLink, sinceOf } from './widgets';
+
+/** The tables under the map have the rest. */
+const MAX_ROWS = 4;
+
+export function Engines({ scene }: { scene: Scene }): JSX.Element | null {
+  const { network, observed, health } = scene;
+  const nodes = withoutAbsent(network.nodes);
+  if (!observed) return health?.summary === 'idle' && nodes.length > 0 ? <NoEngines /> : null;
+  const absent = nodes.flatMap((node) => {
+    const absence = observedAbsence(node, scene);
+    return absence ? [{ node, ...absence }] : [];
+  });
+  const failedFirst = absent.toSorted(
+    (one, other) =>
+      Number(other.reason === 'failed') - Number(one.reason === 'failed') || Number(other.sinceMs - one.sinceMs),
+  );
+  const drained = nodes.filter(isDrained);
+  const linksThatAre = (state: LinkState): JSX.Element | false => {
+    const links = withoutAbsent(network.links).filter((link) => linkStateOf(link, observed) === state);
+    return links.length > 0 && <RouteLinks links={links} />;
+  };
+  const troubles = {
+    Drained: drained.length > 0 && <NodeLinks nodes={drained} limit={MAX_ROWS} />,
+    'Links down': linksThatAre('down'),
+    Damped: linksThatAre('damped'),
+  };
+  const rows = Object.entries(troubles).filter(([, value]) => value);
+  return (
+    <section>
+      <h2>Engines</h2>
+      <p role="status">
+        {count(countPresent(nodes, observed))} of {count(nodes.length)} present
+        {health?.summary === 'split' && `, in ${count(health.partitions)} partitions`}
+      </p>
+      {absent.length > 0 && (
+        <ul class="mesh-rows" aria-label="Absent nodes">
+          {failedFirst.slice(0, MAX_ROWS).map(({ node }) => (
+            <li key={node.id}>
+              <NodeLink node={node} />
+              <span class="mesh-badges">
+                <PresenceBadge node={node} live={scene} />
+                <span class="quiet small">{sinceOf(node, scene)}</span>
+              </span>
+            </li>
+          ))}
+        </ul>
+      )}
+      <More total={absent.length} />
+      {rows.length > 0 && (
+        <dl class="facts small">
+          {rows.flatMap(([name, value]) => [<dt key={name}>{name}</dt>, <dd key={`${name}.`}>{value}</dd>])}
+        </dl>
+      )}
+    </section>
+  );
+}
+
+function NoEngines(): JSX.Element {
+  return (
+    <section>
+      <h2>Engines</h2>
+      <p class="quiet small">
+        None has joined yet (<code>meshstore mesh up</code>), so the map shows the mesh as configured.
+      </p>
+    </section>
+  );
+}
+
+function RouteLinks({ links }: { links: Link[] }): JSX.Element {
+  return (
+    <span class="mesh-names">
+      {links.slice(0, MAX_ROWS).map((link) => (
+        <RouteLink key={link.id} link={link} />
+      ))}
+      {links.length > MAX_ROWS && <span class="quiet">and {count(links.length - MAX_ROWS)} more</span>}
+    </span>
+  );
+}
+
+/** The nodes with the most mail. */
+export function Backlogs({ scene: { network, health } }: { scene: Scene }): JSX.Element | null {
+  const nodes = withoutAbsent(network.nodes);
+  const hidden = nodes.filter((node) => isBacklogHidden(node, health)).length;
+  const largestFirst = nodes
+    .map((node) => ({ node, backlog: backlogOf([node], health) }))
+    .filter(({ backlog }) => sizeOf(backlog) > 0)
+    .toSorted((one, other) => sizeOf(other.backlog) - sizeOf(one.backlog));
+  if (largestFirst.length + hidden === 0) return null;
+  return (
+    <section>
+      <h2>Backlogs</h2>
+      {largestFirst.length > 0 && (
+        <ul class="mesh-rows" aria-label="Backlogs">
+          {largestFirst.slice(0, MAX_ROWS).map(({ node, backlog }) => (
+            <li key={node.id}>
+              <NodeLink node={node} />
+              <BacklogBadges backlog={backlog} />
+            </li>
+          ))}
+        </ul>
+      )}
+      <More total={largestFirst.length} />
+      {hidden > 0 && (
+        <p class="quiet small">
+          The mail of {pluralize(hidden, 'node')} is not shown: that needs <code>read messages</code>.
+        </p>
+      )}
+    </section>
+  );
+}
+
+export function Services({ scene }: { scene: Scene }): JSX.Element | null {
+  const byService = Map.groupBy(instancesOn(withoutAbsent(scene.network.nodes), scene), ({ service }) => service.name);
+  const services = [...byService].map(([name, instances]) => ({ name, instances })).toSorted(byName);
+  if (services.length === 0) return null;
+  return (
+    <section>
+      <h2>Services</h2>
+      <ul class="mesh-rows" aria-label="Services">
+        {services.slice(0, MAX_ROWS).map(({ name, instances }) => {
+          const ready = instances.filter(({ node, service }) => service.ready && !isDrained(node)).length;
+          return (
+            <li key={name}>
+              {name}
+              <Badge tone={ready === 0 ? 'bad' : ready < instances.length ? 'warning' : 'good'}>
+                {count(ready)} of {count(instances.length)} ready
+              </Badge>
+            </li>
+          );
+        })}
+      </ul>
+      <More total={services.length} />
+    </section>
+  );
+}
+
+function More({ total }: { total: number }): JSX.Element | null {
+  return total > MAX_ROWS ? <p class="quiet small">and {count(total - MAX_ROWS)} more in the tables below</p> : null;
+}

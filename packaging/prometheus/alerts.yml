@@ -12,6 +12,9 @@ groups:
         expr: vector(86400)
       - record: meshstore:keep_entries
         expr: vector(50000)
+      # How long a message may wait for its consumer.
+      - record: meshstore:old_mail_seconds
+        expr: vector(900)
 
       # 1 on a leader that a quorum has answered lately. A leader that is cut off goes on calling itself leader.
       - record: meshstore:leads
@@ -26,6 +29,12 @@ groups:
         expr: meshstore:targets > meshstore:listed_members or meshstore:listed_members
       - record: meshstore:ready_nodes
         expr: sum by (job, namespace, cluster) (meshstore_ready)
+      # These counters are replicated, and a restarting node counts up to them again. `increase` would take that for new losses.
+      - record: meshstore:lost_messages
+        expr: |
+          max by (job, namespace, cluster) (
+            max_over_time(meshstore_mailbox_dropped_total[1h]) + max_over_time(meshstore_mailbox_missed_total[1h])
+          )
 
       - alert: MeshstoreQuorumLost
         # The range keeps a cluster in sight whose targets have all vanished. If Prometheus misses only the leader, the other
@@ -210,3 +219,76 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} cannot fetch the keys of an issuer of tokens.
           runbook: docs/guides/identities.md#keys
+
+      # As with backups, only the leader's report on meshes and mailboxes is sure to be current.
+      - alert: MeshstoreEnginesAbsent
+        # Nodes that have never joined do not count, since a mesh need not have engines.
+        expr: |
+          max by (job, namespace, cluster) (
+            sum without (state, drained) (meshstore_mesh_nodes{state=~"failed|left", drained="false"}) and meshstore:leads
+          ) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value }} of the mesh engines of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} failed or left.
+          runbook: docs/reference/alerts.md#absent-engines
+
+      - alert: MeshstoreMeshDown
+        expr: max by (job, namespace, cluster) (meshstore_meshes{health="down"} and ignoring (health) meshstore:leads) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A mesh of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} has lost all its engines.
+          runbook: docs/reference/alerts.md#absent-engines
+
+      - alert: MeshstoreMeshSplit
+        expr: max by (job, namespace, cluster) (meshstore_meshes{health="split"} and ignoring (health) meshstore:leads) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            In a mesh of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }}, some engines have no path to others.
+          runbook: docs/reference/alerts.md#a-split-mesh
+
+      - alert: MeshstoreMailOld
+        expr: |
+          max by (job, namespace, cluster) (meshstore_mailbox_oldest_age_seconds and meshstore:leads)
+          > scalar(meshstore:old_mail_seconds)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A message in {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} has waited for
+            {{ $value | humanizeDuration }}.
+          runbook: docs/reference/alerts.md#old-mail
+
+      - alert: MeshstoreMailParked
+        # The age of the oldest message leaves out parked ones.
+        expr: max by (job, namespace, cluster) (meshstore_mesh_parked_messages and meshstore:leads) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            No path leads to the destination of {{ $value }} of the messages in {{ $labels.job }} {{ $labels.namespace }}
+            {{ $labels.cluster }}.
+          runbook: docs/reference/alerts.md#old-mail
+
+      - alert: MeshstoreDeadLetters
+        expr: |
+          max by (job, namespace, cluster) (meshstore_mailbox_messages{state="dead"} and ignoring (state) meshstore:leads) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The mailboxes of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} hold dead letters ({{ $value }}).
+          runbook: docs/reference/alerts.md#dead-letters
+
+      - alert: MeshstoreMailDropped
+        expr: meshstore:lost_messages - min_over_time(meshstore:lost_messages[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Full mailboxes of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} have dropped messages
+            ({{ $value }} in ten minutes).
+          runbook: docs/reference/alerts.md#dropped-mail

@@ -23,6 +23,7 @@ def shortened() -> str:
     text = re.sub(r"(?<=\[)(\d+)([smhd])(?=\])", lambda found: shorten(30, found), text)
     text = text.replace("interval: 15s", "interval: 500ms")
     text = text.replace("vector(86400)", f"vector({BACKUP_EVERY_S})")
+    text = text.replace("vector(900)", "vector(15)")
     return text.replace("vector(50000)", f"vector({KEEP_ENTRIES})")
 
 

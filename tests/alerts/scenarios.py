@@ -10,6 +10,7 @@ import sys
 import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import rules
@@ -268,6 +269,101 @@ def clock_is_wrong(cluster: Cluster) -> None:
     cluster.silent()
 
 
+def start_with_mesh(cluster: Cluster, size: int) -> None:
+    """The mesh is the chain a, b, c, and has no engines yet."""
+    nodes = [{"name": name, "ip_address": "192.0.2.1"} for name in "abc"]
+    routes = [{"source": "b", "target": end, "bidirectional": True} for end in "ac"]
+    mesh = {"mesh": {"name": "chain", "allow_join": "OPEN"}, "nodes": nodes, "routes": routes}
+    (cluster.home / "mesh.yaml").write_text(json.dumps(mesh))
+    cluster.configure(size)
+    cluster.start()
+    until("the mesh", lambda: cluster.run("mesh", "apply", "mesh.yaml"))
+
+
+def join(cluster: Cluster, node: str, ttl_s: int = 3600) -> str:
+    """Makes a node present with its links up, and returns the lease, which nobody renews."""
+    request = {"mesh": "chain", "node": node, "ttlMs": ttl_s * 1000}
+    lease = until("the join", lambda: cluster.call("Presence/Join", request))["lease"]
+    links = [{"peer": peer, "up": True} for peer in ("ac" if node == "b" else "b")]
+    # This fails if a short presence has already ended.
+    cluster.call("Presence/ReportLinks", {"node": node, "links": links})
+    return str(lease)
+
+
+def engines_stop(cluster: Cluster) -> None:
+    start_with_mesh(cluster, 3)
+    cluster.silent()
+    leases = [join(cluster, node) for node in "ab"]
+    cluster.silent()
+    join(cluster, "c", ttl_s=1)
+    cluster.expect("EnginesAbsent")
+    until("the drain", lambda: cluster.run("mesh", "drain", "c"))
+    cluster.silent()
+    for lease in leases:
+        until("the revocation", partial(cluster.run, "lease", "revoke", lease))
+    cluster.expect("EnginesAbsent", "MeshDown")
+    for node in "ab":
+        join(cluster, node)
+    cluster.silent()
+
+
+def mesh_splits(cluster: Cluster) -> None:
+    start_with_mesh(cluster, 1)
+    for node in "abc":
+        join(cluster, node)
+    cluster.silent()
+    assert cluster.run("mesh", "link", "b", "c", "down")
+    cluster.expect("MeshSplit")
+    mail = {"message": {"from": "a", "to": "a"}, "envelope": {"destination": "c"}}
+    assert cluster.call("Mailbox/Commit", {"mail": [mail]})
+    assert cluster.call("Mailbox/Route", {"mailbox": "a", "includeReady": True})
+    cluster.expect("MeshSplit", "MailParked")
+    assert cluster.run("mesh", "link", "b", "c", "up")
+    # The message is ready again, but no engine forwards it.
+    cluster.expect("MailOld")
+    assert cluster.run("mailbox", "purge", "a")
+    cluster.silent()
+
+
+def mail_is_not_handled(cluster: Cluster) -> None:
+    cluster.configure(1)
+    cluster.start()
+    assert cluster.run("mailbox", "send", "--from=shop", "--to=billing", "order")
+    cluster.expect("MailOld")
+    [delivery] = cluster.call("Mailbox/Receive", {"mailbox": "billing"})["deliveries"]
+    claim = f"{delivery['message']['id']}:{delivery['token']}"
+    assert cluster.run("mailbox", "nack", "billing", claim, "--dead-letter")
+    cluster.expect("DeadLetters")
+    assert cluster.run("mailbox", "purge", "billing")
+    cluster.silent()
+
+
+def overflow(cluster: Cluster, counter: str, *send: str) -> None:
+    """Sends two messages to the mailbox billing, which has room for one."""
+    cluster.silent()
+    for _ in range(2):
+        assert cluster.run("mailbox", *send, "--from=shop", "order")
+    until("the loss", lambda: cluster.reports(1, f"mailbox_{counter}_total 1"))
+    # The other message would get old.
+    assert cluster.run("mailbox", "purge", "billing")
+    cluster.expect("MailDropped")
+    cluster.silent()
+
+
+def mailbox_drops_a_message(cluster: Cluster) -> None:
+    cluster.configure(1)
+    cluster.start()
+    assert cluster.run("mailbox", "configure", "billing", "--max-messages=1")
+    overflow(cluster, "dropped", "send", "--to=billing")
+
+
+def subscriber_misses_a_publication(cluster: Cluster) -> None:
+    cluster.configure(1)
+    cluster.start()
+    assert cluster.run("mailbox", "subscribe", "billing", "orders", "--max-pending=1")
+    overflow(cluster, "missed", "publish", "--subject=orders")
+
+
 SCENARIOS = [
     healthy,
     nodes_stop,
@@ -288,6 +384,11 @@ SCENARIOS = [
     certificate_expires,
     issuer_is_unreachable,
     clock_is_wrong,
+    engines_stop,
+    mesh_splits,
+    mail_is_not_handled,
+    mailbox_drops_a_message,
+    subscriber_misses_a_publication,
 ]
 
 

@@ -157,10 +157,13 @@ class Cluster:
             except subprocess.CalledProcessError:
                 return None
 
+    def call(self, method: str, request: Any) -> Any:
+        """The response of the first running node; None if the call fails."""
+        response = fetch(self.address(min(self.running), 7401), f"/meshstore.v1.{method}", request)
+        return response and json.loads(response)
+
     def put(self, key: str = "key", value: str = "value") -> bool:
-        address = self.address(min(self.running), 7401)
-        request = {"set": {"key": key, "value": {"json": json.dumps(value)}}}
-        return fetch(address, "/meshstore.v1.Storage/Set", request) is not None
+        return self.call("Storage/Set", {"set": {"key": key, "value": {"json": json.dumps(value)}}}) is not None
 
     def reports(self, node: int, line: str) -> bool:
         return f"\nmeshstore_{line}\n".encode() in (fetch(self.address(node, 7601), "/metrics") or b"")

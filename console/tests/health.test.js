@@ -4,7 +4,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 
 import { Cluster, HOSTILE, expectSound, launch, open, picture, start } from './support/browser.js';
 import { Engines, apply, call } from './support/engines.js';
@@ -49,100 +49,135 @@ async function route(node, destination, count) {
   await call(cluster, 'Mailbox/Route', { mailbox: node, includeReady: true });
 }
 
-test('GÉANT goes from idle to down, and the map shows why, also after a reload', async () => {
-  await apply(cluster, readFileSync(join(DATA, 'geant-mesh.yaml'), 'utf8'));
+// These tests run in order, and each adds to the trouble.
+describe('GÉANT', () => {
   const names = GEANT.nodes.map(({ name }) => name);
   const pairs = GEANT.edges.map(({ source, target }) => [names[source], names[target]]);
   const engines = new Engines(cluster, 'geant', pairs);
-  const page = await visit('geant');
-  await expectHealth(page, 'idle');
-  await page.getByText('configured as healthy', { exact: true }).waitFor();
-  await page.getByText('As configured', { exact: true }).waitFor();
-  expect(await page.locator('main .badge.good').count()).toBe(0);
-  await picture(page, 'health-idle');
+  let page;
+  beforeAll(async () => {
+    await apply(cluster, readFileSync(join(DATA, 'geant-mesh.yaml'), 'utf8'));
+    page = await open(browser, `${cluster.consoles[0]}/#/mesh/geant`);
+    return () => page.context().close();
+  });
 
-  await engines.start(names.filter((name) => name !== 'ie1.ie'));
-  await expectHealth(page, '▲ degraded');
-  await station(page, 'ie1.ie').locator('.never-joined').waitFor();
-  await picture(page, 'health-never-joined');
-  await engines.start(['ie1.ie']);
-  await expectHealth(page, '✓ healthy');
-  await picture(page, 'health-healthy');
+  test('is idle without engines, whatever is configured, and healthy once all have joined', async () => {
+    await expectHealth(page, 'idle');
+    await page.getByText('configured as healthy', { exact: true }).waitFor();
+    await page.getByText('As configured', { exact: true }).waitFor();
+    expect(await page.locator('main .badge.good').count()).toBe(0);
+    await picture(page, 'health-idle');
 
-  const billing = { name: 'billing', port: 8443, tags: ['v2', HOSTILE], ready: true };
-  await engines.advertise('de1.de', billing, { name: 'search', ready: true });
-  await engines.advertise('es1.es', { ...billing, tags: [], ready: false });
-  await engines.advertise('se1.se', { name: 'mailer', port: 25, ready: true });
-  await eventually(() => items(page, 'Services')).toEqual([
-    'billing▲ 1 of 2 ready',
-    'mailer✓ 1 of 1 ready',
-    'search✓ 1 of 1 ready',
-  ]);
-  expect(await page.locator('.mesh-name.services').allTextContents()).toContain('mailer');
-  await picture(page, 'health-services');
-  await tab(page, 'Services');
-  await row(page, 'de1.de')
-    .filter({ hasText: `192.0.2.5:8443v2, ${HOSTILE}` })
-    .waitFor();
-  await row(page, 'de1.de').getByText('by mail only').waitFor();
-  await station(page, 'es1.es').click();
-  await eventually(() => items(page, 'Services')).toEqual(['billing:8443 ▲ not ready']);
-  await expectSound(page);
-  await panel(page).getByRole('link', { name: 'Close' }).click();
-  await tab(page, 'Nodes');
+    await engines.start(names.filter((name) => name !== 'ie1.ie'));
+    await expectHealth(page, '▲ degraded');
+    await station(page, 'ie1.ie').locator('.never-joined').waitFor();
+    await picture(page, 'health-never-joined');
+    await engines.start(['ie1.ie']);
+    await expectHealth(page, '✓ healthy');
+    await picture(page, 'health-healthy');
+  });
 
-  await engines.fail('fr1.fr');
-  await engines.kill('se1.se');
-  await station(page, 'fr1.fr').locator('.failed').waitFor();
-  await page.reload();
-  await expectHealth(page, '▲ degraded');
-  await station(page, 'fr1.fr').locator('.failed').waitFor();
-  await station(page, 'se1.se').locator('.left').waitFor();
-  const { nodes } = await call(cluster, 'Presence/ShowHealth', { meshName: 'geant' });
-  const leftAt = new Date(Number(nodes.find(({ nodeName }) => nodeName === 'se1.se').sinceMs));
-  const since = leftAt.toLocaleString('sv', { timeZone: 'UTC' });
-  expect(await items(page, 'Absent nodes')).toEqual([expect.stringMatching(/^fr1.fr✕ failed\d/), `se1.seleft${since}`]);
-  await row(page, 'se1.se').getByText(since).waitFor();
-  expect((await items(page, 'Services')).join()).not.toContain('mailer');
-  await picture(page, 'health-degraded');
+  test('shows its services', async () => {
+    const billing = { name: 'billing', port: 8443, tags: ['v2', HOSTILE], ready: true };
+    await engines.advertise('de1.de', billing, { name: 'search', ready: true });
+    await engines.advertise('es1.es', { ...billing, tags: [], ready: false });
+    await engines.advertise('se1.se', { name: 'mailer', port: 25, ready: true });
+    await eventually(() => items(page, 'Services')).toEqual([
+      'billing▲ 1 of 2 ready',
+      'mailer✓ 1 of 1 ready',
+      'search✓ 1 of 1 ready',
+    ]);
+    expect(await page.locator('.mesh-name.services').allTextContents()).toContain('mailer');
+    await picture(page, 'health-services');
+    await tab(page, 'Services');
+    await row(page, 'de1.de')
+      .filter({ hasText: `192.0.2.5:8443v2, ${HOSTILE}` })
+      .waitFor();
+    await row(page, 'de1.de').getByText('by mail only').waitFor();
+    await station(page, 'es1.es').click();
+    await eventually(() => items(page, 'Services')).toEqual(['billing:8443 ▲ not ready']);
+    await expectSound(page);
+    await panel(page).getByRole('link', { name: 'Close' }).click();
+    await tab(page, 'Nodes');
+  });
 
-  await send('fr1.fr', 1_000);
-  await send('fr1.fr', 200);
-  await route('de1.de', 'se1.se', 3);
-  await route('de1.de', 'nowhere', 1);
-  await send('de1.de', 2);
-  await eventually(() => items(page, 'Backlogs')).toEqual(['fr1.fr1,200 waiting', 'de1.de2 waiting▲ 3 parked✕ 1 dead']);
-  expect(await page.locator('.mesh-tag text').allTextContents()).toEqual(['1.2K', '2', '3', '1']);
-  await picture(page, 'health-backlog');
-  await expectSound(page);
-  await station(page, 'de1.de').click();
-  await eventually(() => page.locator('.mesh-mailbox').textContent()).toContain('Parked3');
-  await picture(page, 'health-node');
-  await panel(page).getByRole('link', { name: 'Close' }).click();
+  test('shows who has failed or left, and since when, after a reload', async () => {
+    await engines.fail('fr1.fr');
+    await engines.kill('se1.se');
+    await station(page, 'fr1.fr').locator('.failed').waitFor();
+    await page.reload();
+    await expectHealth(page, '▲ degraded');
+    await station(page, 'fr1.fr').locator('.failed').waitFor();
+    await station(page, 'se1.se').locator('.left').waitFor();
+    const { nodes } = await call(cluster, 'Presence/ShowHealth', { meshName: 'geant' });
+    const leftAt = new Date(Number(nodes.find(({ nodeName }) => nodeName === 'se1.se').sinceMs));
+    const since = leftAt.toLocaleString('sv', { timeZone: 'UTC' });
+    expect(await items(page, 'Absent nodes')).toEqual([
+      expect.stringMatching(/^fr1.fr✕ failed\d/),
+      expect.stringMatching(/^se1.seleft\d/),
+    ]);
+    await row(page, 'se1.se').getByText(since).waitFor();
+    expect((await items(page, 'Services')).join()).not.toContain('mailer');
+    await picture(page, 'health-degraded');
+  });
 
-  await engines.report('pt1.pt', { peer: 'es1.es', up: false }, { peer: 'uk1.uk', up: false });
-  await expectHealth(page, '✕ split');
-  await panel(page).getByText('20 of 22 present, in 2 partitions').waitFor();
-  await picture(page, 'health-split');
+  test('shows waiting mail, parked mail and dead letters', async () => {
+    await send('fr1.fr', 1_000);
+    await send('fr1.fr', 200);
+    await route('de1.de', 'se1.se', 3);
+    await route('de1.de', 'nowhere', 1);
+    await send('de1.de', 2);
+    await eventually(() => items(page, 'Backlogs')).toEqual([
+      'fr1.fr1,200 waiting',
+      'de1.de2 waiting▲ 3 parked✕ 1 dead',
+    ]);
+    expect(await page.locator('.mesh-tag text').allTextContents()).toEqual(['1.2K', '2', '3', '1']);
+    await picture(page, 'health-backlog');
+    await expectSound(page);
+    await station(page, 'de1.de').click();
+    await eventually(() => page.locator('.mesh-mailbox').textContent()).toContain('Parked3');
+    expect(await items(page, 'Link reports')).toContain('fr1.frpeer is absent');
+    await picture(page, 'health-node');
+    await panel(page).getByRole('link', { name: 'Close' }).click();
+  });
 
-  await page.getByRole('button', { name: 'Earlier' }).click();
-  await page.getByText('As it was at revision').waitFor();
-  expect(await health(page).count()).toBe(0);
-  expect(await page.locator('.failed, .left, .gone, .down, .mesh-backlog, .services').count()).toBe(0);
-  expect(await page.getByRole('columnheader', { name: /Engine|Since|Backlog/ }).count()).toBe(0);
-  await picture(page, 'health-past');
-  await page.getByRole('button', { name: 'Now' }).click();
+  test('warns of a routing table path to an absent node', async () => {
+    await cluster.command('route', 'save', 'de1.de/fr1.fr', '{"next_hop": "fr1.fr"}');
+    await tab(page, 'Routing table');
+    await page.getByRole('link', { name: 'de1.de/fr1.fr' }).click();
+    await panel(page).getByText('The path uses a link that does not work').waitFor();
+    await panel(page).getByRole('link', { name: 'Close' }).click();
+    await tab(page, 'Nodes');
+  });
 
-  await Promise.all(names.map((name) => engines.fail(name)));
-  await expectHealth(page, '✕ down');
-  await page.reload();
-  await panel(page).getByText('0 of 22 present').waitFor();
-  await expectHealth(page, '✕ down');
-  expect(await page.locator('.mesh-node .failed').count()).toBe(22);
-  expect(await page.locator('.mesh-line.gone').count()).toBe(36);
-  expect(await station(page, 'uk1.uk').textContent()).toMatch(TIME);
-  await picture(page, 'health-down');
-  await expectSound(page);
+  test('is split when a node is cut off, but not in the past', async () => {
+    await engines.report('pt1.pt', { peer: 'es1.es', up: false }, { peer: 'uk1.uk', up: false });
+    await expectHealth(page, '✕ split');
+    await panel(page).getByText('20 of 22 present, in 2 partitions').waitFor();
+    await picture(page, 'health-split');
+
+    await page.getByRole('button', { name: 'Earlier' }).click();
+    await page.getByText('As it was at revision').waitFor();
+    expect(await health(page).count()).toBe(0);
+    expect(await page.locator('.failed, .left, .gone, .down, .mesh-backlog, .services').count()).toBe(0);
+    expect(await page.getByRole('columnheader', { name: /Engine|Since|Backlog/ }).count()).toBe(0);
+    await picture(page, 'health-past');
+    await page.getByRole('button', { name: 'Now' }).click();
+  });
+
+  test('is down when all engines have failed, and draws no link as working', async () => {
+    await Promise.all(names.map((name) => engines.fail(name)));
+    await expectHealth(page, '✕ down');
+    await page.reload();
+    await panel(page).getByText('0 of 22 present').waitFor();
+    await expectHealth(page, '✕ down');
+    expect(await page.locator('.mesh-node .failed').count()).toBe(21);
+    expect(await page.locator('.mesh-pointer').allTextContents()).toEqual(['← ny1.ny: failed']);
+    expect(await page.locator('.mesh-line.gone').count()).toBe(36);
+    expect(await station(page, 'uk1.uk').textContent()).toMatch(TIME);
+    await picture(page, 'health-down');
+    await expectSound(page);
+  });
 });
 
 test('a link that flaps is shown as damped', async () => {

@@ -137,12 +137,12 @@ function LinkDetails({ link, scene }: { link: Link; scene: Scene }): JSX.Element
     Load: loads.max > 0 && `${count(loads.byLink.get(link.id) ?? 0)} of ${pluralize(loads.paths, 'path')}`,
     From: (
       <>
-        <NodeLink node={link.source} /> {forth && <LinkReportBadge node={link.source} report={forth} live={scene} />}
+        <NodeLink node={link.source} /> {forth && <LinkReportBadge node={link.source} report={forth} scene={scene} />}
       </>
     ),
     To: (
       <>
-        <NodeLink node={link.target} /> {back && <LinkReportBadge node={link.target} report={back} live={scene} />}
+        <NodeLink node={link.target} /> {back && <LinkReportBadge node={link.target} report={back} scene={scene} />}
       </>
     ),
   };

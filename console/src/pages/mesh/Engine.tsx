@@ -62,7 +62,7 @@ export function LinkReports({ node, scene }: { node: Node; scene: Scene }): JSX.
         {downFirst.slice(0, MAX_LISTED).map((report) => (
           <li key={report.peer}>
             <a href={selectionHref({ node: report.peer })}>{report.peer}</a>
-            <LinkReportBadge node={node} report={report} live={scene} />
+            <LinkReportBadge node={node} report={report} scene={scene} />
           </li>
         ))}
       </ul>

@@ -130,7 +130,11 @@ function Nodes({ scene }: { scene: Scene }): JSX.Element {
       cell: (node) => <PresenceBadge node={node} live={scene} />,
       sortBy: (node) => presenceWords(node, scene),
     },
-    observed !== undefined && { title: 'Since', cell: since, sortBy: since },
+    observed !== undefined && {
+      title: 'Since',
+      cell: (node) => <span class="mesh-since">{since(node)}</span>,
+      sortBy: since,
+    },
     health !== undefined && {
       title: 'Backlog',
       cell: (node) =>

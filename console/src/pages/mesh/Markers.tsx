@@ -15,7 +15,7 @@ import { byRegion, curveOf, pointOnCurve, type Curve } from './Lines';
 import { MARK_SIGNS, decimal, statusWord, toneOf, type Link, type Node } from './network';
 import { instancesOn, isDrained, linkStateOf, observedAbsence, type LinkState } from './presence';
 import { selectionHref, type Scene } from './scene';
-import { LINK_STATE_TONES, backlogWords, presenceWords, sinceOf } from './widgets';
+import { ABSENCE_LABELS, LINK_STATE_TONES, backlogWords, presenceWords, sinceOf } from './widgets';
 
 /** With more nodes in view than these, only highlighted ones get a label. */
 export const MAX_LABELS = 200;
@@ -138,7 +138,7 @@ export function Markers({
     placer.addLine(Array.from({ length: 40 }, (_, index) => pointOnCurve(curve, index / 40)));
   const offScreen =
     all.length - inView.length <= MAX_POINTERS ? all.filter(({ position }) => !isWithin(position, size)) : [];
-  const pointers = offScreen.map(({ node, position }) => pointer(node, position, curves, placer, size));
+  const pointers = offScreen.map(({ node, position }) => pointer(node, scene, position, curves, placer, size));
   const owners = [
     ...markers.map(({ node, ...place }) => ({ ...place, key: node.id, backlog: backlogOf([node], scene.health) })),
     ...bubbles.map(({ bubble, position }) => ({
@@ -331,13 +331,15 @@ function arrow(link: Link, curve: Curve): JSX.Element {
 /** Names a node that is out of view, where a route to it leaves the map, or else in its direction. */
 function pointer(
   node: Node,
+  scene: Scene,
   position: Point,
   curves: { link: Link; curve: Curve }[],
   placer: LabelPlacer,
   [width, height]: Point,
 ): JSX.Element | undefined {
   const sign = position[0] < 0 ? '←' : position[0] > width ? '→' : position[1] < 0 ? '↑' : '↓';
-  const text = `${sign} ${truncate(node.name)}`;
+  const absence = observedAbsence(node, scene);
+  const text = `${sign} ${truncate(node.name)}${absence ? `: ${ABSENCE_LABELS[absence.reason]}` : ''}`;
   const labelWidth = widthOf(text, 12) + 18;
   const exits = curves.flatMap(({ link, curve }) => {
     if (link.source !== node && link.target !== node) return [];
@@ -354,7 +356,7 @@ function pointer(
     middle && (
       <g
         key={node.id}
-        class="mesh-pointer"
+        class={`mesh-pointer ${absence?.reason ?? ''}`}
         transform={`translate(${middle})`}
         onClick={() => navigate(selectionHref({ node: node.name }))}
       >

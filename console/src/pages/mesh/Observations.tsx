@@ -3,12 +3,12 @@
 import type { JSX } from 'preact';
 
 import { Badge } from '../../components/Notice';
-import { count, pluralize } from '../../format';
+import { count, pluralize, time } from '../../format';
 import { backlogOf, isBacklogHidden, sizeOf } from './health';
 import { byName, withoutAbsent, type Link } from './network';
 import { countPresent, instancesOn, isDrained, linkStateOf, observedAbsence, type LinkState } from './presence';
 import type { Scene } from './scene';
-import { BacklogBadges, NodeLink, NodeLinks, PresenceBadge, RouteLink, sinceOf } from './widgets';
+import { BacklogBadges, NodeLink, NodeLinks, PresenceBadge, RouteLink } from './widgets';
 
 /** The tables under the map have the rest. */
 const MAX_ROWS = 4;
@@ -44,13 +44,13 @@ export function Engines({ scene }: { scene: Scene }): JSX.Element | null {
         {health?.summary === 'split' && `, in ${count(health.partitions)} partitions`}
       </p>
       {absent.length > 0 && (
-        <ul class="mesh-rows" aria-label="Absent nodes">
-          {failedFirst.slice(0, MAX_ROWS).map(({ node }) => (
+        <ul class="mesh-rows wrapping" aria-label="Absent nodes">
+          {failedFirst.slice(0, MAX_ROWS).map(({ node, sinceMs }) => (
             <li key={node.id}>
               <NodeLink node={node} />
               <span class="mesh-badges">
                 <PresenceBadge node={node} live={scene} />
-                <span class="quiet small">{sinceOf(node, scene)}</span>
+                {sinceMs > 0n && <Since sinceMs={sinceMs} />}
               </span>
             </li>
           ))}
@@ -63,6 +63,16 @@ export function Engines({ scene }: { scene: Scene }): JSX.Element | null {
         </dl>
       )}
     </section>
+  );
+}
+
+/** The time if it was today, and otherwise the day. */
+function Since({ sinceMs }: { sinceMs: bigint }): JSX.Element {
+  const [day = '', timeOfDay] = time(sinceMs).split(' ');
+  return (
+    <span class="quiet small" title={`Since ${time(sinceMs)}`}>
+      {time(Date.now()).startsWith(day) ? timeOfDay : day}
+    </span>
   );
 }
 
@@ -101,7 +111,7 @@ export function Backlogs({ scene: { network, health } }: { scene: Scene }): JSX.
     <section>
       <h2>Backlogs</h2>
       {largestFirst.length > 0 && (
-        <ul class="mesh-rows" aria-label="Backlogs">
+        <ul class="mesh-rows wrapping" aria-label="Backlogs">
           {largestFirst.slice(0, MAX_ROWS).map(({ node, backlog }) => (
             <li key={node.id}>
               <NodeLink node={node} />

@@ -116,7 +116,7 @@ function Stage({ history, meshId, health, query }: StageProps): JSX.Element {
       {health.error && !isTransient(health.error) && !scene.step && (
         <Notice tone="warning" title="Health, backlogs and services are not shown">
           {isUnsupported(health)
-            ? 'The node that serves this page runs an older release. Upgrade it, and reload the page.'
+            ? 'The node that this page is connected to runs an older release. Upgrade it, and reload the page.'
             : health.error.rawMessage}
         </Notice>
       )}

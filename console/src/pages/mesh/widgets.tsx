@@ -17,7 +17,7 @@ import {
 import { decimal, statusWord, toneOf, type Link, type Node } from './network';
 import { isDamped, isDrained, observedAbsence, type LinkState, type Live } from './presence';
 import type { Loads } from './routing';
-import { selectionHref, type AppliedReport } from './scene';
+import { selectionHref, type AppliedReport, type Scene } from './scene';
 
 /** The panel lists no more items of a kind than these. */
 export const MAX_LISTED = 50;
@@ -91,9 +91,20 @@ export function LinkStateBadge({ state }: { state: LinkState }): JSX.Element {
   return <Badge tone={LINK_STATE_TONES[state]}>{LINK_STATE_LABELS[state]}</Badge>;
 }
 
-export function LinkReportBadge({ node, report, live }: { node: Node; report: LinkReport; live: Live }): JSX.Element {
+export function LinkReportBadge({
+  node,
+  report,
+  scene,
+}: {
+  node: Node;
+  report: LinkReport;
+  scene: Scene;
+}): JSX.Element {
   const { peer, up, latencyUs, loss } = report;
-  if (isDamped(node, peer, live.observed)) return <LinkStateBadge state="damped" />;
+  // An engine that does not measure its links goes on reporting them as up.
+  const peerNode = scene.network.nodes.find(({ name }) => name === peer);
+  if (up && peerNode && observedAbsence(peerNode, scene)) return <Badge>peer is absent</Badge>;
+  if (isDamped(node, peer, scene.observed)) return <LinkStateBadge state="damped" />;
   const parts = [
     up ? 'up' : 'down',
     latencyUs !== undefined && `${decimal(latencyUs / 1_000)} ms`,

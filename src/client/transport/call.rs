@@ -71,6 +71,7 @@ pub(crate) struct Call<'a> {
     client: &'a Client,
     name: &'static str,
     pub(crate) preference: Preference,
+    began_at: Instant,
     /// The time for the whole call.
     budget: Duration,
     deadline: Instant,
@@ -101,12 +102,14 @@ pub(crate) struct Call<'a> {
 impl<'a> Call<'a> {
     pub(crate) fn new(client: &'a Client, name: &'static str, preference: Preference) -> Self {
         let preference = client.pin.clone().map_or(preference, Preference::Only);
+        let began_at = Instant::now();
         Self {
             client,
             name,
             preference,
+            began_at,
             budget: client.deadline,
-            deadline: Instant::now() + client.deadline,
+            deadline: began_at + client.deadline,
             wait: Duration::ZERO,
             attempts: 0,
             failures: FailedAttempts::default(),
@@ -120,6 +123,10 @@ impl<'a> Call<'a> {
             failed_by_rotation: false,
             trace: client.shared.trace_ids.trace(),
         }
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.began_at.elapsed()
     }
 
     /// Sets the time for the whole call, from now on.

@@ -14,6 +14,7 @@ pub(crate) mod backoff;
 mod by_path;
 pub(crate) mod call;
 mod codec;
+mod elapsed;
 pub(crate) mod endpoints;
 pub(crate) mod failures;
 mod frame_counter;

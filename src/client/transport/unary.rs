@@ -11,6 +11,7 @@ use prost::Message;
 
 use super::{
     call::{Call, Retryable},
+    elapsed,
     endpoints::{Endpoint, Preference},
     rpc::{InjectedField, Method},
 };
@@ -61,11 +62,12 @@ impl Retryable for EncodedRequest {
     type Response = Bytes;
 
     async fn attempt(&self, call: &mut Call<'_>, attempt: Option<Attempt>) -> Result<Bytes> {
+        let message = elapsed::correct(self.method, &self.message, call.elapsed());
         let message = match (self.method.injected_field, attempt) {
             (InjectedField::Attempt(number), Some(attempt)) => {
-                [self.message.as_ref(), &encode_field(number, &v1::Attempt::from(attempt))].concat().into()
+                [message.as_ref(), &encode_field(number, &v1::Attempt::from(attempt))].concat().into()
             }
-            _ => self.message.clone(),
+            _ => message,
         };
         call.attempt_unary(self.method, message).await
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result, limits,
-    model::{mail::ERROR_HEADER, millis, session::Attempt},
+    model::{mail::ERROR_HEADER, millis},
     proto::v1::{self, request_reply_response::State},
 };
 use tokio::time::{Instant, timeout_at};
@@ -13,11 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Mailbox;
 use crate::{
     Written,
-    transport::{
-        call::{Call, Retryable},
-        endpoints::Preference,
-        rpc::Rpc,
-    },
+    transport::{call::Call, endpoints::Preference, rpc::Rpc},
 };
 
 /// For how long after its timeout a request waits for the store to confirm that it was withdrawn.
@@ -127,13 +123,12 @@ impl Mailbox {
         request: v1::RequestReplyRequest,
         expires_at: Instant,
     ) -> Result<v1::RequestReplyResponse> {
-        let attempts = Attempts { request, expires_at };
         loop {
-            let wait = expires_at
-                .saturating_duration_since(Instant::now())
-                .min(Duration::from_millis(limits::REQUEST_POLL_MS));
+            let left = expires_at.saturating_duration_since(Instant::now());
+            let wait = left.min(Duration::from_millis(limits::REQUEST_POLL_MS));
+            let encoded = v1::RequestReplyRequest { timeout_ms: millis(left).max(1), ..request.clone() }.encode();
             let call = Call::new(&self.client, v1::RequestReplyRequest::METHOD.name, Preference::Leader);
-            match call.with_wait(wait).run(&attempts).await.and_then(v1::RequestReplyRequest::decode) {
+            match call.with_wait(wait).run(&encoded).await.and_then(v1::RequestReplyRequest::decode) {
                 Ok(response) if response.state() == State::Pending => {}
                 Err(error) if error.is_retryable() && !error.is_full() => {
                     tokio::time::sleep(self.client.shared.jitter.backoff(1)).await;
@@ -141,20 +136,5 @@ impl Mailbox {
                 outcome => return outcome,
             }
         }
-    }
-}
-
-/// Gives each attempt the time that is left, so that a request that is sent late does not outlive its caller's wait.
-struct Attempts {
-    request: v1::RequestReplyRequest,
-    expires_at: Instant,
-}
-
-impl Retryable for Attempts {
-    type Response = Bytes;
-
-    async fn attempt(&self, call: &mut Call<'_>, _: Option<Attempt>) -> Result<Bytes> {
-        let timeout_ms = millis(self.expires_at.saturating_duration_since(Instant::now())).max(1);
-        v1::RequestReplyRequest { timeout_ms, ..self.request.clone() }.encode().attempt(call, None).await
     }
 }

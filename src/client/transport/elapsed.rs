@@ -1,0 +1,55 @@
+//! Keeps the durations in a request true when it is sent late, or again.
+//!
+//! Clients and nodes share no clock, so such a duration counts from the arrival of the request. The correction is appended to the
+//! encoded request, since decoders take the last value of a field.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use meshstore_api::{model::millis, proto::v1};
+use prost::Message;
+
+use super::rpc::{Method, Rpc};
+
+/// The request for an attempt that is made this long after its call began.
+pub(super) fn correct(method: &Method, message: &Bytes, elapsed: Duration) -> Bytes {
+    let correction = match millis(elapsed) {
+        0 => None,
+        elapsed_ms => correction(method, message.clone(), elapsed_ms),
+    };
+    correction.map_or_else(|| message.clone(), |correction| [message.as_ref(), &correction].concat().into())
+}
+
+fn correction(method: &Method, message: Bytes, elapsed_ms: u64) -> Option<Vec<u8>> {
+    if method.path == v1::StartEngineRequest::METHOD.path {
+        // Or the process would seem to be younger than its successor.
+        let running_ms =
+            <v1::StartEngineRequest as Message>::decode(message).ok()?.running_ms.saturating_add(elapsed_ms);
+        return Some(v1::StartEngineRequest { running_ms, ..Default::default() }.encode_to_vec());
+    }
+    if method.path == v1::RequestReplyRequest::METHOD.path {
+        // Or the request would outlive its caller's wait.
+        let timeout_ms = <v1::RequestReplyRequest as Message>::decode(message).ok()?.timeout_ms;
+        let timeout_ms = timeout_ms.saturating_sub(elapsed_ms).max(1).min(timeout_ms);
+        return Some(v1::RequestReplyRequest { timeout_ms, ..Default::default() }.encode_to_vec());
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after_three_seconds<R: Rpc + Message + Default>(request: R) -> R {
+        let corrected = correct(R::METHOD, &request.encode_to_vec().into(), Duration::from_secs(3));
+        <R as Message>::decode(corrected).unwrap()
+    }
+
+    #[test]
+    fn a_late_attempt_has_the_durations_of_its_own_time() {
+        let start = |running_ms| v1::StartEngineRequest { node: "a".into(), running_ms, ..Default::default() };
+        assert_eq!(after_three_seconds(start(5)), start(3_005));
+        let request = |timeout_ms| v1::RequestReplyRequest { to: "a".into(), timeout_ms, ..Default::default() };
+        assert_eq!([7_000, 2_000, 0].map(request).map(after_three_seconds), [4_000, 1, 0].map(request));
+    }
+}

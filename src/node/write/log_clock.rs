@@ -8,7 +8,7 @@
 //! off from each other, or this process did not run. Log time may run slow, which only delays expiry, but never fast.
 //!
 //! The clock also stops just before the expiry of a lease whose renewal is on its way through the log ([`Hold`]). So however slow
-//! the log is, it ends no lease whose renewal has arrived. That time is lost: catching up would shorten the leases granted meanwhile.
+//! the log is, it ends no lease whose renewal has arrived in time. The time is lost, since catching up would shorten new leases.
 
 use std::{
     collections::BTreeMap,
@@ -18,6 +18,10 @@ use std::{
 
 use meshstore_platform::Clock;
 use meshstore_raft::state_machine::Progress;
+
+/// A renewal holds the clock only if its lease has this long to live, in milliseconds. So the clock advances at least that far for
+/// each write, however many leases are renewed at their last moment.
+const HOLD_MARGIN_MS: u64 = 100;
 
 /// The log clock of this node, while it leads.
 pub(crate) struct LogClock {
@@ -56,7 +60,7 @@ pub(crate) struct Hold {
 }
 
 impl Hold {
-    /// Holds the clock before the first of these expiries that is still to come; `None` if there is none, or the clock does not run.
+    /// Holds the clock before the first of these expiries that is not imminent; `None` if there is none, or the clock does not run.
     pub(crate) fn before(log_clock: &Arc<LogClock>, clock: &Arc<dyn Clock>, expiries_ms: &[u64]) -> Option<Self> {
         let (term, limit_ms) = log_clock.add_limit(expiries_ms, clock.monotonic())?;
         Some(Self { log_clock: Arc::clone(log_clock), clock: Arc::clone(clock), term, limit_ms })
@@ -119,7 +123,7 @@ impl LogClock {
         let mut reading = self.reading();
         let reading = reading.as_mut()?;
         let now_ms = reading.advance(now, self.max_step);
-        let limit_ms = expiries_ms.iter().filter(|expiry_ms| **expiry_ms > now_ms).min()? - 1;
+        let limit_ms = expiries_ms.iter().filter(|expiry_ms| **expiry_ms > now_ms + HOLD_MARGIN_MS).min()? - 1;
         *reading.limits_ms.entry(limit_ms).or_default() += 1;
         Some((reading.term, limit_ms))
     }
@@ -171,6 +175,11 @@ mod tests {
             assert_eq!(clock.add_limit(&[50, 9_000, 1_000], ms(100)), Some((1, 999)));
         }
         assert_eq!([500, 5_000].map(|now| clock.now_ms(1, ms(now))), [500, 999]);
+        assert_eq!(
+            clock.add_limit(&[1_000, 1_001], ms(5_000)),
+            None,
+            "a chain of last-moment renewals would stop the clock"
+        );
         clock.remove_limit(1, 999, ms(6_000));
         assert_eq!(clock.now_ms(1, ms(7_000)), 999);
         clock.remove_limit(1, 999, ms(8_000));

@@ -36,13 +36,13 @@ use tokio::{
 use super::{
     batching::{BatchTarget, Batching},
     log_clock::{Hold, LogClock},
-    urgency::is_urgent,
+    urgency::{is_urgent, only_renews},
 };
 use crate::monitor::metrics::Measures;
 
 /// Maximum entries in flight.
 const MAX_IN_FLIGHT: usize = 4;
-/// Maximum bytes of the urgent proposals that are queued or in flight.
+/// Maximum bytes of the renewals that are queued or in flight, and of the other urgent proposals.
 const URGENT_BYTES: usize = 2 * limits::TRANSACTION_BYTES;
 /// The share of urgent proposals in an entry, in bytes. The last may exceed it.
 const URGENT_ENTRY_BYTES: usize = 128 << 10;
@@ -54,6 +54,8 @@ const RETRY_AFTER_MS: u64 = 50;
 pub(crate) struct Proposer {
     bulk: Lane,
     urgent: Lane,
+    /// Apart from the other urgent proposals, which may be large.
+    renewals: Lane,
     appender: Arc<Appender>,
 }
 
@@ -105,6 +107,7 @@ struct QueuedProposal {
 pub(crate) struct Packer {
     bulk: mpsc::Receiver<QueuedProposal>,
     urgent: mpsc::Receiver<QueuedProposal>,
+    renewals: mpsc::Receiver<QueuedProposal>,
     /// Was taken from the queue, but did not fit into the previous entry.
     leftover: Option<QueuedProposal>,
     appender: Arc<Appender>,
@@ -130,18 +133,19 @@ impl Proposer {
     ) -> (Self, Packer) {
         let (bulk, bulk_queue) = Lane::new(limits::QUEUED_BYTES);
         let (urgent, urgent_queue) = Lane::new(URGENT_BYTES);
+        let (renewals, renewal_queue) = Lane::new(URGENT_BYTES);
         let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         let appender =
             Arc::new(Appender { consensus, clock, log_clock, measures, in_flight, batching: Batching::default() });
         (
-            Self { bulk, urgent, appender: Arc::clone(&appender) },
-            Packer { bulk: bulk_queue, urgent: urgent_queue, leftover: None, appender },
+            Self { bulk, urgent, renewals, appender: Arc::clone(&appender) },
+            Packer { bulk: bulk_queue, urgent: urgent_queue, renewals: renewal_queue, leftover: None, appender },
         )
     }
 
     /// How many proposals wait to be added to an entry, and the bytes of all that have no outcome yet.
     pub(crate) fn backlog(&self) -> (usize, usize) {
-        let lanes = [&self.bulk, &self.urgent];
+        let lanes = [&self.bulk, &self.urgent, &self.renewals];
         let waiting = lanes.iter().map(|lane| lane.queue.max_capacity().saturating_sub(lane.queue.capacity()));
         let bytes = lanes.iter().map(|lane| lane.max_bytes.saturating_sub(lane.byte_budget.available_permits()));
         (waiting.sum(), bytes.sum())
@@ -156,7 +160,13 @@ impl Proposer {
         hold: Option<&Arc<Hold>>,
         deadline: Instant,
     ) -> Result<Receipt> {
-        let lane = if is_urgent(proposal) { &self.urgent } else { &self.bulk };
+        let lane = if only_renews(proposal) {
+            &self.renewals
+        } else if is_urgent(proposal) {
+            &self.urgent
+        } else {
+            &self.bulk
+        };
         let mut encoded = lane.encode(proposal, result, term)?;
         let budget = deadline.saturating_duration_since(encoded.created_at);
         let _pending = self.appender.batching.begin();
@@ -269,8 +279,13 @@ impl Packer {
             biased;
             Some(queued) = self.bulk.recv() => Some(queued),
             Some(queued) = self.urgent.recv() => Some(queued),
+            Some(queued) = self.renewals.recv() => Some(queued),
             else => None,
         }
+    }
+
+    fn try_next_urgent(&mut self) -> Result<QueuedProposal, mpsc::error::TryRecvError> {
+        self.renewals.try_recv().or_else(|_| self.urgent.try_recv())
     }
 
     /// Adds what has queued or arrives in time, up to the limits of an entry. Callers that have given up are left out: their
@@ -284,14 +299,14 @@ impl Packer {
         let mut urgent_bytes = 0;
         while batch.len() < limits::ENTRY_PROPOSALS / 2
             && urgent_bytes < URGENT_ENTRY_BYTES
-            && let Ok(urgent) = self.urgent.try_recv()
+            && let Ok(urgent) = self.try_next_urgent()
         {
             urgent_bytes += urgent.encoded.len();
             batch.push(urgent);
         }
         bytes += urgent_bytes;
         while batch.len() < limits::ENTRY_PROPOSALS && bytes < limits::ENTRY_BYTES {
-            let next = match (self.bulk.try_recv().or_else(|_| self.urgent.try_recv()), target) {
+            let next = match (self.bulk.try_recv().or_else(|_| self.try_next_urgent()), target) {
                 (Ok(queued), _) => Some(queued),
                 (Err(_), Some(BatchTarget { proposals, max_wait })) if batch.len() < proposals => {
                     tokio::time::timeout_at(began + max_wait, self.next()).await.ok().flatten()

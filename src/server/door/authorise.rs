@@ -27,7 +27,7 @@ use super::{
     principal_of,
 };
 use crate::{
-    execution::permissions::{Authority, Grantee},
+    execution::permissions::{Authority, Grantee, Upkeep},
     protocol::methods::{self, HEALTH_PREFIX},
 };
 
@@ -47,8 +47,7 @@ impl Authorise {
 pub(crate) struct AccessCheck {
     pub(crate) access: Access,
     pub(crate) authority: Arc<Authority>,
-    /// Whether the call is *upkeep*: a write on a lease, a session or a presence, which has a rate limit of its own.
-    pub(crate) is_upkeep: bool,
+    pub(crate) upkeep: Option<Upkeep>,
 }
 
 impl AccessCheck {
@@ -70,8 +69,8 @@ impl Gate for Authorise {
         let path = request.uri().path();
         let access = if authority.has_tls() { access(&principal, path)? } else { methods::access(path) };
         if let Some(access) = access.filter(|_| !principal.is_known() || !is_operator(&principal)) {
-            let is_upkeep = is_upkeep(access, request.uri().path());
-            request.extensions_mut().insert(AccessCheck { access, authority: Arc::clone(authority), is_upkeep });
+            let upkeep = upkeep(access, request.uri().path());
+            request.extensions_mut().insert(AccessCheck { access, authority: Arc::clone(authority), upkeep });
         }
         Ok(())
     }
@@ -91,11 +90,11 @@ fn access(principal: &Principal, path: &str) -> Result<Option<Access>, Status> {
     Ok(Some(access))
 }
 
-fn is_upkeep(access: Access, path: &str) -> bool {
+fn upkeep(access: Access, path: &str) -> Option<Upkeep> {
     match access {
-        Access::Of(permission, Surface::Leases) => permission > Permission::Read,
-        Access::Known => path.starts_with("/meshstore.v1.Session/"),
-        _ => is_urgent_call(path),
+        Access::Of(permission, Surface::Leases) => (permission > Permission::Read).then_some(Upkeep::Leases),
+        Access::Known => path.starts_with("/meshstore.v1.Session/").then_some(Upkeep::Leases),
+        _ => is_urgent_call(path).then_some(Upkeep::Presence),
     }
 }
 

@@ -111,17 +111,18 @@ impl Call {
         let audit_entry = extensions.get().cloned();
         let fence = fence(&metadata)?;
         let permit = match extensions.get::<AccessCheck>().cloned() {
-            Some(AccessCheck { access, authority, is_upkeep }) => {
+            Some(AccessCheck { access, authority, upkeep }) => {
                 // The result of a fenced call reveals whether the lock is held, so the caller must be allowed to read it. A presence
                 // is exempt: grants name nodes, and its fence has only an id, which the caller must have been told.
                 let lock = fence.as_ref().filter(|fence| fenced_node(&fence.lock).is_none());
                 let lock = lock.map(|fence| Resource::one(Surface::Locks, &fence.lock));
                 needed.extend(lock.map(|resource| Rule { permission: Permission::Read, resource }));
                 let grantee = grantee_of(&extensions);
-                if is_upkeep && principal.is_known() {
-                    authority.count_upkeep(&grantee)?;
+                if let Some(upkeep) = upkeep.filter(|_| principal.is_known()) {
+                    authority.count_upkeep(&grantee, upkeep)?;
                 }
-                let is_rate_limited = !is_upkeep && !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
+                let is_rate_limited =
+                    upkeep.is_none() && !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
                 match authority.may_restrict(&grantee, &needed)? {
                     true => Some(authority.authorise_grantee(grantee, needed, is_rate_limited, deadline).await?),
                     false => None,

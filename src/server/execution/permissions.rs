@@ -49,14 +49,24 @@ const RETRY_AFTER_MS: u64 = 100;
 /// How long to wait for the newest state before a caller is refused.
 const NEWEST_STATE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A kind of call that keeps its caller alive. Each has a budget of its own, as large as the caller's quota, so that other calls
+/// cannot cost a caller its locks or its presence.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Upkeep {
+    /// Writes on leases and sessions.
+    Leases,
+    /// Joins, link reports and services.
+    Presence,
+}
+
 /// The permissions of callers, as of the newest state that this node has applied.
 pub struct Authority {
     node: Node,
     has_tls: bool,
     cache: Mutex<RuleCache>,
     call_rates: Mutex<RateLimiter>,
-    /// The separate rate limit for calls on leases and sessions.
-    upkeep_rates: Mutex<RateLimiter>,
+    lease_rates: Mutex<RateLimiter>,
+    presence_rates: Mutex<RateLimiter>,
     /// When a caller without full administration rights last changed the rules. Locked during such a change.
     last_rule_change: tokio::sync::Mutex<Option<Instant>>,
     /// The principals that are changing rules or waiting to.
@@ -119,7 +129,8 @@ impl Authority {
             has_tls: true,
             cache: Mutex::default(),
             call_rates: Mutex::default(),
-            upkeep_rates: Mutex::default(),
+            lease_rates: Mutex::default(),
+            presence_rates: Mutex::default(),
             last_rule_change: tokio::sync::Mutex::default(),
             rule_changers: Mutex::default(),
         }
@@ -185,12 +196,15 @@ impl Authority {
         self.rules_of(grantee).is_ok_and(|(_, caller)| caller.allow(needed))
     }
 
-    /// Counts a write on leases or sessions. These have a separate budget, as large as the caller's quota, so that a
-    /// caller who has used up its quota on data does not lose its locks. Errors: `ResourceExhausted`.
-    pub(crate) fn count_upkeep(&self, grantee: &Grantee) -> Result<()> {
+    /// Counts a call against the budget of its kind. Errors: `ResourceExhausted`.
+    pub(crate) fn count_upkeep(&self, grantee: &Grantee, upkeep: Upkeep) -> Result<()> {
+        let rates = match upkeep {
+            Upkeep::Leases => &self.lease_rates,
+            Upkeep::Presence => &self.presence_rates,
+        };
         match self.rules_of(grantee)?.1.calls_per_second {
             0 => Ok(()),
-            rate => lock(&self.upkeep_rates).admit(&grantee.principal, rate, Instant::now()),
+            rate => lock(rates).admit(&grantee.principal, rate, Instant::now()),
         }
     }
 

@@ -1,6 +1,7 @@
 //! What operators see of a mesh, damped links, and drains.
 
 use meshstore::client::{
+    Quota,
     presence::{DRAINED, Link},
     topology::Status,
 };
@@ -85,5 +86,25 @@ fn only_a_changed_file_undrains_a_node() {
         assert_eq!(apply_with(Status::Pending).await, Status::Pending);
         assert_eq!(apply_with(DRAINED).await, DRAINED);
         assert_eq!(apply_with(Status::Pending).await, Status::Pending, "what a file has drained, a file undrains");
+    });
+}
+
+#[test]
+fn link_reports_do_not_use_up_the_quota_for_renewals() {
+    with_mesh("a-b", async |lab| {
+        let client = lab.restricted_to("a").await;
+        let presence = client.presence(MESH, "a").join().await.unwrap();
+        let quota = Quota { of: "service/billing".into(), calls_per_second: 2, max_documents: 0, max_bytes: 0 };
+        lab.client.policy().put_quota(quota).await.unwrap();
+        let flood = futures_util::future::join_all((0..64).map(|_| async {
+            loop {
+                let _ = presence.report_link("b", Link::up()).await;
+            }
+        }));
+        tokio::select! {
+            _ = flood => {}
+            () = presence.lost() => panic!("the presence has ended"),
+            () = sleep(60 * SECOND) => {}
+        }
     });
 }

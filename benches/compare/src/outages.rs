@@ -1,9 +1,10 @@
 //! Running engines while their store is killed, cut off from them, or saturated with writes; and the latency of a request.
 //!
-//! Each engine has a client of its own, four links and a service. The faults come from `meshstore dev`.
+//! Each engine has a client of its own, four links and a service, and some follow the graph. The faults come from `meshstore dev`.
 
 use std::{
     fs,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -35,6 +36,8 @@ use crate::{
 const RECOVERY_TARGET: Duration = Duration::from_secs(30);
 const REQUEST_TARGET: f64 = 5.0;
 const PATIENCE: Duration = Duration::from_secs(180);
+/// One in so many engines has a cache file, and so a copy of the graph and the services.
+const ENGINES_PER_CACHE: usize = 40;
 const LATENCY_SAMPLES: usize = 2_000;
 /// The number of writers that saturate the store, for each size of values.
 const WRITERS: [(u64, usize); 2] = [(2_048, 1 << 10), (96, 1 << 20)];
@@ -70,6 +73,7 @@ struct Finding {
 }
 
 struct Mesh {
+    home: PathBuf,
     cluster: Cluster,
     admin: Client,
     engines: Vec<EngineRunner>,
@@ -82,10 +86,10 @@ pub async fn run(shared: &Shared, plan: &Outages) -> Result<()> {
     let cluster = Cluster::start_binary(&shared.meshstore, ["--data".into(), home.path().join("cluster")]);
     let admin = cluster.client().with_deadline(PATIENCE);
     admin.topology().apply(ring(plan.engines), None).await?;
-    let mut mesh = Mesh { cluster, admin, engines: Vec::new(), runs: JoinSet::new() };
+    let mut mesh = Mesh { home: home.path().into(), cluster, admin, engines: Vec::new(), runs: JoinSet::new() };
     let outage = Duration::from_secs(plan.seconds);
     let mut text = format!(
-        "# Outages\n\n`{}`\n\n{}\n\n{} running engines, each with a client of its own, and three nodes.\n\n| | measured | target |\n|---|---|---|\n",
+        "# Outages\n\n`{}`\n\n{}\n\n{} running engines, each with a client of its own, and three nodes. One in {ENGINES_PER_CACHE} has a cache file.\n\n| | measured | target |\n|---|---|---|\n",
         report::command(),
         report::machine(),
         plan.engines
@@ -129,7 +133,11 @@ impl Mesh {
         let endpoints = self.cluster.endpoints();
         for number in self.engines.len()..count as usize {
             let client = Client::connect(&endpoints).await?;
-            let engine = client.engine(MESH, name(number.try_into()?)).runner(EngineOptions::default())?;
+            let mut options = EngineOptions::default();
+            if (number + 1) % ENGINES_PER_CACHE == 0 {
+                options = options.cache(self.home.join(format!("{number}.graph")));
+            }
+            let engine = client.engine(MESH, name(number.try_into()?)).runner(options)?;
             engine.advertise(Service::new(service(number)).port(8443))?;
             self.engines.push(engine.clone());
             self.runs.spawn(async move { engine.run(echo).await });
@@ -164,8 +172,6 @@ impl Mesh {
 
     /// Puts and requests take turns, so that both meet the same noise.
     async fn requests(&self) -> Result<Finding> {
-        // A large mesh is routed by a graph that lags.
-        sleep(Duration::from_secs(1)).await;
         let payload = load::value(0, 256);
         let mut puts = Vec::new();
         let mut requests = Vec::new();
@@ -221,7 +227,7 @@ impl Mesh {
                 let failures = Arc::clone(&failures);
                 writers.spawn(async move {
                     loop {
-                        match state.put(format!("{bytes}/{number}"), value.clone()).await {
+                        match state.put(&format!("{bytes}/{number}"), value.clone()).await {
                             Ok(_) => written_bytes.fetch_add(bytes as u64, Relaxed),
                             Err(_) => failures.fetch_add(1, Relaxed),
                         };

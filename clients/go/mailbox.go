@@ -256,7 +256,9 @@ func (m *Mailbox) ack(ctx context.Context, claims []*pb.Claim, sorted transactio
 }
 
 // route forwards or parks the messages of an engine that are for other nodes: the claimed ones, and optionally those that are next.
-func (m *Mailbox) route(ctx context.Context, claims []*pb.Claim, includeReady bool) error {
-	_, err := pb.NewMailboxClient(m.client).Route(ctx, &pb.RouteMailRequest{Mailbox: m.name, Claims: claims, IncludeReady: includeReady})
-	return m.engine.explain(err)
+// It reports whether there were any.
+func (m *Mailbox) route(ctx context.Context, claims []*pb.Claim, includeReady bool) (bool, error) {
+	request := &pb.RouteMailRequest{Mailbox: m.name, Claims: claims, IncludeReady: includeReady}
+	response, err := pb.NewMailboxClient(m.client).Route(ctx, request)
+	return response.GetRouted(), m.engine.explain(err)
 }

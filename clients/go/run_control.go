@@ -71,7 +71,9 @@ type activity int
 
 const (
 	staying activity = iota
-	declaring
+	// reporting writes links and services, and recording the state and the subscriptions.
+	reporting
+	recording
 	receiving
 	activityCount
 )

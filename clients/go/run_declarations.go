@@ -1,5 +1,6 @@
-// What a program has declared about its engine, and the loop that makes the store agree. Declaring is local, so it neither blocks nor
-// fails during an outage. Each presence begins with the latest declarations.
+// What a program has declared about its engine, and the loops that make the store agree. Declaring is local, so it neither blocks nor
+// fails during an outage. Each presence begins with the latest declarations. The store puts links and services ahead of bulk writes,
+// so they do not wait for the state and the subscriptions here, either.
 
 package meshstore
 
@@ -118,16 +119,22 @@ func (r *EngineRunner) tryDeclare(change func(*declarations) error) (err error) 
 	return err
 }
 
+// writtenVersions is indexed by activity, and has 0 for one that has written nothing yet.
+type writtenVersions [activityCount]uint64
+
 // keepDeclared writes each change for one presence until the context ends, and publishes the version that the store has.
-func (r *EngineRunner) keepDeclared(ctx context.Context, writer *declarationWriter) {
+func (r *EngineRunner) keepDeclared(ctx context.Context, which activity, write func(context.Context, declarations) error) {
 	for ctx.Err() == nil {
 		latest, changed := r.declared.get()
-		if err := writer.write(ctx, latest); err != nil {
-			r.control.fail(ctx, declaring, err)
+		if err := write(ctx, latest); err != nil {
+			r.control.fail(ctx, which, err)
 			continue
 		}
-		r.written.set(latest.version)
-		r.control.succeed(declaring)
+		r.written.update(func(written *writtenVersions) bool {
+			written[which] = latest.version
+			return true
+		})
+		r.control.succeed(which)
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -135,7 +142,7 @@ func (r *EngineRunner) keepDeclared(ctx context.Context, writer *declarationWrit
 	}
 }
 
-// declarationWriter knows what the store has of one presence.
+// declarationWriter knows what the store has of one presence. writeReports and writeRecords share no field that changes.
 type declarationWriter struct {
 	engine *Engine
 	// linksVersion is the version whose links were reported. Equal reports are repeated, since their peer may have joined the mesh.
@@ -155,9 +162,13 @@ func newDeclarationWriter(engine *Engine, joinedWith declarations) *declarationW
 	}
 }
 
-// write returns the first error. What the store refuses does not hold up the rest.
-func (w *declarationWriter) write(ctx context.Context, declared declarations) error {
-	results := []error{w.writeLinks(ctx, declared), w.writeServices(ctx, declared.services), w.writeState(ctx, declared.stateJSON)}
+func (w *declarationWriter) writeReports(ctx context.Context, declared declarations) error {
+	return firstError(w.writeLinks(ctx, declared), w.writeServices(ctx, declared.services))
+}
+
+// writeRecords returns the first error. What the store refuses does not hold up the rest.
+func (w *declarationWriter) writeRecords(ctx context.Context, declared declarations) error {
+	results := []error{w.writeState(ctx, declared.stateJSON)}
 	for _, subject := range sortedKeys(declared.subjects) {
 		if !w.subjects[subject] {
 			err := w.engine.Subscribe(ctx, subject, SubscribeOptions{})
@@ -170,6 +181,10 @@ func (w *declarationWriter) write(ctx context.Context, declared declarations) er
 			results = append(results, w.unsubscribe(ctx, subject))
 		}
 	}
+	return firstError(results...)
+}
+
+func firstError(results ...error) error {
 	for _, err := range results {
 		if err != nil {
 			return err

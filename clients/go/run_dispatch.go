@@ -11,8 +11,11 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// transitInterval is how often mail for other nodes is forwarded while all handlers are busy.
-const transitInterval = 100 * time.Millisecond
+// How often mail for other nodes is forwarded while all handlers are busy. The interval doubles each time that there is none.
+const (
+	minTransitInterval = 100 * time.Millisecond
+	maxTransitInterval = time.Second
+)
 
 type dispatcher struct {
 	worker worker
@@ -22,12 +25,13 @@ type dispatcher struct {
 	// busy counts the messages in hand. They outlive the presence under which they were claimed.
 	busy int
 	// finished gets an item for each of them that is done.
-	finished chan struct{}
+	finished        chan struct{}
+	transitInterval time.Duration
 }
 
 // newDispatcher returns a dispatcher whose handlers get the values of the context. The caller must finish it.
 func newDispatcher(ctx context.Context, worker worker) *dispatcher {
-	d := &dispatcher{worker: worker, finished: make(chan struct{}, worker.options.Concurrency)}
+	d := &dispatcher{worker: worker, finished: make(chan struct{}, worker.options.Concurrency), transitInterval: minTransitInterval}
 	d.handlerLife, d.cancelHandlers = context.WithCancel(withoutCancel{ctx})
 	d.settlementLife, d.cancelSettlement = context.WithCancel(context.Background())
 	return d
@@ -76,7 +80,10 @@ func (d *dispatcher) step(ctx context.Context, mailbox *Mailbox, wait time.Durat
 	if len(transit) == 0 {
 		return nil
 	}
-	return retryThroughOutage(ctx, func() error { return mailbox.route(ctx, transit, true) })
+	return retryThroughOutage(ctx, func() error {
+		_, err := mailbox.route(ctx, transit, true)
+		return err
+	})
 }
 
 func (d *dispatcher) claim(ctx context.Context, mailbox *Mailbox, limit int, wait time.Duration) (claimed []*pb.Delivery, _ error) {
@@ -100,14 +107,19 @@ func (d *dispatcher) start(delivery *Delivery) {
 
 // forwardWhileBusy waits a moment for a free handler. If there is none, it forwards the mail for other nodes without claiming it.
 func (d *dispatcher) forwardWhileBusy(ctx context.Context, mailbox *Mailbox) error {
-	if d.awaitBusy(ctx, d.busy-1, transitInterval) || !d.worker.forwards {
+	if d.awaitBusy(ctx, d.busy-1, d.transitInterval) || !d.worker.forwards {
 		return nil
 	}
-	err := mailbox.route(ctx, nil, true)
-	if err == nil {
-		d.worker.succeed(receiving)
+	hasRouted, err := mailbox.route(ctx, nil, true)
+	if err != nil {
+		return err
 	}
-	return err
+	d.transitInterval = clamp(2*d.transitInterval, minTransitInterval, maxTransitInterval)
+	if hasRouted {
+		d.transitInterval = minTransitInterval
+	}
+	d.worker.succeed(receiving)
+	return nil
 }
 
 // awaitBusy waits until at most so many messages are in hand. It returns false if the timeout passes or the context ends first.

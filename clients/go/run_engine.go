@@ -30,9 +30,9 @@ type EngineRunner struct {
 	name     string
 	replica  *replica
 	declared observable[declarations]
-	// present is the current presence, or nil. written is the version of the declarations that it has, or 0.
+	// present is the current presence, or nil. written has the versions of the declarations that each activity has written for it.
 	present observable[*Engine]
-	written observable[uint64]
+	written observable[writtenVersions]
 }
 
 // Presence ties records and writes to the current presence of a running engine.
@@ -88,7 +88,7 @@ func (c *Client) EngineRunner(config EngineConfig, options EngineOptions) (*Engi
 // Errors: ErrClosed if the client is closed. Otherwise only at the start: ErrInvalidArgument; ErrNotFound if the mesh has no such node;
 // ErrUnauthenticated; ErrPermissionDenied; ErrRefused if it has run before, or a member of the cluster is too old.
 func (r *EngineRunner) Run(ctx context.Context, handler Handler) (StopReason, error) {
-	return r.control.run(ctx, handler, []activity{staying, declaring, receiving}, func() {
+	return r.control.run(ctx, handler, []activity{staying, reporting, recording, receiving}, func() {
 		var background group
 		background.start(r.replica.keepCache)
 		background.start(func() {
@@ -115,7 +115,7 @@ func (r *EngineRunner) stay(dispatcher *dispatcher) {
 			continue
 		}
 		if isRejoin {
-			r.control.degrade(declaring, "the subscriptions are being restored")
+			r.control.degrade(recording, "the subscriptions are being restored")
 		}
 		r.present.set(engine)
 		r.control.succeed(staying)
@@ -131,7 +131,7 @@ func (r *EngineRunner) stay(dispatcher *dispatcher) {
 			membership.leave(engine)
 		}
 		r.present.set(nil)
-		r.written.set(0)
+		r.written.set(writtenVersions{})
 		background.Wait()
 		if isLeaving {
 			return
@@ -145,7 +145,9 @@ func (r *EngineRunner) stay(dispatcher *dispatcher) {
 func (r *EngineRunner) serve(engine *Engine, dispatcher *dispatcher, joinedWith declarations) {
 	ctx, cancel := joinContexts(engine.ending.life, r.control.ending.life)
 	var writing group
-	writing.start(func() { r.keepDeclared(ctx, newDeclarationWriter(engine, joinedWith)) })
+	writer := newDeclarationWriter(engine, joinedWith)
+	writing.start(func() { r.keepDeclared(ctx, reporting, writer.writeReports) })
+	writing.start(func() { r.keepDeclared(ctx, recording, writer.writeRecords) })
 	// Any other error has ended the presence.
 	if err := dispatcher.consume(ctx, engine.mailbox); errors.Is(err, ErrClosed) {
 		r.control.abort(err)
@@ -165,7 +167,9 @@ func (r *EngineRunner) Status() RunStatus { return r.control.currentStatus() }
 // Errors: that of Run; ErrClosed if the run has ended without one.
 func (r *EngineRunner) Ready(ctx context.Context) error {
 	declared, _ := r.declared.get()
-	isWritten := func(version uint64) bool { return version >= declared.version }
+	isWritten := func(written writtenVersions) bool {
+		return written[reporting] >= declared.version && written[recording] >= declared.version
+	}
 	if _, err := await(ctx, r.control, &r.written, "the engine "+r.name+" to be ready", isWritten); err != nil {
 		return err
 	}

@@ -172,7 +172,8 @@ func (w worker) trySettle(ctx context.Context, delivery *Delivery, result verdic
 		_, err := pb.NewMailboxClient(mailbox.client.withoutFence()).Release(ctx, request)
 		return err
 	case result.kind == handled && w.isTransit(delivery):
-		return mailbox.route(ctx, claims, false)
+		_, err := mailbox.route(ctx, claims, false)
+		return err
 	case result.kind == handled && delivery.IsRequest():
 		return delivery.Reply(ctx, nil)
 	case result.kind == handled:

@@ -38,16 +38,17 @@ type MailboxClient interface {
 	// Gives back messages that no handler has seen. Unlike Nack it does not count the delivery, and skips claims that are lost.
 	Release(ctx context.Context, in *ReleaseClaimsRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, by the first shortest path by
-	// cost. It skips claims that are lost, and requires feature level 25. NOT_FOUND if the mailbox is not that of a node.
+	// cost that leads through no engine without a handler. It skips claims that are lost, and requires feature level 25. NOT_FOUND if
+	// the mailbox is not that of a node.
 	//
 	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. One whose destination is
-	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent returns to
-	// the previous hop.
+	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent or
+	// removed returns to the previous hop.
 	//
 	// If a routed message expires or becomes a dead letter in this way, its origin gets a *notice*, which expires after a day. That has
 	// an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
 	// `no-such-node` or `hop-limit`), `meshstore-message-id` and `meshstore-destination`.
-	Route(ctx context.Context, in *RouteMailRequest, opts ...grpc.CallOption) (*WriteResponse, error)
+	Route(ctx context.Context, in *RouteMailRequest, opts ...grpc.CallOption) (*RouteMailResponse, error)
 	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the time that is
 	// left. It requires feature level 25. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
 	//
@@ -159,8 +160,8 @@ func (c *mailboxClient) Release(ctx context.Context, in *ReleaseClaimsRequest, o
 	return out, nil
 }
 
-func (c *mailboxClient) Route(ctx context.Context, in *RouteMailRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
-	out := new(WriteResponse)
+func (c *mailboxClient) Route(ctx context.Context, in *RouteMailRequest, opts ...grpc.CallOption) (*RouteMailResponse, error) {
+	out := new(RouteMailResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Route", in, out, opts...)
 	if err != nil {
 		return nil, err
@@ -301,16 +302,17 @@ type MailboxServer interface {
 	// Gives back messages that no handler has seen. Unlike Nack it does not count the delivery, and skips claims that are lost.
 	Release(context.Context, *ReleaseClaimsRequest) (*WriteResponse, error)
 	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, by the first shortest path by
-	// cost. It skips claims that are lost, and requires feature level 25. NOT_FOUND if the mailbox is not that of a node.
+	// cost that leads through no engine without a handler. It skips claims that are lost, and requires feature level 25. NOT_FOUND if
+	// the mailbox is not that of a node.
 	//
 	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. One whose destination is
-	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent returns to
-	// the previous hop.
+	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent or
+	// removed returns to the previous hop.
 	//
 	// If a routed message expires or becomes a dead letter in this way, its origin gets a *notice*, which expires after a day. That has
 	// an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
 	// `no-such-node` or `hop-limit`), `meshstore-message-id` and `meshstore-destination`.
-	Route(context.Context, *RouteMailRequest) (*WriteResponse, error)
+	Route(context.Context, *RouteMailRequest) (*RouteMailResponse, error)
 	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the time that is
 	// left. It requires feature level 25. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
 	//
@@ -371,7 +373,7 @@ func (UnimplementedMailboxServer) Consume(context.Context, *ConsumeRequest) (*Co
 func (UnimplementedMailboxServer) Release(context.Context, *ReleaseClaimsRequest) (*WriteResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Release not implemented")
 }
-func (UnimplementedMailboxServer) Route(context.Context, *RouteMailRequest) (*WriteResponse, error) {
+func (UnimplementedMailboxServer) Route(context.Context, *RouteMailRequest) (*RouteMailResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Route not implemented")
 }
 func (UnimplementedMailboxServer) Request(context.Context, *RequestReplyRequest) (*RequestReplyResponse, error) {

@@ -184,31 +184,51 @@ pub fn advertise(view: &View, reporter: &Reporter, services: &[Service]) -> Resu
     Ok(Write::guarded(vec![super::guard(&node.id, presence.token)], vec![engine.put(&node.id, services)?]))
 }
 
-/// The services of the nodes of a mesh that have changed them after a revision, as many as fit into a page. Errors:
-/// `InvalidArgument`.
-pub fn changed_services(view: &View, mesh_id: &str, after_revision: u64) -> Result<ChangedServices> {
-    item::check_id("mesh_id", mesh_id, ItemKind::Mesh)?;
-    let mut records = Vec::new();
-    super::for_each_record(view, SCOPE, |key, record| {
-        records.extend((record.mod_revision > after_revision).then(|| (key.clone(), record.clone())));
-        Ok(())
-    })?;
-    // Each transaction writes at most one of them, so a page can end after any.
-    records.sort_by_key(|(_, record)| record.mod_revision);
-    let mut changed = ChangedServices { nodes: Vec::new(), until_revision: view.revision() };
-    let mut bytes = 0;
-    for (key, record) in records {
-        let engine = StoredEngine::decode(view, &key, &record)?;
-        let node_id = item::id_of(&key);
-        let Some(presence) = super::find(view, &node_id)?.filter(|_| engine.mesh_id == mesh_id) else { continue };
-        changed.nodes.push(NodeServices { node_id, token: presence.token, services: engine.services() });
-        bytes += record.value.len();
-        if bytes >= limits::PAGE_BYTES {
-            changed.until_revision = record.mod_revision;
-            break;
-        }
+/// When the record of each running engine was last written. With it, a follower of the services reads only what has changed.
+#[derive(Debug, Default)]
+pub struct EngineChanges {
+    revision: u64,
+    /// With the revisions that wrote them, in that order. A transaction writes at most one, so a page can end after any.
+    keys: Vec<(u64, Key)>,
+}
+
+impl EngineChanges {
+    /// Reads all records.
+    pub fn read(view: &View) -> Result<Self> {
+        let mut keys = Vec::new();
+        super::for_each_record(view, SCOPE, |key, record| {
+            keys.push((record.mod_revision, key.clone()));
+            Ok(())
+        })?;
+        keys.sort_by_key(|(revision, _)| *revision);
+        Ok(Self { revision: view.revision(), keys })
     }
-    Ok(changed)
+
+    /// The revision at which they were read.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// The services of the nodes of a mesh that have changed them after a revision, as many as fit into a page. No record may have
+    /// changed between the view and [`revision`](Self::revision). Errors: `InvalidArgument`.
+    pub fn services_after(&self, view: &View, mesh_id: &str, after_revision: u64) -> Result<ChangedServices> {
+        item::check_id("mesh_id", mesh_id, ItemKind::Mesh)?;
+        let mut changed = ChangedServices { nodes: Vec::new(), until_revision: view.revision() };
+        let mut bytes = 0;
+        for (revision, key) in self.keys.iter().skip_while(|(revision, _)| *revision <= after_revision) {
+            let Some(record) = view.record(key)? else { continue };
+            let engine = StoredEngine::decode(view, key, &record)?;
+            let node_id = item::id_of(key);
+            let Some(presence) = super::find(view, &node_id)?.filter(|_| engine.mesh_id == mesh_id) else { continue };
+            changed.nodes.push(NodeServices { node_id, token: presence.token, services: engine.services() });
+            bytes += record.value.len();
+            if bytes >= limits::PAGE_BYTES {
+                changed.until_revision = *revision;
+                break;
+            }
+        }
+        Ok(changed)
+    }
 }
 
 /// The mailbox for which `name` stands in the mesh of a sender. `mesh` is empty if names are addresses.

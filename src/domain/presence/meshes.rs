@@ -135,13 +135,18 @@ impl Meshes {
 
     /// Where a message goes from a node. The meshes may be older than the view, so the view decides which nodes exist.
     pub(super) fn next_hop(&self, view: &View, from: &Node, destination: &str) -> Result<NextHop> {
-        let Some(destination) = node_in_mesh(view, &from.mesh_id, destination)? else { return Ok(NextHop::NoSuchNode) };
+        let Some(destination_id) = node_in_mesh(view, &from.mesh_id, destination)? else {
+            return Ok(NextHop::NoSuchNode);
+        };
         if let Some(mesh) = self.get(&from.mesh_id)
-            && let Some(hop) = mesh.hops().next_hop(&mesh.routes_from(&from.name), &destination)
+            // Most parked mail is for absent nodes, and needs no search.
+            && mesh.graph.presences.contains_key(&destination_id)
+            && let Some(destination) = mesh.graph.nodes.get(&destination_id)
+            && let Some(hop) = mesh.hops().next_hop(&mesh.routes_from(&from.name), &destination.name)
             && let Some(hop_id) = read::node_id_in_mesh(view, &from.mesh_id, hop)?
             && let Some(address) = address::stored(view, &hop_id)?
         {
-            return Ok(NextHop::Node { address, transit_id: (hop != destination).then_some(hop_id) });
+            return Ok(NextHop::Node { address, transit_id: (hop_id != destination_id).then_some(hop_id) });
         }
         Ok(NextHop::NoPath)
     }
@@ -165,12 +170,12 @@ impl Meshes {
     }
 }
 
-/// The name of the node of a mesh that has this name or address.
+/// The id of the node of a mesh that has this name or address.
 fn node_in_mesh(view: &View, mesh_id: &str, name: &str) -> Result<Option<String>> {
-    if read::node_id_in_mesh(view, mesh_id, name)?.is_some() {
-        return Ok(Some(name.into()));
+    if let Some(id) = read::node_id_in_mesh(view, mesh_id, name)? {
+        return Ok(Some(id));
     }
-    Ok(read::node_at(view, name)?.map(|node| node.value).filter(|node| node.mesh_id == mesh_id).map(|node| node.name))
+    Ok(read::node_at(view, name)?.map(|node| node.value).filter(|node| node.mesh_id == mesh_id).map(|node| node.id))
 }
 
 /// Routes messages of a node. `meshes` is called only if there are any. Errors: `InvalidArgument`; `NotFound` for the node.
@@ -197,15 +202,23 @@ impl Mesh {
     }
 
     fn hops(&self) -> &HopTable {
-        self.hops.get_or_init(|| HopTable::new(&self.graph))
+        // A process that has joined without a runner may have a forwarding loop of its own.
+        let forwards = |node: &Node| self.engines.get(&node.id).is_none_or(|engine| engine.has_handler);
+        self.hops.get_or_init(|| HopTable::new(&self.graph, forwards))
     }
 
     fn routes_from(&self, name: &str) -> Arc<RoutingTable> {
-        let mut cached = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(routes) = lock().get(name) {
+            return Arc::clone(routes);
+        }
+        let routes = Arc::new(self.hops().routes_from(name));
+        let mut cached = lock();
         if cached.len() * self.graph.nodes.len() > CACHED_ROUTES {
             cached.clear();
         }
-        Arc::clone(cached.entry(name.into()).or_insert_with(|| Arc::new(self.hops().routes_from(name))))
+        cached.insert(name.into(), Arc::clone(&routes));
+        routes
     }
 
     /// The nodes with a handler for a service that are nearest to a sender.

@@ -147,6 +147,12 @@ impl Node {
         })
     }
 
+    /// The revision at which any of these scopes last changed in the newest state here; 0 if none exists.
+    pub fn last_change(&self, ids: &[ScopeId]) -> u64 {
+        let (_, accounts) = self.accounts(ids);
+        accounts.iter().flatten().map(|account| account.last_revision).max().unwrap_or_default()
+    }
+
     /// The highest number that was given to a scope, and these scopes in the newest state here; `None` for one that does not
     /// exist.
     pub fn scopes(&self, ids: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {

@@ -1,6 +1,9 @@
 //! The `Presence` service: which nodes of a mesh are up, their link reports and services, and the paths between them.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use meshstore_api::{
     Error, Result, limits,
@@ -24,7 +27,7 @@ use meshstore_domain::{
     Write, lease,
     presence::{
         self, Join, Reporter,
-        engine::{self, Start},
+        engine::{self, EngineChanges, Start},
         graph,
         health::Observer,
         last_presence::Process,
@@ -44,7 +47,7 @@ use super::{
 use crate::{
     door::call::Call,
     execution::{
-        self, Decision, DependsOn,
+        self, Decision, DependsOn, blocking,
         results::{Executed, Keep, change_with_result},
         searches::Searches,
     },
@@ -54,11 +57,25 @@ use crate::{
 pub(super) struct Presence {
     node: Arc<Node>,
     searches: Searches,
+    /// As they were last read.
+    engine_changes: Mutex<Arc<EngineChanges>>,
 }
 
 impl Presence {
     pub(super) fn new(node: Arc<Node>, searches: Searches) -> Self {
-        Self { node, searches }
+        Self { node, searches, engine_changes: Mutex::default() }
+    }
+
+    /// The changes as a view shows them. All engines that follow the services share one reading.
+    fn engine_changes(&self, view: &View) -> Result<Arc<EngineChanges>> {
+        let lock = || self.engine_changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = Arc::clone(&lock());
+        if self.node.last_change(&[engine::SCOPE]) <= cached.revision().min(view.revision()) {
+            return Ok(cached);
+        }
+        let changes = Arc::new(blocking(|| EngineChanges::read(view))?);
+        *lock() = Arc::clone(&changes);
+        Ok(changes)
     }
 
     /// Makes a node present by the write that `join` returns for the id of a new lease.
@@ -120,11 +137,13 @@ impl handlers::Presence for Presence {
 
     async fn start_engine(
         self: Arc<Self>,
-        request: Request<v1::StartEngineRequest>,
+        mut request: Request<v1::StartEngineRequest>,
     ) -> Answer<v1::JoinPresenceResponse> {
+        // The attempts of one call differ in this field, so it must not be part of the request's hash.
+        let running_ms = std::mem::take(&mut request.get_mut().running_ms);
+        let started_at_ms = self.node.wall_ms().saturating_sub(running_ms);
         let (call, request) = Call::open(request).await?;
         let ttl_ms = if request.ttl_ms == 0 { limits::PRESENCE_TTL_DEFAULT_MS } else { request.ttl_ms };
-        let started_at_ms = self.node.wall_ms().saturating_sub(request.running_ms);
         let start = Start {
             join: Join { mesh: request.mesh, node: request.node, ttl_ms, state_json: request.state_json },
             process: Process { instance: request.instance, started_at_ms },
@@ -222,12 +241,12 @@ impl handlers::Presence for Presence {
         let wait = Duration::from_millis(wait_ms.min(limits::RECEIVE_WAIT_MAX_MS));
         let mut watcher = self.node.watches().watcher()?;
         watcher.follow_only([Interest::all_of(engine::SCOPE)]);
-        let (_, accounts) = self.node.accounts(&[engine::SCOPE]);
-        if accounts.iter().flatten().all(|account| account.last_revision <= after_revision) {
+        if self.node.last_change(&[engine::SCOPE]) <= after_revision {
             // Either way the call reads what there is.
             let _ = timeout_at(wait_deadline_within(call.deadline, wait), watcher.woken()).await;
         }
-        call.read(&self.node, read, None, |view| engine::changed_services(view, &mesh_id, after_revision)).await
+        let list = |view: &View| self.engine_changes(view)?.services_after(view, &mesh_id, after_revision);
+        call.read(&self.node, read, None, list).await
     }
 
     async fn paths(self: Arc<Self>, request: Request<v1::PathsRequest>) -> Answer<v1::PathsResponse> {

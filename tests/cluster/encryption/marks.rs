@@ -18,13 +18,14 @@ use meshstore::{
         encryption::{self, FileKey},
     },
 };
+use meshstore_api::proto::v1::{ServiceInfo, StartEngineRequest, presence_client::PresenceClient};
 use meshstore_test_support::{
     keys::KeyFile,
     processes::{Cluster, http_post},
 };
 use regex::bytes::Regex;
 
-use super::succeed;
+use super::{home, succeed};
 
 /// A way to store a value. In the scripts, `MARK` stands for a mark with this name.
 struct Surface {
@@ -141,6 +142,7 @@ const SURFACES: &[Surface] = &[
             m doc insert hr.pay '{"_id": "MARK", "who": "s"}'"#,
         delete: "m broker drop hr.pay",
     },
+    Surface { name: "service", write: "true", delete: "m lease revoke $(cat engine-lease)" },
     Surface { name: "etcd", write: "true", delete: "m kv delete key -n etcd" },
 ];
 
@@ -158,6 +160,18 @@ pub async fn write_all(cluster: &Cluster) {
     }
     let put = serde_json::json!({ "key": STANDARD.encode("key"), "value": STANDARD.encode(mark("etcd")) });
     assert_eq!(http_post(&cluster.nodes[0].client, "/v3/kv/put", &put.to_string()).await.unwrap().0, 200);
+    let services = vec![ServiceInfo { name: mark("service"), ..ServiceInfo::default() }];
+    let start = StartEngineRequest {
+        mesh: "lab".into(),
+        node: "first".into(),
+        instance: 1,
+        ttl_ms: 3_600_000,
+        services,
+        ..StartEngineRequest::default()
+    };
+    let mut presence = PresenceClient::connect(format!("http://{}", cluster.nodes[0].client)).await.unwrap();
+    let lease = presence.start_engine(start).await.unwrap().into_inner().lease;
+    fs::write(home(cluster).join("engine-lease"), lease.to_string()).unwrap();
 }
 
 pub fn delete_all(cluster: &Cluster) {

@@ -1,12 +1,17 @@
 //! Presence and local paths while nodes of the cluster are killed or cut off.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
 
 use meshstore::{
     Client, Error,
     client::{
         Presence, ReadMode, Target,
+        mailbox::Mail,
         presence::Link,
+        run::EngineOptions,
         topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, RouteChange, RouteSpec, Spec},
     },
 };
@@ -133,10 +138,46 @@ async fn a_slow_disk_ends_no_presence_whose_renewals_arrive() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn engines_join_and_report_while_only_deletions_are_accepted() {
+async fn renewals_joins_and_link_reports_pass_the_writes_that_wait() {
+    const PUTS: usize = 48;
+    let cluster = fixture::start(1, &[]);
+    let client = cluster.client().with_deadline(Duration::from_secs(120));
+    let presences = square(&client).await;
+    cluster.slow_disk("all", Duration::from_millis(500));
+    let state = client.state();
+    let written = AtomicUsize::new(0);
+    let put = async |number: usize| {
+        state.put(&format!("key{number}"), vec![0; 1 << 20]).await.unwrap();
+        written.fetch_add(1, Relaxed);
+    };
+    let urgent = async {
+        until("the first writes are done", async || (written.load(Relaxed) >= 4).then_some(())).await;
+        let leases = client.leases();
+        let renewal = leases.keep_alive(presences[0].lease());
+        let report = presences[0].report_link("n1", Link::down());
+        tokio::try_join!(renewal, report, client.presence(MESH, "n2").join()).unwrap();
+    };
+    tokio::select! {
+        () = urgent => assert!(written.load(Relaxed) < PUTS * 3 / 4, "they waited for {written:?} writes"),
+        _ = futures_util::future::join_all((0..PUTS).map(put)) => panic!("they waited for all writes"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn engines_join_report_and_forward_while_only_deletions_are_accepted() {
     let cluster = fixture::start(1, &[]);
     let client = cluster.client();
     let presences = square(&client).await;
+    let engine = |name| client.engine(MESH, name).runner(EngineOptions::default()).unwrap();
+    let first = engine("n3");
+    let stop = async {
+        first.ready().await.unwrap();
+        first.stop();
+    };
+    // This raises the feature level.
+    tokio::join!(first.stay_present(), stop).0.unwrap();
+    let mail = ["n1", "nowhere"].map(|destination| Mail::new("origin", "n2", "text").with_destination(destination));
+    client.mailboxes().commit_mail(mail.to_vec()).await.unwrap();
     cluster.run(["shrink-disk", "all", "--free-mib", "16"]);
     let mut number = 0;
     let refusal = until("writes are refused", async || {
@@ -147,5 +188,14 @@ async fn engines_join_and_report_while_only_deletions_are_accepted() {
     assert!(refusal.to_string().contains("deletes are accepted"), "{refusal}");
     presences[0].report_link("n1", Link::down()).await.unwrap();
     let joined = cluster.client().presence(MESH, "n1").state_json("{}").join().await.unwrap();
+    let forwarding = engine("n2");
+    let receive = async {
+        client.mailbox("n1").next().await.unwrap().ack().await.unwrap();
+        let notice = client.mailbox("origin").next().await.unwrap();
+        assert_eq!(notice.envelope().headers["meshstore-undeliverable"], "no-such-node");
+        forwarding.stop();
+    };
+    let both = async { tokio::join!(forwarding.run(async |_| Ok(())), receive).0 };
+    tokio::time::timeout(Duration::from_secs(60), both).await.unwrap().unwrap();
     joined.leave().await.unwrap();
 }

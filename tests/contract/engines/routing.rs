@@ -2,13 +2,14 @@
 
 use meshstore::client::{
     mailbox::{Mail, MailboxSettings, WhenFull},
-    presence::Link,
+    presence::{Link, Presence},
+    run::EngineOptions,
     topology::Spec,
 };
 use meshstore_test_support::processes::until;
 use tokio::time::sleep;
 
-use super::{Lab, MINUTE, Running, SECOND, SQUARE, spec, with_mesh};
+use super::{Lab, MESH, MINUTE, Running, SECOND, SQUARE, spec, with_mesh};
 
 fn numbered(count: usize, destination: &str) -> Vec<Mail> {
     (0..count).map(|number| Mail::new("a", "a", number.to_string()).with_destination(destination)).collect()
@@ -16,6 +17,15 @@ fn numbered(count: usize, destination: &str) -> Vec<Mail> {
 
 async fn until_parked(lab: &Lab, node: &str, count: u64) {
     until("the mail is parked", async || (lab.node(node).await.backlog?.parked == count).then_some(())).await;
+}
+
+/// Sends mail from `a` to `d`, which stays at `b`. That node is present, but consumes nothing.
+async fn strand_at_b(lab: &Lab, count: usize, ordering_key: &str) -> Presence {
+    let b = lab.client.presence(MESH, "b").join().await.unwrap();
+    let mail = numbered(count, "d").into_iter().map(|mail| mail.with_ordering_key(ordering_key));
+    lab.client.mailboxes().commit_mail(mail.collect::<Vec<_>>()).await.unwrap();
+    until("b has the mail", async || (lab.node("b").await.backlog?.messages == count as u64).then_some(())).await;
+    b
 }
 
 /// Takes the numbered messages in order, and checks that nothing else is left.
@@ -79,14 +89,81 @@ fn parked_mail_is_not_delivered_until_there_is_a_path() {
 fn mail_in_transit_at_a_dead_node_takes_another_path() {
     for ordering_key in ["", "key"] {
         with_mesh(SQUARE, async move |lab| {
-            let [_a, b, _c, mut d] = lab.start_all(["a", "b", "c", "d"]).await;
-            drop(b);
-            let mail = numbered(5, "d").into_iter().map(|mail| mail.with_ordering_key(ordering_key));
-            lab.client.mailboxes().commit_mail(mail.collect::<Vec<_>>()).await.unwrap();
-            until("b has the mail", async || (lab.node("b").await.backlog?.messages == 5).then_some(())).await;
-            assert_arrive_once(lab, &mut d, 5).await;
+            let [_a, _c, mut d] = lab.start_all(["a", "c", "d"]).await;
+            let b = strand_at_b(lab, 300, ordering_key).await;
+            b.leave().await.unwrap();
+            let mut numbers = Vec::new();
+            while numbers.len() < 300 {
+                numbers.push(str::from_utf8(&d.next().await.message().content).unwrap().parse::<usize>().unwrap());
+            }
+            if ordering_key.is_empty() {
+                numbers.sort_unstable();
+            }
+            assert!(numbers.into_iter().eq(0..300));
+            assert_arrive_once(lab, &mut d, 0).await;
         });
     }
+}
+
+#[test]
+fn mail_in_transit_at_a_removed_node_takes_another_path() {
+    with_mesh(SQUARE, async |lab| {
+        let [_a, _c, mut d] = lab.start_all(["a", "c", "d"]).await;
+        let _b = strand_at_b(lab, 5, "key").await;
+        lab.client.topology().apply(spec("a-c c-d"), None).await.unwrap();
+        assert_arrive_once(lab, &mut d, 5).await;
+    });
+}
+
+#[test]
+fn no_mail_passes_through_an_engine_without_a_handler() {
+    with_mesh(SQUARE, async |lab| {
+        let [a, _c, mut d] = lab.start_all(["a", "c", "d"]).await;
+        let b = lab.client.engine(MESH, "b").runner(EngineOptions::default()).unwrap();
+        let send = async {
+            b.ready().await.unwrap();
+            a.engine.route("d", "passes", None).await.unwrap();
+            assert_eq!(d.next().await.message().from, "c");
+            a.engine.route("b", "stays", None).await.unwrap();
+            assert_eq!(lab.client.mailbox("b").next().await.unwrap().message().content, "stays");
+            b.stop();
+        };
+        tokio::join!(b.stay_present(), send).0.unwrap();
+    });
+}
+
+#[test]
+fn an_engine_forwards_while_its_handler_is_busy() {
+    with_mesh("a-b", async |lab| {
+        let mut b = lab.start("b").await;
+        let a = lab.client.engine(MESH, "a").runner(EngineOptions::default()).unwrap();
+        let send = async {
+            a.send("a", "endless").await.unwrap();
+            sleep(MINUTE).await;
+            let delayed = numbered(300, "b").into_iter().map(|mail| mail.with_delay(SECOND));
+            lab.client.mailboxes().commit_mail(delayed.chain(numbered(300, "b")).collect::<Vec<_>>()).await.unwrap();
+            for _ in 0..600 {
+                assert_eq!(b.next().await.envelope().hops, 1);
+            }
+        };
+        tokio::select! {
+            ended = a.run(|_| std::future::pending()) => panic!("{ended:?}"),
+            () = send => {}
+        }
+    });
+}
+
+#[test]
+fn the_origin_is_told_of_each_expired_message_with_an_ordering_key() {
+    with_mesh("a-b", async |lab| {
+        let mut a = lab.start("a").await;
+        let mail = numbered(300, "b").into_iter().map(|mail| mail.with_ordering_key("key").with_ttl(5 * SECOND));
+        lab.client.mailboxes().commit_mail(mail.collect::<Vec<_>>()).await.unwrap();
+        for _ in 0..300 {
+            assert_eq!(a.next_notice().await.reason, "expired");
+        }
+        assert_arrive_once(lab, &mut a, 0).await;
+    });
 }
 
 #[test]

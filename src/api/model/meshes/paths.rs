@@ -186,7 +186,8 @@ pub struct HopTable {
     /// Only for the positions of the nodes.
     nodes: PathTree,
     hops: Hops,
-    drained: BTreeSet<NodeIndex>,
+    /// The nodes at which paths may begin or end, but through which none leads.
+    stubs: BTreeSet<NodeIndex>,
 }
 
 /// The cost and the first next hop from one node of a [`HopTable`] to each other, by position.
@@ -194,21 +195,21 @@ pub struct HopTable {
 pub struct RoutingTable(Vec<Option<(u64, NodeIndex)>>);
 
 impl HopTable {
-    /// Prepares the hops that are up.
-    pub fn new(graph: &Graph) -> Self {
+    /// Prepares the hops that are up. No path leads through a node that is drained, or that does not `forward`.
+    pub fn new(graph: &Graph, forwards: impl Fn(&Node) -> bool) -> Self {
         let nodes = PathTree::without_paths(graph);
         // Only options can name what is not in the graph.
         let hops = graph.hops(&nodes, &PathOptions::default(), |_| true).unwrap_or_default();
-        let drained = graph.nodes.values().filter(|node| node.status == DRAINED);
-        let drained = drained.filter_map(|node| nodes.position(&node.name).ok()).collect();
-        Self { nodes, hops, drained }
+        let stubs = graph.nodes.values().filter(|node| node.status == DRAINED || !forwards(node));
+        let stubs = stubs.filter_map(|node| nodes.position(&node.name).ok()).collect();
+        Self { nodes, hops, stubs }
     }
 
     /// The routes from the node with this name; none if it is not in the mesh.
     pub fn routes_from(&self, from: &str) -> RoutingTable {
         let Ok(origin) = self.nodes.position(from) else { return RoutingTable::default() };
         let usable =
-            EdgeFiltered::from_fn(&self.hops, |hop| hop.source() == origin || !self.drained.contains(&hop.source()));
+            EdgeFiltered::from_fn(&self.hops, |hop| hop.source() == origin || !self.stubs.contains(&hop.source()));
         // The low bits of a distance hold the position of its first hop, so the least one has the first next hop by name.
         let distances = dijkstra(&usable, origin, None, |hop| {
             let first_hop = if hop.source() == origin { hop.target().index() } else { 0 };
@@ -503,7 +504,7 @@ mod tests {
         #[test]
         fn routing_tables_agree_with_floyd_warshall(sample in sample(), origin in 0..NODES) {
             let sample = Sample { failed_node: None, fails_route: false, metric: Metric::Cost, assume_up: false, ..sample };
-            let hops = HopTable::new(&sample.graph());
+            let hops = HopTable::new(&sample.graph(), |_| true);
             let routes = hops.routes_from(&name(origin));
             for (to, expected) in sample.expected(origin).into_iter().enumerate() {
                 let first_hop = expected.as_ref().and_then(|path| path.nodes.get(1));

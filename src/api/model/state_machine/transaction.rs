@@ -376,7 +376,14 @@ impl Operation {
         match self {
             // Consumers must be able to claim messages, or they could not free space.
             Self::Reindex { key, .. } if key.scope().keyspace == keyspace::MESSAGES => false,
-            // So must the deletion of old mail be able to count it.
+            // A hop replaces its message, and a notice stands for one that has expired. Neither may block a mailbox.
+            Self::Put { key, put }
+                if key.scope().keyspace == keyspace::MESSAGES
+                    && put.entries.iter().any(|entry| entry.scope == keyspace::INDEX_MESSAGE_ROUTED) =>
+            {
+                false
+            }
+            // The deletion of old mail must be able to count it.
             Self::Add { key, .. } if key.scope().keyspace == keyspace::DISCARDED_MAIL => false,
             // Compacting a history, or erasing, frees space.
             Self::Put { key, .. }

@@ -106,9 +106,10 @@ impl Mailbox {
     }
 
     /// Forwards or parks the messages of an engine that are for other nodes: the claimed ones, and optionally those that are next.
-    pub(in crate::mesh) async fn route(&self, claims: Vec<Claim>, include_ready: bool) -> Result<()> {
+    /// Returns whether there were any.
+    pub(in crate::mesh) async fn route(&self, claims: Vec<Claim>, include_ready: bool) -> Result<bool> {
         let request = v1::RouteMailRequest { mailbox: self.name.clone(), claims: list::convert(claims), include_ready };
-        self.client.call(Preference::Leader, request).await.map(drop)
+        Ok(self.client.call(Preference::Leader, request).await?.routed)
     }
 
     #[doc(hidden)] // For the CLI and the Python package, whose callers may stop waiting after the response has arrived.

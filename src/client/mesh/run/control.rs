@@ -67,7 +67,10 @@ pub enum RunStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Activity {
     Membership,
-    Declarations,
+    /// Writing links and services.
+    Reports,
+    /// Writing the node state and the subscriptions.
+    Records,
     Receiving,
 }
 

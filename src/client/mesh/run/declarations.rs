@@ -1,6 +1,7 @@
-//! What a program has declared about its engine, and the loop that makes the store agree.
+//! What a program has declared about its engine, and the loops that make the store agree.
 //!
-//! Declaring is local, so it neither blocks nor fails during an outage. Each presence begins with the latest declarations.
+//! Declaring is local, so it neither blocks nor fails during an outage. Each presence begins with the latest declarations. The store
+//! puts links and services ahead of bulk writes, so they do not wait for the state and the subscriptions here, either.
 
 use std::collections::BTreeSet;
 
@@ -26,68 +27,82 @@ pub(super) struct Declared {
     pub(super) subjects: BTreeSet<String>,
 }
 
-/// Writes the declarations for one presence.
-pub(super) struct Writer<'a> {
-    joined: &'a Joined,
-    /// What the store has; `None` after a write whose outcome is unknown.
-    services: Option<Vec<Service>>,
-    state_json: Option<String>,
-    /// The subjects that the store may have, and those that it is known to have.
-    attempted_subjects: BTreeSet<String>,
-    subjects: BTreeSet<String>,
-    /// The version whose links were reported. Equal reports are repeated, since their peer may have joined the mesh meanwhile.
-    links_version: u64,
+/// The versions of the declarations that the current presence has.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Written {
+    reports: Option<u64>,
+    records: Option<u64>,
 }
 
-impl<'a> Writer<'a> {
-    /// `joined_with`: the declarations in the request that has joined.
-    pub(super) fn new(joined: &'a Joined, joined_with: Declared) -> Self {
-        Self {
-            joined,
-            services: Some(joined_with.services),
-            state_json: joined_with.state_json,
-            attempted_subjects: BTreeSet::new(),
-            subjects: BTreeSet::new(),
-            links_version: joined_with.version,
-        }
+impl Written {
+    pub(super) fn includes(self, version: u64) -> bool {
+        self.reports.min(self.records) >= Some(version)
     }
+}
 
-    /// Writes each change, and publishes the version that the store has. Returns when the presence has ended.
-    pub(super) async fn run(
-        mut self,
-        control: &Control,
-        mut declared: watch::Receiver<Declared>,
-        written: &watch::Sender<Option<u64>>,
-    ) {
+/// Writes each change for one presence, and publishes the versions that the store has. Returns when the presence has ended.
+pub(super) async fn write(
+    control: &Control,
+    joined: &Joined,
+    joined_with: Declared,
+    declared: &watch::Sender<Declared>,
+    written: &watch::Sender<Written>,
+) {
+    let Declared { version, services, state_json, .. } = joined_with;
+    let reports = Reports { joined, services: Some(services), links_version: version };
+    let records = Records { joined, state_json, attempted_subjects: BTreeSet::new(), subjects: BTreeSet::new() };
+    tokio::select! {
+        biased;
+        () = reports.run(control, declared, |version| written.send_modify(|all| all.reports = Some(version))) => {}
+        () = records.run(control, declared, |version| written.send_modify(|all| all.records = Some(version))) => {}
+    }
+}
+
+/// A loop that writes a part of the declarations.
+trait Writer: Sized {
+    const ACTIVITY: Activity;
+
+    /// What the store refuses does not hold up the rest.
+    async fn write(&mut self, declared: &Declared) -> Result<()>;
+
+    /// Calls `publish` with each version that the store has. Returns when the presence has ended.
+    async fn run(mut self, control: &Control, declared: &watch::Sender<Declared>, publish: impl Fn(u64)) {
+        let mut declared = declared.subscribe();
         loop {
             let latest = declared.borrow_and_update().clone();
             match self.write(&latest).await {
                 Ok(()) => {
-                    written.send_replace(Some(latest.version));
-                    control.succeed(Activity::Declarations);
+                    publish(latest.version);
+                    control.succeed(Self::ACTIVITY);
                     // The sender outlives the run.
                     let _ = declared.changed().await;
                 }
                 Err(error) if is_loss(&error) => return,
-                Err(error) => control.fail(Activity::Declarations, error).await,
+                Err(error) => control.fail(Self::ACTIVITY, error).await,
             }
         }
     }
+}
 
-    /// What the store refuses does not hold up the rest.
+/// Writes links and services.
+struct Reports<'a> {
+    joined: &'a Joined,
+    /// What the store has; `None` after a write whose outcome is unknown.
+    services: Option<Vec<Service>>,
+    /// The version whose links were reported. Equal reports are repeated, since their peer may have joined the mesh meanwhile.
+    links_version: u64,
+}
+
+impl Writer for Reports<'_> {
+    const ACTIVITY: Activity = Activity::Reports;
+
     async fn write(&mut self, declared: &Declared) -> Result<()> {
-        let mut result = self.write_links(declared).await;
-        result = result.and(self.write_services(&declared.services).await);
-        result = result.and(self.write_state(declared.state_json.as_ref()).await);
-        for subject in &declared.subjects - &self.subjects {
-            result = result.and(self.subscribe(subject).await);
-        }
-        for subject in &self.attempted_subjects - &declared.subjects {
-            result = result.and(self.unsubscribe(subject).await);
-        }
-        result
+        let result = self.write_links(declared).await;
+        result.and(self.write_services(&declared.services).await)
     }
+}
 
+impl Reports<'_> {
     async fn write_links(&mut self, declared: &Declared) -> Result<()> {
         let Joined { mailbox, fence, .. } = self.joined;
         if self.links_version != declared.version && !declared.links.is_empty() {
@@ -106,7 +121,34 @@ impl<'a> Writer<'a> {
         self.services = Some(services.into());
         Ok(())
     }
+}
 
+/// Writes the node state and the subscriptions.
+struct Records<'a> {
+    joined: &'a Joined,
+    /// What the store has; `None` after a write whose outcome is unknown.
+    state_json: Option<String>,
+    /// The subjects that the store may have, and those that it is known to have.
+    attempted_subjects: BTreeSet<String>,
+    subjects: BTreeSet<String>,
+}
+
+impl Writer for Records<'_> {
+    const ACTIVITY: Activity = Activity::Records;
+
+    async fn write(&mut self, declared: &Declared) -> Result<()> {
+        let mut result = self.write_state(declared.state_json.as_ref()).await;
+        for subject in &declared.subjects - &self.subjects {
+            result = result.and(self.subscribe(subject).await);
+        }
+        for subject in &self.attempted_subjects - &declared.subjects {
+            result = result.and(self.unsubscribe(subject).await);
+        }
+        result
+    }
+}
+
+impl Records<'_> {
     async fn write_state(&mut self, state_json: Option<&String>) -> Result<()> {
         let Joined { mailbox, lease, .. } = self.joined;
         if self.state_json.take().as_ref() != state_json

@@ -14,8 +14,9 @@ use super::{
 };
 use crate::{Delivery, Mailbox, mailbox::POLL};
 
-/// How often mail for other nodes is forwarded while all handlers are busy.
-const TRANSIT_INTERVAL: Duration = Duration::from_millis(100);
+/// How often mail for other nodes is forwarded while all handlers are busy. The interval doubles each time that there is none.
+const MIN_TRANSIT_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_TRANSIT_INTERVAL: Duration = Duration::from_secs(1);
 /// For how long a run that ends waits for each of its last calls.
 pub(super) const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -27,12 +28,19 @@ pub(super) struct Dispatcher {
     handlers: JoinSet<()>,
     /// A permit for each free [`Slot`].
     slots: Arc<Semaphore>,
+    transit_interval: Duration,
 }
 
 impl Dispatcher {
     pub(super) fn new(worker: Worker, forwards: bool) -> Self {
         let slots = Arc::new(Semaphore::new(worker.options.concurrency as usize));
-        Self { worker: Arc::new(worker), forwards, handlers: JoinSet::new(), slots }
+        Self {
+            worker: Arc::new(worker),
+            forwards,
+            handlers: JoinSet::new(),
+            slots,
+            transit_interval: MIN_TRANSIT_INTERVAL,
+        }
     }
 
     /// Consumes a mailbox until its fence or lease has ended, and returns that error. Cancel-safe.
@@ -52,12 +60,15 @@ impl Dispatcher {
     }
 
     async fn step(&mut self, mailbox: &Mailbox, wait: Duration) -> Result<()> {
-        let Self { worker, forwards, handlers, slots } = self;
+        let Self { worker, forwards, handlers, slots, transit_interval } = self;
         while handlers.try_join_next().is_some() {}
         let free = u32::try_from(slots.available_permits()).unwrap_or(u32::MAX);
         if free == 0 {
-            if timeout(TRANSIT_INTERVAL, slots.acquire()).await.is_err() && *forwards {
-                mailbox.route(Vec::new(), true).await?;
+            if timeout(*transit_interval, slots.acquire()).await.is_err() && *forwards {
+                *transit_interval = match mailbox.route(Vec::new(), true).await? {
+                    true => MIN_TRANSIT_INTERVAL,
+                    false => (*transit_interval * 2).min(MAX_TRANSIT_INTERVAL),
+                };
                 worker.control.succeed(Activity::Receiving);
             }
             return Ok(());

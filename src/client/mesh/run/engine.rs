@@ -19,7 +19,7 @@ use super::{
     EngineOptions, HandlerError, Resolved, RunStatus, Service, StopReason,
     cache::CacheFile,
     control::{Activity, Control},
-    declarations::{Declared, Writer},
+    declarations::{self, Declared, Written},
     dispatch::{Dispatcher, FAREWELL_TIMEOUT},
     handling::{Handler, Worker},
     membership::{Joined, Membership},
@@ -50,7 +50,7 @@ impl EngineBuilder {
             control: Arc::new(Control::new(presence.client.without_fence())),
             declared: watch::Sender::new(Declared { state_json: presence.state_json.clone(), ..Declared::default() }),
             declaring: Mutex::default(),
-            written: watch::Sender::new(None),
+            written: watch::Sender::new(Written::default()),
             joined: watch::Sender::new(None),
             replica: Replica::new(&presence.node, options.cache.clone().map(cache)),
             options,
@@ -74,8 +74,7 @@ struct Shared {
     declared: watch::Sender<Declared>,
     /// Held while the declarations are changed.
     declaring: Mutex<()>,
-    /// The version of the declarations that the current presence has.
-    written: watch::Sender<Option<u64>>,
+    written: watch::Sender<Written>,
     joined: watch::Sender<Option<Joined>>,
     replica: Replica,
 }
@@ -145,7 +144,7 @@ impl EngineRunner {
         let version = declared.borrow().version;
         let ready = async {
             // The sender lives as long as `self`.
-            let _ = written.subscribe().wait_for(|written| *written >= Some(version)).await;
+            let _ = written.subscribe().wait_for(|written| written.includes(version)).await;
             control.connected().await;
         };
         control.unless_ending(ready).await
@@ -316,7 +315,7 @@ impl Shared {
 
     async fn run(&self, handler: Option<Handler>) -> Result<StopReason> {
         let Self { builder, options, control, replica, .. } = self;
-        let mut activities = vec![Activity::Membership, Activity::Declarations];
+        let mut activities = vec![Activity::Membership, Activity::Reports, Activity::Records];
         activities.extend(handler.as_ref().map(|_| Activity::Receiving));
         let _running = control.begin(&activities)?;
         let assume_links = options.assume_links;
@@ -345,7 +344,7 @@ impl Shared {
             let declared = self.declared.borrow().clone();
             let Some(joined) = membership.join(previous.as_ref(), &declared).await else { continue };
             if previous.is_some() {
-                self.control.degrade(Activity::Declarations, "the subscriptions are being restored".into());
+                self.control.degrade(Activity::Records, "the subscriptions are being restored".into());
             }
             self.joined.send_replace(Some(joined.clone()));
             self.control.succeed(Activity::Membership);
@@ -358,11 +357,11 @@ impl Shared {
             tokio::select! {
                 biased;
                 () = membership.renew(joined.lease) => {}
-                () = Writer::new(&joined, declared).run(&self.control, self.declared.subscribe(), &self.written) => {}
+                () = declarations::write(&self.control, &joined, declared, &self.declared, &self.written) => {}
                 _ = consume => {}
             }
             self.joined.send_replace(None);
-            self.written.send_replace(None);
+            self.written.send_replace(Written::default());
             previous = Some(joined);
             membership.await_turn().await;
         }

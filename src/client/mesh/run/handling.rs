@@ -168,7 +168,9 @@ impl Worker {
     async fn try_settle(&self, delivery: &Delivery, verdict: &Verdict) -> Result<()> {
         let mailbox = delivery.mailbox();
         match verdict {
-            Verdict::Handled if self.is_transit(delivery) => mailbox.route(vec![delivery.claim()], false).await,
+            Verdict::Handled if self.is_transit(delivery) => {
+                mailbox.route(vec![delivery.claim()], false).await.map(drop)
+            }
             Verdict::Handled if delivery.is_request() => delivery.reply("").await.map(drop),
             Verdict::Handled => delivery.ack().await.map(drop),
             // Its sender is waiting, and decides whether to try again.

@@ -45,7 +45,12 @@ pub(super) fn is_due(record: &Record, wall_ms: u64) -> bool {
 
 /// What the deletion of an expired message counts towards the bytes of a batch.
 pub(super) fn weight(message: &QueuedMessage) -> usize {
-    message.record.value.len() + if routing::is_routed(message) { NOTICE_WEIGHT } else { 0 }
+    message.record.value.len()
+        + if routing::is_routed(message) || has_ordering_key(message) { NOTICE_WEIGHT } else { 0 }
+}
+
+fn has_ordering_key(message: &QueuedMessage) -> bool {
+    !message.entry.ordering_key.is_empty()
 }
 
 /// Adds to a write that expired messages are deleted and counted, and that the origins of routed ones are notified.
@@ -55,7 +60,7 @@ pub(super) fn discard(view: &View, write: &mut Write, expired: &[QueuedMessage],
     for message in expired {
         message.delete(write);
         discards.count(Cause::Expired, &message.entry.mailbox);
-        if routing::is_routed(message) {
+        if routing::is_routed(message) || (has_ordering_key(message) && routing::awaits_routing(view, message)?) {
             routing::notify(view, write, &mut arrivals, message, Undeliverable::Expired, wall_ms)?;
         }
     }

@@ -1,5 +1,5 @@
 //! Carries out the [moves](crate::topology::mail_moves) that changes of the topology have left: mail and durable subscriptions
-//! follow a renamed node, and the mail of a removed one becomes dead letters.
+//! follow a renamed node, and the mail of a removed one becomes dead letters, unless it is only in transit there.
 //!
 //! Moves are carried out one after the other. A consumer does not receive while a move concerns its mailbox, and helps instead. A
 //! message keeps its position, so it stays ahead of those that were sent to the new name.
@@ -16,14 +16,17 @@ use meshstore_core::View;
 use super::{
     backfill,
     entry::{self, ALL_STATES, Deliveries, QueueEntry, QueuedMessage, State},
-    ordering,
+    ordering, routing,
     topics::subscriptions,
 };
 use crate::{
     Write,
     erasure_state::{Erasure, Progress},
     mesh::message::{index, record::MessageRecord},
-    topology::mail_moves::{self, MailMove, PendingMove},
+    topology::{
+        mail_moves::{self, MailMove, PendingMove},
+        read,
+    },
 };
 
 /// Whether a move of mail from or to this mailbox is not finished.
@@ -83,6 +86,12 @@ fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
             let deliverable: Vec<u32> = ALL_STATES.into_iter().filter(|state| *state != INDEX_MESSAGE_DEAD).collect();
             let messages = waiting(address, &deliverable, &|_| true)?;
             for message in &messages {
+                if let Some(previous_hop) = routing::previous_hop(message)
+                    && read::node_at(view, &previous_hop)?.is_some()
+                {
+                    routing::send_back(view, &mut write, message, previous_hop)?;
+                    continue;
+                }
                 let count = message.entry.deliveries.count;
                 let deliveries = Deliveries { reason: removal_reason(node_id), ..Deliveries::counted(count) };
                 message.change_state(&mut write, State::Dead, deliveries);

@@ -43,7 +43,8 @@ const KEYS_PER_PAUSE_MS: u64 = 5;
 /// How many keys a step examines.
 const STEP_KEYS: u64 = 200;
 
-fn with_key(mailbox: &str, ordering_key: &str) -> Range {
+/// The positions of the messages with a key, in their order.
+pub(super) fn with_key(mailbox: &str, ordering_key: &str) -> Range {
     index::with_prefix(&index::names_key(&[mailbox, ordering_key]))
 }
 

@@ -2,16 +2,19 @@
 //!
 //! The caller knows the paths, and this module knows the queues. A parked message is in an index by mailbox and destination, so any
 //! number of them costs one lookup when the graph changes, and nothing otherwise. A routed message has one more index entry, by which
-//! it is found if the node at which it is in transit fails.
+//! it is found if the node at which it is in transit fails. Notices have that entry, too, since a short disk accepts what has it.
 
 use std::collections::BTreeSet;
 
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Entry,
+        Entry, ScopeId,
         key::unescape,
-        keyspace::{INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY, INDEX_MESSAGE_ROUTED},
+        keyspace::{
+            self, INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_ORDER, INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY,
+            INDEX_MESSAGE_ROUTED,
+        },
         mail::{DESTINATION_HEADER, Envelope, MESSAGE_ID_HEADER, UNDELIVERABLE_HEADER},
         transaction::Operation,
     },
@@ -29,12 +32,15 @@ use super::{
 };
 use crate::{
     Write,
+    list::Range,
     mesh::message::{
         self, index,
         record::{Body, MessageRecord},
     },
+    topology::read,
 };
 
+const ENGINES: ScopeId = ScopeId::new(keyspace::ENGINES, keyspace::NO_SCOPE);
 /// The most unclaimed messages that one transaction looks at or changes.
 const BATCH: usize = 256;
 /// How long a message waits if the next mailbox is full, in milliseconds.
@@ -84,7 +90,7 @@ impl Undeliverable {
 pub struct Route {
     /// The claimed messages.
     pub claims: Claims,
-    /// Whether the ready messages at the head of the queue are routed, too.
+    /// Whether the unclaimed messages at the head of the queue are routed, too.
     pub include_ready: bool,
 }
 
@@ -113,7 +119,9 @@ impl Route {
         }
         let limit = if self.include_ready && !moves::concern(view, mailbox)? { BATCH } else { 0 };
         let mut read_bytes = 0;
-        for found in entry::read(view, INDEX_MESSAGE_READY, &entry::whole(mailbox), limit)? {
+        let due = entry::read(view, INDEX_MESSAGE_DELAYED, &entry::due(mailbox, now.log_time_ms), limit / 2)?;
+        let ready = entry::read(view, INDEX_MESSAGE_READY, &entry::whole(mailbox), limit - due.len())?;
+        for found in due.into_iter().chain(ready) {
             if batch.bytes >= limits::PAGE_BYTES || read_bytes >= BATCH_BYTES {
                 break;
             }
@@ -166,7 +174,7 @@ impl<'v> Batch<'v> {
         let destination = record.envelope.destination;
         let waiting = QueueEntry { state, destination, deliveries: Deliveries::default(), ..message.entry.clone() };
         let mut entries = message.record.entries.clone();
-        entries.extend((!is_routed(&message)).then(|| routed_entry(None)));
+        entries.extend((!is_routed(&message)).then(|| routed_entry(&[""])));
         message.reindex(&mut self.write, &entries, &waiting);
         Ok(())
     }
@@ -179,8 +187,9 @@ impl<'v> Batch<'v> {
         record.timestamp = self.now.wall_ms.cast_signed();
         message.guard(&mut self.write);
         self.arrivals.add(&mut self.write, message.key.clone(), record, &envelope, 0)?;
-        if let Some(Operation::Put { put, .. }) = self.write.transaction.then.last_mut() {
-            put.entries.push(routed_entry(transit_id));
+        match &transit_id {
+            Some(node_id) => mark_last_arrival(&mut self.write, &[node_id, &message.entry.mailbox]),
+            None => mark_last_arrival(&mut self.write, &[""]),
         }
         self.departed.push(message);
         Ok(())
@@ -206,8 +215,39 @@ fn id_of(message: &QueuedMessage) -> String {
     String::from_utf8_lossy(&message.key.user_bytes()).into_owned()
 }
 
-fn routed_entry(transit_id: Option<String>) -> Entry {
-    index::plain_entry(INDEX_MESSAGE_ROUTED, index::names_key(&[&transit_id.unwrap_or_default()]))
+/// `names`: the id of the node at which the message is in transit, and the address of its previous hop; otherwise one empty name.
+fn routed_entry(names: &[&str]) -> Entry {
+    index::plain_entry(INDEX_MESSAGE_ROUTED, index::names_key(names))
+}
+
+/// Gives the message that was last added to a write its [`routed_entry`].
+fn mark_last_arrival(write: &mut Write, names: &[&str]) {
+    if let Some(Operation::Put { put, .. }) = write.transaction.then.last_mut() {
+        put.entries.push(routed_entry(names));
+    }
+}
+
+/// The second name in the key of an index entry.
+fn second_name(key: &[u8]) -> Option<String> {
+    index::first_name(unescape(key)?.1)
+}
+
+/// The address from which a message has come, if it is in transit.
+pub(super) fn previous_hop(message: &QueuedMessage) -> Option<String> {
+    second_name(&message.record.entries.iter().find(|entry| entry.scope == INDEX_MESSAGE_ROUTED)?.key)
+}
+
+/// Whether a message waits for a running engine to route it. Behind the first of an ordering key, it may never have been parked.
+pub(super) fn awaits_routing(view: &View, message: &QueuedMessage) -> Result<bool> {
+    let mailbox = &message.entry.mailbox;
+    let destination = MessageRecord::read(view, &message.key, &message.record)?.envelope.destination;
+    if destination.is_empty() || destination == *mailbox {
+        return Ok(false);
+    }
+    let Some(node) = read::node_at(view, mailbox)?.filter(|node| node.value.name != destination) else {
+        return Ok(false);
+    };
+    Ok(view.record(&ENGINES.key(node.value.id.as_bytes()))?.is_some())
 }
 
 pub(super) fn is_routed(message: &QueuedMessage) -> bool {
@@ -229,7 +269,8 @@ pub(super) fn notify(
 ) -> Result<()> {
     let Envelope { origin, destination, correlation_id, .. } =
         MessageRecord::read(view, &message.key, &message.record)?.envelope;
-    if !arrivals.has_capacity(&origin, u64::MAX)? {
+    // A notice has no origin.
+    if origin.is_empty() || !arrivals.has_capacity(&origin, u64::MAX)? {
         return Ok(());
     }
     let id = id_of(message);
@@ -244,7 +285,9 @@ pub(super) fn notify(
     envelope.headers.insert(DESTINATION_HEADER.into(), destination);
     let body = Body::Inline(content.into());
     let notice = MessageRecord { from, to: origin, timestamp: wall_ms.cast_signed(), body, envelope: envelope.clone() };
-    arrivals.add(write, key, notice, &envelope, 0)
+    arrivals.add(write, key, notice, &envelope, 0)?;
+    mark_last_arrival(write, &[""]);
+    Ok(())
 }
 
 /// Makes a batch of parked messages ready. `must_wait` is asked once for each mailbox and destination.
@@ -255,7 +298,7 @@ pub(crate) fn unpark(view: &View, must_wait: impl Fn(&str, &str) -> Result<bool>
         && let Some(first) = view.entries(INDEX_MESSAGE_PARKED, &start, None, 1)?.pop()
     {
         let mailbox = index::first_name(&first.entry_key).unwrap_or_default();
-        let destination = unescape(&first.entry_key).and_then(|(_, rest)| index::first_name(rest)).unwrap_or_default();
+        let destination = second_name(&first.entry_key).unwrap_or_default();
         let group = index::with_prefix(&index::names_key(&[&mailbox, &destination]));
         next = group.end.as_deref().map(Vec::from);
         if !must_wait(&mailbox, &destination)? {
@@ -275,37 +318,60 @@ pub(crate) fn recall<'a>(
     absent_ids: impl Iterator<Item = &'a String>,
     is_present: impl Fn(&str) -> Result<bool>,
 ) -> Result<Write> {
-    let mut write = Write::default();
     let mut messages = Collected::default();
-    let mut absent_senders = BTreeSet::new();
     for node_id in absent_ids {
-        index::scan(view, INDEX_MESSAGE_ROUTED, index::with_prefix(&index::names_key(&[node_id])), |found| {
-            let message = QueuedMessage::at(view, &found)?;
-            let MessageRecord { from, timestamp, .. } = MessageRecord::decode(view, &message.key, &message.record)?;
-            if absent_senders.contains(&from) || !is_present(&from)? {
-                absent_senders.insert(from);
-                return Ok(true);
+        let mut rest = index::with_prefix(&index::names_key(&[node_id]));
+        while messages.has_room()
+            && let Some(first) = entry::read(view, INDEX_MESSAGE_ROUTED, &rest, 1)?.pop()
+        {
+            let sender = second_name(&first.entry_key).unwrap_or_default();
+            let group = index::with_prefix(&index::names_key(&[node_id, &sender]));
+            let Some(end) = &group.end else { break };
+            rest.start = end.to_vec();
+            if is_present(&sender)? {
+                collect_in_order(view, group, &sender, &mut messages)?;
             }
-            // A blocked message follows once its predecessor has left.
-            if matches!(message.entry.state, State::Dead | State::Blocked) {
-                return Ok(true);
-            }
-            let mut entries = index::relist(&unrouted_entries(&message), &from, &from, timestamp);
-            entries.push(routed_entry(None));
-            let ordering_key = message.entry.ordering_key.clone();
-            message.reindex(
-                &mut write,
-                &entries,
-                &QueueEntry { ordering_key, ..QueueEntry::new(from, message.entry.ordinal) },
-            );
-            Ok(messages.add(message))
-        })?;
-        if !messages.has_room() {
-            break;
+        }
+    }
+    let mut write = Write::default();
+    for message in &messages.messages {
+        match previous_hop(message).filter(|_| message.entry.state != State::Dead) {
+            Some(address) => send_back(view, &mut write, message, address)?,
+            // It stays, and is not found again.
+            None => message.reindex(&mut write, &unrouted_entries(message), &message.entry),
         }
     }
     ordering::unblock_successors(view, &mut write, &messages.messages)?;
     Ok(write)
+}
+
+/// Collects the messages in transit from one sender. Those with an ordering key are taken from the first on, so that they stay in order.
+fn collect_in_order(view: &View, group: Range, sender: &str, messages: &mut Collected) -> Result<()> {
+    let mut ordering_keys = BTreeSet::new();
+    index::scan(view, INDEX_MESSAGE_ROUTED, group, |found| {
+        let message = QueuedMessage::at(view, &found)?;
+        let QueueEntry { mailbox, ordering_key, .. } = &message.entry;
+        if ordering_key.is_empty() {
+            return Ok(messages.add(message));
+        }
+        if ordering_keys.insert(ordering_key.clone()) {
+            index::scan(view, INDEX_MESSAGE_ORDER, ordering::with_key(mailbox, ordering_key), |found| {
+                let message = QueuedMessage::at(view, &found)?;
+                Ok(previous_hop(&message).as_deref() != Some(sender) || messages.add(message))
+            })?;
+        }
+        Ok(messages.has_room())
+    })
+}
+
+/// Adds to a write that a message in transit is ready at its previous hop.
+pub(super) fn send_back(view: &View, write: &mut Write, message: &QueuedMessage, address: String) -> Result<()> {
+    let MessageRecord { from, timestamp, .. } = MessageRecord::decode(view, &message.key, &message.record)?;
+    let mut entries = index::relist(&unrouted_entries(message), &from, &address, timestamp);
+    entries.push(routed_entry(&[""]));
+    let ordering_key = message.entry.ordering_key.clone();
+    message.reindex(write, &entries, &QueueEntry { ordering_key, ..QueueEntry::new(address, message.entry.ordinal) });
+    Ok(())
 }
 
 /// The messages for one transaction.

@@ -178,10 +178,15 @@ impl handlers::Mailbox for Mailbox {
         Ok(write_response(&self.node, receive::release(&self.node, call.caller(None)?, &claims, request_id).await?))
     }
 
-    async fn route(self: Arc<Self>, request: Request<v1::RouteMailRequest>) -> Answer<v1::WriteResponse> {
+    async fn route(self: Arc<Self>, request: Request<v1::RouteMailRequest>) -> Answer<v1::RouteMailResponse> {
         let (call, v1::RouteMailRequest { mailbox, claims, include_ready }) = Call::open(request).await?;
         let route = Route { claims: Claims::new(mailbox, list::convert(claims))?, include_ready };
-        Ok(write_response(&self.node, routing::route(&self.node, &self.meshes, call.caller(None)?, &route).await?))
+        let done = routing::route(&self.node, &self.meshes, call.caller(None)?, &route).await?;
+        Ok(Response::new(v1::RouteMailResponse {
+            revision: done.revision,
+            leader_id: self.node.id(),
+            routed: done.found == Some(true),
+        }))
     }
 
     async fn request(self: Arc<Self>, request: Request<v1::RequestReplyRequest>) -> Answer<v1::RequestReplyResponse> {

@@ -130,7 +130,7 @@ where
     let permit = caller.permit.clone();
     let decide = |view: &View| {
         let now_ms = node.log_time_ms();
-        let outbox = outbox.with_receivers(|lookup| meshes.get(node)?.resolve(view, lookup))?;
+        let outbox = outbox.with_receivers(|lookup| meshes.resolve(node, view, lookup))?;
         let (write, receipts) = match settle::commit(view, claims.as_ref(), &outbox, &changes, now_ms) {
             Err(Error::NotFound { .. }) if Bug::ClaimNotChecked.is_on() => {
                 settle::commit(view, None, &outbox, &Write::default(), now_ms)?

@@ -83,7 +83,7 @@ impl RequestCall<'_> {
         let decide = |view: &View| match (request.state(view)?, unserved) {
             (Some(_), _) => Ok((Write::default(), ())),
             (None, Some(mailbox)) => Err(Error::NotFound { kind: kind::CONSUMER, name: mailbox.clone() }),
-            (None, None) => Ok((request.send(view, |lookup| meshes.get(node)?.resolve(view, lookup))?, ())),
+            (None, None) => Ok((request.send(view, |lookup| meshes.resolve(node, view, lookup))?, ())),
         };
         change_guarded(node, caller, decide).await.map(drop)
     }

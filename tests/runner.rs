@@ -103,7 +103,7 @@ fn a_change_selects_the_parts_that_it_can_break() {
     };
     let parts = affected_by("src/raft/log/writer.rs");
     assert!(parts.starts_with("chaos\nsimulation-long\nupgrade\nchaos-regress\n"), "{parts}");
-    assert_eq!(affected_by("clients/go/client.go"), "go-long\n");
+    assert_eq!(affected_by("clients/go/client.go"), "go-long\nengines\n");
     assert_eq!(affected_by("README.md"), "");
 }
 

@@ -1,0 +1,76 @@
+"""Advertising, resolving and addressing services."""
+
+from waiting import until_equal
+
+# From a, the nearest is d, then c, then b. The only path to b is through c.
+ROUTES = {"a-d": 1, "a-c": 2, "c-b": 1}
+
+
+def start_billing(mesh, program):
+    """Starts all engines. All but the first advertise `billing`."""
+    engines = mesh.start_all(program, "abcd")
+    for engine in engines[1:]:
+        engine.declare("advertise billing ready")
+    return engines
+
+
+def test_resolve_lists_usable_instances_nearest_first(new_mesh, program):
+    mesh = new_mesh("abcd", ROUTES)
+    a, b, c, d = start_billing(mesh, program)
+
+    def resolves(nodes):
+        until_equal(lambda: a.resolve("billing"), list(nodes))
+
+    resolves("dcb")
+    assert a.do("resolve billing").split() == [f"{node}={mesh.hosts[node]}:8443/v2" for node in "dcb"]
+    until_equal(lambda: b.resolve("billing"), list("bcd"))
+    assert a.resolve("shop") == []
+
+    d.declare("advertise billing unready")
+    resolves("cb")
+    d.declare("advertise billing ready")
+    resolves("dcb")
+
+    mesh.drain("d")
+    resolves("cb")
+    mesh.undrain("d")
+    resolves("dcb")
+
+    c.declare("link b down")
+    resolves("dc")
+    c.declare("link b up")
+    resolves("dcb")
+
+    d.declare("withdraw billing")
+    resolves("cb")
+    c.kill()
+    resolves("")
+
+
+def test_mail_for_a_service_goes_to_the_nearest_usable_instance(new_mesh, program):
+    mesh = new_mesh("abcd", ROUTES)
+    a, b, c, d = start_billing(mesh, program)
+
+    def is_served_by(node, engine):
+        a.do(f"send @billing for-{node}")
+        assert engine.wait_for(f"got for-{node}") == f"got for-{node} attempt=1 hops=0 service=billing"
+        assert a.do("request @billing echo:paid 50000") == f"{mesh.address(node)} paid"
+        assert engine.wait_for("got echo:paid") == "got echo:paid attempt=1 hops=0 service=billing"
+
+    is_served_by("d", d)
+    mesh.drain("d")
+    is_served_by("c", c)
+    c.declare("advertise billing unready")
+    is_served_by("b", b)
+    c.declare("link b down")
+    assert a.attempt("send @billing unreachable").startswith("error not-found")
+
+
+def test_an_invalid_declaration_is_rejected_and_changes_nothing(new_mesh, program):
+    mesh = new_mesh("a")
+    engine = mesh.start(program, "a")
+    for command in ("advertise Billing ready", "resolve Billing", "link a up"):
+        assert engine.attempt(command).startswith("error invalid"), command
+    engine.declare("advertise shop ready")
+    assert mesh.services("a") == ["shop"]
+    assert mesh.links("a") == {}

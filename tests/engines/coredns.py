@@ -41,13 +41,14 @@ class Resolver:
     def run(self, command: str) -> list[str]:
         """Runs a `dig` command of the guide, and returns the lines of its output, sorted."""
         arguments = [str(self.port) if word == GUIDE_PORT else word for word in shlex.split(command)]
-        output = subprocess.run(arguments, capture_output=True, encoding="utf-8", check=True).stdout
+        output = subprocess.run(arguments, capture_output=True, encoding="utf-8", check=False).stdout
         return sorted(output.splitlines())
 
     def dig(self, name: str, record_type: str = "A") -> list[str]:
-        """The records of a name. A failure of the server is an error, so that it does not pass for an absent instance."""
+        """The records of a name. For a failure it returns all output, so that this does not pass for an absent instance."""
         lines = self.run(f"dig @127.0.0.1 -p {self.port} +noall +comments +answer {name} {record_type}")
-        assert any(re.search("status: (NOERROR|NXDOMAIN)", line) for line in lines), lines
+        if not any(re.search("status: (NOERROR|NXDOMAIN)", line) for line in lines):
+            return ["dig has failed", *lines]
         return sorted(line.split(maxsplit=4)[4] for line in lines if line and not line.startswith(";"))
 
 

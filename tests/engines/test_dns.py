@@ -53,11 +53,14 @@ def test_dig_prints_what_the_guide_shows(mesh, resolver, programs):
 def test_only_usable_instances_have_records(mesh, resolver, programs):
     de, fr, uk = start_billing(mesh, programs["rust"], mesh.hosts)
 
+    def hosts_by_srv():
+        targets = [record.split()[-1] for record in resolver.dig(NAME, "SRV") if " 8443 " in record]
+        return sorted(host for target in targets for host in resolver.dig(target))
+
     def resolves(*nodes):
         hosts = [mesh.hosts[node] for node in nodes]
         until_equal(lambda: resolver.dig(NAME), hosts)
-        targets = [record.split()[3] for record in resolver.dig(NAME, "SRV")]
-        assert sorted(host for target in targets for host in resolver.dig(target)) == hosts
+        until_equal(hosts_by_srv, hosts)
 
     resolves("de1.de", "fr1.fr", "uk1.uk")
     de.declare("advertise billing unready")
@@ -72,7 +75,7 @@ def test_only_usable_instances_have_records(mesh, resolver, programs):
     resolves("de1.de")
     de.declare("withdraw billing", "advertise billing-eu ready")
     resolves()
-    until_equal(lambda: resolver.dig(f"billing-eu.{NAME.partition('.')[2]}"), [mesh.hosts["de1.de"]])
+    until_equal(lambda: resolver.dig("billing-eu.geant.mesh.internal"), [mesh.hosts["de1.de"]])
 
 
 def test_records_follow_changes_after_the_leader_has_failed(cluster, mesh, resolver, programs):

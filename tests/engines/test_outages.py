@@ -2,7 +2,7 @@
 
 import shutil
 import time
-from itertools import product
+from itertools import count, permutations, product
 
 import pytest
 from meshstore.testing import Cluster
@@ -12,6 +12,8 @@ from waiting import until, until_equal
 
 OUTAGE = 3 * TTL
 """For how many seconds a fault lasts. That also exceeds the deadline of a client's call."""
+SCHEDULE = 30
+"""In how many seconds a schedule covers all types of faults."""
 
 STORE_FAULTS = {
     "down": lambda cluster: cluster.kill("all"),
@@ -145,6 +147,27 @@ def test_requests_survive_a_change_of_the_leader(cluster, mesh, engines, fault):
         assert engines[caller].result() == f"ok {callee}"
     mesh.wait_until_empty(*engines)
     assert {node: len(engine.events("got")) for node, engine in engines.items()} == dict.fromkeys(engines, 1)
+
+
+def test_no_mail_is_lost_under_a_schedule_of_faults(cluster, mesh, engines):
+    sent = {node: set() for node in engines}
+    numbers = count()
+    with cluster.chaos(seed=7):
+        end = time.monotonic() + SCHEDULE
+        while time.monotonic() < end:
+            for sender, destination in permutations(engines, 2):
+                content = f"letter-{next(numbers)}"
+                # A message whose sender gets an error may or may not arrive.
+                if engines[sender].attempt(f"route {destination} {content} 600000").startswith("ok"):
+                    sent[destination].add(f"done {content}")
+            time.sleep(0.1)
+
+    for node, engine in engines.items():
+        until_equal(lambda node=node, engine=engine: sent[node] - set(engine.events("done")), set())
+        engine.wait_for_status("connected")
+        assert engine.events("undeliverable") == []
+        assert sent[node]
+    mesh.wait_until_empty("hub", *engines)
 
 
 def test_engines_start_from_the_cache_file_of_any_language(cluster, mesh, programs, tmp_path):

@@ -122,6 +122,32 @@ def test_engines_that_were_replaced_while_cut_off_end(cluster, mesh, engines, pr
         successor.stop()
 
 
+def test_of_two_engines_that_start_during_an_outage_the_later_one_stays(cluster, mesh, programs):
+    def launch_all():
+        engines = {language: mesh.launch(program, language) for language, program in programs.items()}
+        for engine in engines.values():
+            engine.wait_for_status("degraded")
+        return engines
+
+    cluster.kill("all")
+    earlier = launch_all()
+    # The store cannot order processes that start within 2 s.
+    time.sleep(3)
+    later = launch_all()
+    for engine in earlier.values():
+        engine.freeze()
+    cluster.heal()
+    for engine in later.values():
+        engine.do("ready")
+    tokens = {node: mesh.token(node) for node in programs}
+
+    for engine in earlier.values():
+        engine.thaw()
+    until(lambda: all(earlier[node].events("ended") or later[node].events("ended") for node in programs))
+    assert {node: earlier[node].events("ended") for node in programs} == {node: ["ended replaced"] for node in programs}
+    assert {node: mesh.token(node) for node in programs} == tokens
+
+
 def test_engines_stop_while_the_store_is_away(cluster, mesh, engines):
     for node, engine in engines.items():
         mesh.send(node, "sleep:600000")

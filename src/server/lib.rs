@@ -281,7 +281,11 @@ async fn serve_until(
         background.spawn(security.follow_issuers(config.data_dir.clone()));
     }
     start_leader_jobs(&running.node, config.cluster.audit);
-    let publish = Upkeep::of_services(move |view, meshes| dns::reconcile(view, meshes, dns_zone.as_deref()));
+    let publish = match dns_zone {
+        Some(zone) => Upkeep::of_services(move |view, meshes| dns::reconcile(view, meshes, Some(&zone))),
+        // An earlier leader may have had a zone.
+        None => Upkeep::once(|view, meshes| dns::reconcile(view, meshes, None)),
+    };
     running.node.spawn_sweep("DNS records of services", publish);
     if let Some(schedule) = schedule {
         background.spawn(schedule.run(running.node.clone()));

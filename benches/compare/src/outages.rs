@@ -37,7 +37,8 @@ const RECOVERY_TARGET: Duration = Duration::from_secs(30);
 const REQUEST_TARGET: f64 = 5.0;
 const PATIENCE: Duration = Duration::from_secs(180);
 /// One in so many engines has a cache file, and so a copy of the graph and the services.
-const ENGINES_PER_CACHE: usize = 40;
+const ENGINES_PER_CACHE: usize = 100;
+const START_INTERVAL: Duration = Duration::from_millis(10);
 const LATENCY_SAMPLES: usize = 2_000;
 /// The number of writers that saturate the store, for each size of values.
 const WRITERS: [(u64, usize); 2] = [(2_048, 1 << 10), (96, 1 << 20)];
@@ -132,7 +133,7 @@ impl Mesh {
     async fn grow_to(&mut self, count: u32) -> Result<()> {
         let endpoints = self.cluster.endpoints();
         for number in self.engines.len()..count as usize {
-            let client = Client::connect(&endpoints).await?;
+            let client = Client::builder().endpoints(&endpoints).connect_lazy()?;
             let mut options = EngineOptions::default();
             if (number + 1) % ENGINES_PER_CACHE == 0 {
                 options = options.cache(self.home.join(format!("{number}.graph")));
@@ -141,6 +142,7 @@ impl Mesh {
             engine.advertise(Service::new(service(number)).port(8443))?;
             self.engines.push(engine.clone());
             self.runs.spawn(async move { engine.run(echo).await });
+            sleep(START_INTERVAL).await;
         }
         self.wait_until_all_are_present().await
     }

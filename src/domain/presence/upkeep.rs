@@ -45,7 +45,7 @@ type Decide = Box<dyn Fn(&View, &Meshes) -> Result<Write> + Send>;
 
 /// Work that follows from the state.
 struct Duty {
-    /// There is nothing to do while all of these are empty.
+    /// There is nothing to do while all of these are empty. A duty without any is done once by each leader.
     subjects: Vec<ScopeId>,
     /// The scopes after whose change there may be work, in addition.
     triggers: Vec<ScopeId>,
@@ -58,7 +58,8 @@ struct Duty {
 impl Duty {
     fn observe(&mut self, account: impl Fn(&ScopeId) -> Account) {
         let accounts: Vec<Account> = self.subjects.iter().chain(&self.triggers).map(account).collect();
-        let has_subjects = accounts.iter().take(self.subjects.len()).any(|subject| subject.count > 0);
+        let has_subjects =
+            self.subjects.is_empty() || accounts.iter().take(self.subjects.len()).any(|subject| subject.count > 0);
         self.is_due = has_subjects && (self.is_due || accounts != self.accounts);
         self.accounts = accounts;
     }
@@ -84,6 +85,11 @@ impl Upkeep {
     /// Proposes what `decide` returns whenever services or nodes have changed, until that is an empty write.
     pub fn of_services(decide: impl Fn(&View, &Meshes) -> Result<Write> + Send + 'static) -> Self {
         Self::new(vec![duty(&[engine::SCOPE], &[item::SCOPE], decide)])
+    }
+
+    /// Proposes what `decide` returns when this node has become leader, until that is an empty write.
+    pub fn once(decide: impl Fn(&View, &Meshes) -> Result<Write> + Send + 'static) -> Self {
+        Self::new(vec![duty(&[], &[], decide)])
     }
 
     fn new(duties: Vec<Duty>) -> Self {

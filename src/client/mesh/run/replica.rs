@@ -33,10 +33,12 @@ use super::{
 };
 use crate::{Client, Paths, ReadMode, mailbox::POLL, mesh::paths::GraphFeed};
 
-/// The pause after each update, in which a burst of changes becomes one.
+/// The least pause after each update, in which a burst of changes becomes one.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(20);
 /// The least time between two writes of the cache file.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// An update and a write each copy the whole graph, so with more nodes than this both intervals grow in proportion.
+const FEW_NODES: u32 = 100;
 
 /// An instance of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,6 +138,12 @@ impl Replica {
         self.latest.borrow().clone()?.ok()
     }
 
+    /// An interval, lengthened for the size of the mesh.
+    fn scaled(&self, interval: Duration) -> Duration {
+        let nodes = u32::try_from(self.paths.graph().nodes.len()).unwrap_or(u32::MAX);
+        interval * nodes.max(FEW_NODES) / FEW_NODES
+    }
+
     pub(super) fn age(&self) -> Option<Duration> {
         self.snapshot().map(|snapshot| snapshot.age())
     }
@@ -187,7 +195,7 @@ impl Replica {
             let Err(error) = tokio::select! {
                 biased;
                 ended = self.follow_graph(&client, mesh_id, listed.subscribe()) => ended,
-                ended = follow_services(control, mesh_id, &listed) => ended,
+                ended = self.follow_services(control, mesh_id, &listed) => ended,
             };
             tracing::debug!(%error, "the graph is read again");
             if !is_transient(&error) && self.snapshot().is_none() {
@@ -211,11 +219,44 @@ impl Replica {
             {
                 self.publish(Snapshot { graph, services, confirmed_at: at });
             }
-            sleep(UPDATE_INTERVAL).await;
+            sleep(self.scaled(UPDATE_INTERVAL)).await;
             tokio::select! {
                 biased;
                 changed = live.changed() => changed?,
                 _ = listed.changed() => {}
+            }
+        }
+    }
+
+    async fn follow_services(
+        &self,
+        control: &Control,
+        mesh_id: &str,
+        listed: &watch::Sender<Option<Listed>>,
+    ) -> Result<Infallible> {
+        let mut services = ServicesByNode::default();
+        let mut request = v1::ListServicesRequest { mesh_id: mesh_id.into(), ..Default::default() };
+        loop {
+            let response = match control.client.long_poll(Duration::from_millis(request.wait_ms), request.clone()).await
+            {
+                // After an outage the store may be a restored one, so all services are read again.
+                Err(error) if is_transient(&error) => {
+                    services = ServicesByNode::default();
+                    request = v1::ListServicesRequest { mesh_id: mesh_id.into(), ..Default::default() };
+                    control.pause().await;
+                    continue;
+                }
+                response => response?,
+            };
+            for node in response.nodes {
+                Arc::make_mut(&mut services).insert(node.node_id.clone(), node.try_into()?);
+            }
+            request.after_revision = response.until_revision;
+            request.wait_ms = 0;
+            if response.until_revision == expected("header", response.header)?.revision {
+                listed.send_replace(Some(Listed { services: Arc::clone(&services), at: wall_time() }));
+                request.wait_ms = millis(POLL);
+                sleep(self.scaled(UPDATE_INTERVAL)).await;
             }
         }
     }
@@ -225,7 +266,7 @@ impl Replica {
         let mut latest = self.latest.subscribe();
         while self.cache.is_some() && latest.changed().await.is_ok() {
             self.save().await;
-            sleep(SAVE_INTERVAL).await;
+            sleep(self.scaled(SAVE_INTERVAL)).await;
         }
         pending().await
     }
@@ -244,37 +285,6 @@ impl Replica {
         };
         if let Ok(Some(error)) = spawn_blocking(write).await {
             tracing::warn!(path = %path.display(), %error, "the cache file cannot be written");
-        }
-    }
-}
-
-async fn follow_services(
-    control: &Control,
-    mesh_id: &str,
-    listed: &watch::Sender<Option<Listed>>,
-) -> Result<Infallible> {
-    let mut services = ServicesByNode::default();
-    let mut request = v1::ListServicesRequest { mesh_id: mesh_id.into(), ..Default::default() };
-    loop {
-        let response = match control.client.long_poll(Duration::from_millis(request.wait_ms), request.clone()).await {
-            // After an outage the store may be a restored one, so all services are read again.
-            Err(error) if is_transient(&error) => {
-                services = ServicesByNode::default();
-                request = v1::ListServicesRequest { mesh_id: mesh_id.into(), ..Default::default() };
-                control.pause().await;
-                continue;
-            }
-            response => response?,
-        };
-        for node in response.nodes {
-            Arc::make_mut(&mut services).insert(node.node_id.clone(), node.try_into()?);
-        }
-        request.after_revision = response.until_revision;
-        request.wait_ms = 0;
-        if response.until_revision == expected("header", response.header)?.revision {
-            listed.send_replace(Some(Listed { services: Arc::clone(&services), at: wall_time() }));
-            request.wait_ms = millis(POLL);
-            sleep(UPDATE_INTERVAL).await;
         }
     }
 }

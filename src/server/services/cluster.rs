@@ -24,10 +24,9 @@ use meshstore_api::{
 };
 use meshstore_domain::backups::{Backup, Failures, Ledger, Trial};
 use meshstore_node::{ChangeContext, MemberStatus, NewAddresses, Node, backup};
-use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
-use super::{erasure, handlers};
+use super::{coalesced::Coalesced, erasure, handlers};
 use crate::{
     backup::Backups,
     door::call::Call,
@@ -39,14 +38,35 @@ pub(super) struct Cluster {
     node: Arc<Node>,
     backups: Backups,
     console_url: Option<String>,
-    /// A status takes a thread while it waits for apply, and clients request one for each slow call. So they take turns.
-    status_turn: Mutex<()>,
+    /// A status takes a thread while it waits for apply, and every client requests one periodically and for each slow call.
+    statuses: Coalesced<latest::StatusResponse>,
+    /// The same for a status with the state hash.
+    hashed_statuses: Coalesced<latest::StatusResponse>,
 }
 
 impl Cluster {
     /// `backups` has the results of the cluster's scheduled backups.
     pub(super) fn new(node: Arc<Node>, backups: Backups, console_url: Option<String>) -> Self {
-        Self { node, backups, console_url, status_turn: Mutex::default() }
+        Self { node, backups, console_url, statuses: Coalesced::default(), hashed_statuses: Coalesced::default() }
+    }
+
+    /// Blocks while an entry is being applied.
+    fn read_status(&self, with_hash: bool) -> latest::StatusResponse {
+        let mut status = status_message(self.node.status(with_hash));
+        let to_message = |ledger| backups_message(ledger, self.backups.running(), self.node.wall_ms());
+        status.backups = self.backups.ledger(&self.node).map(to_message);
+        status.console_url = self.console_url.clone().unwrap_or_default();
+        status.encryption = self.node.encryption_status();
+        let mut status = latest::StatusResponse::from(status);
+        status.old_key_ids = self.node.old_key_ids();
+        status.alarms.extend(self.node.health_alarms());
+        status.alarms.extend(self.node.key_alarm());
+        status.alarms.extend(issuer_alarms(&self.node));
+        if let Some(pending) = erasure::pending(&self.node, status.members.iter().map(|member| member.node_id)) {
+            status.alarms.extend(pending.alarm());
+            status.erasure = pending.stage;
+        }
+        status
     }
 
     /// The response to a change of the membership.
@@ -85,24 +105,9 @@ fn issuer_alarms(node: &Node) -> Vec<String> {
 
 impl handlers::Cluster for Cluster {
     async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> handlers::Answer<latest::StatusResponse> {
-        let _turn = self.status_turn.lock().await;
-        let mut status = status_message(blocking(|| self.node.status(request.into_inner().with_hash)));
-        let to_message = |ledger| backups_message(ledger, self.backups.running(), self.node.wall_ms());
-        status.backups = self.backups.ledger(&self.node).map(to_message);
-        status.console_url = self.console_url.clone().unwrap_or_default();
-        status.encryption = self.node.encryption_status();
-        let mut status = latest::StatusResponse::from(status);
-        status.old_key_ids = self.node.old_key_ids();
-        status.alarms.extend(self.node.health_alarms());
-        status.alarms.extend(self.node.key_alarm());
-        status.alarms.extend(issuer_alarms(&self.node));
-        if let Some(pending) =
-            blocking(|| erasure::pending(&self.node, status.members.iter().map(|member| member.node_id)))
-        {
-            status.alarms.extend(pending.alarm());
-            status.erasure = pending.stage;
-        }
-        Ok(Response::new(status))
+        let StatusRequest { with_hash } = request.into_inner();
+        let statuses = if with_hash { &self.hashed_statuses } else { &self.statuses };
+        Ok(Response::new(statuses.get(|| blocking(|| self.read_status(with_hash))).await))
     }
 
     async fn examine(self: Arc<Self>, request: Request<v1::ExamineRequest>) -> handlers::Answer<v1::ExamineResponse> {

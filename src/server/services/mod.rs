@@ -5,6 +5,7 @@
 
 mod audit;
 pub mod cluster;
+mod coalesced;
 mod consensus_log;
 pub mod documents;
 pub(crate) mod erasure;

@@ -48,7 +48,7 @@ use meshstore_api::{
     },
 };
 use meshstore_core::{cache::Cache, results::CallResult};
-use meshstore_platform::{Clock as _, Environment, config::MemoryShares, executor};
+use meshstore_platform::{Clock as _, Environment, config::MemoryShares, executor, sabotage::Bug};
 use meshstore_raft::{
     consensus::{Consensus, Leadership},
     log::{self, Log},
@@ -336,7 +336,7 @@ impl Node {
 
     /// If a proposal renews leases, keeps them from expiring.
     fn hold_for_renewal(&self, proposal: &Proposal) -> Result<Option<Arc<Hold>>> {
-        if !urgency::only_renews(proposal) {
+        if !urgency::only_renews(proposal) || Bug::LogTimeNotHeld.is_on() {
             return Ok(None);
         }
         let view = self.local_view()?;

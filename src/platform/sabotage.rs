@@ -48,6 +48,10 @@ pub enum Bug {
     OrderKeyDropped,
     /// A message that waits for an earlier one with its ordering key is never unblocked.
     NeverUnblocked,
+    /// Renewals, joins and link reports queue with all other writes.
+    UrgencyIgnored,
+    /// Log time passes the expiry of a lease whose renewal is on its way through the log.
+    LogTimeNotHeld,
 }
 
 impl Bug {
@@ -74,6 +78,8 @@ impl Bug {
             Self::SubscribersNotGuarded => "subscribers-not-guarded",
             Self::OrderKeyDropped => "order-key-dropped",
             Self::NeverUnblocked => "never-unblocked",
+            Self::UrgencyIgnored => "urgency-ignored",
+            Self::LogTimeNotHeld => "log-time-not-held",
         }
     }
 

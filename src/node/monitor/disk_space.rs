@@ -33,7 +33,7 @@ use meshstore_raft::{
     types::NodeId,
 };
 
-use crate::{Node, Shared, write::urgency::is_urgent};
+use crate::{Node, Shared, write::urgency::Urgency};
 
 /// How often free space is measured. File systems send no notice when they fill up.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
@@ -294,7 +294,7 @@ impl Shared {
     pub(crate) fn check_disk_space(&self, proposal: &Proposal) -> Result<()> {
         let full = self.network.space().level() == Level::Full;
         let needs_space = match &proposal.action {
-            Action::Transact(transaction) => full || (transaction.grows() && !is_urgent(proposal)),
+            Action::Transact(transaction) => full || (transaction.grows() && Urgency::of(proposal) == Urgency::Bulk),
             Action::OpenSession { .. } => full,
             // The other actions are small, and free space by ending sessions or expiring records.
             _ => false,

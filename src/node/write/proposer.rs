@@ -5,7 +5,7 @@
 //! callers an entry [waits a moment](super::batching) for more.
 //!
 //! Backpressure: the queue is bounded in proposals and bytes, and refuses more with `ResourceExhausted`.
-//! [Urgent](super::urgency) proposals have a queue of their own, and a share of every entry.
+//! [Urgent](super::urgency) proposals have queues of their own, and a share of every entry.
 
 use std::{
     iter,
@@ -23,7 +23,7 @@ use meshstore_core::{
     batch::{self, Requests},
     results::CallResult,
 };
-use meshstore_platform::Clock;
+use meshstore_platform::{Clock, sabotage::Bug};
 use meshstore_raft::consensus::{Consensus, Leadership, quorum_wait::is_no_quorum};
 use meshstore_store::codec::{
     Kind, {self},
@@ -36,13 +36,13 @@ use tokio::{
 use super::{
     batching::{BatchTarget, Batching},
     log_clock::{Hold, LogClock},
-    urgency::{is_urgent, only_renews},
+    urgency::Urgency,
 };
 use crate::monitor::metrics::Measures;
 
 /// Maximum entries in flight.
 const MAX_IN_FLIGHT: usize = 4;
-/// Maximum bytes of the renewals that are queued or in flight, and of the other urgent proposals.
+/// Maximum bytes that are queued or in flight, for each of the urgent queues.
 const URGENT_BYTES: usize = 2 * limits::TRANSACTION_BYTES;
 /// The share of urgent proposals in an entry, in bytes. The last may exceed it.
 const URGENT_ENTRY_BYTES: usize = 128 << 10;
@@ -53,8 +53,7 @@ const RETRY_AFTER_MS: u64 = 50;
 #[derive(Clone)]
 pub(crate) struct Proposer {
     bulk: Lane,
-    urgent: Lane,
-    /// Apart from the other urgent proposals, which may be large.
+    observations: Lane,
     renewals: Lane,
     appender: Arc<Appender>,
 }
@@ -106,7 +105,7 @@ struct QueuedProposal {
 /// The receiving end of the queues.
 pub(crate) struct Packer {
     bulk: mpsc::Receiver<QueuedProposal>,
-    urgent: mpsc::Receiver<QueuedProposal>,
+    observations: mpsc::Receiver<QueuedProposal>,
     renewals: mpsc::Receiver<QueuedProposal>,
     /// Was taken from the queue, but did not fit into the previous entry.
     leftover: Option<QueuedProposal>,
@@ -132,20 +131,26 @@ impl Proposer {
         measures: Arc<Measures>,
     ) -> (Self, Packer) {
         let (bulk, bulk_queue) = Lane::new(limits::QUEUED_BYTES);
-        let (urgent, urgent_queue) = Lane::new(URGENT_BYTES);
+        let (observations, observation_queue) = Lane::new(URGENT_BYTES);
         let (renewals, renewal_queue) = Lane::new(URGENT_BYTES);
         let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         let appender =
             Arc::new(Appender { consensus, clock, log_clock, measures, in_flight, batching: Batching::default() });
         (
-            Self { bulk, urgent, renewals, appender: Arc::clone(&appender) },
-            Packer { bulk: bulk_queue, urgent: urgent_queue, renewals: renewal_queue, leftover: None, appender },
+            Self { bulk, observations, renewals, appender: Arc::clone(&appender) },
+            Packer {
+                bulk: bulk_queue,
+                observations: observation_queue,
+                renewals: renewal_queue,
+                leftover: None,
+                appender,
+            },
         )
     }
 
     /// How many proposals wait to be added to an entry, and the bytes of all that have no outcome yet.
     pub(crate) fn backlog(&self) -> (usize, usize) {
-        let lanes = [&self.bulk, &self.urgent, &self.renewals];
+        let lanes = [&self.bulk, &self.observations, &self.renewals];
         let waiting = lanes.iter().map(|lane| lane.queue.max_capacity().saturating_sub(lane.queue.capacity()));
         let bytes = lanes.iter().map(|lane| lane.max_bytes.saturating_sub(lane.byte_budget.available_permits()));
         (waiting.sum(), bytes.sum())
@@ -160,12 +165,11 @@ impl Proposer {
         hold: Option<&Arc<Hold>>,
         deadline: Instant,
     ) -> Result<Receipt> {
-        let lane = if only_renews(proposal) {
-            &self.renewals
-        } else if is_urgent(proposal) {
-            &self.urgent
-        } else {
-            &self.bulk
+        let lane = match Urgency::of(proposal) {
+            _ if Bug::UrgencyIgnored.is_on() => &self.bulk,
+            Urgency::Renewal => &self.renewals,
+            Urgency::Observation => &self.observations,
+            Urgency::Bulk => &self.bulk,
         };
         let mut encoded = lane.encode(proposal, result, term)?;
         let budget = deadline.saturating_duration_since(encoded.created_at);
@@ -278,14 +282,14 @@ impl Packer {
         tokio::select! {
             biased;
             Some(queued) = self.bulk.recv() => Some(queued),
-            Some(queued) = self.urgent.recv() => Some(queued),
+            Some(queued) = self.observations.recv() => Some(queued),
             Some(queued) = self.renewals.recv() => Some(queued),
             else => None,
         }
     }
 
     fn try_next_urgent(&mut self) -> Result<QueuedProposal, mpsc::error::TryRecvError> {
-        self.renewals.try_recv().or_else(|_| self.urgent.try_recv())
+        self.renewals.try_recv().or_else(|_| self.observations.try_recv())
     }
 
     /// Adds what has queued or arrives in time, up to the limits of an entry. Callers that have given up are left out: their

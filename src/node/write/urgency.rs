@@ -1,7 +1,7 @@
 //! Urgent proposals: those without which live processes would be taken for dead, or dead links for alive.
 //!
 //! They go ahead of the others, and are accepted whenever deletions are. What they can add to the data is bounded by the number of
-//! leases and mesh nodes.
+//! leases, sessions and mesh nodes.
 
 use meshstore_api::model::{
     Key, keyspace,
@@ -9,14 +9,29 @@ use meshstore_api::model::{
     transaction::{Compare, NumberField, Operation, Relation},
 };
 
-/// Whether a proposal renews leases, or changes what is observed in a mesh. A process needs a session to join.
-pub(crate) fn is_urgent(proposal: &Proposal) -> bool {
-    use keyspace::{ENGINES, LAST_PRESENCES, LINK_FLAPS, LINK_REPORTS, PRESENCE};
-    let is_observation =
-        |key: &Key| matches!(key.scope().keyspace, PRESENCE | LAST_PRESENCES | LINK_REPORTS | LINK_FLAPS | ENGINES);
-    matches!(proposal.action, Action::OpenSession { .. })
-        || only_renews(proposal)
-        || stored_keys(proposal).any(is_observation)
+/// How urgent a proposal is. Each class has a queue of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    /// It only keeps leases or a session alive.
+    Renewal,
+    /// It changes what is observed in a mesh, or opens the session that a process needs to join. It may be large.
+    Observation,
+    Bulk,
+}
+
+impl Urgency {
+    pub(crate) fn of(proposal: &Proposal) -> Self {
+        use keyspace::{ENGINES, LAST_PRESENCES, LINK_FLAPS, LINK_REPORTS, PRESENCE};
+        let is_observation =
+            |key: &Key| matches!(key.scope().keyspace, PRESENCE | LAST_PRESENCES | LINK_REPORTS | LINK_FLAPS | ENGINES);
+        match proposal.action {
+            Action::KeepSession { .. } => Self::Renewal,
+            Action::OpenSession { .. } => Self::Observation,
+            _ if only_renews(proposal) => Self::Renewal,
+            _ if stored_keys(proposal).any(is_observation) => Self::Observation,
+            _ => Self::Bulk,
+        }
+    }
 }
 
 /// The keys of the records that a proposal stores.

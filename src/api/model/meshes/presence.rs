@@ -31,12 +31,13 @@ pub fn fenced_node(lock: &str) -> Option<&str> {
     lock.strip_prefix(FENCE_PREFIX).filter(|id| id.starts_with("node_") && id.len() == NODE_ID_BYTES)
 }
 
-/// Whether the call with this path keeps leases, presences and links current, and so goes ahead of bulk traffic.
+/// Whether the call with this path keeps leases, sessions, presences or links current, and so goes ahead of bulk traffic.
 pub fn is_urgent_call(path: &str) -> bool {
     matches!(
         path,
         "/meshstore.v1.Lease/KeepAlive"
             | "/meshstore.v1.Session/OpenSession"
+            | "/meshstore.v1.Session/KeepSession"
             | "/meshstore.v1.Presence/Join"
             | "/meshstore.v1.Presence/StartEngine"
             | "/meshstore.v1.Presence/ReportLinks"

@@ -4,7 +4,7 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         Key, Record, Reference, ScopeId,
-        keyspace::{self, INDEX_ROUTE_SOURCE, INDEX_ROUTE_TARGET},
+        keyspace::{INDEX_ROUTE_SOURCE, INDEX_ROUTE_TARGET},
         presence::{self, Link, Links},
         service::{self, ChangedServices, NodeServices, Service},
         topology::{Item, ItemKind, Node},
@@ -22,11 +22,11 @@ use super::{
 };
 use crate::{
     Write,
-    topology::{address, item, read},
+    topology::{ENGINES, address, item, read},
 };
 
 /// The records of running engines, by the ids of their nodes.
-pub const SCOPE: ScopeId = ScopeId::new(keyspace::ENGINES, keyspace::NO_SCOPE);
+pub const SCOPE: ScopeId = ENGINES;
 /// By how much a process must have started after another to be its successor, in milliseconds. It covers the skew between leaders.
 const START_TOLERANCE_MS: u64 = 2_000;
 

@@ -43,25 +43,30 @@ const BATCH_NODES: usize = 256;
 
 type Decide = Box<dyn Fn(&View, &Meshes) -> Result<Write> + Send>;
 
-/// Work that follows from the state.
+/// Work that follows from the state. It is due when a node becomes leader, and stays due until it decides on an empty write.
 struct Duty {
-    /// There is nothing to do while all of these are empty. A duty without any is done once by each leader.
-    subjects: Vec<ScopeId>,
-    /// The scopes after whose change there may be work, in addition.
-    triggers: Vec<ScopeId>,
-    /// The accounts of both at the last step.
-    accounts: Vec<Account>,
+    /// `None` if nothing makes it due again.
+    inputs: Option<Inputs>,
     is_due: bool,
     decide: Decide,
 }
 
+/// The scopes after whose change a duty is due.
+struct Inputs {
+    /// There is nothing to do while all of these are empty.
+    subjects: Vec<ScopeId>,
+    triggers: Vec<ScopeId>,
+    /// The accounts of both at the last step.
+    accounts: Vec<Account>,
+}
+
 impl Duty {
     fn observe(&mut self, account: impl Fn(&ScopeId) -> Account) {
-        let accounts: Vec<Account> = self.subjects.iter().chain(&self.triggers).map(account).collect();
-        let has_subjects =
-            self.subjects.is_empty() || accounts.iter().take(self.subjects.len()).any(|subject| subject.count > 0);
-        self.is_due = has_subjects && (self.is_due || accounts != self.accounts);
-        self.accounts = accounts;
+        let Some(inputs) = &mut self.inputs else { return };
+        let accounts: Vec<Account> = inputs.subjects.iter().chain(&inputs.triggers).map(account).collect();
+        let has_subjects = accounts.iter().take(inputs.subjects.len()).any(|subject| subject.count > 0);
+        self.is_due = has_subjects && (self.is_due || accounts != inputs.accounts);
+        inputs.accounts = accounts;
     }
 }
 
@@ -89,7 +94,7 @@ impl Upkeep {
 
     /// Proposes what `decide` returns when this node has become leader, until that is an empty write.
     pub fn once(decide: impl Fn(&View, &Meshes) -> Result<Write> + Send + 'static) -> Self {
-        Self::new(vec![duty(&[], &[], decide)])
+        Self::new(vec![Duty { inputs: None, is_due: true, decide: Box::new(decide) }])
     }
 
     fn new(duties: Vec<Duty>) -> Self {
@@ -102,13 +107,8 @@ fn duty(
     triggers: &[ScopeId],
     decide: impl Fn(&View, &Meshes) -> Result<Write> + Send + 'static,
 ) -> Duty {
-    Duty {
-        subjects: subjects.into(),
-        triggers: triggers.into(),
-        accounts: Vec::new(),
-        is_due: true,
-        decide: Box::new(decide),
-    }
+    let inputs = Inputs { subjects: subjects.into(), triggers: triggers.into(), accounts: Vec::new() };
+    Duty { inputs: Some(inputs), is_due: true, decide: Box::new(decide) }
 }
 
 impl Sweep for Upkeep {

@@ -36,6 +36,8 @@ use crate::Write;
 pub(crate) const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY, keyspace::NO_SCOPE);
 /// The [presence](crate::presence) of each node, by its id.
 pub(crate) const PRESENCES: ScopeId = ScopeId::new(keyspace::PRESENCE, keyspace::NO_SCOPE);
+/// The records of running engines, by the ids of their nodes.
+pub(crate) const ENGINES: ScopeId = ScopeId::new(keyspace::ENGINES, keyspace::NO_SCOPE);
 /// How many index entries are read at once.
 pub(super) const READ_BATCH: usize = 256;
 /// Deletions reserved for the identity records of storage nodes, which are deleted with their mesh nodes.

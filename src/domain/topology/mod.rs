@@ -23,8 +23,8 @@ pub(crate) mod mail_moves;
 pub mod read;
 
 pub use apply::apply;
-pub(crate) use draft::PRESENCES;
 pub use draft::{Draft, passes_pending_change, required_level};
+pub(crate) use draft::{ENGINES, PRESENCES};
 use meshstore_api::{Result, limits, model::topology::Note};
 
 use crate::check::check_length;

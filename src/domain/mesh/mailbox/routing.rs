@@ -2,18 +2,18 @@
 //!
 //! The caller knows the paths, and this module knows the queues. A parked message is in an index by mailbox and destination, so any
 //! number of them costs one lookup when the graph changes, and nothing otherwise. A routed message has one more index entry, by which
-//! it is found if the node at which it is in transit fails. Notices have that entry, too, since a short disk accepts what has it.
+//! it is found if the node at which it is in transit fails. Notices have that entry, too: a message with it is accepted while disk
+//! space is low.
 
 use std::collections::BTreeSet;
 
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Entry, ScopeId,
+        Entry,
         key::unescape,
         keyspace::{
-            self, INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_ORDER, INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY,
-            INDEX_MESSAGE_ROUTED,
+            INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_ORDER, INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY, INDEX_MESSAGE_ROUTED,
         },
         mail::{DESTINATION_HEADER, Envelope, MESSAGE_ID_HEADER, UNDELIVERABLE_HEADER},
         transaction::Operation,
@@ -37,10 +37,9 @@ use crate::{
         self, index,
         record::{Body, MessageRecord},
     },
-    topology::read,
+    topology::{ENGINES, read},
 };
 
-const ENGINES: ScopeId = ScopeId::new(keyspace::ENGINES, keyspace::NO_SCOPE);
 /// The most unclaimed messages that one transaction looks at or changes.
 const BATCH: usize = 256;
 /// How long a message waits if the next mailbox is full, in milliseconds.
@@ -104,7 +103,7 @@ impl Route {
         next_hop: impl Fn(&str) -> Result<NextHop>,
     ) -> Result<Write> {
         let mailbox = self.claims.mailbox();
-        let is_transit = |record: &MessageRecord| !["", node_name, mailbox].contains(&&*record.envelope.destination);
+        let is_transit = |record: &MessageRecord| is_for_another_node(record, node_name, mailbox);
         let mut batch = Batch::new(view, now);
         for message in self.claims.held(view, now.log_time_ms, &mut batch.write)? {
             let record = MessageRecord::read(view, &message.key, &message.record)?;
@@ -138,6 +137,11 @@ impl Route {
         ordering::unblock_successors(view, &mut batch.write, &batch.departed)?;
         Ok(batch.write)
     }
+}
+
+/// Whether a message in the mailbox of a node has a destination other than that node.
+fn is_for_another_node(record: &MessageRecord, node_name: &str, mailbox: &str) -> bool {
+    !["", node_name, mailbox].contains(&record.envelope.destination.as_str())
 }
 
 /// A write that routes messages.
@@ -174,7 +178,7 @@ impl<'v> Batch<'v> {
         let destination = record.envelope.destination;
         let waiting = QueueEntry { state, destination, deliveries: Deliveries::default(), ..message.entry.clone() };
         let mut entries = message.record.entries.clone();
-        entries.extend((!is_routed(&message)).then(|| routed_entry(&[""])));
+        entries.extend((!is_routed(&message)).then(|| routed_entry(None)));
         message.reindex(&mut self.write, &entries, &waiting);
         Ok(())
     }
@@ -187,10 +191,8 @@ impl<'v> Batch<'v> {
         record.timestamp = self.now.wall_ms.cast_signed();
         message.guard(&mut self.write);
         self.arrivals.add(&mut self.write, message.key.clone(), record, &envelope, 0)?;
-        match &transit_id {
-            Some(node_id) => mark_last_arrival(&mut self.write, &[node_id, &message.entry.mailbox]),
-            None => mark_last_arrival(&mut self.write, &[""]),
-        }
+        let transit = transit_id.as_deref().map(|node_id| Transit { node_id, previous_hop: &message.entry.mailbox });
+        mark_last_arrival(&mut self.write, transit);
         self.departed.push(message);
         Ok(())
     }
@@ -215,15 +217,27 @@ fn id_of(message: &QueuedMessage) -> String {
     String::from_utf8_lossy(&message.key.user_bytes()).into_owned()
 }
 
-/// `names`: the id of the node at which the message is in transit, and the address of its previous hop; otherwise one empty name.
-fn routed_entry(names: &[&str]) -> Entry {
-    index::plain_entry(INDEX_MESSAGE_ROUTED, index::names_key(names))
+/// Where a message is in transit.
+#[derive(Clone, Copy)]
+struct Transit<'a> {
+    node_id: &'a str,
+    /// The address from which it has come.
+    previous_hop: &'a str,
+}
+
+/// The index entry of a routed message. `transit` is `None` at its origin and its destination.
+fn routed_entry(transit: Option<Transit<'_>>) -> Entry {
+    let key = match transit {
+        Some(Transit { node_id, previous_hop }) => index::names_key(&[node_id, previous_hop]),
+        None => index::names_key(&[""]),
+    };
+    index::plain_entry(INDEX_MESSAGE_ROUTED, key)
 }
 
 /// Gives the message that was last added to a write its [`routed_entry`].
-fn mark_last_arrival(write: &mut Write, names: &[&str]) {
+fn mark_last_arrival(write: &mut Write, transit: Option<Transit<'_>>) {
     if let Some(Operation::Put { put, .. }) = write.transaction.then.last_mut() {
-        put.entries.push(routed_entry(names));
+        put.entries.push(routed_entry(transit));
     }
 }
 
@@ -240,14 +254,9 @@ pub(super) fn previous_hop(message: &QueuedMessage) -> Option<String> {
 /// Whether a message waits for a running engine to route it. Behind the first of an ordering key, it may never have been parked.
 pub(super) fn awaits_routing(view: &View, message: &QueuedMessage) -> Result<bool> {
     let mailbox = &message.entry.mailbox;
-    let destination = MessageRecord::read(view, &message.key, &message.record)?.envelope.destination;
-    if destination.is_empty() || destination == *mailbox {
-        return Ok(false);
-    }
-    let Some(node) = read::node_at(view, mailbox)?.filter(|node| node.value.name != destination) else {
-        return Ok(false);
-    };
-    Ok(view.record(&ENGINES.key(node.value.id.as_bytes()))?.is_some())
+    let Some(node) = read::node_at(view, mailbox)?.map(|node| node.value) else { return Ok(false) };
+    Ok(view.record(&ENGINES.key(node.id.as_bytes()))?.is_some()
+        && is_for_another_node(&MessageRecord::read(view, &message.key, &message.record)?, &node.name, mailbox))
 }
 
 pub(super) fn is_routed(message: &QueuedMessage) -> bool {
@@ -286,7 +295,7 @@ pub(super) fn notify(
     let body = Body::Inline(content.into());
     let notice = MessageRecord { from, to: origin, timestamp: wall_ms.cast_signed(), body, envelope: envelope.clone() };
     arrivals.add(write, key, notice, &envelope, 0)?;
-    mark_last_arrival(write, &[""]);
+    mark_last_arrival(write, None);
     Ok(())
 }
 
@@ -368,7 +377,7 @@ fn collect_in_order(view: &View, group: Range, sender: &str, messages: &mut Coll
 pub(super) fn send_back(view: &View, write: &mut Write, message: &QueuedMessage, address: String) -> Result<()> {
     let MessageRecord { from, timestamp, .. } = MessageRecord::decode(view, &message.key, &message.record)?;
     let mut entries = index::relist(&unrouted_entries(message), &from, &address, timestamp);
-    entries.push(routed_entry(&[""]));
+    entries.push(routed_entry(None));
     let ordering_key = message.entry.ordering_key.clone();
     message.reindex(write, &entries, &QueueEntry { ordering_key, ..QueueEntry::new(address, message.entry.ordinal) });
     Ok(())

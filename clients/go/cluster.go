@@ -135,8 +135,8 @@ func (c *cluster) discover(ctx context.Context) *Error {
 	return worst
 }
 
-// refreshIfDue asks all nodes for their status in the background. That is done even while all calls succeed, since every node that
-// the client knows may eventually be replaced.
+// refreshIfDue polls the member list in the background. That is done even while all calls succeed, since every node that the client
+// knows may eventually be replaced. Once the round-trip times are known, the nodes that respond take turns.
 func (c *cluster) refreshIfDue() {
 	now, due := time.Since(c.created), c.nextRefresh.Load()
 	if int64(now) < due {
@@ -146,9 +146,12 @@ func (c *cluster) refreshIfDue() {
 	if len(endpoints) < fewEndpoints || c.refreshes.Load() < fastRefreshes {
 		interval = fastRefreshInterval
 	}
-	if c.nextRefresh.CompareAndSwap(due, int64(now+interval)) {
-		c.refreshes.Add(1)
-		for _, endpoint := range endpoints {
+	if !c.nextRefresh.CompareAndSwap(due, int64(now+interval)) {
+		return
+	}
+	refreshes := int(c.refreshes.Add(1))
+	for position, endpoint := range endpoints {
+		if interval == fastRefreshInterval || position == refreshes%len(endpoints) || !endpoint.isAnswering() {
 			c.startProbe(endpoint, 0)
 		}
 	}

@@ -21,7 +21,7 @@ use crate::{
     credentials::{CredentialProvider, CredentialSource, Sources, Tls},
     transport::{
         backoff::Jitter,
-        endpoints::Endpoints,
+        endpoints::{Endpoint, Endpoints},
         pool::{Connect, PoolSettings},
         session::Session,
     },
@@ -184,7 +184,7 @@ impl Builder {
         let deadline = Instant::now() + client.deadline;
         let mut failures = 0;
         loop {
-            let reason = match timeout_at(deadline, discover_members(&client)).await {
+            let reason = match timeout_at(deadline, discover_members(&client, client.shared.endpoints.all())).await {
                 Ok(Ok(())) => return Ok(client),
                 Ok(Err(error)) if !error.is_retryable() => return Err(error),
                 Ok(Err(error)) => error.to_string(),
@@ -250,11 +250,11 @@ impl Builder {
     }
 }
 
-/// Asks all endpoints for their status, until one knows the leader or all have responded. Errors: if none responded;
+/// Asks endpoints for their status, until one knows the leader or all have responded. Errors: if none responded;
 /// `Unavailable` if a later attempt may succeed.
-pub(crate) async fn discover_members(client: &Client) -> Result<()> {
+pub(crate) async fn discover_members(client: &Client, endpoints: Vec<Arc<Endpoint>>) -> Result<()> {
     let mut requests = JoinSet::new();
-    for endpoint in client.shared.endpoints.all() {
+    for endpoint in endpoints {
         let client = client.clone();
         requests.spawn(async move {
             let sent_at = Instant::now();

@@ -16,10 +16,14 @@ use crate::{
     cleanups::Cleanups,
     coordination::clock,
     credentials::CredentialProvider,
-    transport::{backoff, endpoints::Endpoints, session::Session},
+    transport::{
+        backoff,
+        endpoints::{Endpoint, Endpoints},
+        session::Session,
+    },
 };
 
-/// How often the client asks the nodes for the list of members, in milliseconds.
+/// How often the client asks a node for the list of members, in milliseconds.
 const REFRESH_INTERVAL_MS: u64 = 5_000;
 /// The refresh interval while fewer than [`FEW_ENDPOINTS`] endpoints are known: a new cluster grows quickly, and the client
 /// would lose it if these few went away.
@@ -69,17 +73,25 @@ impl Shared {
         let claim =
             self.next_refresh_ms.compare_exchange(due_ms, now_ms + interval_ms, Ordering::Relaxed, Ordering::Relaxed);
         if claim.is_ok() {
-            self.spawn_member_refresh();
+            self.spawn_refresh_from(self.endpoints.next_to_poll());
         }
     }
 
-    /// Asks the nodes for the list of members in the background, one refresh at a time.
+    /// Asks all nodes for the list of members in the background.
     pub(crate) fn spawn_member_refresh(self: &Arc<Self>) {
-        let shared = self.clone();
+        self.spawn_refresh_from(self.endpoints.all());
+    }
+
+    /// Asks these endpoints in the background, and the others if none of them responds. One refresh runs at a time.
+    fn spawn_refresh_from(self: &Arc<Self>, preferred: Vec<Arc<Endpoint>>) {
+        let client = Client::new(self.clone());
         tokio::spawn(async move {
-            if let Ok(_guard) = shared.refresh_lock.try_lock() {
-                // A node that does not respond now is asked again at the next refresh.
-                let _ = builder::discover_members(&Client::new(shared.clone())).await;
+            let Ok(_guard) = client.shared.refresh_lock.try_lock() else { return };
+            let mut others = client.shared.endpoints.all();
+            others.retain(|other| preferred.iter().all(|endpoint| endpoint.address != other.address));
+            if builder::discover_members(&client, preferred).await.is_err() {
+                // A node that does not respond now is asked again at a later refresh.
+                let _ = builder::discover_members(&client, others).await;
             }
         });
     }

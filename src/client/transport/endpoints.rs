@@ -32,6 +32,8 @@ const MAX_COOLDOWN: Duration = Duration::from_secs(3);
 const NEAR_TOLERANCE: Duration = Duration::from_millis(5);
 /// The estimate of a round trip rises by this part of the difference to a longer sample.
 const ROUND_TRIP_RISE_DIVISOR: u32 = 8;
+/// The estimate of a round trip is trusted after so many samples. The first includes the time to connect.
+const TRUSTED_SAMPLES: usize = 2;
 
 /// One address of a node, and its connections.
 pub(crate) struct Endpoint {
@@ -41,6 +43,7 @@ pub(crate) struct Endpoint {
     cooldown: Mutex<Cooldown>,
     /// The estimated round trip; `None` until one was measured.
     round_trip: Mutex<Option<Duration>>,
+    round_trip_samples: AtomicUsize,
 }
 
 /// The consecutive failures of an endpoint, and until when it is avoided.
@@ -68,6 +71,8 @@ pub(crate) struct Endpoints {
     settings: PoolSettings,
     has_tls: bool,
     round_robin: AtomicUsize,
+    /// How often the list of members was polled.
+    polls: AtomicUsize,
     table: Mutex<Table>,
 }
 
@@ -93,7 +98,13 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Endpoints {
     pub(crate) fn new(configured: &[String], settings: PoolSettings) -> Result<Self> {
         let has_tls = settings.credentials.current().tls.is_some();
-        let endpoints = Self { settings, has_tls, round_robin: AtomicUsize::new(0), table: Mutex::default() };
+        let endpoints = Self {
+            settings,
+            has_tls,
+            round_robin: AtomicUsize::new(0),
+            polls: AtomicUsize::new(0),
+            table: Mutex::default(),
+        };
         for address in configured {
             let endpoint = endpoints.open(address)?;
             let mut table = lock(&endpoints.table);
@@ -109,7 +120,13 @@ impl Endpoints {
     fn open(&self, address: &str) -> Result<Arc<Endpoint>> {
         let address = normalize_address(address, self.has_tls)?;
         let pool = Pool::new(&address, self.settings.clone())?;
-        Ok(Arc::new(Endpoint { address, pool, cooldown: Mutex::default(), round_trip: Mutex::default() }))
+        Ok(Arc::new(Endpoint {
+            address,
+            pool,
+            cooldown: Mutex::default(),
+            round_trip: Mutex::default(),
+            round_trip_samples: AtomicUsize::new(0),
+        }))
     }
 
     /// The endpoint with this address, known or new.
@@ -124,6 +141,17 @@ impl Endpoints {
     /// All known endpoints, the configured ones first.
     pub(crate) fn all(&self) -> Vec<Arc<Endpoint>> {
         lock(&self.table).all.clone()
+    }
+
+    /// The endpoints to poll for the list of members: one in rotation, and those whose round trip is not yet trusted. Polling all of
+    /// them would be half of the calls of an idle engine.
+    pub(crate) fn next_to_poll(&self) -> Vec<Arc<Endpoint>> {
+        let all = self.all();
+        let turn = self.polls.fetch_add(1, Ordering::Relaxed) % all.len().max(1);
+        let is_due = |position: usize, endpoint: &Endpoint| {
+            position == turn || endpoint.round_trip_samples.load(Ordering::Relaxed) < TRUSTED_SAMPLES
+        };
+        (0..).zip(all).filter_map(|(position, endpoint)| is_due(position, &endpoint).then_some(endpoint)).collect()
     }
 
     /// Chooses the endpoint for the next attempt, given the failed attempts of this call.
@@ -234,6 +262,7 @@ impl Endpoint {
     /// Records how long the endpoint took to respond. A long time may be due to load or to connecting, a short one cannot be an
     /// accident. So the estimate falls at once and rises slowly.
     pub(crate) fn record_round_trip(&self, sample: Duration) {
+        self.round_trip_samples.fetch_add(1, Ordering::Relaxed);
         let mut estimate = lock(&self.round_trip);
         *estimate = Some(match *estimate {
             Some(known) if known < sample => known + (sample - known) / ROUND_TRIP_RISE_DIVISOR,
@@ -356,6 +385,19 @@ mod tests {
         {
             assert!(matches!(normalize_address(wrong, false), Err(Error::InvalidArgument { .. })), "{wrong}");
         }
+    }
+
+    #[tokio::test]
+    async fn endpoints_are_polled_in_rotation_once_their_round_trips_are_known() {
+        let endpoints = endpoints(&["a:1", "b:1", "c:1"]);
+        let poll_while_c_is_down = || {
+            let polled = endpoints.next_to_poll();
+            for endpoint in polled.iter().filter(|endpoint| endpoint.address != "c:1") {
+                endpoint.record_round_trip(Duration::from_millis(1));
+            }
+            polled.iter().map(|endpoint| &endpoint.address[..1]).collect::<String>()
+        };
+        assert_eq!([(); 5].map(|()| poll_while_c_is_down()), ["abc", "abc", "c", "ac", "bc"]);
     }
 
     #[tokio::test]

@@ -125,8 +125,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    pub(super) fn elapsed(&self) -> Duration {
-        self.began_at.elapsed()
+    pub(super) fn elapsed_ms(&self) -> u64 {
+        millis(self.began_at.elapsed())
     }
 
     /// Sets the time for the whole call, from now on.

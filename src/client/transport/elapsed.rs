@@ -3,34 +3,33 @@
 //! Clients and nodes share no clock, so such a duration counts from the arrival of the request. The correction is appended to the
 //! encoded request, since decoders take the last value of a field.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use meshstore_api::{model::millis, proto::v1};
+use meshstore_api::proto::v1;
 use prost::Message;
 
 use super::rpc::{Method, Rpc};
 
-/// The request for an attempt that is made this long after its call began.
-pub(super) fn correct(method: &Method, message: &Bytes, elapsed: Duration) -> Bytes {
-    let correction = match millis(elapsed) {
-        0 => None,
-        elapsed_ms => correction(method, message.clone(), elapsed_ms),
-    };
-    correction.map_or_else(|| message.clone(), |correction| [message.as_ref(), &correction].concat().into())
+/// The request for an attempt. `elapsed_ms` returns the time since its call began.
+pub(super) fn correct(method: &Method, message: &Bytes, elapsed_ms: impl FnOnce() -> u64) -> Bytes {
+    match correction(method, message, elapsed_ms) {
+        Some(correction) => [message.as_ref(), &correction].concat().into(),
+        None => message.clone(),
+    }
 }
 
-fn correction(method: &Method, message: Bytes, elapsed_ms: u64) -> Option<Vec<u8>> {
+fn correction(method: &Method, message: &Bytes, elapsed_ms: impl FnOnce() -> u64) -> Option<Vec<u8>> {
+    let delay_ms = || Some(elapsed_ms()).filter(|delay_ms| *delay_ms > 0);
     if method.path == v1::StartEngineRequest::METHOD.path {
         // Or the process would seem to be younger than its successor.
         let running_ms =
-            <v1::StartEngineRequest as Message>::decode(message).ok()?.running_ms.saturating_add(elapsed_ms);
+            delay_ms()?.saturating_add(<v1::StartEngineRequest as Message>::decode(message.clone()).ok()?.running_ms);
         return Some(v1::StartEngineRequest { running_ms, ..Default::default() }.encode_to_vec());
     }
     if method.path == v1::RequestReplyRequest::METHOD.path {
         // Or the request would outlive its caller's wait.
-        let timeout_ms = <v1::RequestReplyRequest as Message>::decode(message).ok()?.timeout_ms;
-        let timeout_ms = timeout_ms.saturating_sub(elapsed_ms).max(1).min(timeout_ms);
+        let delay_ms = delay_ms()?;
+        let timeout_ms = <v1::RequestReplyRequest as Message>::decode(message.clone()).ok()?.timeout_ms;
+        let timeout_ms = timeout_ms.saturating_sub(delay_ms).max(1).min(timeout_ms);
         return Some(v1::RequestReplyRequest { timeout_ms, ..Default::default() }.encode_to_vec());
     }
     None
@@ -41,7 +40,7 @@ mod tests {
     use super::*;
 
     fn after_three_seconds<R: Rpc + Message + Default>(request: R) -> R {
-        let corrected = correct(R::METHOD, &request.encode_to_vec().into(), Duration::from_secs(3));
+        let corrected = correct(R::METHOD, &request.encode_to_vec().into(), || 3_000);
         <R as Message>::decode(corrected).unwrap()
     }
 

@@ -62,7 +62,7 @@ impl Retryable for EncodedRequest {
     type Response = Bytes;
 
     async fn attempt(&self, call: &mut Call<'_>, attempt: Option<Attempt>) -> Result<Bytes> {
-        let message = elapsed::correct(self.method, &self.message, call.elapsed());
+        let message = elapsed::correct(self.method, &self.message, || call.elapsed_ms());
         let message = match (self.method.injected_field, attempt) {
             (InjectedField::Attempt(number), Some(attempt)) => {
                 [message.as_ref(), &encode_field(number, &v1::Attempt::from(attempt))].concat().into()

@@ -84,6 +84,8 @@ type control struct {
 	// ending ends when the run begins to end. Its error is what waiting calls then return.
 	ending *ending
 	status observable[RunStatus]
+	// isCutOff is set while joins or renewals fail.
+	isCutOff observable[bool]
 
 	mu       sync.Mutex
 	hasBegun bool
@@ -244,6 +246,8 @@ func (c *control) degrade(which activity, problem string) {
 
 // fail records an error of a loop with this context, and pauses. A lasting error of an activity that has never succeeded is a
 // mistake in the program or its permissions, and ends the run. Any other may be fixed while the run waits.
+//
+// While joins or renewals fail, only they are retried. That spares a store that comes back most calls of its engines.
 func (c *control) fail(ctx context.Context, which activity, err error) {
 	if ctx.Err() != nil {
 		return
@@ -256,7 +260,10 @@ func (c *control) fail(ctx context.Context, which activity, err error) {
 	} else {
 		c.degrade(which, err.Error())
 	}
-	pauseAfterError(ctx)
+	if pauseAfterError(ctx) && which != staying {
+		// It only fails if the loop is about to end.
+		_, _ = await(ctx, c, &c.isCutOff, "the store", func(isCutOff bool) bool { return !isCutOff })
+	}
 }
 
 // pauseAfterError returns false if the context ends first.
@@ -266,6 +273,9 @@ func pauseAfterError(ctx context.Context) bool { return sleep(ctx, spread(errorP
 func (c *control) update(change func()) {
 	c.mu.Lock()
 	change()
+	if wasCutOff, _ := c.isCutOff.get(); wasCutOff != (c.problems[staying] != "") {
+		c.isCutOff.set(!wasCutOff)
+	}
 	previous, _ := c.status.get()
 	next := c.statusAfter(previous)
 	if next != previous {

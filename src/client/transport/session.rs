@@ -16,7 +16,7 @@ use std::{
 };
 
 use meshstore_api::{
-    Result,
+    Error, Result,
     model::{millis, session::Attempt},
     proto::v1,
 };
@@ -118,7 +118,7 @@ impl OpenSession {
     fn start(id: u64, ttl: Duration, client: Weak<Shared>) -> Arc<Self> {
         let window = SequenceWindow { next: 1, unanswered: BTreeSet::new() };
         Arc::new_cyclic(|open| {
-            let task = tokio::spawn(keep_alive(open.clone(), ttl / 3, client));
+            let task = tokio::spawn(keep_alive(open.clone(), ttl, client));
             Self {
                 id,
                 window: Mutex::new(window),
@@ -205,20 +205,26 @@ impl Drop for KeepAlive {
     }
 }
 
-/// Renews the session every `interval`, until it expires or the client is dropped. Writes cannot be relied on for that: one that
-/// changes nothing, such as a link report that differs little, completes without a log entry.
-async fn keep_alive(open: Weak<OpenSession>, interval: Duration, client: Weak<Shared>) {
+/// Renews the session three times in each `ttl`, until it expires or the client is dropped. Writes cannot be relied on for that: one
+/// that changes nothing, such as a link report that differs little, completes without a log entry.
+///
+/// A session that could not be renewed for its whole `ttl` has probably expired. It is given up, since a write in it would cost the
+/// store a log entry only to be refused, just when all of its clients come back.
+async fn keep_alive(open: Weak<OpenSession>, ttl: Duration, client: Weak<Shared>) {
+    let mut renewed_at = Instant::now();
     loop {
-        tokio::time::sleep(interval).await;
+        tokio::time::sleep(ttl / 3).await;
         let Some(open) = open.upgrade() else { return };
         let Some(shared) = client.upgrade() else { return };
         let session = open.id;
         drop(open);
         let client = Client::new(shared);
-        let renewal = client.call(Preference::Leader, v1::KeepSessionRequest { session }).await;
-        if let Err(meshstore_api::Error::SessionExpired { .. }) = renewal {
-            client.shared.session.forget(session);
-            return;
+        match client.call(Preference::Leader, v1::KeepSessionRequest { session }).await {
+            Ok(_) => renewed_at = Instant::now(),
+            Err(error) if matches!(error, Error::SessionExpired { .. }) || renewed_at.elapsed() >= ttl => {
+                return client.shared.session.forget(session);
+            }
+            Err(_) => {}
         }
     }
 }

@@ -79,6 +79,8 @@ pub(super) struct Control {
     pub(super) client: Client,
     state: Mutex<State>,
     status: watch::Sender<RunStatus>,
+    /// Whether joins or renewals fail.
+    is_cut_off: watch::Sender<bool>,
     /// Set when the run begins to end.
     outcome: watch::Sender<Option<Result<StopReason>>>,
 }
@@ -105,7 +107,13 @@ impl Drop for Running<'_> {
 impl Control {
     pub(super) fn new(client: Client) -> Self {
         let status = watch::Sender::new(RunStatus::Starting);
-        Self { client, state: Mutex::default(), status, outcome: watch::Sender::new(None) }
+        Self {
+            client,
+            state: Mutex::default(),
+            status,
+            is_cut_off: watch::Sender::new(false),
+            outcome: watch::Sender::new(None),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -182,6 +190,8 @@ impl Control {
 
     /// Records an error, and pauses. A lasting error of an activity that has never succeeded is a mistake in the program or its
     /// permissions, and ends the run. Any other may be mended while the run waits.
+    ///
+    /// While joins or renewals fail, only they are retried. That spares a store that comes back most calls of its engines.
     pub(super) async fn fail(&self, activity: Activity, error: Error) {
         if !is_transient(&error) && self.state().starting.contains(&activity) {
             self.end(Err(error));
@@ -189,6 +199,10 @@ impl Control {
             self.degrade(activity, error.to_string());
         }
         self.pause().await;
+        if activity != Activity::Membership {
+            // The sender lives as long as `self`.
+            let _ = self.is_cut_off.subscribe().wait_for(|is_cut_off| !is_cut_off).await;
+        }
     }
 
     pub(super) async fn pause(&self) {
@@ -198,6 +212,8 @@ impl Control {
     fn update(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         change(&mut state);
+        let is_cut_off = state.problems.contains_key(&Activity::Membership);
+        self.is_cut_off.send_if_modified(|was_cut_off| std::mem::replace(was_cut_off, is_cut_off) != is_cut_off);
         self.status.send_if_modified(|status| {
             let next = match (&*status, state.problems.values().next().cloned()) {
                 (RunStatus::Ended(_), _) => return false,

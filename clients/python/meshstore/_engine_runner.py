@@ -103,11 +103,12 @@ class EngineRunner(Runner[M]):
         options: EngineOptions,
     ) -> None:
         super().__init__(link, options)
-        self.name = text("node", node)
+        # As for a plain engine, the node may be given by its address.
+        self.name = text("node", node).removeprefix(text("mesh", mesh) + "/")
         """The name of the node in its mesh."""
         self._claim_time = claim_time
         self._settings = EngineSettings(
-            mesh=text("mesh", mesh),
+            mesh=mesh,
             node=node,
             ttl_ms=positive_milliseconds("ttl", ttl),
             state_json=None if state is None else _json.dumps("state", state),

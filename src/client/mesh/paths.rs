@@ -54,7 +54,7 @@ impl LocalCopy {
     }
 }
 
-/// Sets the graph of [`Paths::fed`].
+/// Updates the graph of [`Paths::fed`].
 #[derive(Debug)]
 pub(super) struct GraphFeed(watch::Sender<LocalCopy>);
 
@@ -62,23 +62,16 @@ impl GraphFeed {
     pub(super) fn set(&self, graph: Arc<Graph>) {
         self.0.send_replace(LocalCopy { graph, ..LocalCopy::default() });
     }
+
+    pub(super) fn advance(&self, revision: u64, changes: Vec<Change>) {
+        self.0.send_if_modified(|copy| copy.advance(revision, changes));
+    }
 }
 
 impl Paths {
     /// Starts the watch, and waits for the whole graph.
     pub(super) async fn start(client: &Client, mesh_id: &str, from: &str) -> Result<Self> {
-        let target = Target::Graph { mesh_id: mesh_id.into() };
-        // The watch must remember every key, or a resync could miss a node that has gone.
-        let mut events = client.watch(target).current().without_previous().remember(usize::MAX).start().await?;
-        let empty = Graph { mesh_id: mesh_id.into(), ..Graph::default() };
-        let graph = tokio::time::timeout(client.deadline, catch_up(&mut events, empty)).await.map_err(|_| {
-            let deadline_ms = millis(client.deadline);
-            Error::DeadlineExceeded {
-                deadline_ms,
-                waiting_for: "the graph of the mesh".into(),
-                may_have_applied: false,
-            }
-        })??;
+        let (mut events, graph) = watch_graph(client, mesh_id).await?;
         let (sender, copy) = watch::channel(LocalCopy { graph: Arc::new(graph), ..LocalCopy::default() });
         tokio::spawn(async move {
             let ended = tokio::select! {
@@ -160,8 +153,21 @@ impl Paths {
     }
 }
 
+/// Watches the graph of a mesh. Returns the watch, which continues after the graph's revision, and the graph.
+pub(super) async fn watch_graph(client: &Client, mesh_id: &str) -> Result<(Watch, Graph)> {
+    let target = Target::Graph { mesh_id: mesh_id.into() };
+    // The watch must remember every key, or a resync could miss a node that has gone.
+    let mut events = client.watch(target).current().without_previous().remember(usize::MAX).start().await?;
+    let empty = Graph { mesh_id: mesh_id.into(), ..Graph::default() };
+    let graph = tokio::time::timeout(client.deadline, catch_up(&mut events, empty)).await.map_err(|_| {
+        let deadline_ms = millis(client.deadline);
+        Error::DeadlineExceeded { deadline_ms, waiting_for: "the graph of the mesh".into(), may_have_applied: false }
+    })??;
+    Ok((events, graph))
+}
+
 /// Applies changes to a graph. Returns whether any concerned it.
-fn apply(graph: &mut Graph, changes: Vec<Change>) -> bool {
+pub(super) fn apply(graph: &mut Graph, changes: Vec<Change>) -> bool {
     let mut has_changed = false;
     for change in changes {
         if let Change::Graph(change) = change {
@@ -172,7 +178,7 @@ fn apply(graph: &mut Graph, changes: Vec<Change>) -> bool {
 }
 
 /// Applies the current content, or its differences from `graph`, until it is complete.
-async fn catch_up(events: &mut Watch, mut graph: Graph) -> Result<Graph> {
+pub(super) async fn catch_up(events: &mut Watch, mut graph: Graph) -> Result<Graph> {
     loop {
         match events.next().await? {
             Event::Content { records: changes, .. } | Event::Changes { changes, .. } => {

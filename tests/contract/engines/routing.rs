@@ -57,6 +57,19 @@ fn an_engine_with_the_least_permissions_forwards_along_the_shortest_path() {
 }
 
 #[test]
+fn an_engine_that_is_started_by_its_address_gets_the_mail_for_its_name() {
+    with_mesh("a-c", async |lab| {
+        lab.client.topology().apply(Spec { mesh: "other".into(), ..spec("b-d") }, None).await.unwrap();
+        lab.client.topology().apply(spec("a-b a-c"), None).await.unwrap();
+        let [a, mut b] = lab.start_all(["a", "lab/b"]).await;
+        assert_eq!(b.engine.name(), "b");
+        assert_eq!(b.engine.paths().await.unwrap().next_hop("a").as_deref(), Some("a"));
+        let id = a.engine.route("b", "text", None).await.unwrap();
+        assert_eq!(b.next().await.message().id, id);
+    });
+}
+
+#[test]
 fn a_handler_that_asks_for_transit_sees_it_before_it_is_forwarded() {
     with_mesh("a-b b-c", async |lab| {
         let mut b = Running::start(&lab.client, "b", |options| options.handle_transit(true)).await;

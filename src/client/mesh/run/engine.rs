@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result, limits,
-    model::{lease::Fence, millis, presence::Link, service},
+    model::{lease::Fence, mail::qualified_address, millis, presence::Link, service},
     proto::v1,
 };
 use serde::Serialize;
@@ -45,14 +45,18 @@ impl EngineBuilder {
             return Err(Error::invalid("claim_time", format!("{time:?}"), "must be from 100 milliseconds to 12 hours"));
         }
         let presence = &self.presence;
-        let cache = |path| CacheFile { path, mesh: presence.mesh.clone(), node: presence.node.clone() };
+        // As for a plain presence, the node may be given by its address.
+        let name =
+            presence.node.strip_prefix(&qualified_address(&presence.mesh, "")).unwrap_or(&presence.node).to_owned();
+        let cache = |path| CacheFile { path, mesh: presence.mesh.clone(), node: name.clone() };
         Ok(EngineRunner(Arc::new(Shared {
             control: Arc::new(Control::new(presence.client.without_fence())),
             declared: watch::Sender::new(Declared { state_json: presence.state_json.clone(), ..Declared::default() }),
             declaring: Mutex::default(),
             written: watch::Sender::new(Written::default()),
             joined: watch::Sender::new(None),
-            replica: Replica::new(&presence.node, options.cache.clone().map(cache)),
+            replica: Replica::new(&name, options.cache.clone().map(cache)),
+            name,
             options,
             builder: self,
         })))
@@ -68,6 +72,8 @@ pub struct EngineRunner(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    /// The name of the node in its mesh.
+    name: String,
     builder: EngineBuilder,
     options: EngineOptions,
     control: Arc<Control>,
@@ -123,7 +129,7 @@ impl EngineRunner {
 
     /// The name of the node in its mesh.
     pub fn name(&self) -> &str {
-        &self.0.builder.presence.node
+        &self.0.name
     }
 
     /// The current status.
@@ -308,7 +314,7 @@ impl Shared {
     async fn current(&self) -> Result<Joined> {
         let deadline = self.control.client.deadline;
         self.control.unless_ending(timeout(deadline, self.next_presence())).await?.map_err(|_| {
-            let waiting_for = format!("engine {} to run and be present", self.builder.presence.node);
+            let waiting_for = format!("engine {} to run and be present", self.name);
             Error::DeadlineExceeded { deadline_ms: millis(deadline), waiting_for, may_have_applied: false }
         })
     }
@@ -322,16 +328,20 @@ impl Shared {
         let template = v1::StartEngineRequest { has_handler: handler.is_some(), assume_links, ..Default::default() };
         let membership = Membership::new(control, builder, template);
         let mut dispatcher = handler.map(|handler| {
-            let node = Some(builder.presence.node.clone());
+            let node = Some(self.name.clone());
             let worker = Worker { control: Arc::clone(control), options: options.run.clone(), handler, node };
             Dispatcher::new(worker, !options.handle_transit)
         });
+        let follow = async {
+            let Joined { mesh_id, node_id, .. } = self.next_presence().await;
+            replica.follow(control, &mesh_id, &node_id).await
+        };
         tokio::select! {
             biased;
             _ = control.ending() => {}
             () = self.stay(&membership, &mut dispatcher) => {}
             never = replica.keep_cache() => match never {},
-            never = async { replica.follow(control, &self.next_presence().await.mesh_id).await } => match never {},
+            never = follow => match never {},
         }
         self.leave(&membership, dispatcher).await;
         control.ending().await

@@ -36,7 +36,7 @@ pub(super) struct Joined {
     pub(super) lease: u64,
     pub(super) fence: Fence,
     pub(super) mesh_id: String,
-    node_id: String,
+    pub(super) node_id: String,
 }
 
 impl Joined {

@@ -1,7 +1,8 @@
 //! An engine's copy of the graph and the services of its mesh.
 //!
 //! It follows the store only once the program has asked for it, or has named a cache file. A graph in which the engine itself is
-//! absent has no paths from it, so the copy skips those, and keeps answering from the last one with its age.
+//! absent has no paths from it, so the copy skips those, and keeps answering from the last one with its age. Changes are applied in
+//! place: the graph is copied only when the engine becomes absent.
 
 use std::{
     collections::BTreeMap,
@@ -15,8 +16,9 @@ use meshstore_api::{
     Error, Result,
     model::{
         millis,
-        presence::{DRAINED, Graph},
+        presence::{DRAINED, Graph, PRESENCE_KEY_PREFIX},
         service::NodeServices,
+        watch::Change,
     },
     proto::{convert::expected, v1},
 };
@@ -31,13 +33,17 @@ use super::{
     control::{Control, is_transient},
     wall_time,
 };
-use crate::{Client, Paths, ReadMode, mailbox::POLL, mesh::paths::GraphFeed};
+use crate::{
+    Client, Event, Paths, ReadMode,
+    mailbox::POLL,
+    mesh::paths::{self, GraphFeed},
+};
 
-/// The least pause after each update, in which a burst of changes becomes one.
-const UPDATE_INTERVAL: Duration = Duration::from_millis(20);
+/// The least pause after each listing of the services, in which a burst of changes becomes one.
+const LISTING_INTERVAL: Duration = Duration::from_millis(20);
 /// The least time between two writes of the cache file.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// An update and a write each copy the whole graph, so with more nodes than this both intervals grow in proportion.
+/// A listing copies all services and a write the whole graph, so with more nodes than this both intervals grow in proportion.
 const FEW_NODES: u32 = 100;
 
 /// An instance of a service.
@@ -76,25 +82,24 @@ pub(super) struct Snapshot {
     pub(super) confirmed_at: SystemTime,
 }
 
-impl Snapshot {
-    fn age(&self) -> Duration {
-        wall_time().duration_since(self.confirmed_at).unwrap_or_default()
-    }
-}
-
 /// The services as the store has last listed them.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct Listed {
     services: ServicesByNode,
     at: SystemTime,
 }
 
+impl Listed {
+    fn age(&self) -> Duration {
+        wall_time().duration_since(self.at).unwrap_or_default()
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Replica {
-    node: String,
     cache: Option<CacheFile>,
-    /// An error stands here only while there has been no snapshot.
-    latest: watch::Sender<Option<Result<Snapshot>>>,
+    /// The services that go with the graph of `paths`. An error stands here only while there has been no graph.
+    latest: watch::Sender<Option<Result<Listed>>>,
     feed: GraphFeed,
     paths: Paths,
     wanted: Notify,
@@ -107,7 +112,6 @@ impl Replica {
     pub(super) fn new(node: &str, cache: Option<CacheFile>) -> Self {
         let (feed, paths) = Paths::fed(node);
         let replica = Self {
-            node: node.into(),
             cache,
             latest: watch::Sender::new(None),
             feed,
@@ -118,23 +122,18 @@ impl Replica {
         if let Some(cache) = &replica.cache {
             replica.wanted.notify_one();
             match cache.read() {
-                Ok(cached) => cached.into_iter().for_each(|snapshot| replica.publish(snapshot)),
+                Ok(Some(Snapshot { graph, services, confirmed_at })) => {
+                    replica.feed.set(graph);
+                    replica.latest.send_replace(Some(Ok(Listed { services, at: confirmed_at })));
+                }
+                Ok(None) => {}
                 Err(error) => tracing::warn!(path = %cache.path.display(), %error, "the cache file is ignored"),
             }
         }
         replica
     }
 
-    fn publish(&self, snapshot: Snapshot) {
-        self.latest.send_modify(|latest| {
-            if !Arc::ptr_eq(&self.paths.graph(), &snapshot.graph) {
-                self.feed.set(Arc::clone(&snapshot.graph));
-            }
-            *latest = Some(Ok(snapshot));
-        });
-    }
-
-    fn snapshot(&self) -> Option<Snapshot> {
+    fn listed(&self) -> Option<Listed> {
         self.latest.borrow().clone()?.ok()
     }
 
@@ -145,16 +144,16 @@ impl Replica {
     }
 
     pub(super) fn age(&self) -> Option<Duration> {
-        self.snapshot().map(|snapshot| snapshot.age())
+        self.listed().as_ref().map(Listed::age)
     }
 
-    /// Waits for the first snapshot, and reads the latest together with its paths.
-    async fn read<T>(&self, control: &Control, read: impl Fn(&Snapshot) -> T) -> Result<T> {
+    /// Waits for the first graph, and reads the latest services.
+    async fn read<T>(&self, control: &Control, read: impl Fn(&Listed) -> T) -> Result<T> {
         self.wanted.notify_one();
         let mut latest = self.latest.subscribe();
         let first = async {
             let latest = latest.wait_for(Option::is_some).await.ok()?;
-            latest.as_ref().map(|snapshot| snapshot.as_ref().map(read).map_err(Clone::clone))
+            latest.as_ref().map(|listed| listed.as_ref().map(read).map_err(Clone::clone))
         };
         let deadline = control.client.deadline;
         control.unless_ending(timeout(deadline, first)).await?.ok().flatten().unwrap_or_else(|| {
@@ -168,10 +167,12 @@ impl Replica {
     }
 
     pub(super) async fn resolve(&self, control: &Control, name: &str) -> Result<Resolved> {
-        self.read(control, |snapshot| Resolved { instances: self.instances(snapshot, name), age: snapshot.age() }).await
+        self.read(control, |listed| Resolved { instances: self.instances(&listed.services, name), age: listed.age() })
+            .await
     }
 
-    fn instances(&self, Snapshot { graph, services, .. }: &Snapshot, name: &str) -> Vec<Instance> {
+    fn instances(&self, services: &ServicesByNode, name: &str) -> Vec<Instance> {
+        let graph = self.paths.graph();
         let tree = self.paths.tree();
         let instance = |NodeServices { node_id, token, services }: &NodeServices| {
             let service = services.iter().find(|service| service.ready && service.name == name)?;
@@ -187,18 +188,18 @@ impl Replica {
     }
 
     /// Follows the mesh once it is wanted.
-    pub(super) async fn follow(&self, control: &Control, mesh_id: &str) -> Infallible {
+    pub(super) async fn follow(&self, control: &Control, mesh_id: &str, node_id: &str) -> Infallible {
         self.wanted.notified().await;
         let client = control.client.clone().with_read(ReadMode::Linearizable);
         loop {
             let listed = watch::Sender::new(None);
             let Err(error) = tokio::select! {
                 biased;
-                ended = self.follow_graph(&client, mesh_id, listed.subscribe()) => ended,
+                ended = self.follow_graph(&client, mesh_id, node_id, listed.subscribe()) => ended,
                 ended = self.follow_services(control, mesh_id, &listed) => ended,
             };
             tracing::debug!(%error, "the graph is read again");
-            if !is_transient(&error) && self.snapshot().is_none() {
+            if !is_transient(&error) && self.listed().is_none() {
                 self.latest.send_replace(Some(Err(error)));
             }
             control.pause().await;
@@ -209,21 +210,41 @@ impl Replica {
         &self,
         client: &Client,
         mesh_id: &str,
+        node_id: &str,
         mut listed: watch::Receiver<Option<Listed>>,
     ) -> Result<Infallible> {
-        let mut live = Paths::start(client, mesh_id, &self.node).await?;
+        let presence_key = format!("{PRESENCE_KEY_PREFIX}{node_id}");
+        let ends_presence = |change: &Change| matches!(change, Change::Graph(change) if change.item.is_none() && change.key == presence_key);
+        let copy = || Graph::clone(&self.paths.graph());
+        let (mut events, graph) = paths::watch_graph(client, mesh_id).await?;
+        // The current graph, while `paths` has an older one.
+        let mut withheld = Some(graph);
         loop {
-            let graph = live.graph();
-            if let Some(Listed { services, at }) = listed.borrow_and_update().clone()
-                && graph.is_present(&self.node)
+            if let Some(listed) = listed.borrow_and_update().clone()
+                && withheld.as_ref().is_none_or(|graph| graph.presences.contains_key(node_id))
             {
-                self.publish(Snapshot { graph, services, confirmed_at: at });
+                if let Some(graph) = withheld.take() {
+                    self.feed.set(Arc::new(graph));
+                }
+                self.latest.send_replace(Some(Ok(listed)));
             }
-            sleep(self.scaled(UPDATE_INTERVAL)).await;
-            tokio::select! {
+            let event = tokio::select! {
                 biased;
-                changed = live.changed() => changed?,
-                _ = listed.changed() => {}
+                event = events.next() => event?,
+                _ = listed.changed() => continue,
+            };
+            match event {
+                Event::Changes { revision, changes, .. } if withheld.is_some() || changes.iter().any(ends_presence) => {
+                    let graph = withheld.get_or_insert_with(copy);
+                    if paths::apply(graph, changes) {
+                        graph.revision = revision;
+                    }
+                }
+                Event::Changes { revision, changes, .. } => self.feed.advance(revision, changes),
+                Event::Reset { .. } => {
+                    withheld = Some(paths::catch_up(&mut events, withheld.unwrap_or_else(copy)).await?)
+                }
+                Event::Content { .. } | Event::Current { .. } | Event::Progress { .. } => {}
             }
         }
     }
@@ -256,7 +277,7 @@ impl Replica {
             if response.until_revision == expected("header", response.header)?.revision {
                 listed.send_replace(Some(Listed { services: Arc::clone(&services), at: wall_time() }));
                 request.wait_ms = millis(POLL);
-                sleep(self.scaled(UPDATE_INTERVAL)).await;
+                sleep(self.scaled(LISTING_INTERVAL)).await;
             }
         }
     }
@@ -276,7 +297,8 @@ impl Replica {
         let Some(cache) = self.cache.clone() else { return };
         // The write keeps the lock even if this future is dropped.
         let mut has_failed = Arc::clone(&self.saving).lock_owned().await;
-        let Some(snapshot) = self.snapshot() else { return };
+        let Some(Listed { services, at }) = self.listed() else { return };
+        let snapshot = Snapshot { graph: self.paths.graph(), services, confirmed_at: at };
         let path = cache.path.clone();
         let write = move || {
             let error = cache.write(&snapshot).err();

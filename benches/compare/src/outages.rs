@@ -23,6 +23,7 @@ use meshstore::{
     testing::Cluster,
 };
 use tokio::{
+    runtime::Runtime,
     task::{JoinSet, block_in_place},
     time::{Instant, sleep},
 };
@@ -219,6 +220,9 @@ impl Mesh {
         let before = self.tokens().await?;
         let written_bytes = Arc::new(AtomicU64::new(0));
         let failures = Arc::new(AtomicU64::new(0));
+        // The writers are another program: on the engines' threads, they would delay the renewals before those are sent.
+        let runtime = Runtime::new()?;
+        let entered = runtime.enter();
         let mut writers = JoinSet::new();
         for (count, bytes) in WRITERS {
             let clients: Vec<Client> = (0..count.div_ceil(WRITERS_PER_CLIENT)).map(|_| self.cluster.client()).collect();
@@ -237,9 +241,11 @@ impl Mesh {
                 });
             }
         }
+        drop(entered);
         sleep(duration).await;
         let what = format!("{} writers of 1 KiB and 1 MiB for {duration:?}", writers.len());
         writers.shutdown().await;
+        runtime.shutdown_background();
         self.wait_until_all_are_present().await?;
         let deaths = self.count_ended(&before).await?;
         let rate = processes::mib(written_bytes.load(Relaxed)) / duration.as_secs_f64();

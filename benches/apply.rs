@@ -22,6 +22,7 @@ use meshstore::{
     },
     state::{Base, State},
 };
+use meshstore_api::model::keyspace::INDEX_MESSAGE_UNLISTED;
 
 const BATCH: u64 = 64;
 const VALUE: &[u8] = &[b'v'; 256];
@@ -116,7 +117,7 @@ fn life_of_messages(revision: u64) -> [Batch; 3] {
         // Scattered, as random ids are.
         let id = format!("{:032x}", u128::from(sent_at).wrapping_mul(u128::MAX / 1_618 * 1_000));
         let key = ScopeId::new(keyspace::MESSAGES, 0).key(id.as_bytes());
-        let unlisted = mailbox_entry(keyspace::INDEX_MESSAGE_UNLISTED, &sent_at.to_be_bytes(), b"producer\0\x01");
+        let unlisted = mailbox_entry(INDEX_MESSAGE_UNLISTED, &sent_at.to_be_bytes(), b"producer\0\x01");
         let put = Put { entries: vec![unlisted.clone(), ready.clone()], ..Put::value(VALUE) };
         sends.push(proposal(Vec::new(), vec![Operation::Put { key: key.clone(), put }]));
         claim_guards.push(Compare::HasEntry { key: key.clone(), entry: ready.clone() });

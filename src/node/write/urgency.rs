@@ -60,13 +60,23 @@ pub(crate) fn only_renews(proposal: &Proposal) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use meshstore_api::model::proposal::Guards;
+
     use super::*;
+
+    #[test]
+    fn opening_and_renewing_a_session_are_urgent_but_closing_it_is_not() {
+        let urgency =
+            |action| Urgency::of(&Proposal { principal: String::new(), call: None, guards: Guards::default(), action });
+        assert_eq!(urgency(Action::OpenSession { ttl_ms: 60_000 }), Urgency::Observation);
+        assert_eq!(urgency(Action::KeepSession { session: 1 }), Urgency::Renewal);
+        assert_eq!(urgency(Action::CloseSession { session: 1 }), Urgency::Bulk);
+    }
 
     #[test]
     fn only_writes_of_existing_leases_are_renewals() {
         use meshstore_api::model::{
             ScopeId,
-            proposal::Guards,
             transaction::{Put, Transaction},
         };
         let key = |keyspace| ScopeId::new(keyspace, 0).key(b"12345678");

@@ -136,7 +136,7 @@ func (c *cluster) discover(ctx context.Context) *Error {
 }
 
 // refreshIfDue polls the member list in the background. That is done even while all calls succeed, since every node that the client
-// knows may eventually be replaced. Once the round-trip times are known, the nodes that respond take turns.
+// knows may eventually be replaced. At first it asks every node; later one node in rotation, and those that do not respond.
 func (c *cluster) refreshIfDue() {
 	now, due := time.Since(c.created), c.nextRefresh.Load()
 	if int64(now) < due {

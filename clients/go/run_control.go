@@ -247,7 +247,7 @@ func (c *control) degrade(which activity, problem string) {
 // fail records an error of a loop with this context, and pauses. A lasting error of an activity that has never succeeded is a
 // mistake in the program or its permissions, and ends the run. Any other may be fixed while the run waits.
 //
-// While joins or renewals fail, only they are retried. That spares a store that comes back most calls of its engines.
+// While joins or renewals fail, only they are retried, so that a recovering store is not flooded with the engines' other calls.
 func (c *control) fail(ctx context.Context, which activity, err error) {
 	if ctx.Err() != nil {
 		return

@@ -43,10 +43,8 @@ struct LocalCopy {
 impl LocalCopy {
     /// Applies the changes of one transaction. Returns whether any concerned the graph.
     fn advance(&mut self, revision: u64, changes: Vec<Change>) -> bool {
-        let graph = Arc::make_mut(&mut self.graph);
-        let has_changed = apply(graph, changes);
+        let has_changed = advance(Arc::make_mut(&mut self.graph), revision, changes);
         if has_changed {
-            graph.revision = revision;
             self.by_cost.take();
             self.by_latency.take();
         }
@@ -166,8 +164,17 @@ pub(super) async fn watch_graph(client: &Client, mesh_id: &str) -> Result<(Watch
     Ok((events, graph))
 }
 
+/// Applies the changes of one transaction. If any concerned the graph, gives it the transaction's revision and returns true.
+pub(super) fn advance(graph: &mut Graph, revision: u64, changes: Vec<Change>) -> bool {
+    let has_changed = apply(graph, changes);
+    if has_changed {
+        graph.revision = revision;
+    }
+    has_changed
+}
+
 /// Applies changes to a graph. Returns whether any concerned it.
-pub(super) fn apply(graph: &mut Graph, changes: Vec<Change>) -> bool {
+fn apply(graph: &mut Graph, changes: Vec<Change>) -> bool {
     let mut has_changed = false;
     for change in changes {
         if let Change::Graph(change) = change {

@@ -143,8 +143,8 @@ impl Endpoints {
         lock(&self.table).all.clone()
     }
 
-    /// The endpoints to poll for the list of members: one in rotation, and those whose round trip is not yet trusted. Polling all of
-    /// them would be half of the calls of an idle engine.
+    /// The endpoints to poll for the list of members: one in rotation, and those whose round trip is not yet trusted. If all were
+    /// polled, these polls would make up half of an idle engine's calls.
     pub(crate) fn next_to_poll(&self) -> Vec<Arc<Endpoint>> {
         let all = self.all();
         let turn = self.polls.fetch_add(1, Ordering::Relaxed) % all.len().max(1);

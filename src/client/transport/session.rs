@@ -208,11 +208,12 @@ impl Drop for KeepAlive {
 /// Renews the session three times in each `ttl`, until it expires or the client is dropped. Writes cannot be relied on for that: one
 /// that changes nothing, such as a link report that differs little, completes without a log entry.
 ///
-/// A session that could not be renewed for its whole `ttl` has probably expired. It is given up, since a write in it would cost the
-/// store a log entry only to be refused, just when all of its clients come back.
+/// A session that could not be renewed for its whole `ttl` has probably expired, and is given up. Otherwise, after an outage, the
+/// first write of every client would take a log entry only to be refused.
 async fn keep_alive(open: Weak<OpenSession>, ttl: Duration, client: Weak<Shared>) {
     let mut renewed_at = Instant::now();
     loop {
+        // The session expires on a timer at the store. At this pace it survives one lost renewal.
         tokio::time::sleep(ttl / 3).await;
         let Some(open) = open.upgrade() else { return };
         let Some(shared) = client.upgrade() else { return };

@@ -56,7 +56,7 @@ struct Inputs {
     /// There is nothing to do while all of these are empty.
     subjects: Vec<ScopeId>,
     triggers: Vec<ScopeId>,
-    /// The accounts of both at the last step.
+    /// The accounts of the subjects and then of the triggers, at the last step.
     accounts: Vec<Account>,
 }
 

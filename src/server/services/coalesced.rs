@@ -24,7 +24,7 @@ struct Computed<T> {
 }
 
 impl<T: Clone> Coalesced<T> {
-    /// The result of `compute`, or of another caller's that begins after this call.
+    /// Runs `compute`, or returns the result of a computation that another caller has begun since this call.
     pub(super) async fn get(&self, compute: impl FnOnce() -> T) -> T {
         let begun_before = self.begun.load(SeqCst);
         let mut latest = self.latest.subscribe();

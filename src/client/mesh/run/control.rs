@@ -191,7 +191,7 @@ impl Control {
     /// Records an error, and pauses. A lasting error of an activity that has never succeeded is a mistake in the program or its
     /// permissions, and ends the run. Any other may be mended while the run waits.
     ///
-    /// While joins or renewals fail, only they are retried. That spares a store that comes back most calls of its engines.
+    /// While joins or renewals fail, only they are retried, so that a recovering store is not flooded with the engines' other calls.
     pub(super) async fn fail(&self, activity: Activity, error: Error) {
         if !is_transient(&error) && self.state().starting.contains(&activity) {
             self.end(Err(error));

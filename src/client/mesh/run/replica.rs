@@ -39,11 +39,11 @@ use crate::{
     mesh::paths::{self, GraphFeed},
 };
 
-/// The least pause after each listing of the services, in which a burst of changes becomes one.
+/// The minimum time between two listings of the services.
 const LISTING_INTERVAL: Duration = Duration::from_millis(20);
-/// The least time between two writes of the cache file.
+/// The minimum time between two writes of the cache file.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// A listing copies all services and a write the whole graph, so with more nodes than this both intervals grow in proportion.
+/// Above this number of nodes, both intervals grow in proportion: a listing copies all services, and a write copies the whole graph.
 const FEW_NODES: u32 = 100;
 
 /// An instance of a service.
@@ -98,7 +98,7 @@ impl Listed {
 #[derive(Debug)]
 pub(super) struct Replica {
     cache: Option<CacheFile>,
-    /// The services that go with the graph of `paths`. An error stands here only while there has been no graph.
+    /// The services that go with the graph of `paths`. Holds an error only until the first graph has arrived.
     latest: watch::Sender<Option<Result<Listed>>>,
     feed: GraphFeed,
     paths: Paths,
@@ -217,7 +217,7 @@ impl Replica {
         let ends_presence = |change: &Change| matches!(change, Change::Graph(change) if change.item.is_none() && change.key == presence_key);
         let copy = || Graph::clone(&self.paths.graph());
         let (mut events, graph) = paths::watch_graph(client, mesh_id).await?;
-        // The current graph, while `paths` has an older one.
+        // The current graph, until `paths` may show it: the engine must be present in it, and the services must have been listed.
         let mut withheld = Some(graph);
         loop {
             if let Some(listed) = listed.borrow_and_update().clone()
@@ -235,10 +235,7 @@ impl Replica {
             };
             match event {
                 Event::Changes { revision, changes, .. } if withheld.is_some() || changes.iter().any(ends_presence) => {
-                    let graph = withheld.get_or_insert_with(copy);
-                    if paths::apply(graph, changes) {
-                        graph.revision = revision;
-                    }
+                    paths::advance(withheld.get_or_insert_with(copy), revision, changes);
                 }
                 Event::Changes { revision, changes, .. } => self.feed.advance(revision, changes),
                 Event::Reset { .. } => {
@@ -277,6 +274,7 @@ impl Replica {
             if response.until_revision == expected("header", response.header)?.revision {
                 listed.send_replace(Some(Listed { services: Arc::clone(&services), at: wall_time() }));
                 request.wait_ms = millis(POLL);
+                // The long poll returns at the first change. Pausing lets a burst of changes arrive as one listing.
                 sleep(self.scaled(LISTING_INTERVAL)).await;
             }
         }

@@ -5,7 +5,7 @@ pub use meshstore_server::{Hooks, WhenReady, keep_house, run, run_in, run_with_h
 pub use crate::{backup, operations, rpc};
 
 pub mod door {
-    pub use meshstore_server::door::principal_of;
+    pub use meshstore_server::compat::layers::principal_of;
 
     pub mod authenticate {
         pub use meshstore_server::door::authenticate::Authenticate;
@@ -16,33 +16,34 @@ pub mod door {
     }
 
     pub mod call {
-        pub use meshstore_server::door::call::deadline;
+        pub use meshstore_server::compat::layers::deadline;
     }
 
     pub mod call_metrics {
-        pub use meshstore_server::door::call_metrics::{CallMetrics, MetricsLayer, MetricsService};
+        pub use meshstore_server::compat::layers::{MetricsLayer, MetricsService};
+        pub use meshstore_server::door::call_metrics::CallMetrics;
     }
 
     pub mod forward {
-        pub use meshstore_server::door::forward::{
-            AcceptForwarded, AcceptService, Forward, ForwardLayer, ForwardService, Forwarded, LeaderView, Leadership,
-        };
+        pub use meshstore_server::compat::layers::{Forward, ForwardLayer, ForwardService};
+        pub use meshstore_server::door::forward::{AcceptForwarded, AcceptService, Forwarded, LeaderView, Leadership};
     }
 
     pub mod gate {
-        pub use meshstore_server::door::gate::{Gate, Gated};
+        pub use meshstore_server::compat::layers::{Gate, Gated};
     }
 
     pub mod load_limits {
-        pub use meshstore_server::door::load_limits::{LimitLayer, LimitService, LoadLimits};
+        pub use meshstore_server::compat::layers::{LimitLayer, LimitService};
+        pub use meshstore_server::door::load_limits::LoadLimits;
     }
 
     pub mod trace {
-        pub use meshstore_server::door::trace::{Trace, Traced};
+        pub use meshstore_server::compat::layers::{Trace, Traced};
     }
 
     pub mod transaction {
-        pub use meshstore_server::door::transaction::{ReportRefusals, TransactionLayer};
+        pub use meshstore_server::compat::layers::{ReportRefusals, TransactionLayer};
     }
 }
 
@@ -74,10 +75,11 @@ pub mod edges {
     }
 
     pub mod multiplex {
-        pub use meshstore_server::edges::multiplex::{Exchange, Handlers, Multiplex, multiplexed};
+        pub use meshstore_server::compat::multiplex::{Handlers, multiplexed};
+        pub use meshstore_server::edges::multiplex::{Exchange, Multiplex};
 
         pub mod direct {
-            pub use meshstore_server::edges::multiplex::direct::Direct;
+            pub use meshstore_server::compat::layers::Direct;
         }
     }
 

@@ -62,33 +62,32 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 use tonic::service::Routes;
-use tower::{Layer as _, ServiceBuilder, util::BoxCloneSyncService};
+use tower::Layer as _;
 
 pub use self::supervisor::WhenReady;
 use crate::{
     backup::{Archives, Backups, DocumentExpiry, Schedule, start_age_marks},
     door::{
+        Door,
         authenticate::Authenticate,
         authorise::Authorise,
-        call_metrics::{CallMetrics, MetricsLayer},
-        drop_answers::{DropAnswersLayer, DropsAnswer},
-        forward::{self, Forward, ForwardLayer, LeaderView},
+        call_metrics::{CallMetrics, Recorder},
+        drop_answers::DropsAnswer,
+        forward::{self, Forwarder, LeaderView},
         identity_audit::IdentityAudit,
-        load_limits::{LimitLayer, LoadLimits},
+        load_limits::LoadLimits,
         logins::Logins,
-        trace::Trace,
-        transaction::TransactionLayer,
     },
     edges::{
         Api,
         console::Console,
-        grpc,
+        grpc::{self, Grpc},
         http::Http,
-        listener,
-        multiplex::{self, direct::Direct},
+        listener, multiplex,
         web::{Origins, Web},
     },
     execution::{audit::Trail, permissions::Authority, searches::Searches, transactions::Transactions},
+    protocol::methods::HEALTH_PREFIX,
     services::{documents::query_stats::QueryStats, insight::size_samples},
 };
 
@@ -440,34 +439,32 @@ async fn serve_clients(
     let listener = networks.clients.net.listen(&address).await;
     let listener = listener.map_err(|error| Fault::new(format!("cannot listen for clients on {address}: {error}")))?;
     let (health, update_health) = grpc::health::service(node.clone());
-    let table = services::handlers(&Arc::new(node.clone()), state.clone());
-    let routes = table.clone().routes();
-    let metrics = MetricsLayer::new(Arc::clone(calls), Arc::clone(&networks.clients.clock));
-    let forwarding = forwarding(node);
-    // The layers for every call, whether separate or multiplexed.
-    let per_call_layers = ServiceBuilder::new()
-        .layer(DropAnswersLayer(drops_answer.clone()))
-        .layer(Authorise::new(Some(networks.authority(node))))
-        .layer(LimitLayer(Arc::clone(calls.load_limits())))
-        .layer(Trace)
-        .layer(TransactionLayer::new(state.transactions))
-        .layer(forwarding.for_pages())
-        .layer(forwarding)
-        .into_inner();
     let logins = Logins::new(node.clone(), config.etcd.token_ttl_ms);
-    let audit = IdentityAudit::new(node.clone(), state.trail);
+    let audit = IdentityAudit::new(node.clone(), state.trail.clone());
     let authenticate = Authenticate::new(networks.security.clone()).with_logins(logins).with_audit(audit);
-    let direct_service = per_call_layers.layer(Direct::new(table, routes.clone()));
-    let handlers = metrics.layer(direct_service.clone());
-    let door = BoxCloneSyncService::new(metrics.layer(authenticate.layer(direct_service)));
-    let etcd = edges::etcd::Edge::new(node, state.etcd, door, authenticate.clone(), calls.load_limits(), drain.clone());
-    let routes = multiplex::with_multiplexed(routes, BoxCloneSyncService::new(handlers), drain.clone());
-    let routes = routes.add_service(health);
-    let routes = grpc::reflection::with_reflection(routes);
+    let forwarder = Forwarder {
+        leadership: Arc::new(NodeLeadership(node.clone())),
+        peers: Arc::clone(node.network()),
+        status: status_from_error,
+    };
+    let mut door = Door {
+        metrics: Some(Recorder { calls: Arc::clone(calls), clock: Arc::clone(&networks.clients.clock) }),
+        authenticate: Some(authenticate.clone()),
+        authorise: Authorise::new(Some(networks.authority(node))),
+        load_limits: Arc::clone(calls.load_limits()),
+        transactions: state.transactions.clone(),
+        forwarder: Some(Arc::new(forwarder)),
+        drops_answer: drops_answer.clone(),
+        handlers: services::handlers(&Arc::new(node.clone()), state.clone()),
+    };
+    // The services that follow cannot be called from within a multiplexed stream.
+    let inner_door = Arc::new(door.clone());
+    multiplex::register(&mut door.handlers, Arc::clone(&inner_door), drain.clone());
+    grpc::reflection::register(&mut door.handlers);
+    door.handlers.service(HEALTH_PREFIX, health);
+    let etcd = edges::etcd::Edge::new(node, state.etcd, inner_door, authenticate.clone(), drain.clone());
     let web = Web::new(Origins(config.origins.clone()), authenticate.clone(), Arc::clone(calls.load_limits()));
-    let checks =
-        ServiceBuilder::new().layer(web).layer(metrics).layer(authenticate.clone()).layer(per_call_layers).into_inner();
-    let mut api = Api::new(checks.layer(routes.prepare()));
+    let mut api = Api::new(web.layer(Grpc(Arc::new(door))));
     if config.tls.as_ref().is_some_and(|tls| !tls.jwt.is_empty()) {
         api = fetching_missing_keys(api, authenticate);
     }
@@ -501,16 +498,7 @@ fn fetching_missing_keys(api: Api, authenticate: Authenticate) -> Api {
     }))
 }
 
-fn forwarding(node: &Node) -> ForwardLayer {
-    ForwardLayer::new(Forward {
-        leadership: Arc::new(NodeLeadership(node.clone())),
-        peers: Arc::clone(node.network()),
-        status: status_from_error,
-        principal: door::principal_of,
-    })
-}
-
-/// Tells the forwarding layer who leads.
+/// Tells the forwarder who leads.
 struct NodeLeadership(Node);
 
 impl forward::Leadership for NodeLeadership {

@@ -1,13 +1,13 @@
 //! Released paths of items that are in [`crate::edges`], [`crate::door`], [`crate::services`] and [`crate::protocol`].
 
 #[doc(hidden)] // Released name.
-pub use crate::door::forward;
-#[doc(hidden)] // Released name.
-pub use crate::door::{call::deadline, principal_of, trace};
+pub use crate::compat::{
+    layers::{deadline, principal_of},
+    multiplex::multiplexed,
+};
 #[doc(hidden)] // Released name.
 pub use crate::edges::{
     grpc::{forwarded_routes, health},
-    multiplex::{self, direct, multiplexed},
     web,
 };
 #[doc(hidden)] // Released name.
@@ -21,10 +21,9 @@ pub use crate::services::{
 
 pub mod auth {
     #[doc(hidden)] // Released name.
-    pub use crate::door::{
-        authenticate::Authenticate,
-        authorise::Authorise,
-        gate::{Gate, Gated},
+    pub use crate::{
+        compat::layers::{Gate, Gated},
+        door::{authenticate::Authenticate, authorise::Authorise},
     };
 }
 
@@ -35,7 +34,10 @@ pub mod authority_header {
 
 pub mod call_metrics {
     #[doc(hidden)] // Released name.
-    pub use crate::door::call_metrics::{CallMetrics as Calls, MetricsLayer as Count, MetricsService as Counted};
+    pub use crate::{
+        compat::layers::{MetricsLayer as Count, MetricsService as Counted},
+        door::call_metrics::CallMetrics as Calls,
+    };
 }
 
 pub mod etcd {
@@ -57,7 +59,10 @@ pub mod insight {
 
 pub mod load_limits {
     #[doc(hidden)] // Released name.
-    pub use crate::door::load_limits::{LimitLayer as Bound, LimitService as Bounded, LoadLimits as Pressure};
+    pub use crate::{
+        compat::layers::{LimitLayer as Bound, LimitService as Bounded},
+        door::load_limits::LoadLimits as Pressure,
+    };
 }
 
 pub mod query_stats {
@@ -72,5 +77,5 @@ pub mod reflection {
 
 pub mod transaction {
     #[doc(hidden)] // Released name.
-    pub use crate::door::transaction::{ReportRefusals as Heard, TransactionLayer as Belongs};
+    pub use crate::compat::layers::{ReportRefusals as Heard, TransactionLayer as Belongs};
 }

@@ -251,9 +251,9 @@ async fn each_attempt_tells_the_node_how_long_it_will_wait() {
     let client = network.client(&[1]).deadline(Duration::from_secs(5)).connect().await.unwrap();
     let timeout = || network.0.lock().unwrap().timeout.clone().unwrap();
     put(&client).await.unwrap();
-    assert_eq!(timeout(), "1000000u", "a fifth, for the first attempt");
+    assert_eq!(timeout(), "1000m", "a fifth, for the first attempt");
     client.state().get("key").await.unwrap();
-    assert_eq!(timeout(), "5000000u", "a read may take as long as the call");
+    assert_eq!(timeout(), "5000m", "a read may take as long as the call");
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,15 +10,14 @@ use meshstore_api::{
     model::{
         Principal,
         audit::{Entry, Outcome},
-        trace::{TRACEPARENT, TraceParent},
     },
 };
 use meshstore_domain::{audit::truncate, documents::access::Actor};
 use meshstore_node::Node;
 use tokio::time::Instant;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Response, Status};
 
-use super::{authorise::AccessCheck, call::deadline, grantee_of, principal_of};
+use super::request::{Head, Request};
 use crate::execution::audit::{CallResult, PendingEntry, Trail};
 
 /// Records the calls of handlers.
@@ -82,16 +81,11 @@ impl Auditor {
         subject: impl FnOnce(&T) -> Subject + Send,
     ) -> Result<Option<PendingAudit>, Status> {
         // The handler will refuse a malformed deadline.
-        let deadline = deadline(request).unwrap_or_else(|_| Instant::now());
-        let incoming = &*request;
-        let new_entry = || {
-            let trace = incoming.metadata().get(TRACEPARENT).and_then(|name| TraceParent::parse(name.as_bytes()));
-            let request = trace.map_or(0, |trace| trace.trace_id().number());
-            Entry { request, ..entry(incoming.extensions(), operation, subject(incoming.get_ref())) }
-        };
+        let deadline = request.head.deadline().unwrap_or_else(|_| Instant::now());
+        let new_entry = || entry(&request.head, operation, subject(&request.message));
         let entry = self.trail.begin_entry(&self.node, may_write, new_entry, deadline).await?;
-        if let Some(entry) = &entry {
-            request.extensions_mut().insert(entry.clone());
+        if entry.is_some() {
+            request.head.audit_entry.clone_from(&entry);
         }
         Ok(entry.map(|entry| PendingAudit { entry, deadline }))
     }
@@ -136,7 +130,7 @@ macro_rules! audited {
 
         impl $trait for Audited<$service> {
             $(async fn $change(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$change_request>) -> Answer<meshstore_api::proto::latest::$change_response> {
-                $(if !$change_if(request.get_ref()) {
+                $(if !$change_if(&request.message) {
                     return self.service.clone().$change(request).await;
                 })?
                 let pending = self.auditor.begin(&mut request, $change_name, true, |$change_binding| $change_subject).await?;
@@ -145,7 +139,7 @@ macro_rules! audited {
             })*
 
             $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$read_request>) -> Answer<meshstore_api::proto::latest::$read_response> {
-                $(if !$read_if(request.get_ref()) {
+                $(if !$read_if(&request.message) {
                     return self.service.clone().$read(request).await;
                 })?
                 let pending = self.auditor.begin(&mut request, $read_name, false, |$read_binding| $subject).await?;
@@ -181,8 +175,8 @@ fn outcome(status: &Status) -> Option<Outcome> {
     }
 }
 
-fn entry(extensions: &::http::Extensions, operation: &str, subject: Subject) -> Entry {
-    let principal = &principal_of(extensions);
+fn entry(head: &Head, operation: &str, subject: Subject) -> Entry {
+    let principal = head.principal();
     let Subject { service, mut collection, filter } = subject;
     let mut allowed_by = "";
     let mut acting_service = service.clone();
@@ -190,8 +184,8 @@ fn entry(extensions: &::http::Extensions, operation: &str, subject: Subject) -> 
     if let Ok(actor) = Actor::new(principal, &service) {
         acting_service = actor.service().unwrap_or_default().into();
         if let Ok(full_name) = actor.full_name(&collection) {
-            allowed_by = match extensions.get::<AccessCheck>() {
-                Some(check) if check.allows_by_role(&grantee_of(extensions), &full_name) => "role",
+            allowed_by = match &head.access_check {
+                Some(check) if check.allows_by_role(&head.origin.grantee(), &full_name) => "role",
                 _ => actor.allowed_by(&full_name),
             };
             collection = full_name;
@@ -199,6 +193,7 @@ fn entry(extensions: &::http::Extensions, operation: &str, subject: Subject) -> 
     }
     let acts_as_itself = matches!(principal, Principal::Service(own) if *own == acting_service);
     Entry {
+        request: head.trace.map_or(0, |trace| trace.trace_id().number()),
         service: acting_service,
         principal: if acts_as_itself { String::new() } else { principal.to_string() },
         operation: operation.into(),

@@ -1,14 +1,14 @@
 //! Authentication: finds the principal of a call from its client certificate or token.
 //!
-//! It comes before forwarding, so nothing of an unknown caller goes beyond this node. Handlers find the principal in the request's
-//! extensions. A node without TLS knows only users who have logged in; all others are anonymous.
+//! It comes before forwarding, so nothing of an unknown caller goes beyond this node. A node without TLS knows only users who have
+//! logged in; all others are anonymous.
 //!
 //! A client that speaks plain text to a node with TLS is not disconnected, but gets the reason as the status of each call. Clients of
 //! gRPC show that status, while a closed connection would make them reconnect without end.
 
 use std::{sync::Arc, time::Duration};
 
-use http::{HeaderMap, Request, header::AUTHORIZATION};
+use http::{HeaderMap, header::AUTHORIZATION};
 use meshstore_api::{
     error::Error,
     model::{
@@ -19,26 +19,24 @@ use meshstore_api::{
     proto::status::speaks_tls,
 };
 use meshstore_platform::{
-    net::{Connection, Proof},
+    net::Proof,
     security::{Security, bearer_token},
 };
 use tokio::{sync::watch, time::Instant};
 use tonic::Status;
-use tower::Layer;
 
 use super::{
-    gate::{Gate, Gated},
     identity_audit::IdentityAudit,
     logins::Logins,
+    request::{Head, Origin},
 };
-use crate::protocol::methods::HEALTH_PREFIX;
 
 /// How often a long call's credentials are checked at least, since passwords change and clocks jump.
 const EXPIRY_CHECK: Duration = Duration::from_secs(10);
 /// A unary call that has taken this long is authenticated again before it returns.
-const RECHECK_AFTER: Duration = Duration::from_millis(100);
+pub(crate) const RECHECK_AFTER: Duration = Duration::from_millis(100);
 
-/// Authenticates the caller and adds the principal to the call's extensions. For the client listener.
+/// Authenticates the callers of the client listener.
 #[derive(Clone)]
 pub struct Authenticate {
     security: Option<Arc<Security>>,
@@ -63,13 +61,33 @@ impl Authenticate {
     }
 
     /// Whether a call with these headers is anonymous, now and later.
-    pub(crate) fn ignores(&self, headers: &HeaderMap) -> bool {
+    fn ignores(&self, headers: &HeaderMap) -> bool {
         self.security.is_none() && !headers.contains_key(AUTHORIZATION)
     }
 
     /// Refuses plain text at a node with TLS.
     pub(crate) fn check_transport(&self, proof: &Proof) -> Result<(), Error> {
         if self.security.is_some() && *proof == Proof::Plain { Err(speaks_tls()) } else { Ok(()) }
+    }
+
+    /// Finds out who makes a call; everybody may ask for the node's health. Errors: `Unauthenticated`; `Unavailable`.
+    pub(crate) fn check_call(&self, head: &mut Head) -> Result<(), Error> {
+        match head.rpc.is_health() {
+            true => self.check_transport(head.origin.proof()),
+            false => self.check_origin(&mut head.origin, &head.headers),
+        }
+    }
+
+    /// Like [`Self::check_call`], for an edge that must know the caller before it reads the request.
+    pub(crate) fn check_origin(&self, origin: &mut Origin, headers: &HeaderMap) -> Result<(), Error> {
+        if !origin.is_authenticated && !self.ignores(headers) {
+            let proof = origin.proof().clone();
+            self.check_transport(&proof)?;
+            origin.identity = Some(self.identify(&proof, headers, false)?);
+            origin.credentials = Some(Credentials::new(self, proof, headers));
+        }
+        origin.is_authenticated = true;
+        Ok(())
     }
 
     /// The principal of a new call. Errors: `Unauthenticated`; `Unavailable`.
@@ -107,35 +125,7 @@ impl Authenticate {
     }
 }
 
-impl Gate for Authenticate {
-    fn check<B>(&self, request: &mut Request<B>) -> Result<(), Status> {
-        if self.ignores(request.headers()) {
-            return Ok(());
-        }
-        let connection = request.extensions().get::<Connection>().cloned().unwrap_or_default();
-        // Nothing else is served in plain text.
-        self.check_transport(&connection.proof)?;
-        if request.uri().path().starts_with(HEALTH_PREFIX) {
-            return Ok(());
-        }
-        let identity = self.identify(&connection.proof, request.headers(), false)?;
-        request.extensions_mut().insert(identity.principal.clone());
-        request.extensions_mut().insert(identity);
-        let credentials = Credentials::new(self, connection.proof, request.headers());
-        request.extensions_mut().insert(credentials);
-        Ok(())
-    }
-}
-
-impl<S> Layer<S> for Authenticate {
-    type Service = Gated<Self, S>;
-
-    fn layer(&self, inner: S) -> Self::Service {
-        Gated::new(self.clone(), inner)
-    }
-}
-
-/// The credentials of a caller, so that they can be checked again if its call lasts long. An extension of calls; cheap to clone.
+/// The credentials of a caller, so that they can be checked again if its call lasts long. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Credentials {
     presented: Arc<Presented>,
@@ -150,7 +140,7 @@ struct Presented {
 }
 
 impl Credentials {
-    pub(crate) fn new(gate: &Authenticate, proof: Proof, headers: &HeaderMap) -> Self {
+    fn new(gate: &Authenticate, proof: Proof, headers: &HeaderMap) -> Self {
         let headers = headers.get_all(AUTHORIZATION).iter().map(|header| (AUTHORIZATION, header.clone())).collect();
         let presented = Arc::new(Presented { gate: gate.clone(), proof, headers });
         Self { presented, new_tokens: gate.security.as_deref().map(Security::new_tokens) }
@@ -184,24 +174,40 @@ impl Credentials {
         }
     }
 
-    /// Withholds the response of a unary call if the credentials have become invalid meanwhile. A call that `waits` for an event is
-    /// cancelled at that moment, so that it takes no message or lock that its caller would never get.
-    pub(crate) async fn guard<T>(self, waits: bool, response: impl Future<Output = T>) -> Result<T, Error> {
-        let began = Instant::now();
-        let response = tokio::select! {
-            biased;
-            response = response => response,
-            refusal = async { self.clone().revoked().await }, if waits => return Err(refusal),
-        };
-        if began.elapsed() >= RECHECK_AFTER {
-            self.authenticate()?;
-        }
-        Ok(response)
-    }
-
     /// Authenticates the caller again. Errors: `Unauthenticated`.
     pub(crate) fn authenticate(&self) -> Result<Arc<Identity>, Error> {
         let Presented { gate, proof, headers } = &*self.presented;
         gate.identify(proof, headers, true)
+    }
+}
+
+/// Withholds the response of a unary call if the credentials have become invalid meanwhile. A call that waits for an event is
+/// cancelled at that moment, so that it takes no message or lock that its caller would never get.
+pub(crate) struct CredentialsGuard {
+    /// `None` if the call needs no guard.
+    credentials: Option<Credentials>,
+    waits: bool,
+}
+
+impl CredentialsGuard {
+    /// Streams end with their credentials anyway, and the outcome of a write must reach its caller.
+    pub(crate) fn of(head: &mut Head) -> Self {
+        let waits = head.rpc.waits();
+        let is_guarded = head.rpc.is_unary() && (waits || !head.rpc.needs_leader());
+        Self { credentials: head.origin.credentials.take_if(|_| is_guarded), waits }
+    }
+
+    pub(crate) async fn run<T>(self, response: impl Future<Output = Result<T, Status>> + Unpin) -> Result<T, Status> {
+        let Some(credentials) = self.credentials else { return response.await };
+        let began = Instant::now();
+        let response = tokio::select! {
+            biased;
+            response = response => response,
+            refusal = async { Box::pin(credentials.clone().revoked()).await }, if self.waits => return Err(refusal.into()),
+        };
+        if began.elapsed() >= RECHECK_AFTER {
+            credentials.authenticate()?;
+        }
+        response
     }
 }

@@ -2,34 +2,31 @@
 //!
 //! The permissions for the keys or collections that a request names are checked once it is decoded
 //! ([`required_permissions`](super::required_permissions)). A forwarded call is authorised twice: by the node that received it, and by
-//! the leader. Without TLS this layer refuses nobody.
+//! the leader. Without TLS this step refuses nobody.
 
 use std::sync::Arc;
 
-use http::Request;
+use http::HeaderName;
 use meshstore_api::{
     error::Error,
     model::{
         Principal,
         document::Permission,
         policy::{Resource, Rule, Surface},
-        presence::is_urgent_call,
     },
     proto::lease::FENCE,
 };
 use meshstore_domain::policy::is_operator;
 use meshstore_platform::security::{Access, decide};
 use tonic::Status;
-use tower::Layer;
 
-use super::{
-    gate::{Gate, Gated},
-    principal_of,
-};
+use super::request::Head;
 use crate::{
     execution::permissions::{Authority, Grantee, Upkeep},
-    protocol::methods::{self, HEALTH_PREFIX},
+    protocol::rpc::Rpc,
 };
+
+pub(super) static FENCE_HEADER: HeaderName = HeaderName::from_static(FENCE);
 
 /// Checks whether the caller may make such a call at all. Adds to the call what its handler needs to check the rest.
 #[derive(Clone)]
@@ -40,9 +37,24 @@ impl Authorise {
     pub fn new(authority: Option<Arc<Authority>>) -> Self {
         Self(authority)
     }
+
+    /// Errors: `PermissionDenied`; the method is unknown, or would ignore the call's fence.
+    pub(crate) fn check_call(&self, head: &mut Head) -> Result<(), Status> {
+        check_fence(head)?;
+        let Some(authority) = &self.0 else { return Ok(()) };
+        if authority.has_tls() {
+            check_access(head)?;
+        }
+        let principal = head.principal();
+        if let Some(access) = head.rpc.access.filter(|_| !principal.is_known() || !is_operator(principal)) {
+            head.access_check =
+                Some(AccessCheck { access, authority: Arc::clone(authority), upkeep: upkeep(head.rpc) });
+        }
+        Ok(())
+    }
 }
 
-/// What access a call needs, and who can check it. An extension of calls whose callers are restricted.
+/// What access a call needs, and who can check it.
 #[derive(Clone)]
 pub(crate) struct AccessCheck {
     pub(crate) access: Access,
@@ -61,46 +73,32 @@ impl AccessCheck {
     }
 }
 
-impl Gate for Authorise {
-    fn check<B>(&self, request: &mut Request<B>) -> Result<(), Status> {
-        check_fence(request)?;
-        let Some(authority) = &self.0 else { return Ok(()) };
-        let principal = principal_of(request.extensions());
-        let path = request.uri().path();
-        let access = if authority.has_tls() { access(&principal, path)? } else { methods::access(path) };
-        if let Some(access) = access.filter(|_| !principal.is_known() || !is_operator(&principal)) {
-            let upkeep = upkeep(access, request.uri().path());
-            request.extensions_mut().insert(AccessCheck { access, authority: Arc::clone(authority), upkeep });
-        }
-        Ok(())
+/// Errors: `PermissionDenied`; the method is unknown.
+fn check_access(head: &Head) -> Result<(), Status> {
+    if head.rpc.is_health() {
+        return Ok(());
     }
-}
-
-/// The access that a call with this path needs, if the caller may have it; `None` if everybody may make the call. Errors:
-/// `PermissionDenied`.
-fn access(principal: &Principal, path: &str) -> Result<Option<Access>, Status> {
-    if path.starts_with(HEALTH_PREFIX) {
-        return Ok(None);
-    }
-    let access = methods::access(path).ok_or_else(|| Status::unimplemented(format!("unknown method {path}")))?;
+    let path = head.path();
+    let principal = head.principal();
+    let access = head.rpc.access.ok_or_else(|| Status::unimplemented(format!("unknown method {path}")))?;
     decide(principal, access).map_err(|denied| {
         tracing::debug!(%principal, path, %denied, "denied");
         Error::PermissionDenied(denied.to_string())
     })?;
-    Ok(Some(access))
+    Ok(())
 }
 
-fn upkeep(access: Access, path: &str) -> Option<Upkeep> {
-    match access {
-        Access::Of(permission, Surface::Leases) => (permission > Permission::Read).then_some(Upkeep::Leases),
-        Access::Known => path.starts_with("/meshstore.v1.Session/").then_some(Upkeep::Leases),
-        _ => is_urgent_call(path).then_some(Upkeep::Presence),
+fn upkeep(rpc: &Rpc) -> Option<Upkeep> {
+    match rpc.access? {
+        Access::Of(_, Surface::Leases) => rpc.may_write().then_some(Upkeep::Leases),
+        Access::Known => rpc.path.starts_with("/meshstore.v1.Session/").then_some(Upkeep::Leases),
+        _ => rpc.is_urgent.then_some(Upkeep::Presence),
     }
 }
 
 /// Refuses a fence on a call that would ignore it. Errors: `InvalidArgument`.
-fn check_fence<B>(request: &Request<B>) -> Result<(), Error> {
-    if !request.headers().contains_key(FENCE) {
+fn check_fence(head: &Head) -> Result<(), Error> {
+    if !head.headers.contains_key(&FENCE_HEADER) {
         return Ok(());
     }
     let supports_fence = |access: Access| match access {
@@ -108,7 +106,7 @@ fn check_fence<B>(request: &Request<B>) -> Result<(), Error> {
         Access::Of(Permission::Admin, surface) => matches!(surface, Surface::Collections | Surface::Policy),
         _ => false,
     };
-    if methods::access(request.uri().path()).is_some_and(supports_fence) {
+    if head.rpc.access.is_some_and(supports_fence) {
         return Ok(());
     }
     Err(Error::invalid(
@@ -118,23 +116,20 @@ fn check_fence<B>(request: &Request<B>) -> Result<(), Error> {
     ))
 }
 
-impl<S> Layer<S> for Authorise {
-    type Service = Gated<Self, S>;
-
-    fn layer(&self, inner: S) -> Self::Service {
-        Gated::new(self.clone(), inner)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use meshstore_api::model::identity::{Identity, Method};
     use tonic::Code;
 
     use super::*;
+    use crate::door::request::Origin;
 
     #[test]
     fn what_nobody_vouched_for_or_nobody_listed_goes_nowhere() {
-        let ask = |principal: &Principal, path: &str| access(principal, path).err().map(|status| status.code());
+        let ask = |principal: &Principal, path: &str| {
+            let identity = Some(Arc::new(Identity::new(principal.clone(), Method::None, None)));
+            check_access(&Head::new(path, Origin { identity, ..Origin::default() })).err().map(|status| status.code())
+        };
         let put = "/meshstore.v1.Mesh/PutState";
         let peer = "/meshstore.v1.Peer/Append";
         let ada = Principal::Person("ada".into());
@@ -153,8 +148,9 @@ mod tests {
     #[test]
     fn a_fence_is_for_writes() {
         let ask = |path: &str| {
-            let request = Request::builder().uri(format!("http://node/meshstore.v1.{path}")).header(FENCE, "");
-            check_fence(&request.body(()).unwrap()).is_ok()
+            let mut head = Head::new(&format!("/meshstore.v1.{path}"), Origin::default());
+            head.headers.insert(FENCE, "".parse().unwrap());
+            check_fence(&head).is_ok()
         };
         for path in ["Mesh/PutState", "Mesh/Transact", "Storage/Commit", "Broker/GrantAccess", "Policy/Grant"] {
             assert!(ask(path), "{path}");

@@ -7,8 +7,6 @@
 //! place for all calls. A write gets it as a guard and not as a compare: a false compare would be an outcome that the session
 //! remembers, while here nothing has happened. Calls that would ignore a fence refuse it ([`authorise`](super::authorise)).
 
-use std::time::Duration;
-
 use meshstore_api::{
     Error, Result, limits,
     model::{
@@ -28,42 +26,22 @@ use meshstore_domain::{Meaning, Write, WriteResult, lock, mesh::mailbox};
 use meshstore_node::Node;
 use meshstore_platform::{executor::Executor, security::Access};
 use tokio::time::Instant;
-use tonic::{Extensions, Request, Response, Status, metadata::MetadataMap};
+use tonic::{Response, Status, metadata::MetadataMap};
 
 use super::{
-    authorise::AccessCheck,
-    grantee_of,
+    authorise::{AccessCheck, FENCE_HEADER},
     load_limits::{Memory, Part},
-    principal_of,
+    request::{Head, Request},
     required_permissions::RequiredPermissions,
     transaction::TransactionRef,
 };
-use crate::{
-    execution::{
-        Caller, Core, Decision, DependsOn,
-        audit::PendingEntry,
-        permissions::{Permit, proposal_permit},
-        searches::{INLINE_SEARCH_BYTES, Purpose, Searches, try_inline},
-        transactions::{Home, Target, Transactions},
-        {self},
-    },
-    protocol::timeout::time_allowed,
+use crate::execution::{
+    self, Caller, Core, Decision, DependsOn,
+    audit::PendingEntry,
+    permissions::{Permit, proposal_permit},
+    searches::{INLINE_SEARCH_BYTES, Purpose, Searches, try_inline},
+    transactions::{Home, Target, Transactions},
 };
-
-/// A node responds this long before the caller's deadline, or a tenth of the time if that is less. Its own response says what was
-/// being waited for; a timeout in the transport would not.
-const MARGIN: Duration = Duration::from_millis(20);
-
-/// When the handler must respond: the caller's deadline less a margin, or the default; never later than the longest time that a
-/// node waits. Errors: `InvalidArgument` if the header is malformed.
-pub fn deadline<T>(request: &Request<T>) -> Result<Instant> {
-    deadline_of(request.metadata())
-}
-
-fn deadline_of(metadata: &MetadataMap) -> Result<Instant> {
-    let time = time_allowed(metadata.as_ref())?;
-    Ok(Instant::now() + (time - MARGIN.min(time / 10)))
-}
 
 /// An opened request: who asks, until when, the fence, and the transaction if the call is part of one.
 pub(crate) struct Call {
@@ -92,33 +70,29 @@ impl Call {
 
     /// Opens a request. Errors: `PermissionDenied` if the caller may not make it.
     pub(crate) async fn open<T: RequiredPermissions>(request: Request<T>) -> Result<(Self, T)> {
-        let (metadata, extensions, message) = request.into_parts();
-        let needed =
-            extensions.get::<AccessCheck>().map_or_else(Vec::new, |check| message.required_rules(check.access));
-        Ok((Self::admit(metadata, extensions, needed, message.request_hash()).await?, message))
+        let Request { head, message } = request;
+        let needed = head.access_check.as_ref().map_or_else(Vec::new, |check| message.required_rules(check.access));
+        // Only calls to the leader are numbered in a session.
+        let request_hash = head.rpc.needs_leader().then(|| message.request_hash()).flatten();
+        Ok((Self::admit(head, needed, request_hash).await?, message))
     }
 
     /// The part of [`open`](Self::open) that is compiled once for all types of requests.
-    async fn admit(
-        metadata: MetadataMap,
-        extensions: Extensions,
-        mut needed: Vec<Rule>,
-        request_hash: Option<u64>,
-    ) -> Result<Self> {
-        let principal = principal_of(&extensions);
-        let deadline = deadline_of(&metadata)?;
-        let transaction = extensions.get().cloned();
-        let audit_entry = extensions.get().cloned();
-        let fence = fence(&metadata)?;
-        let permit = match extensions.get::<AccessCheck>().cloned() {
+    async fn admit(mut head: Box<Head>, mut needed: Vec<Rule>, request_hash: Option<u64>) -> Result<Self> {
+        let deadline = head.deadline()?;
+        let fence = match head.headers.contains_key(&FENCE_HEADER) {
+            true => fence(&MetadataMap::from_headers(std::mem::take(&mut head.headers)))?,
+            false => None,
+        };
+        let permit = match head.access_check.take() {
             Some(AccessCheck { access, authority, upkeep }) => {
                 // The result of a fenced call reveals whether the lock is held, so the caller must be allowed to read it. A presence
                 // is exempt: grants name nodes, and its fence has only an id, which the caller must have been told.
                 let lock = fence.as_ref().filter(|fence| fenced_node(&fence.lock).is_none());
                 let lock = lock.map(|fence| Resource::one(Surface::Locks, &fence.lock));
                 needed.extend(lock.map(|resource| Rule { permission: Permission::Read, resource }));
-                let grantee = grantee_of(&extensions);
-                if let Some(upkeep) = upkeep.filter(|_| principal.is_known()) {
+                let grantee = head.origin.grantee();
+                if let Some(upkeep) = upkeep.filter(|_| grantee.principal.is_known()) {
                     authority.count_upkeep(&grantee, upkeep)?;
                 }
                 let is_rate_limited =
@@ -130,16 +104,15 @@ impl Call {
             }
             None => None,
         };
-        let memory = extensions.get().cloned().unwrap_or_default();
         Ok(Self {
-            principal: principal.to_string(),
+            principal: head.principal().to_string(),
             deadline,
             fence,
-            transaction,
-            audit_entry,
+            transaction: head.transaction,
+            audit_entry: head.audit_entry,
             permit,
             request_hash,
-            memory,
+            memory: head.memory,
         })
     }
 
@@ -471,43 +444,5 @@ pub(crate) fn exact_revision(requested: Option<u64>, pages: Option<u64>) -> Resu
             Err(Error::invalid("read.revision", requested.to_string(), rule))
         }
         (requested, pages) => Ok(requested.or(pages)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{door::forward::Forwarded, protocol::timeout::TIMEOUT};
-
-    fn with_timeout(text: &'static str) -> Request<()> {
-        let mut request = Request::new(());
-        request.metadata_mut().insert(TIMEOUT, text.parse().unwrap());
-        request
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_deadline_is_a_little_before_the_callers() {
-        let in_ms = |request: &Request<()>| (deadline(request).unwrap() - Instant::now()).as_millis();
-        assert_eq!(in_ms(&Request::new(())), u128::from(limits::DEADLINE_DEFAULT_MS) - 20);
-        assert_eq!(in_ms(&with_timeout("2S")), 1_980);
-        assert_eq!(in_ms(&with_timeout("100m")), 90);
-        assert_eq!(in_ms(&with_timeout("5000u")), 4);
-        assert_eq!(in_ms(&with_timeout("0n")), 0);
-        assert_eq!(in_ms(&with_timeout("99999999H")), u128::from(limits::DEADLINE_MAX_MS) - 20);
-    }
-
-    #[test]
-    fn a_deadline_that_is_none_is_refused() {
-        assert!(matches!(deadline(&with_timeout("soon")), Err(Error::InvalidArgument { .. })));
-    }
-
-    #[test]
-    fn a_forwarded_call_keeps_its_principal() {
-        let mut request = Request::new(());
-        assert_eq!(principal_of(request.extensions()).to_string(), "anonymous");
-        request.extensions_mut().insert(Principal::Node(1));
-        assert_eq!(principal_of(request.extensions()).to_string(), "node/1");
-        request.extensions_mut().insert(Forwarded { principal: Principal::Service("billing".into()) });
-        assert_eq!(principal_of(request.extensions()).to_string(), "service/billing");
     }
 }

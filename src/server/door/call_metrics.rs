@@ -1,20 +1,17 @@
 //! Metrics of calls: for each RPC the number of calls, their status codes and durations. Slow calls are logged.
 //!
-//! This is the outermost layer of the client listener, so it measures what callers see, including calls that the other layers
+//! This is the first step of the middleware, so it measures what callers see, including calls that the other steps
 //! refuse. A call that is forwarded to the leader is counted where it came in. Methods that were never called are not shown.
 
 use std::{
-    collections::BTreeMap,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    task::{Context, Poll},
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
-use http::{HeaderValue, Request, Response};
+use meshstore_api::model::trace::TraceParent;
 use meshstore_platform::{
     Clock,
     metrics::{Histogram, Text},
@@ -22,10 +19,9 @@ use meshstore_platform::{
 };
 use tokio::time::Instant;
 use tonic::{Code, Status};
-use tower::{Layer, Service};
 
-use super::{load_limits::LoadLimits, trace};
-use crate::protocol::{etcd, methods};
+use super::{load_limits::LoadLimits, request::Head, trace};
+use crate::protocol::{methods::Method, rpc::Rpc};
 
 /// gRPC's codes are 0 to 16.
 const CODES: usize = 17;
@@ -35,8 +31,7 @@ const OTHER: &str = "other";
 /// Calls of this service search documents. If they are slow, their handlers describe the query for the log.
 const BROKER_PREFIX: &str = "/meshstore.v1.Broker/";
 
-/// A description of the call for the log, should it be slow. The layer adds it to the request's extensions, and the handler fills
-/// it in.
+/// A description of the call for the log, should it be slow. The handler fills it in.
 #[derive(Clone, Default)]
 pub(crate) struct SlowQuery(Arc<OnceLock<String>>);
 
@@ -50,7 +45,8 @@ impl SlowQuery {
 
 /// The metrics of a node's calls.
 pub struct CallMetrics {
-    by_method: BTreeMap<&'static str, Counters>,
+    /// By the index of the method; `None` for those that count as `other`.
+    by_method: Vec<Option<Counters>>,
     other: Counters,
     reads: Histogram,
     writes: Histogram,
@@ -69,12 +65,12 @@ struct Counters {
 impl CallMetrics {
     /// Starts with empty metrics. Calls that take `slow` or longer are logged.
     pub fn new(slow: Duration, load_limits: LoadLimits) -> Self {
-        let writes =
-            |method: &methods::Method| (method.access != Access::Known && !method.waits).then_some(method.is_leaders);
-        let by_method = counted_methods()
-            .map(|method| (method.path, Counters { writes: writes(method), ..Counters::default() }))
-            .collect();
-
+        let counters = |method: &Method| Counters {
+            writes: (method.access != Access::Known && !method.waits).then_some(method.is_leaders),
+            ..Counters::default()
+        };
+        let of_clients = Rpc::all().iter().map(|rpc| rpc.method.filter(|method| method.access != Access::Peer));
+        let by_method = of_clients.map(|method| method.map(counters)).collect();
         Self {
             by_method,
             other: Counters::default(),
@@ -90,15 +86,9 @@ impl CallMetrics {
         &self.load_limits
     }
 
-    fn record_call(
-        &self,
-        path: &str,
-        code: Code,
-        took: Duration,
-        trace_header: Option<&HeaderValue>,
-        slow_query: Option<&SlowQuery>,
-    ) {
-        let counters = self.by_method.get(path).unwrap_or(&self.other);
+    fn record_call(&self, call: &TimedCall, took: Duration) {
+        let TimedCall { rpc, trace, code, .. } = *call;
+        let counters = self.by_method.get(rpc.index).and_then(Option::as_ref).unwrap_or(&self.other);
         if let Some(counter) = counters.codes.get(code as usize) {
             counter.fetch_add(1, Relaxed);
         }
@@ -106,24 +96,26 @@ impl CallMetrics {
         if let Some(writes) = counters.writes.filter(|_| code != Code::Unavailable) {
             (if writes { &self.writes } else { &self.reads }).note(took);
         }
-        if took >= self.slow_threshold && !methods::method(path).is_some_and(|method| method.waits) {
-            let query = slow_query.and_then(|slow_query| slow_query.0.get()).map(String::as_str);
-            tracing::warn!(path, ?code, ms = took.as_millis(), trace = trace::id(trace_header), query, "a slow call");
+        let path = call.unknown_path.as_deref().unwrap_or(&rpc.path);
+        if took >= self.slow_threshold && !rpc.waits() {
+            let query = call.slow_query.as_ref().and_then(|slow_query| slow_query.0.get()).map(String::as_str);
+            tracing::warn!(path, ?code, ms = took.as_millis(), trace = trace::id(trace), query, "a slow call");
         }
         match code {
             Code::Ok => {}
             // These codes are not expected from a healthy node.
-            Code::Internal | Code::DataLoss => {
-                tracing::error!(path, ?code, trace = trace::id(trace_header), "a call failed")
-            }
-            code => tracing::debug!(path, ?code, trace = trace::id(trace_header), "a call failed"),
+            Code::Internal | Code::DataLoss => tracing::error!(path, ?code, trace = trace::id(trace), "a call failed"),
+            code => tracing::debug!(path, ?code, trace = trace::id(trace), "a call failed"),
         }
     }
 
     /// Appends the metrics of calls.
     pub(crate) fn write(&self, text: &mut Text) {
-        let by_method =
-            || self.by_method.iter().map(|(path, counters)| (method(path), counters)).chain([(OTHER, &self.other)]);
+        let by_method = || {
+            let all = Rpc::all().iter().zip(&self.by_method);
+            let counted = all.filter_map(|(rpc, counters)| Some((method(&rpc.path), counters.as_ref()?)));
+            counted.chain([(OTHER, &self.other)])
+        };
         text.head("calls_total", "counter", "Client requests, by method and status code.");
         for (method, counters) in by_method() {
             for (code, counter) in counters.codes.iter().enumerate() {
@@ -155,112 +147,75 @@ impl CallMetrics {
     }
 }
 
-fn counted_methods() -> impl Iterator<Item = &'static methods::Method> {
-    methods::of_clients().chain(etcd::METHODS)
-}
-
 /// For example `Mesh/PutState` for `/meshstore.v1.Mesh/PutState`.
 fn method(path: &'static str) -> &'static str {
     path.trim_start_matches("/meshstore.v1.").trim_start_matches('/')
 }
 
-/// The layer that measures calls.
+/// Measures calls.
 #[derive(Clone)]
-pub struct MetricsLayer {
-    calls: Arc<CallMetrics>,
-    clock: Arc<dyn Clock>,
+pub(crate) struct Recorder {
+    pub(crate) calls: Arc<CallMetrics>,
+    /// Provides trace ids for calls without one.
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
-impl MetricsLayer {
-    /// Creates the layer. `clock` provides trace ids for calls without one.
-    pub fn new(calls: Arc<CallMetrics>, clock: Arc<dyn Clock>) -> Self {
-        Self { calls, clock }
+impl Recorder {
+    pub(crate) fn start(&self, head: &mut Head) -> CallTimer {
+        head.ensure_trace(|| self.clock.random());
+        head.slow_query = head.rpc.path.starts_with(BROKER_PREFIX).then(SlowQuery::default);
+        let call = TimedCall {
+            rpc: head.rpc,
+            unknown_path: head.rpc.access.is_none().then(|| head.path().to_owned()),
+            trace: head.trace,
+            slow_query: head.slow_query.clone(),
+            code: Code::Cancelled,
+        };
+        CallTimer { calls: Arc::clone(&self.calls), call, since: head.timeout.began() }
     }
 }
 
-/// A service whose calls are measured.
-#[derive(Clone)]
-pub struct MetricsService<S> {
-    layer: MetricsLayer,
-    inner: S,
-}
-
-impl<S> Layer<S> for MetricsLayer {
-    type Service = MetricsService<S>;
-
-    fn layer(&self, inner: S) -> Self::Service {
-        MetricsService { layer: self.clone(), inner }
-    }
+struct TimedCall {
+    rpc: &'static Rpc,
+    unknown_path: Option<String>,
+    trace: Option<TraceParent>,
+    slow_query: Option<SlowQuery>,
+    code: Code,
 }
 
 /// A call in flight, measured when dropped. If the caller gives up, it counts as cancelled.
-struct CallTimer {
+pub(crate) struct CallTimer {
     calls: Arc<CallMetrics>,
-    path: String,
-    trace_header: Option<HeaderValue>,
-    slow_query: Option<SlowQuery>,
+    call: TimedCall,
     since: Instant,
-    code: Code,
+}
+
+impl CallTimer {
+    /// Records how a call has ended, if it is measured.
+    pub(crate) fn stop<T>(timer: Option<Self>, response: Result<T, Status>) -> Result<T, Status> {
+        if let Some(timer) = timer {
+            timer.stop_with(response.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        }
+        response
+    }
+
+    pub(crate) fn stop_with(mut self, code: Code) {
+        self.call.code = code;
+    }
 }
 
 impl Drop for CallTimer {
     fn drop(&mut self) {
-        self.calls.record_call(
-            &self.path,
-            self.code,
-            self.since.elapsed(),
-            self.trace_header.as_ref(),
-            self.slow_query.as_ref(),
-        );
-    }
-}
-
-impl<S, B, R> Service<Request<B>> for MetricsService<S>
-where
-    S: Service<Request<B>, Response = Response<R>>,
-    S::Future: Send + 'static,
-{
-    type Response = Response<R>;
-    type Error = S::Error;
-    type Future = BoxFuture<'static, Result<Response<R>, S::Error>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
-    }
-
-    fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let path = request.uri().path().to_owned();
-        let calls = Arc::clone(&self.layer.calls);
-        let trace_header = trace::ensure_header(request.headers_mut(), || self.layer.clock.random());
-        let slow_query = path.starts_with(BROKER_PREFIX).then(SlowQuery::default);
-        if let Some(slow_query) = &slow_query {
-            request.extensions_mut().insert(slow_query.clone());
-        }
-        let call = CallTimer { calls, path, trace_header, slow_query, since: Instant::now(), code: Code::Cancelled };
-        let answer = self.inner.call(request);
-        Box::pin(async move {
-            // Moves the whole guard into the block. Otherwise the block would capture only the field that it sets, and the guard
-            // would be dropped too early.
-            let mut call = call;
-            let answer = answer.await;
-            call.code = match &answer {
-                // An error is in the headers already; without one, the body follows.
-                Ok(answer) => Status::from_header_map(answer.headers()).map_or(Code::Ok, |status| status.code()),
-                Err(_) => Code::Unknown,
-            };
-            answer
-        })
+        self.calls.record_call(&self.call, self.since.elapsed());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-
     use meshstore_platform::clock::RealClock;
-    use tonic::body::Body;
 
     use super::*;
+    use crate::door::request::Origin;
 
     fn text(calls: &CallMetrics) -> String {
         let mut text = Text::default();
@@ -278,7 +233,8 @@ mod tests {
             (put, Code::NotFound, 60_000),
             ("/meshstore.v1.Mesh/DropEverything", Code::Unimplemented, 0),
         ] {
-            calls.record_call(path, code, Duration::from_millis(ms), None, None);
+            let call = TimedCall { rpc: Rpc::of(path), unknown_path: None, trace: None, slow_query: None, code };
+            calls.record_call(&call, Duration::from_millis(ms));
         }
         let text = text(&calls);
         for line in [
@@ -300,18 +256,11 @@ mod tests {
     #[tokio::test]
     async fn a_call_is_counted_when_it_ends_or_is_given_up() {
         let calls = Arc::new(CallMetrics::new(Duration::from_secs(1), LoadLimits::new(100)));
-        let answer = async |path: &'static str| match path {
-            "/meshstore.v1.Mesh/GetState" => Ok::<_, Infallible>(Response::new(Body::empty())),
-            "/meshstore.v1.Mesh/PutState" => Ok(Status::not_found("no").into_http()),
-            _ => std::future::pending().await,
-        };
-        let service = tower::service_fn(move |request: Request<&'static str>| answer(request.into_body()));
-        let mut counted = MetricsLayer::new(Arc::clone(&calls), Arc::new(RealClock)).layer(service);
-        let mut call =
-            |path: &'static str| counted.call(Request::builder().uri(format!("http://node{path}")).body(path).unwrap());
-        call("/meshstore.v1.Mesh/GetState").await.unwrap();
-        call("/meshstore.v1.Mesh/PutState").await.unwrap();
-        let given_up = call("/meshstore.v1.Mesh/ListState");
+        let recorder = Recorder { calls: Arc::clone(&calls), clock: Arc::new(RealClock) };
+        let start = |method| recorder.start(&mut Head::new(&format!("/meshstore.v1.Mesh/{method}"), Origin::default()));
+        CallTimer::stop(Some(start("GetState")), Ok(())).unwrap();
+        CallTimer::stop(Some(start("PutState")), Err::<(), _>(Status::not_found("no"))).unwrap_err();
+        let given_up = start("ListState");
         assert!(!text(&calls).contains("ListState"), "it is under way");
         drop(given_up);
         let text = text(&calls);

@@ -1,24 +1,12 @@
 //! The fault `drop-answers` of `meshstore dev`: a write is executed, and the node disconnects instead of responding.
 //!
-//! Closing, rather than staying silent, ends the call also for a client without a timeout. Other nodes pay one branch for this layer.
+//! Closing, rather than staying silent, ends the call also for a client without a timeout.
 
-use std::{
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::sync::Arc;
 
-use futures_util::{
-    FutureExt as _,
-    future::{BoxFuture, Either},
-};
-use http::{Request, Response};
-use meshstore_api::model::document::Permission;
-use meshstore_platform::security::Access;
 use tokio::sync::Notify;
-use tonic::{Status, body::Body};
-use tower::{Layer, Service};
 
-use crate::protocol::methods;
+use super::request::Head;
 
 /// Decides whether the response to a write is lost.
 pub(crate) type DropsAnswer = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -34,61 +22,24 @@ impl HangUp {
     }
 }
 
-#[derive(Clone)]
-pub(crate) struct DropAnswersLayer(pub(crate) Option<DropsAnswer>);
-
-impl<S> Layer<S> for DropAnswersLayer {
-    type Service = DropAnswers<S>;
-
-    fn layer(&self, inner: S) -> Self::Service {
-        DropAnswers { drops_answer: self.0.clone(), inner }
-    }
+/// A write whose response may be lost.
+pub(super) struct DroppedAnswer<'d> {
+    is_due: &'d DropsAnswer,
+    hang_up: HangUp,
 }
 
-#[derive(Clone)]
-pub(crate) struct DropAnswers<S> {
-    drops_answer: Option<DropsAnswer>,
-    inner: S,
-}
-
-impl<S> Service<Request<Body>> for DropAnswers<S>
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error: Send, Future: Send + 'static>,
-{
-    type Response = Response<Body>;
-    type Error = S::Error;
-    type Future = Either<S::Future, BoxFuture<'static, Result<Response<Body>, S::Error>>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
+impl<'d> DroppedAnswer<'d> {
+    /// Opening a session is no write here: a client that cannot open one would never get to its write.
+    pub(super) fn of(drops_answer: Option<&'d DropsAnswer>, head: &Head) -> Option<Self> {
+        let is_due = drops_answer.filter(|_| head.rpc.needs_leader() && head.rpc.may_write())?;
+        Some(Self { is_due, hang_up: head.origin.hang_up.clone()? })
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        if let Some(drops_answer) = &self.drops_answer
-            && is_write(request.uri().path())
-            && let Some(hang_up) = request.extensions().get::<HangUp>().cloned()
-        {
-            let drops_answer = Arc::clone(drops_answer);
-            let answer = self.inner.call(request);
-            let answer = async move {
-                let answer = answer.await?;
-                let is_refusal = answer.headers().contains_key(Status::GRPC_STATUS);
-                if is_refusal || !drops_answer() {
-                    return Ok(answer);
-                }
-                hang_up.0.notify_one();
-                std::future::pending().await
-            };
-            return Either::Right(answer.boxed());
+    /// If the response is to be lost, closes the connection and never returns.
+    pub(super) async fn hang_up_if_due(self) {
+        if (self.is_due)() {
+            self.hang_up.0.notify_one();
+            std::future::pending().await
         }
-        Either::Left(self.inner.call(request))
     }
-}
-
-/// Opening a session is no write here: a client that cannot open one would never get to its write.
-fn is_write(path: &str) -> bool {
-    methods::method(path).is_some_and(|method| match method.access {
-        Access::Of(permission, _) | Access::Each(permission) => method.is_leaders && permission > Permission::Read,
-        Access::Known | Access::Peer => false,
-    })
 }

@@ -1,6 +1,6 @@
 //! The middleware: the checks that every call passes before its handler, whichever edge it came through.
 //!
-//! They are tower layers. On the client listener, from the outside in:
+//! An edge makes the [`Head`] of a call, and gives it to the [`Door`]. The steps are plain functions of that head:
 //!
 //! 1. [`call_metrics`] counts the call and gives it a trace id.
 //! 2. [`authenticate`] finds the principal, and the roles of its groups.
@@ -10,6 +10,7 @@
 //! 6. [`transaction`] finds the interactive transaction that the call belongs to.
 //! 7. [`forward`] sends a call that only the leader can serve to it. There it passes steps 3 to 6 again, as the principal that the
 //!    first node verified.
+//! 8. [`dispatch`] calls the handler.
 //!
 //! Two checks need the decoded request, and so run with the handler: [`audit`] records the call, and opening it as a [`call`] checks
 //! its [`required_permissions`].
@@ -17,41 +18,157 @@
 pub(crate) mod audit;
 pub mod authenticate;
 pub mod authorise;
-pub mod call;
+pub(crate) mod call;
 pub mod call_metrics;
+pub mod dispatch;
 pub(crate) mod drop_answers;
 pub mod forward;
-pub mod gate;
 pub(crate) mod identity_audit;
 pub mod load_limits;
 pub(crate) mod logins;
+pub mod request;
 pub(crate) mod required_permissions;
-pub mod trace;
-pub mod transaction;
+#[cfg(test)]
+mod tests;
+pub(crate) mod trace;
+pub(crate) mod transaction;
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
-use meshstore_api::model::{
-    Principal,
-    identity::{Identity, Roles},
+use bytes::Bytes;
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, ready},
 };
+use tonic::{Status, body::Body};
 
-use self::forward::{Forwarded, ForwardedRoles};
-use crate::execution::permissions::Grantee;
+use self::{
+    authenticate::{Authenticate, CredentialsGuard},
+    authorise::Authorise,
+    call_metrics::{CallTimer, Recorder},
+    dispatch::Handlers,
+    drop_answers::{DroppedAnswer, DropsAnswer},
+    forward::Forwarder,
+    load_limits::{LoadLimits, reserve_request},
+    request::{Head, Payload, Reply},
+    trace::CallSpan,
+};
+use crate::{execution::transactions::Transactions, protocol::unary::Framed};
 
-/// The caller, as the node that received the call has verified it: this node, or the one that forwarded the call.
-pub fn principal_of(extensions: &::http::Extensions) -> Principal {
-    let forwarded = extensions.get::<Forwarded>().map(|forwarded| &forwarded.principal);
-    forwarded.or_else(|| extensions.get()).cloned().unwrap_or(Principal::Anonymous)
+/// The middleware of a listener, and the handlers behind it.
+#[derive(Clone)]
+pub(crate) struct Door {
+    /// `None` on the peer listener, whose calls were counted where they came in.
+    pub(crate) metrics: Option<Recorder>,
+    /// `None` on the peer listener, whose callers were authenticated where they came in.
+    pub(crate) authenticate: Option<Authenticate>,
+    pub(crate) authorise: Authorise,
+    pub(crate) load_limits: Arc<LoadLimits>,
+    pub(crate) transactions: Transactions,
+    /// `None` on the peer listener: a call is never forwarded twice.
+    pub(crate) forwarder: Option<Arc<Forwarder>>,
+    pub(crate) drops_answer: Option<DropsAnswer>,
+    pub(crate) handlers: Handlers,
 }
 
-/// The roles that the caller has by its groups, from the same node.
-fn roles_of(extensions: &::http::Extensions) -> Roles {
-    let forwarded = extensions.get().map(|ForwardedRoles(roles)| roles);
-    forwarded.or_else(|| extensions.get::<Arc<Identity>>().map(|identity| &identity.roles)).cloned().unwrap_or_default()
-}
+impl Door {
+    /// Serves a call whose request the edge has read, and whose response it counts against the limits itself. The call is admitted and
+    /// its request reserved at once, since the edge may not poll it for a long time.
+    pub(crate) fn call(
+        self: &Arc<Self>,
+        mut head: Box<Head>,
+        message: Bytes,
+    ) -> BoxFuture<'static, Result<Framed, Status>> {
+        let timer = self.start_timer(&mut head);
+        let admitted = self.admit(&mut head).and_then(|guard| reserve_request(&head, &message).map(|()| guard));
+        let guard = match admitted {
+            Ok(guard) => guard,
+            Err(refusal) => return ready(CallTimer::stop(timer, Err(refusal))).boxed(),
+        };
+        let door = Arc::clone(self);
+        if !head.rpc.is_unary() {
+            return Box::pin(async move {
+                let response = door.serve_admitted(head, Payload::Message(message).into_body(), guard).await;
+                Reply::Stream(Box::new(CallTimer::stop(timer, response)?)).into_message().await
+            });
+        }
+        Box::pin(async move {
+            // The handler may drop the head long before it is done.
+            let _memory = head.memory.clone();
+            let response = match guard.run(pin!(door.execute(head, Payload::Message(message)))).await {
+                Ok(reply) => reply.into_message().await,
+                Err(status) => Err(status),
+            };
+            CallTimer::stop(timer, response)
+        })
+    }
 
-/// The caller, with the roles of its groups.
-pub(crate) fn grantee_of(extensions: &::http::Extensions) -> Grantee {
-    Grantee { principal: principal_of(extensions), roles: roles_of(extensions) }
+    /// Serves a gRPC request.
+    pub(crate) async fn serve(&self, mut head: Box<Head>, body: Body) -> Result<http::Response<Body>, Status> {
+        let timer = self.start_timer(&mut head);
+        let response = match self.admit(&mut head) {
+            Ok(guard) => self.serve_admitted(head, body, guard).await,
+            Err(refusal) => Err(refusal),
+        };
+        CallTimer::stop(timer, response)
+    }
+
+    async fn serve_admitted(
+        &self,
+        head: Box<Head>,
+        body: Body,
+        guard: CredentialsGuard,
+    ) -> Result<http::Response<Body>, Status> {
+        guard.run(pin!(self.load_limits.serve(head, body, |head, payload| self.execute(head, payload)))).await
+    }
+
+    fn start_timer(&self, head: &mut Head) -> Option<CallTimer> {
+        self.metrics.as_ref().map(|metrics| metrics.start(head))
+    }
+
+    /// The checks that come before anything of the request is read.
+    fn admit(&self, head: &mut Head) -> Result<CredentialsGuard, Status> {
+        if let Some(authenticate) = &self.authenticate {
+            authenticate.check_call(head)?;
+        }
+        self.authorise.check_call(head)?;
+        self.load_limits.admit(head)?;
+        Ok(CredentialsGuard::of(head))
+    }
+
+    async fn execute(&self, mut head: Box<Head>, payload: Payload) -> Result<Reply, Status> {
+        let span = CallSpan::start(&mut head);
+        let dropped = DroppedAnswer::of(self.drops_answer.as_ref(), &head);
+        let reply = async {
+            let write = transaction::join(&self.transactions, &mut head)?;
+            let reply = self.route(head, payload).await;
+            if let (Some(write), Err(status)) = (write, &reply) {
+                write.report_refusal(status);
+            }
+            reply
+        };
+        let reply = span.run(pin!(reply)).await?;
+        if let Some(dropped) = dropped {
+            dropped.hang_up_if_due().await;
+        }
+        Ok(reply)
+    }
+
+    /// Chooses the node that serves a call.
+    fn route(&self, head: Box<Head>, payload: Payload) -> BoxFuture<'_, Result<Reply, Status>> {
+        match (&self.forwarder, &payload) {
+            (Some(forwarder), Payload::Message(message)) if head.rpc.is_paged && head.transaction.is_none() => {
+                let page = forwarder.keep_page_request(&head, message);
+                page.or_from_others(self.call_here_or_at_leader(head, payload)).boxed()
+            }
+            _ => self.call_here_or_at_leader(head, payload),
+        }
+    }
+
+    fn call_here_or_at_leader(&self, head: Box<Head>, payload: Payload) -> BoxFuture<'_, Result<Reply, Status>> {
+        match self.forwarder.as_ref().and_then(|forwarder| forwarder.leader_for(&head)) {
+            Some(leader) => async move { leader.call(&head, payload).await }.boxed(),
+            None => self.handlers.call(head, payload),
+        }
+    }
 }

@@ -7,111 +7,69 @@
 //! If [traces are on](telemetry), the call also gets an OpenTelemetry span, which ends when its response begins. Its header then
 //! names that span as the parent, for the leader to which it may be forwarded.
 
-use std::task::{Context, Poll};
-
-use futures_util::future::{BoxFuture, Either};
-use http::{HeaderMap, HeaderValue, Request, Response};
+use futures_util::FutureExt as _;
+use http::{HeaderMap, HeaderValue};
 use meshstore_api::{
-    model::trace::{TRACEPARENT, TRACESTATE, TraceParent},
+    model::trace::{TRACESTATE, TraceParent},
     telemetry,
 };
 use opentelemetry::{
     KeyValue,
-    trace::{self, FutureExt, SpanBuilder, SpanKind, TraceContextExt},
+    trace::{self, FutureExt as _, SpanBuilder, SpanKind, TraceContextExt},
 };
 use tonic::{Code, Status};
-use tower::{Layer, Service};
-use tracing::{Instrument, Span, instrument::Instrumented};
+use tracing::{Instrument, Span};
 
-use super::principal_of;
-use crate::protocol::methods::{self, MULTIPLEX_PATH};
-
-/// Returns the trace header of a call. If it has none that is valid, adds one with an id from `new_trace_id`.
-pub(crate) fn ensure_header(headers: &mut HeaderMap, new_trace_id: impl FnOnce() -> u128) -> Option<HeaderValue> {
-    let mut given = headers.get_all(TRACEPARENT).iter();
-    if let Some(only) = given.next()
-        && let None = given.next()
-        && TraceParent::parse(only.as_bytes()).is_some()
-    {
-        return Some(only.clone());
-    }
-    let header = HeaderValue::try_from(TraceParent::without_span(new_trace_id()).to_string()).ok()?;
-    headers.remove(TRACESTATE);
-    headers.insert(TRACEPARENT, header.clone());
-    Some(header)
-}
+use super::request::Head;
+use crate::protocol::methods::MULTIPLEX_PATH;
 
 /// The trace id for the log.
-pub(crate) fn id(header: Option<&HeaderValue>) -> String {
-    let parent = header.and_then(|header| TraceParent::parse(header.as_bytes()));
-    parent.map(|parent| parent.trace_id().to_string()).unwrap_or_default()
+pub(crate) fn id(trace: Option<TraceParent>) -> String {
+    trace.map(|trace| trace.trace_id().to_string()).unwrap_or_default()
 }
 
-/// The layer that opens the spans. It must come after the layers that authenticate the caller.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Trace;
-
-impl<S> Layer<S> for Trace {
-    type Service = Traced<S>;
-
-    fn layer(&self, inner: S) -> Self::Service {
-        Traced(inner)
-    }
+/// The spans of a call whose caller is authenticated.
+pub(crate) struct CallSpan {
+    pub(crate) log: Span,
+    pub(crate) otel: Option<opentelemetry::Context>,
 }
 
-/// A service whose calls have spans.
-#[derive(Clone)]
-pub struct Traced<S>(S);
-
-impl<S, B, R> Service<Request<B>> for Traced<S>
-where
-    S: Service<Request<B>, Response = Response<R>>,
-    S::Future: Send + 'static,
-{
-    type Response = S::Response;
-    type Error = S::Error;
-    type Future = Either<Instrumented<S::Future>, BoxFuture<'static, Result<Response<R>, S::Error>>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.0.poll_ready(cx)
+impl CallSpan {
+    pub(crate) fn start(head: &mut Head) -> Self {
+        // The fields are computed only if the span is enabled.
+        let log =
+            tracing::debug_span!("call", trace = id(head.trace), method = head.path(), principal = %head.principal());
+        Self { log, otel: telemetry::is_on().then(|| start_otel_span(head)).flatten() }
     }
 
-    fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let span = span(&request);
-        // Anything done before the first poll belongs to the span, too.
-        let _within = span.enter();
-        let otel_context = telemetry::is_on().then(|| start_otel_span(&mut request)).flatten();
-        let answer = self.0.call(request).instrument(span.clone());
-        let Some(otel_context) = otel_context else { return Either::Left(answer) };
-        Either::Right(Box::pin(async move {
-            let answer = answer.with_context(otel_context.clone()).await;
-            let code = |answer: &Response<R>| {
-                Status::from_header_map(answer.headers()).map_or(Code::Ok, |status| status.code())
-            };
-            end_otel_span(&otel_context, answer.as_ref().map_or(Code::Unknown, code));
-            answer
-        }))
+    /// Makes the call within its spans.
+    pub(crate) async fn run<T>(self, reply: impl Future<Output = Result<T, Status>> + Unpin) -> Result<T, Status> {
+        let reply = reply.instrument(self.log);
+        let Some(otel) = self.otel else { return reply.await };
+        let end =
+            |reply: &Result<T, Status>| end_otel_span(&otel, reply.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        reply.with_context(otel.clone()).inspect(end).await
     }
 }
 
 /// Starts the OpenTelemetry span of a call of our API or etcd's. It has no keys and no values.
-fn start_otel_span<B>(request: &mut Request<B>) -> Option<opentelemetry::Context> {
-    let method = methods::method(request.uri().path()).filter(|method| method.path != MULTIPLEX_PATH)?;
-    let header = TraceParent::parse(request.headers().get(TRACEPARENT)?.as_bytes())?;
+fn start_otel_span(head: &mut Head) -> Option<opentelemetry::Context> {
+    let method = head.rpc.method.filter(|method| method.path != MULTIPLEX_PATH)?;
+    let parent = head.trace?;
     let span =
         SpanBuilder::from_name(method.path.trim_start_matches('/')).with_kind(SpanKind::Server).with_attributes([
             KeyValue::new("rpc.system", "grpc"),
-            KeyValue::new("meshstore.principal", principal_of(request.extensions()).to_string()),
+            KeyValue::new("meshstore.principal", head.principal().to_string()),
         ]);
-    let span = if header.has_span() {
-        telemetry::start(span, &telemetry::context_with_state(header, &state(request.headers())))
+    let span = if parent.has_span() {
+        telemetry::start(span, &telemetry::context_with_state(parent, &state(&head.headers)))
     } else {
         // The trace begins here, under the id that the logs show. The CLI's id generator looks for it.
-        let root = opentelemetry::Context::new().with_value(trace::TraceId::from(header.trace_id().number()));
+        let root = opentelemetry::Context::new().with_value(trace::TraceId::from(parent.trace_id().number()));
         let _attached = root.clone().attach();
         telemetry::start(span, &root)
     };
-    request.headers_mut().insert(TRACEPARENT, telemetry::header_of(&span)?.to_string().try_into().ok()?);
+    head.trace = Some(telemetry::header_of(&span)?);
     Some(span)
 }
 
@@ -122,7 +80,7 @@ fn state(headers: &HeaderMap) -> String {
 }
 
 /// Records how a call has ended. A caller's mistake is not an error of the node, as OpenTelemetry's conventions have it.
-fn end_otel_span(call: &opentelemetry::Context, code: Code) {
+pub(crate) fn end_otel_span(call: &opentelemetry::Context, code: Code) {
     let span = call.span();
     span.set_attribute(KeyValue::new("rpc.grpc.status_code", code as i64));
     if matches!(
@@ -139,42 +97,9 @@ fn end_otel_span(call: &opentelemetry::Context, code: Code) {
     span.end();
 }
 
-fn span<B>(request: &Request<B>) -> Span {
-    // The fields are computed only if the span is enabled.
-    tracing::debug_span!(
-        "call",
-        trace = id(request.headers().get(TRACEPARENT)),
-        method = request.uri().path(),
-        principal = %principal_of(request.extensions()),
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const GIVEN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
-    const MADE: &str = "00-00000000000000000000000000000007-0000000000000007-00";
-
-    #[test]
-    fn a_call_keeps_its_name_and_gets_one_if_it_has_none() {
-        for (given, named_then) in
-            [(vec![GIVEN], GIVEN), (vec![], MADE), (vec!["nonsense"], MADE), (vec![GIVEN, GIVEN], MADE)]
-        {
-            let mut headers = HeaderMap::new();
-            headers.insert(TRACESTATE, HeaderValue::from_static("a=b"));
-            for given in &given {
-                headers.append(TRACEPARENT, HeaderValue::from_static(given));
-            }
-            let name = ensure_header(&mut headers, || 7);
-            assert_eq!(name.as_ref().unwrap(), named_then, "{given:?}");
-            let all: Vec<_> = headers.get_all(TRACEPARENT).iter().collect();
-            assert_eq!(all, [named_then], "{given:?}");
-            assert_eq!(headers.contains_key(TRACESTATE), named_then == GIVEN);
-            assert_eq!(id(name.as_ref()).len(), 32);
-        }
-        assert_eq!(id(None), "");
-    }
 
     #[test]
     fn the_fields_of_a_state_are_joined_in_order() {

@@ -1,7 +1,7 @@
-//! The edges: each turns one protocol into gRPC calls, and sends them through the [middleware](crate::door).
+//! The edges: each turns one protocol into calls, and sends them through the [middleware](crate::door).
 //!
 //! [`listener`] accepts connections. At the client address [`etcd`] takes the calls of etcd's clients, [`web`] translates Connect
-//! and gRPC-Web, [`multiplex`] unpacks many calls from one stream, and [`grpc`] adds gRPC's standard services. At the HTTP
+//! and gRPC-Web, [`multiplex`] unpacks many calls from one stream, and [`grpc`] takes the rest. At the HTTP
 //! address [`http`] serves probes and metrics, and passes all else to the [`console`]. Until a new node has found
 //! its cluster, [`waiting`] has the client address.
 //!
@@ -16,10 +16,44 @@ pub mod multiplex;
 pub(crate) mod waiting;
 pub mod web;
 
-use std::convert::Infallible;
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    task::{Context, Poll},
+};
 
+use ::http::{Request, Response};
+use futures_util::{FutureExt as _, future::BoxFuture};
 use tonic::body::Body;
-use tower::util::BoxCloneSyncService;
+use tower::Service;
 
-/// The checks and services of the client listener, for an edge that calls them from within the node.
-pub(crate) type Api = BoxCloneSyncService<::http::Request<Body>, ::http::Response<Body>, Infallible>;
+type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+/// What a listener serves. Cheap to clone, since the HTTP library clones it for each request.
+#[derive(Clone)]
+pub(crate) struct Api(Arc<dyn Fn(Request<Body>) -> Responding + Send + Sync>);
+
+impl Api {
+    /// The service must always be ready.
+    pub(crate) fn new<S>(service: S) -> Self
+    where
+        S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>,
+        S: Clone + Send + Sync + 'static,
+    {
+        Self(Arc::new(move |request| service.clone().call(request).boxed()))
+    }
+}
+
+impl Service<Request<Body>> for Api {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Responding;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Responding {
+        self.0(request)
+    }
+}

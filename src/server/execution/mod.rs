@@ -146,6 +146,7 @@ pub trait Core: Send + Sync {
     }
 }
 
+// These return the node's own futures: an `async fn` around one would hold a second copy of its arguments.
 impl Core for Node {
     fn at_hand(&self) -> Result<View> {
         self.local_view()
@@ -159,38 +160,54 @@ impl Core for Node {
         Self::is_current(self)
     }
 
-    async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
-        Self::catch_up(self, deadline).await
+    fn catch_up(&self, deadline: Instant) -> impl Future<Output = Result<Option<u64>>> + Send {
+        Self::catch_up(self, deadline)
     }
 
-    async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
-        Self::read(self, mode, revision, deadline).await
+    fn read(
+        &self,
+        mode: ReadMode,
+        revision: Option<u64>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<(View, ReadStamp)>> + Send {
+        Self::read(self, mode, revision, deadline)
     }
 
-    async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
-        Self::propose(self, request, deadline).await
+    fn propose(&self, request: Request, deadline: Instant) -> impl Future<Output = Result<Outcome>> + Send {
+        Self::propose(self, request, deadline)
     }
 
-    async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
-        Self::propose_in(self, term, request, deadline).await
+    fn propose_in(
+        &self,
+        term: Option<u64>,
+        request: Request,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Outcome>> + Send {
+        Self::propose_in(self, term, request, deadline)
     }
 
-    async fn keeps_results(&self, deadline: Instant) -> bool {
-        Self::keeps_results(self, deadline).await
+    fn keeps_results(&self, deadline: Instant) -> impl Future<Output = bool> + Send {
+        Self::keeps_results(self, deadline)
     }
 
-    async fn propose_with_result(
+    fn propose_with_result(
         &self,
         term: Option<u64>,
         request: Request,
         result: &CallResult,
         deadline: Instant,
-    ) -> Result<Outcome> {
-        Self::propose_with_result(self, term, request, result, deadline).await
+    ) -> impl Future<Output = Result<Outcome>> + Send {
+        Self::propose_with_result(self, term, request, result, deadline)
     }
 
-    async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
-        Self::refuse(self, principal, attempt, reason, deadline).await
+    fn refuse(
+        &self,
+        principal: String,
+        attempt: Attempt,
+        reason: String,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Outcome>> + Send {
+        Self::refuse(self, principal, attempt, reason, deadline)
     }
 
     fn accounts(&self, requested: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
@@ -201,8 +218,8 @@ impl Core for Node {
         Self::is_healthy(self)
     }
 
-    async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
-        Self::require(self, level, deadline).await
+    fn require(&self, level: u32, deadline: Instant) -> impl Future<Output = Result<()>> + Send {
+        Self::require(self, level, deadline)
     }
 
     fn keep_for_pages(&self, view: &View) {

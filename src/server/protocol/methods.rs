@@ -32,7 +32,6 @@ static BY_PATH: LazyLock<HashMap<&str, &Method>> =
 
 /// The stream that carries multiplexed calls.
 pub(crate) const MULTIPLEX_PATH: &str = "/meshstore.v1.Calls/Multiplex";
-const WATCH_PATH: &str = "/meshstore.v1.Watch/Watch";
 /// What the paths of gRPC's health service begin with.
 pub(crate) const HEALTH_PREFIX: &str = "/grpc.health.v1.Health/";
 
@@ -64,11 +63,6 @@ pub fn access(path: &str) -> Option<Access> {
         return Some(Access::Known);
     }
     method(path).map(|method| method.access)
-}
-
-/// Whether calls of this method last for as long as the caller wants.
-pub(crate) fn is_endless(path: &str) -> bool {
-    [WATCH_PATH, MULTIPLEX_PATH, meshstore_etcd::wire::path::WATCH].contains(&path)
 }
 
 #[cfg(test)]

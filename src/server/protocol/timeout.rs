@@ -1,43 +1,49 @@
 //! Deadlines of calls: gRPC's timeout header, into which the edges translate their own.
 //!
-//! It counts from the head of the request. Whoever waits for the body takes that time off the header, so the inner layers still
-//! respond before the caller gives up. The listener has no timer of its own: it could not respond in the caller's protocol.
+//! It counts from the head of the request. Whoever passes a call on takes the time that has passed off the header, so the call is still
+//! answered before the caller gives up. The listener has no timer of its own: it could not respond in the caller's protocol.
 
-use std::{str::FromStr, time::Duration};
+use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use meshstore_api::{Error, Result, limits};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 /// The header with the client's deadline.
 pub(crate) const TIMEOUT: &str = "grpc-timeout";
+static HEADER: HeaderName = HeaderName::from_static(TIMEOUT);
 /// The largest number that the timeout header can have.
 const MAX_NUMBER: u128 = 99_999_999;
 const MAX_TIMEOUT: Duration = Duration::from_millis(limits::DEADLINE_MAX_MS);
 
 /// How long the caller waits, limited to the longest time that a node waits. Errors: `InvalidArgument`.
 pub(crate) fn time_allowed(headers: &HeaderMap) -> Result<Duration> {
-    let Some(value) = headers.get(TIMEOUT) else { return Ok(Duration::from_millis(limits::DEADLINE_DEFAULT_MS)) };
-    let text = value.to_str().unwrap_or_default();
-    let time =
-        parse(text).ok_or_else(|| Error::invalid(TIMEOUT, text, "must be up to 8 digits and one of H M S m u n"))?;
-    Ok(time.min(MAX_TIMEOUT))
+    let Some(value) = headers.get(&HEADER) else { return Ok(Duration::from_millis(limits::DEADLINE_DEFAULT_MS)) };
+    let malformed =
+        || Error::invalid(TIMEOUT, value.to_str().unwrap_or_default(), "must be up to 8 digits and one of H M S m u n");
+    Ok(parse(value.as_bytes()).ok_or_else(malformed)?.min(MAX_TIMEOUT))
 }
 
-fn parse(text: &str) -> Option<Duration> {
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    if digits.len() > 8 || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+/// The timeout in these headers; `None` also if it is malformed.
+pub(crate) fn of(headers: &HeaderMap) -> Option<Duration> {
+    parse(headers.get(&HEADER)?.as_bytes())
+}
+
+/// Parses the value of the header.
+pub(crate) fn parse(value: &[u8]) -> Option<Duration> {
+    let (unit, digits) = value.split_last()?;
+    if !(1..=8).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
         return None;
     }
-    let number = u64::from_str(digits).ok()?;
+    let number = digits.iter().fold(0, |number, digit| 10 * number + u64::from(digit - b'0'));
     match unit {
-        "H" => Some(Duration::from_secs(number * 3_600)),
-        "M" => Some(Duration::from_secs(number * 60)),
-        "S" => Some(Duration::from_secs(number)),
-        "m" => Some(Duration::from_millis(number)),
-        "u" => Some(Duration::from_micros(number)),
-        "n" => Some(Duration::from_nanos(number)),
+        b'H' => Some(Duration::from_secs(number * 3_600)),
+        b'M' => Some(Duration::from_secs(number * 60)),
+        b'S' => Some(Duration::from_secs(number)),
+        b'm' => Some(Duration::from_millis(number)),
+        b'u' => Some(Duration::from_micros(number)),
+        b'n' => Some(Duration::from_nanos(number)),
         _ => None,
     }
 }
@@ -58,18 +64,31 @@ pub(crate) fn put(headers: &mut HeaderMap, time: Duration) {
 pub(crate) struct Timeout {
     began: Instant,
     /// `None` also for a malformed header, which the handler refuses.
-    allowed: Option<Duration>,
+    pub(crate) allowed: Option<Duration>,
 }
 
 impl Timeout {
+    pub(crate) fn new(allowed: Option<Duration>) -> Self {
+        Self { began: Instant::now(), allowed }
+    }
+
     pub(crate) fn start(headers: &HeaderMap) -> Self {
-        Self { began: Instant::now(), allowed: headers.get(TIMEOUT).and_then(|value| parse(value.to_str().ok()?)) }
+        Self::new(of(headers))
+    }
+
+    pub(crate) fn began(self) -> Instant {
+        self.began
+    }
+
+    /// The time from the beginning to [`Timeout::deadline`].
+    pub(crate) fn duration(self) -> Duration {
+        self.allowed.map_or(MAX_TIMEOUT, |allowed| allowed.min(MAX_TIMEOUT))
     }
 
     /// When the response must have begun; without a timeout, after the longest deadline. The handlers' shorter default begins
     /// only when the request has arrived.
     pub(crate) fn deadline(self) -> Instant {
-        self.began + self.allowed.map_or(MAX_TIMEOUT, |allowed| allowed.min(MAX_TIMEOUT))
+        self.began + self.duration()
     }
 
     /// When a stream that has no end of its own must end.
@@ -86,14 +105,16 @@ impl Timeout {
     /// Rewrites the header with the time that remains.
     pub(crate) fn put_remaining(self, headers: &mut HeaderMap) {
         let passed = self.began.elapsed();
-        if let Some(allowed) = self.allowed.filter(|_| passed >= Duration::from_millis(1)) {
+        if let Some(allowed) = self.allowed
+            && (passed >= Duration::from_millis(1) || of(headers) != self.allowed)
+        {
             put(headers, allowed.saturating_sub(passed));
         }
     }
 
     /// The error at [`Timeout::deadline`].
     pub(crate) fn exceeded(self, waiting_for: &str, may_have_applied: bool) -> Error {
-        exceeded(self.deadline() - self.began, waiting_for, may_have_applied)
+        exceeded(self.duration(), waiting_for, may_have_applied)
     }
 
     /// The error at [`Timeout::stream_deadline`].
@@ -115,7 +136,7 @@ mod tests {
     #[test]
     fn a_timeout_that_is_none_is_refused() {
         for text in ["", "S", "1", "1s", "-1S", "+1S", "123456789S", "1.5S", "1 S"] {
-            assert_eq!(parse(text), None, "{text}");
+            assert_eq!(parse(text.as_bytes()), None, "{text}");
         }
     }
 

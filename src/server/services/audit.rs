@@ -9,10 +9,13 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_domain::audit::{list, verify};
 use meshstore_node::Node;
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use super::handlers;
-use crate::{door::call::Call, execution::searches::Searches};
+use crate::{
+    door::{call::Call, request::Request},
+    execution::searches::Searches,
+};
 
 /// The `Audit` service.
 pub(super) struct Audit {

@@ -24,12 +24,12 @@ use meshstore_api::{
 };
 use meshstore_domain::backups::{Backup, Failures, Ledger, Trial};
 use meshstore_node::{ChangeContext, MemberStatus, NewAddresses, Node, backup};
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use super::{coalesced::Coalesced, erasure, handlers};
 use crate::{
     backup::Backups,
-    door::call::Call,
+    door::{call::Call, request::Request},
     execution::{blocking, permissions::proposal_permit},
 };
 
@@ -105,7 +105,7 @@ fn issuer_alarms(node: &Node) -> Vec<String> {
 
 impl handlers::Cluster for Cluster {
     async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> handlers::Answer<latest::StatusResponse> {
-        let StatusRequest { with_hash } = request.into_inner();
+        let StatusRequest { with_hash } = request.message;
         let statuses = if with_hash { &self.hashed_statuses } else { &self.statuses };
         Ok(Response::new(statuses.get(|| blocking(|| self.read_status(with_hash))).await))
     }

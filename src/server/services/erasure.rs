@@ -11,7 +11,7 @@ use meshstore_domain::erasure::{self, Order, Stage};
 use meshstore_node::Node;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::handlers::{self, Answer};
 use crate::{
@@ -19,6 +19,7 @@ use crate::{
     door::{
         audit::{Auditor, Subject, Summary},
         call::Call,
+        request::Request,
     },
     execution::transactions::Transactions,
 };

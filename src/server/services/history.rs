@@ -16,14 +16,14 @@ use meshstore_core::{View, history::changes_scope};
 use meshstore_domain::{documents::access::Actor, history};
 use meshstore_etcd::NAMESPACE;
 use meshstore_node::Node;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::handlers::{self, Answer};
 use crate::{
     door::{
         audit::{Auditor, Subject, Summary},
         call::{Call, page_header},
-        principal_of,
+        request::Request,
         required_permissions::{Collections, RequiredPermissions},
     },
     execution::blocking,
@@ -60,7 +60,7 @@ struct Opened<Q> {
 
 impl handlers::History for History {
     async fn keep_history(self: Arc<Self>, request: Request<v1::KeepHistoryRequest>) -> Answer<v1::WriteResponse> {
-        let intent = Intent::new("keep-history", Permission::Admin, &request.get_ref().target);
+        let intent = Intent::new("keep-history", Permission::Admin, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
             node.require(features::HISTORY, call.deadline).await?;
@@ -75,7 +75,7 @@ impl handlers::History for History {
     }
 
     async fn drop_history(self: Arc<Self>, request: Request<v1::DropHistoryRequest>) -> Answer<v1::WriteResponse> {
-        let intent = Intent::new("drop-history", Permission::Admin, &request.get_ref().target);
+        let intent = Intent::new("drop-history", Permission::Admin, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
             if is_etcd(&target) {
@@ -91,7 +91,7 @@ impl handlers::History for History {
         self: Arc<Self>,
         request: Request<v1::CompactHistoryRequest>,
     ) -> Answer<v1::WriteResponse> {
-        let intent = Intent::new("compact-history", Permission::Admin, &request.get_ref().target);
+        let intent = Intent::new("compact-history", Permission::Admin, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
             call.change(node, request.attempt, |view| history::compact(view, &actor, &target, request.revision)).await
@@ -103,7 +103,7 @@ impl handlers::History for History {
         self: Arc<Self>,
         request: Request<v1::ShowHistoryRequest>,
     ) -> Answer<v1::ShowHistoryResponse> {
-        let intent = Intent::new("show-history", Permission::Read, &request.get_ref().target);
+        let intent = Intent::new("show-history", Permission::Read, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
             let (view, header) = present(node, &call, request.read).await?;
@@ -129,7 +129,7 @@ impl handlers::History for History {
         self: Arc<Self>,
         request: Request<v1::ListChangesRequest>,
     ) -> Answer<v1::ListChangesResponse> {
-        let intent = Intent::new("list-changes", Permission::Read, &request.get_ref().target);
+        let intent = Intent::new("list-changes", Permission::Read, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
             let (view, header) = present(node, &call, request.read).await?;
@@ -174,7 +174,7 @@ async fn open<Q: RequiredPermissions>(
     target: HistoryTarget,
     permission: Permission,
 ) -> Result<Opened<Q>> {
-    let principal = principal_of(request.extensions());
+    let principal = request.head.principal().clone();
     let (mut call, request) = Call::open(request).await?;
     let actor = match &target {
         HistoryTarget::Collection(name) => {

@@ -27,14 +27,14 @@ use meshstore_node::Node;
 use meshstore_platform::security::jwt::GroupRole;
 use serde_json::json;
 use tokio::time::Instant;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::handlers::{self, Answer};
 use crate::{
     door::{
         audit::{Audited, Subject, Summary, audited},
         call::{Call, write_response},
-        grantee_of,
+        request::Request,
     },
     execution::{
         self, Caller, Decision,
@@ -207,7 +207,7 @@ impl handlers::Policy for Policy {
         self: Arc<Self>,
         request: Request<v1::ExplainPolicyRequest>,
     ) -> Answer<latest::ExplainPolicyResponse> {
-        let caller = grantee_of(request.extensions());
+        let caller = request.head.origin.grantee();
         let (call, v1::ExplainPolicyRequest { read, principal, needed }) = Call::open(request).await?;
         let principal: Principal = parsed("principal", &principal)?;
         let needed = parsed("needed", &needed)?;
@@ -223,8 +223,7 @@ impl handlers::Policy for Policy {
     }
 
     async fn who_am_i(self: Arc<Self>, request: Request<v1::WhoAmIRequest>) -> Answer<latest::WhoAmIResponse> {
-        let identity =
-            request.extensions().get::<Arc<Identity>>().cloned().map_or_else(Identity::anonymous, Arc::unwrap_or_clone);
+        let identity = request.head.origin.identity.clone().map_or_else(Identity::anonymous, Arc::unwrap_or_clone);
         let (call, v1::WhoAmIRequest { read }) = Call::open(request).await?;
         let describe = |view: &View| {
             let held = policy::rules_with_roles(view, &identity.principal, &identity.roles)?;

@@ -37,7 +37,7 @@ use meshstore_domain::{
 use meshstore_node::Node;
 use meshstore_platform::sabotage::Bug;
 use tokio::time::timeout_at;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::{
     handlers::{self, Answer},
@@ -45,7 +45,7 @@ use super::{
     topology::find,
 };
 use crate::{
-    door::call::Call,
+    door::{call::Call, request::Request},
     execution::{
         self, Decision, DependsOn, blocking,
         results::{Executed, Keep, change_with_result},
@@ -140,7 +140,7 @@ impl handlers::Presence for Presence {
         mut request: Request<v1::StartEngineRequest>,
     ) -> Answer<v1::JoinPresenceResponse> {
         // The attempts of one call differ in this field, so it must not be part of the request's hash.
-        let running_ms = std::mem::take(&mut request.get_mut().running_ms);
+        let running_ms = std::mem::take(&mut request.message.running_ms);
         let started_at_ms = self.node.wall_ms().saturating_sub(running_ms);
         let (call, request) = Call::open(request).await?;
         let ttl_ms = if request.ttl_ms == 0 { limits::PRESENCE_TTL_DEFAULT_MS } else { request.ttl_ms };

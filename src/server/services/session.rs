@@ -11,10 +11,10 @@ use meshstore_api::{
     },
 };
 use meshstore_node::Node;
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use super::handlers;
-use crate::door::call::Call;
+use crate::door::{call::Call, request::Request};
 
 /// Lifetime of an idle session if the client names none, in milliseconds.
 const TTL_DEFAULT_MS: u64 = 60_000;

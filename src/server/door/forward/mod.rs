@@ -1,6 +1,6 @@
 //! Forwards calls that only the leader can serve from a follower to the leader: the whole call, as it came, without decoding it.
 //!
-//! On the client listener, [`ForwardLayer`] comes before the services. On the peer listener, the same services come after the
+//! On the client listener, the [`Forwarder`] comes before the handlers. On the peer listener, the same handlers come after the
 //! identity gate and [`AcceptForwarded`], which passes them the principal that the first node verified. A forwarded call is never
 //! forwarded again: a node that is no longer the leader says so and names the leader that it knows.
 //!
@@ -24,7 +24,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::{
     TryFutureExt,
     future::{BoxFuture, Either, MapOk, ready},
@@ -40,7 +39,7 @@ use tokio::time::Instant;
 use tonic::{Status, body::Body};
 use tower::{Layer, Service, ServiceExt};
 
-pub(super) use self::roles::ForwardedRoles;
+pub(crate) use self::roles::ForwardedRoles;
 use self::{
     body::{RequestBody, ResponseBody, SendProgress},
     checksum::{
@@ -48,10 +47,16 @@ use self::{
         was_damaged,
     },
 };
-use super::{roles_of, transaction::TRANSACTION};
-use crate::protocol::{
-    FRAME_BYTES, methods,
-    timeout::{TIMEOUT, time_allowed},
+use super::{
+    request::{Head, Payload, Reply},
+    transaction::TRANSACTION,
+};
+use crate::{
+    execution::permissions::Grantee,
+    protocol::{
+        FRAME_BYTES,
+        timeout::{TIMEOUT, time_allowed},
+    },
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -108,105 +113,60 @@ pub trait Leadership: Send + Sync + 'static {
     }
 }
 
-/// The dependencies of forwarding.
-pub struct Forward {
-    /// Who leads.
-    pub leadership: Arc<dyn Leadership>,
-    /// The connections to the other nodes.
-    pub peers: Arc<Peers>,
+/// Forwards calls to other nodes.
+pub(crate) struct Forwarder {
+    pub(crate) leadership: Arc<dyn Leadership>,
+    pub(crate) peers: Arc<Peers>,
     /// Maps errors to statuses.
-    pub status: fn(&Error) -> Status,
-    /// The principal of a call, as this node has verified it.
-    pub principal: fn(&Extensions) -> Principal,
+    pub(crate) status: fn(&Error) -> Status,
 }
 
-/// The layer that forwards calls to the leader if that is another node. For the client listener.
-#[derive(Clone)]
-pub struct ForwardLayer(Arc<Forward>);
+/// The node to which a call is forwarded.
+pub(crate) struct Peer<'f> {
+    pub(crate) forwarder: &'f Forwarder,
+    pub(crate) id: NodeId,
+    pub(crate) member: Member,
+}
 
-impl ForwardLayer {
-    /// Creates the layer. It must come after the one that verifies the principal.
-    pub fn new(forward: Forward) -> Self {
-        Self(Arc::new(forward))
-    }
-
-    /// The layer that forwards [`pages`].
-    pub(crate) fn for_pages(&self) -> pages::PagesLayer {
-        pages::PagesLayer(Arc::clone(&self.0))
+impl Peer<'_> {
+    pub(crate) async fn call(self, head: &Head, payload: Payload) -> Result<Reply, Status> {
+        let Self { forwarder, id, member } = self;
+        let response = forwarder.send(id, &member, head.origin.grantee(), head.to_http(payload.into_body())).await;
+        Reply::from_http(response.map_err(|error| (forwarder.status)(&error))?)
     }
 }
 
-impl<S> Layer<S> for ForwardLayer {
-    type Service = ForwardService<S>;
-
-    fn layer(&self, inner: S) -> Self::Service {
-        ForwardService { forward: self.0.clone(), inner }
-    }
-}
-
-/// A service in front of which calls are forwarded.
-#[derive(Clone)]
-pub struct ForwardService<S> {
-    forward: Arc<Forward>,
-    inner: S,
-}
-
-type Local<F, R> = MapOk<F, fn(Response<R>) -> Response<Body>>;
-
-impl<S, B, R> Service<Request<B>> for ForwardService<S>
-where
-    S: Service<Request<B>, Response = Response<R>>,
-    S::Error: Send + 'static,
-    B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
-    B::Error: Into<BoxError>,
-    R: http_body::Body<Data = Bytes> + Send + 'static,
-    R::Error: Into<BoxError>,
-{
-    type Response = Response<Body>;
-    type Error = S::Error;
-    type Future = Either<Local<S::Future, R>, BoxFuture<'static, Result<Response<Body>, S::Error>>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let is_leaders = methods::method(request.uri().path()).is_some_and(|method| method.is_leaders);
+impl Forwarder {
+    /// The leader, if it is another node and must serve this call.
+    pub(crate) fn leader_for(&self, head: &Head) -> Option<Peer<'_>> {
         // The leader keeps open transactions, so it serves all their calls, including reads.
-        if (is_leaders || request.headers().contains_key(TRANSACTION))
-            && let LeaderView::Other { id, member } = self.forward.leadership.leader()
+        if (head.rpc.needs_leader() || head.headers.contains_key(&TRANSACTION))
+            && let LeaderView::Other { id, member } = self.leadership.leader()
         {
-            let forward = self.forward.clone();
-            return Either::Right(Box::pin(async move {
-                let answer = forward.send(id, &member, request).await;
-                Ok(answer.unwrap_or_else(|error| (forward.status)(&error).into_http()))
-            }));
+            return Some(Peer { forwarder: self, id, member });
         }
-        let erase: fn(Response<R>) -> Response<Body> = |response| response.map(Body::new);
-        Either::Left(self.inner.call(request).map_ok(erase))
+        None
     }
-}
 
-impl Forward {
     /// Forwards a call and its response. An `Err` is this node's own response.
-    async fn send<B>(&self, id: NodeId, member: &Member, request: Request<B>) -> Result<Response<Body>, Error>
-    where
-        B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
-        B::Error: Into<BoxError>,
-    {
+    pub(crate) async fn send(
+        &self,
+        id: NodeId,
+        member: &Member,
+        caller: Grantee,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Error> {
         tracing::debug!(leader = id, "passed on to the leader");
         let unavailable = |reason: String| Error::Unavailable { reason, leader: Some(member.client_address.clone()) };
         let (mut parts, body) = request.into_parts();
-        // The same time that the services get. What this node has spent so far is negligible.
         let time = time_allowed(&parts.headers)?;
         let deadline = Instant::now() + time;
-        let principal = (self.principal)(&parts.extensions).to_string();
-        let roles = roles_of(&parts.extensions);
+        let principal = caller.principal.to_string();
         // The extensions describe the connection to this node, and mean nothing on the next one.
         parts.extensions = Extensions::new();
         parts.version = Version::HTTP_2;
         self.rewrite_headers(&mut parts.headers, id, member, &principal, time)?;
-        roles::put(&mut parts.headers, &principal, roles);
+        roles::put(&mut parts.headers, &principal, caller.roles);
         seal_headers(parts.uri.path(), &mut parts.headers);
         let number = HeaderValue::from(self.peers.next_call());
         parts.headers.insert(CALL, number.clone());
@@ -245,7 +205,7 @@ impl Forward {
                 if is_intact == Some(false) {
                     return Err(lost);
                 }
-                // There is no checksum. Either the leader refused the call before its forwarding layer saw it, or the checksum
+                // There is no checksum. Either the leader refused the call before it knew it as forwarded, or the checksum
                 // was lost, perhaps from a response to another call.
                 response.headers_mut().remove(DETAILS);
                 let refused = Status::from_header_map(response.headers());

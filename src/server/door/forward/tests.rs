@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
+use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
 use meshstore_api::{
-    model::lease::Fence,
+    model::{isolation::TRANSACTION, lease::Fence},
     proto::{
         lease::{FENCE, fence_header},
         v1::{
@@ -37,6 +38,7 @@ use tonic::{
 };
 
 use super::*;
+use crate::compat::layers::{Forward, ForwardLayer};
 
 /// The forwarded caller and the headers of a call.
 type ReceivedCall = (Option<Forwarded>, MetadataMap);

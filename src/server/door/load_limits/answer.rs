@@ -24,8 +24,8 @@ use super::{LoadLimits, Memory, Part};
 type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
 /// A response that is handed out in pieces.
-pub(super) struct ChunkedBody {
-    inner: Body,
+pub(super) struct ChunkedBody<B> {
+    inner: B,
     load_limits: Arc<LoadLimits>,
     memory: Memory,
     unread: Arc<Unread>,
@@ -43,8 +43,8 @@ struct LastPiece {
     bytes: usize,
 }
 
-impl ChunkedBody {
-    pub(super) fn new(inner: Body, load_limits: Arc<LoadLimits>, memory: Memory, unread: Arc<Unread>) -> Self {
+impl<B> ChunkedBody<B> {
+    pub(super) fn new(inner: B, load_limits: Arc<LoadLimits>, memory: Memory, unread: Arc<Unread>) -> Self {
         Self { inner, load_limits, memory, unread, rest: Bytes::new(), last_piece: None, tolerated_bytes: 0 }
     }
 
@@ -76,7 +76,7 @@ impl ChunkedBody {
     }
 }
 
-impl HttpBody for ChunkedBody {
+impl<B: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for ChunkedBody<B> {
     type Data = Bytes;
     type Error = Status;
 
@@ -105,7 +105,7 @@ impl HttpBody for ChunkedBody {
     }
 }
 
-impl Drop for ChunkedBody {
+impl<B> Drop for ChunkedBody<B> {
     fn drop(&mut self) {
         self.release_last_piece();
         self.load_limits.unread.fetch_sub(self.rest.len(), Relaxed);

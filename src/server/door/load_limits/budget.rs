@@ -174,8 +174,7 @@ impl Budget {
         let Ledger { reserved: total, accounts } = &mut *ledger;
         let account = accounts.entry(owner.clone()).or_default();
         let refusal = if stage == Stage::Handler && account.calls >= self.calls_per_principal {
-            let reason = format!("{owner} has {} calls in progress on this node, which is the limit", account.calls);
-            Some(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS })
+            Some(too_many_calls(&owner, account))
         } else {
             (!self.is_within_share(&owner, account, *total, CALL_BYTES)).then(|| self.exhausted(&owner))
         };
@@ -254,6 +253,11 @@ impl Budget {
     }
 }
 
+fn too_many_calls(owner: &Owner, account: &Account) -> Error {
+    let reason = format!("{owner} has {} calls in progress on this node, which is the limit", account.calls);
+    Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
+}
+
 impl Ledger {
     fn forget_if_empty(&mut self, owner: &Owner) {
         if self.accounts.get(owner).is_some_and(|account| account.reserved == 0 && !account.is_overdrawn) {
@@ -262,7 +266,7 @@ impl Ledger {
     }
 }
 
-/// The memory of one call, until the last clone is dropped. An extension of the call. The default belongs to no budget.
+/// The memory of one call, until the last clone is dropped. The default belongs to no budget.
 #[derive(Clone, Default)]
 pub(crate) struct Memory(Option<Arc<Reservation>>);
 
@@ -337,8 +341,25 @@ impl Memory {
         }
     }
 
+    pub(super) fn is_budgeted(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Counts the call of an edge as in flight. Errors: `ResourceExhausted`.
+    pub(super) fn start_counting_call(&self) -> Result<()> {
+        if let Some(reservation) = self.0.as_ref().filter(|reservation| !reservation.is_counted.load(Relaxed))
+            && let Some(account) = lock(&reservation.budget.ledger).accounts.get_mut(&reservation.owner)
+        {
+            if account.calls >= reservation.budget.calls_per_principal {
+                return Err(too_many_calls(&reservation.owner, account));
+            }
+            account.calls += usize::from(!reservation.is_counted.swap(true, Relaxed));
+        }
+        Ok(())
+    }
+
     /// Keeps the memory, but no longer counts the call as in flight.
-    pub(super) fn stop_counting_call(&self) {
+    pub(crate) fn stop_counting_call(&self) {
         if let Some(reservation) = &self.0
             && reservation.is_counted.swap(false, Relaxed)
             && let Some(account) = lock(&reservation.budget.ledger).accounts.get_mut(&reservation.owner)

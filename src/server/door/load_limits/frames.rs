@@ -25,6 +25,12 @@ impl Frame {
         Self { flags: 0, message }
     }
 
+    fn decode(mut encoded: Bytes) -> Self {
+        let flags = encoded.get_u8();
+        encoded.advance(FRAME_BYTES - 1);
+        Self { flags, message: encoded }
+    }
+
     pub(crate) fn encoded(&self) -> Bytes {
         let mut encoded = BytesMut::with_capacity(FRAME_BYTES + self.message.len());
         encoded.put_u8(self.flags);
@@ -82,10 +88,7 @@ impl Frames {
     ///
     /// Errors: the status in gRPC's trailers; the frame is too large, or cut short; there is no memory for it.
     pub(crate) async fn next(&mut self) -> Result<Option<Frame>, Status> {
-        let Some(mut encoded) = self.next_encoded().await? else { return Ok(None) };
-        let flags = encoded.get_u8();
-        encoded.advance(FRAME_BYTES - 1);
-        Ok(Some(Frame { flags, message: encoded }))
+        Ok(self.next_encoded().await?.map(Frame::decode))
     }
 
     /// The next frame with its flags and length still in front; `None` after the last one.
@@ -108,14 +111,14 @@ impl Frames {
         Ok(Some(frame))
     }
 
-    /// Reads a request with one message to its end, and returns the frame as it was sent.
-    pub(crate) async fn read_single(&mut self) -> Result<Option<Bytes>, Status> {
+    /// Reads a request with one message to its end.
+    pub(crate) async fn read_single(&mut self) -> Result<Option<Frame>, Status> {
         if let Some(first) = next_bytes_in_time(&mut self.body).await? {
             self.buffer.extend_from_slice(&first);
         } else {
             return Ok(None);
         }
-        let frame = self.next_encoded().await?;
+        let frame = self.next().await?;
         while self.buffer.is_empty() {
             let Some(more) = next_bytes_in_time(&mut self.body).await? else { return Ok(frame) };
             self.buffer.extend_from_slice(&more);

@@ -1,7 +1,7 @@
 //! What a listener knows of a connection, and the limit on responses that it keeps for a caller who has not authenticated (a
 //! *stranger*).
 //!
-//! Such responses (refusals, health, metrics, the console's files) pass no layer that limits calls. So they are counted here,
+//! Such responses (refusals, health, metrics, the console's files) pass no step that limits calls. So they are counted here,
 //! until the HTTP library has dropped their bytes.
 
 use std::sync::{

@@ -8,37 +8,43 @@ use futures_util::{TryStreamExt as _, future::BoxFuture, stream};
 use http_body_util::{Full, StreamBody};
 use tonic::{Status, body::Body};
 
-use super::{Memory, Part, estimate, frames::Frames};
-use crate::protocol::{FRAME_BYTES, signature::Signature};
+use super::{Memory, Part, estimate, frames::Frames, revoked};
+use crate::{
+    door::request::{Head, Payload},
+    protocol::{FRAME_BYTES, rpc::Rpc},
+};
 
 /// Reserves what a complete message takes while it is executed. Errors: it is too large; those of [`Memory::reserve`].
-pub(super) fn reserve(memory: &Memory, signature: &Signature, message: &[u8]) -> Result<(), Status> {
-    (signature.check_request_size)(message.len())?;
-    Ok(memory.reserve(Part::Request, estimate::request_bytes(signature.request_type.as_ref(), message))?)
+pub(crate) fn reserve_request(head: &Head, message: &[u8]) -> Result<(), Status> {
+    reserve(&head.memory, head.rpc, message)
 }
 
-fn reserve_frame(memory: &Memory, signature: &Signature, frame: &Bytes) -> Result<(), Status> {
-    reserve(memory, signature, frame.get(FRAME_BYTES..).unwrap_or_default())
+fn reserve(memory: &Memory, rpc: &Rpc, message: &[u8]) -> Result<(), Status> {
+    (rpc.check_request_size)(message.len())?;
+    Ok(memory.reserve(Part::Request, estimate::request_bytes(rpc.request_type.as_ref(), message))?)
 }
 
-/// Reads a body with a single message to its end.
-pub(super) async fn single(body: Body, memory: &Memory, signature: &Signature) -> Result<Body, Status> {
-    let mut frames = Frames::of_request(body, signature.check_request_size, memory.clone());
-    // The handler says that the message is missing.
-    let Some(frame) = frames.read_single().await? else { return Ok(Body::empty()) };
-    reserve_frame(memory, signature, &frame)?;
-    Ok(Body::new(Full::new(frame)))
+/// Reads the body of a gRPC request to its end if it has a single message; a stream is read as the handler asks for messages.
+///
+/// Errors: the request is malformed, too large, or does not arrive in time; there is no memory for it.
+pub(crate) async fn read_request(head: &Head, body: Body) -> Result<Payload, Status> {
+    let mut frames = Frames::of_request(body, head.rpc.check_request_size, head.memory.clone());
+    if head.rpc.is_client_streaming {
+        return Ok(Payload::Stream(stream(frames, head)));
+    }
+    let Some(frame) = head.timeout.receive(frames.read_single()).await? else {
+        return Ok(Payload::Stream(Body::empty()));
+    };
+    reserve_request(head, &frame.message)?;
+    Ok(match frame.flags {
+        0 => Payload::Message(frame.message),
+        _ => Payload::Stream(Body::new(Full::new(frame.encoded()))),
+    })
 }
 
-/// A body whose messages are read as the handler asks for them. It fails once the caller's credentials are `revoked`.
-pub(super) fn stream(
-    body: Body,
-    memory: Memory,
-    signature: &'static Signature,
-    revoked: BoxFuture<'static, Status>,
-) -> Body {
-    let frames = Frames::of_request(body, signature.check_request_size, memory.clone());
-    let messages = Messages { frames, memory, signature, revoked, longest: 0 };
+/// A body that fails once the caller's credentials are revoked.
+fn stream(frames: Frames, head: &Head) -> Body {
+    let messages = Messages { frames, memory: head.memory.clone(), rpc: head.rpc, revoked: revoked(head), longest: 0 };
     let next =
         |mut messages: Messages| async move { Ok::<_, Status>(messages.next().await?.map(|frame| (frame, messages))) };
     Body::new(StreamBody::new(stream::try_unfold(messages, next).map_ok(http_body::Frame::data)))
@@ -47,7 +53,7 @@ pub(super) fn stream(
 struct Messages {
     frames: Frames,
     memory: Memory,
-    signature: &'static Signature,
+    rpc: &'static Rpc,
     revoked: BoxFuture<'static, Status>,
     /// The length of the longest message so far. The decoder keeps a buffer of that size.
     longest: usize,
@@ -64,7 +70,7 @@ impl Messages {
             frame = self.frames.next_encoded() => frame?,
         };
         if let Some(frame) = &frame {
-            reserve_frame(&self.memory, self.signature, frame)?;
+            reserve(&self.memory, self.rpc, frame.get(FRAME_BYTES..).unwrap_or_default())?;
             self.longest = self.longest.max(frame.len());
         }
         Ok(frame)

@@ -2,12 +2,15 @@
 
 use std::convert::Infallible;
 
+use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use meshstore_api::Error;
+use meshstore_platform::net::Connection;
 use tonic::Code;
-use tower::ServiceExt;
+use tower::{Layer as _, Service, ServiceExt};
 
 use super::{budget::RETRY_AFTER_MS, *};
+use crate::compat::layers::LimitLayer;
 
 const PUT: &str = "/meshstore.v1.Mesh/PutState";
 const WATCH: &str = "/meshstore.v1.Watch/Watch";

@@ -11,18 +11,11 @@ use futures_util::{
     future::{OptionFuture, pending},
     stream::{self, BoxStream, select},
 };
-use http::{
-    HeaderMap, HeaderValue, Method, Request, Response, Uri, Version,
-    header::{AUTHORIZATION, CONTENT_TYPE, TE},
-    request::Parts,
-};
+use http::{HeaderMap, HeaderValue, Response, header::AUTHORIZATION, request::Parts};
 use http_body_util::StreamBody;
 use meshstore_api::{
     Error, limits,
-    model::{
-        Principal,
-        trace::{TRACEPARENT, TRACESTATE},
-    },
+    model::trace::{TRACESTATE, TraceParent},
     proto::error_from_status,
 };
 use meshstore_etcd::{
@@ -30,30 +23,29 @@ use meshstore_etcd::{
     wire::{self, path},
 };
 use meshstore_platform::{
-    net::Connection,
+    net::{Connection, unread::Unread},
     security::{bearer_token, jwt::is_jwt, login::LoginToken},
 };
 use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status, body::Body};
-use tower::ServiceExt as _;
 
 use super::{
-    GRPC, Messages, Shared, locks, messages, single,
+    Messages, Shared, locks, messages, single,
     watch::{Pieces, pieces},
 };
 use crate::{
     door::{
-        authenticate::Credentials,
-        drop_answers::HangUp,
+        authenticate::RECHECK_AFTER,
         load_limits::{Memory, Part, frames::Frame},
+        request::{Head, Origin, trace_of},
     },
-    edges::multiplex::{self, Framed},
     protocol::{
-        DirectRequest, UnlimitedResponse, methods,
-        timeout::{self, Timeout, time_allowed},
+        methods,
+        timeout::{Timeout, time_allowed},
+        unary::Framed,
     },
-    services::etcd::{InChunks, RANGE_BYTES, catch_up_to, header},
+    services::etcd::{RANGE_BYTES, catch_up_to, header},
 };
 
 /// The pause before a call is repeated. It is short compared with an election, so that the call reaches a new leader soon.
@@ -82,15 +74,25 @@ pub(super) struct Caller {
     shared: Arc<Shared>,
     /// The headers that are sent with each call of a handler.
     headers: HeaderMap,
-    connection: Connection,
-    hang_up: Option<HangUp>,
+    trace: Option<TraceParent>,
+    /// As it was authenticated when its call arrived.
+    origin: Origin,
     /// The time that the client allows.
     time_allowed: Duration,
     timeout: Timeout,
-    /// For what the edge holds. Each call of a handler has its own.
+    /// For what the edge holds, and for the handler of a unary call. The other calls of handlers have their own.
     pub(super) memory: Memory,
     /// Whether the client wants an error if this node has no leader, and not to wait.
     requires_leader: bool,
+}
+
+/// Why the edge calls a unary handler.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// It is the client's call, which was admitted when it arrived.
+    Call,
+    /// It is one of several steps of that call, which may come much later or at the same time.
+    Step,
 }
 
 /// The status for a client of etcd. One without details is not ours, or is translated already.
@@ -123,38 +125,44 @@ fn bearer(token: &[u8]) -> Option<HeaderValue> {
 impl Caller {
     /// Authenticates the client and reserves memory for its call. After an error nothing of the request may be read.
     pub(super) async fn admit(shared: Arc<Shared>, head: &Parts, path: &str) -> Result<Self, Status> {
-        let header = |names: [&str; 2]| names.into_iter().find_map(|name| head.headers.get(name));
-        let mut headers = HeaderMap::with_capacity(6);
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
-        headers.insert(TE, HeaderValue::from_static("trailers"));
-        let token = header(["token", AUTHORIZATION.as_str()]).filter(|token| !token.is_empty());
-        headers.extend(token.and_then(|token| bearer(token.as_bytes())).map(|token| (AUTHORIZATION, token)));
-        for name in [TRACEPARENT, TRACESTATE] {
-            for field in head.headers.get_all(name) {
-                headers.append(name, field.clone());
+        let mut token = None;
+        let mut requires_leader = false;
+        let mut headers = HeaderMap::new();
+        for (name, value) in &head.headers {
+            match name.as_str() {
+                "token" => token = token.or(Some(value)),
+                "hasleader" | "grpc-metadata-hasleader" => requires_leader |= value == "true",
+                TRACESTATE => _ = headers.append(name, value.clone()),
+                _ => {}
             }
         }
-        let mut caller = Self {
-            shared,
-            headers,
-            connection: head.extensions.get().cloned().unwrap_or_default(),
-            hang_up: head.extensions.get().cloned(),
-            time_allowed: time_allowed(&head.headers).map_err(|error| errors::status(&error))?,
-            timeout: Timeout::start(&head.headers),
-            memory: Memory::default(),
-            requires_leader: header(["hasleader", "grpc-metadata-hasleader"]).is_some_and(|value| value == "true"),
-        };
-        let Shared { authenticate, node, .. } = &*caller.shared;
-        authenticate.check_transport(&caller.connection.proof).map_err(|error| errors::status(&error))?;
-        // The login may have been at another node, which is ahead of this one.
-        if let Some(login) = bearer_token(&caller.headers).and_then(LoginToken::parse) {
-            Box::pin(catch_up_to(node, login.claims.revision)).await;
+        let token = token.or_else(|| head.headers.get(AUTHORIZATION)).filter(|token| !token.is_empty());
+        if let Some(token) = token.and_then(|token| bearer(token.as_bytes())) {
+            headers.insert(AUTHORIZATION, token);
         }
-        authenticate.fetch_missing_key(&caller.headers).await;
-        let principal = (path != path::AUTHENTICATE).then(|| caller.authenticate(&caller.headers));
-        let principal = principal.transpose().map_err(|error| refusal(&error, token.is_some()))?;
-        let memory = caller.shared.load_limits.admit_to_edge(principal, &head.extensions);
-        caller.memory = memory.map_err(|error| errors::status(&error))?;
+        let timeout = Timeout::start(&head.headers);
+        let time_allowed = match timeout.allowed {
+            Some(_) => timeout.duration(),
+            None => time_allowed(&head.headers).map_err(|error| errors::status(&error))?,
+        };
+        let mut origin = Origin::of(&head.extensions);
+        let Shared { authenticate, node, door, .. } = &*shared;
+        authenticate.check_transport(origin.proof()).map_err(|error| errors::status(&error))?;
+        if token.is_some() {
+            // The login may have been at another node, which is ahead of this one.
+            if let Some(login) = bearer_token(&headers).and_then(LoginToken::parse) {
+                Box::pin(catch_up_to(node, login.claims.revision)).await;
+            }
+            Box::pin(authenticate.fetch_missing_key(&headers)).await;
+        }
+        if path != path::AUTHENTICATE {
+            authenticate.check_origin(&mut origin, &headers).map_err(|error| refusal(&error, token.is_some()))?;
+        }
+        let principal = origin.is_authenticated.then(|| origin.principal().clone());
+        let memory = door.load_limits.admit_to_edge(principal, origin.link.as_ref());
+        let memory = memory.map_err(|error| errors::status(&error))?;
+        let trace = trace_of(&head.headers);
+        let caller = Self { shared, headers, trace, origin, time_allowed, timeout, memory, requires_leader };
         if caller.lacks_leader() { Err(NO_LEADER.into()) } else { Ok(caller) }
     }
 
@@ -165,7 +173,9 @@ impl Caller {
             let keep_alive = move |request: wire::LeaseKeepAliveRequest| {
                 let caller = caller.clone();
                 async move {
-                    caller.unary(path::KEEP_ALIVE, request.encode_to_vec().into(), caller.time_allowed, None).await
+                    caller
+                        .unary(path::KEEP_ALIVE, request.encode_to_vec().into(), caller.time_allowed, Purpose::Step)
+                        .await
                 }
             };
             // Decoded first, so that those that wait hold nothing but an id.
@@ -176,10 +186,10 @@ impl Caller {
         let request = single(&mut requests).await?;
         match methods::method(path) {
             Some(method) if [path::RANGE_STREAM, path::SNAPSHOT].contains(&path) => {
-                let answer = Box::pin(self.download(method.path, request, None)).await?;
+                let answer = Box::pin(self.download(self.head(method.path), request)).await?;
                 Ok(Answer::Many(self.with_stream_end(answers_of(answer))))
             }
-            Some(method) => self.unary(method.path, request, self.time_allowed, None).await.map(Answer::One),
+            Some(method) => self.unary(method.path, request, self.time_allowed, Purpose::Call).await.map(Answer::One),
             None if path == path::AUTHENTICATE => Box::pin(self.log_in(decode(request)?)).await.map(Answer::One),
             None => Box::pin(locks::call(self, path, request)).await,
         }
@@ -192,7 +202,7 @@ impl Caller {
         request: impl Message,
     ) -> Result<A, Status> {
         let time = Duration::from_millis(limits::DEADLINE_DEFAULT_MS);
-        decode(self.unary(path, request.encode_to_vec().into(), time, None).await?)
+        decode(self.unary(path, request.encode_to_vec().into(), time, Purpose::Step).await?)
     }
 
     /// Opens a stream of watches whose messages are small.
@@ -207,19 +217,20 @@ impl Caller {
 
     async fn open_watch(&self, requests: Messages) -> Result<Response<Body>, Status> {
         let frames = requests.map_ok(|request| http_body::Frame::data(Frame::of(request).encoded()));
-        let request = self.request(path::WATCH, Body::new(StreamBody::new(frames)));
-        self.open_stream(request).await.map_err(to_etcd_status)
+        self.open_stream(self.head(path::WATCH), Body::new(StreamBody::new(frames))).await.map_err(to_etcd_status)
     }
 
     /// The response to a range; `None` if it must be read by [`Self::large_range`] or [`Self::range_chunks`].
     pub(super) async fn small_range(&self, request: Bytes) -> Result<Option<Bytes>, Status> {
-        let answer = self.unary(path::RANGE, request, self.time_allowed, Some(InChunks)).await?;
+        let answer = self.unary(path::RANGE, request, self.time_allowed, Purpose::Call).await?;
         Ok(Some(answer).filter(|answer| !answer.is_empty()))
     }
 
     /// The length of the encoded response to a range, and its parts.
     pub(super) async fn large_range(&self, request: Bytes) -> Result<(u32, Messages), Status> {
-        let answer = self.download(path::RANGE_STREAM, request, Some(InChunks)).await?;
+        let mut head = self.head(path::RANGE_STREAM);
+        head.accepts_chunks = true;
+        let answer = self.download(head, request).await?;
         let length = answer.headers().get(RANGE_BYTES).and_then(|length| length.to_str().ok()?.parse::<i32>().ok());
         let too_large = "the response would have more than the 2 GiB of a gRPC message; use a limit, or RangeStream";
         let length = length.ok_or_else(|| Status::resource_exhausted(too_large))?;
@@ -228,7 +239,7 @@ impl Caller {
 
     /// Like [`Self::large_range`], but without the length, which costs a second read of the range.
     pub(super) async fn range_chunks(&self, request: Bytes) -> Result<Messages, Status> {
-        Ok(self.chunks_of(self.download(path::RANGE_STREAM, request, None).await?))
+        Ok(self.chunks_of(self.download(self.head(path::RANGE_STREAM), request).await?))
     }
 
     fn chunks_of(&self, range_stream: Response<Body>) -> Messages {
@@ -238,30 +249,19 @@ impl Caller {
     }
 
     /// Makes a server-streaming call.
-    async fn download(
-        &self,
-        path: &'static str,
-        message: Bytes,
-        in_chunks: Option<InChunks>,
-    ) -> Result<Response<Body>, Status> {
+    async fn download(&self, head: Box<Head>, message: Bytes) -> Result<Response<Body>, Status> {
         let attempt = |_| {
-            let mut request = self.request(path, Body::new(Framed::new(message.clone())));
-            if self.timeout.stream_deadline().is_some() {
-                timeout::put(request.headers_mut(), self.time_allowed);
-            }
-            if let Some(in_chunks) = in_chunks {
-                request.extensions_mut().insert(in_chunks);
-            }
-            self.open_stream(request)
+            let mut head = head.clone();
+            head.timeout = Timeout::new(self.timeout.allowed.map(|_| self.time_allowed));
+            self.open_stream(head, Framed::copy_of(&message).into_request_body())
         };
-        self.repeat(path, self.time_allowed, attempt).await
+        self.repeat(head.path(), self.time_allowed, attempt).await
     }
 
-    async fn open_stream(&self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+    async fn open_stream(&self, mut head: Box<Head>, body: Body) -> Result<Response<Body>, Status> {
         // Whether the client reads too slowly is decided where the edge hands the response on.
-        request.extensions_mut().insert(Connection { unread: Arc::default(), ..self.connection.clone() });
-        let Ok(answer) = self.shared.api.clone().oneshot(request).await;
-        Status::from_header_map(answer.headers()).map_or(Ok(answer), Err)
+        head.origin.connection = head.origin.connection.take().map(|own| Connection { unread: Arc::default(), ..own });
+        Box::pin(self.shared.door.serve(head, body)).await
     }
 
     /// Ends a stream with an error when the credentials are revoked, the timeout passes, or the node cannot go on.
@@ -284,10 +284,10 @@ impl Caller {
     /// Resolves when the caller's credentials are revoked, its time is over, or the node cannot go on.
     async fn end_of_stream(self) -> Status {
         let revoked = async {
-            if self.shared.authenticate.ignores(&self.headers) {
-                return pending().await;
+            match &self.origin.credentials {
+                Some(credentials) => credentials.clone().revoked().await,
+                None => pending().await,
             }
-            Credentials::new(&self.shared.authenticate, self.connection.proof.clone(), &self.headers).revoked().await
         };
         tokio::select! {
             biased;
@@ -310,12 +310,16 @@ impl Caller {
 
     /// Counts the unread parts of a response against the node's limit.
     pub(super) fn in_pieces(&self, answer: Body) -> Body {
-        self.shared.load_limits.in_pieces(answer, self.memory.clone(), Arc::clone(&self.connection.unread))
+        self.shared.door.load_limits.in_pieces(answer, self.memory.clone(), self.unread())
     }
 
     /// Like [`Self::in_pieces`], for a stream that shares its connection with others.
     pub(super) fn in_pieces_with_pauses(&self, answer: Body) -> Body {
-        self.shared.load_limits.in_pieces_with_pauses(answer, self.memory.clone(), Arc::clone(&self.connection.unread))
+        self.shared.door.load_limits.in_pieces_with_pauses(answer, self.memory.clone(), self.unread())
+    }
+
+    fn unread(&self) -> Arc<Unread> {
+        self.origin.connection.as_ref().map(|connection| Arc::clone(&connection.unread)).unwrap_or_default()
     }
 
     fn lacks_leader(&self) -> bool {
@@ -327,32 +331,33 @@ impl Caller {
         self.requires_leader && !node.is_healthy() && !*drain.borrow() && has_waited()
     }
 
-    fn authenticate(&self, headers: &HeaderMap) -> Result<Principal, Error> {
-        self.shared.authenticate.principal(&self.connection.proof, headers)
-    }
-
     async fn unary(
         &self,
         path: &'static str,
         message: Bytes,
         time: Duration,
-        in_chunks: Option<InChunks>,
+        purpose: Purpose,
     ) -> Result<Bytes, Status> {
         let attempt = |left: Duration| {
             let allowed = if path == path::KEEP_ALIVE { left.min(KEEP_ALIVE_TIMEOUT) } else { left };
-            let mut request = self.request(path, Body::new(Framed::new(message.clone())));
-            timeout::put(request.headers_mut(), allowed.max(Duration::from_millis(1)));
-            request.extensions_mut().insert(DirectRequest(message.clone()));
-            request.extensions_mut().insert(UnlimitedResponse);
-            if let Some(in_chunks) = in_chunks {
-                request.extensions_mut().insert(in_chunks);
+            let mut head = self.head(path);
+            head.timeout.allowed = Some(allowed.max(Duration::from_millis(1)));
+            head.is_response_unlimited = true;
+            if purpose == Purpose::Call {
+                head.accepts_chunks = true;
+                head.memory = self.memory.clone();
+                // After a slow request or a pause the caller is authenticated again.
+                if left == time && self.timeout.began().elapsed() < RECHECK_AFTER {
+                    head.origin.clone_from(&self.origin);
+                }
             }
-            async {
-                let Ok(answer) = self.shared.api.clone().oneshot(request).await;
-                multiplex::read(answer).await
-            }
+            self.shared.door.call(head, message.clone()).inspect(move |response| {
+                if purpose == Purpose::Call {
+                    self.end_attempt(response.is_ok());
+                }
+            })
         };
-        let answer = self.repeat(path, time, attempt).await?;
+        let answer = self.repeat(path, time, attempt).await?.into_message();
         // The stream of keep-alives counts its responses itself.
         if path != path::KEEP_ALIVE {
             self.memory.count(Part::Answer, answer.len());
@@ -365,6 +370,16 @@ impl Caller {
         Ok(answer)
     }
 
+    /// Gives back what a handler has added to the edge's memory. A call that pauses, or whose response is unread, is not in flight.
+    fn end_attempt(&self, has_response: bool) {
+        self.memory.stop_counting_call();
+        if has_response {
+            self.memory.count(Part::Request, 0);
+        } else {
+            self.memory.count(Part::Answer, 0);
+        }
+    }
+
     /// Makes attempts, each with the time that is left, until one gets a response or none may follow.
     async fn repeat<A, F: Future<Output = Result<A, Status>>>(
         &self,
@@ -373,10 +388,11 @@ impl Caller {
         attempt: impl Fn(Duration) -> F,
     ) -> Result<A, Status> {
         let deadline = Instant::now() + time;
+        let mut left = time;
         let is_repeatable =
             [path::RANGE, path::RANGE_STREAM, path::KEEP_ALIVE, path::TIME_TO_LIVE, path::ALARM].contains(&path);
         loop {
-            let status = match attempt(deadline.saturating_duration_since(Instant::now())).await {
+            let status = match attempt(left).await {
                 Ok(answer) => return Ok(answer),
                 Err(status) if status.details().is_empty() => return Err(status),
                 Err(status) => status,
@@ -394,6 +410,7 @@ impl Caller {
                 return Err(errors::status(&error));
             }
             sleep(RETRY_PAUSE).await;
+            left = deadline.saturating_duration_since(Instant::now());
         }
     }
 
@@ -407,17 +424,14 @@ impl Caller {
         answer
     }
 
-    fn request(&self, path: &'static str, body: Body) -> Request<Body> {
-        let mut request = Request::new(body);
-        *request.method_mut() = Method::POST;
-        *request.uri_mut() = Uri::from_static(path);
-        *request.version_mut() = Version::HTTP_2;
-        *request.headers_mut() = self.headers.clone();
-        request.extensions_mut().insert(self.connection.clone());
-        if let Some(hang_up) = &self.hang_up {
-            request.extensions_mut().insert(hang_up.clone());
-        }
-        request
+    /// The head of a call that is still to be authenticated.
+    fn head(&self, path: &str) -> Box<Head> {
+        let Origin { connection, hang_up, .. } = &self.origin;
+        let origin = Origin { connection: connection.clone(), hang_up: hang_up.clone(), ..Origin::default() };
+        let mut head = Head::new(path, origin);
+        head.headers.clone_from(&self.headers);
+        head.trace = self.trace;
+        head
     }
 
     /// Handles `Authenticate`. A principal with a JWT or a token of `tokens.toml` gives that as its password.
@@ -425,7 +439,7 @@ impl Caller {
         let Shared { node, state, .. } = &*self.shared;
         let headers = bearer(request.password.as_bytes()).map(|token| (AUTHORIZATION, token)).into_iter().collect();
         self.shared.authenticate.fetch_missing_key(&headers).await;
-        let verified = self.authenticate(&headers);
+        let verified = self.shared.authenticate.principal(self.origin.proof(), &headers);
         let owner = verified.as_ref().ok().filter(|owner| owner.is_known()).map(ToString::to_string);
         let is_named = |owner: String| {
             owner == request.name || owner.split_once('/').is_some_and(|(_, name)| name == request.name)

@@ -25,10 +25,7 @@ use futures_util::{
     future::{BoxFuture, Either},
     stream::{self, BoxStream},
 };
-use http::{
-    HeaderMap, HeaderValue, Request, Response,
-    header::{CONTENT_TYPE, ORIGIN},
-};
+use http::{HeaderMap, Request, Response, header::ORIGIN};
 use http_body_util::StreamBody;
 use meshstore_api::limits;
 use meshstore_etcd::{
@@ -44,23 +41,26 @@ use tonic::{Code, Status, body::Body};
 use tower::{Layer, Service, service_fn};
 
 use self::caller::{Answer, Caller, to_etcd_status};
-use super::{
-    Api,
-    web::{self, read_to_end},
-};
+use super::web::{self, read_to_end};
 use crate::{
     door::{
+        Door,
         authenticate::Authenticate,
         load_limits::{
-            LoadLimits, Memory, Part,
+            Memory, Part,
             frames::{Frame, Frames},
         },
     },
-    protocol::{etcd::check_size, frame_head, gzip::gunzip, timeout::Timeout},
+    protocol::{
+        etcd::check_size,
+        frame_head,
+        gzip::gunzip,
+        timeout::Timeout,
+        unary::{self, Framed},
+    },
     services::etcd::EtcdState,
 };
 
-const GRPC: &str = "application/grpc";
 /// The most that gzip can compress.
 const GZIP_RATIO_MAX: usize = 1_032;
 
@@ -74,9 +74,8 @@ pub struct Edge(Arc<Shared>);
 struct Shared {
     node: Node,
     state: EtcdState,
-    api: Api,
+    door: Arc<Door>,
     authenticate: Authenticate,
-    load_limits: Arc<LoadLimits>,
     handled: metrics::Handled,
     started_at: Instant,
     /// Becomes true when the node stops.
@@ -84,22 +83,20 @@ struct Shared {
 }
 
 impl Edge {
-    /// `api` must begin with `authenticate`.
+    /// `authenticate` must be that of the `door`.
     pub(crate) fn new(
         node: &Node,
         state: EtcdState,
-        api: Api,
+        door: Arc<Door>,
         authenticate: Authenticate,
-        load_limits: &Arc<LoadLimits>,
         drain: Receiver<bool>,
     ) -> Self {
         Self(Arc::new(Shared {
             node: node.clone(),
             state,
-            api,
+            door,
             authenticate,
             handled: metrics::no_calls(),
-            load_limits: Arc::clone(load_limits),
             started_at: Instant::now(),
             drain,
         }))
@@ -186,9 +183,7 @@ async fn grpc_call(shared: Arc<Shared>, request: Request<Body>) -> Result<Respon
             }
         }
     };
-    let mut answer = Response::new(body);
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
-    Ok(answer)
+    Ok(unary::response(body))
 }
 
 /// The response to a range. A large one is a single message, too, but is read while it is sent.
@@ -206,13 +201,8 @@ async fn range(caller: &Caller, request: Bytes) -> Result<Body, Status> {
 
 /// A gRPC body with one message.
 fn whole(caller: &Caller, message: Bytes) -> Body {
-    let is_short = message.len() < limits::PIECE_BYTES;
-    let frames = [
-        Ok::<_, Status>(http_body::Frame::data(Frame::of(message).encoded())),
-        Ok(http_body::Frame::trailers(trailers(&Status::ok("")))),
-    ];
-    let body = Body::new(StreamBody::new(stream::iter(frames)));
-    if is_short { body } else { caller.in_pieces(body) }
+    let body = Framed::copy_of(&message).into_response_body();
+    if message.len() < limits::PIECE_BYTES { Body::new(body) } else { caller.in_pieces(Body::new(body)) }
 }
 
 /// The message of a call that takes no stream.

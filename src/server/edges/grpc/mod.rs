@@ -1,25 +1,50 @@
-//! Plain gRPC: the routes of the peer listener, and the standard services for [`health`] and [`reflection`].
+//! Plain gRPC, for clients and for the calls that other nodes forward; and the standard services for [`health`] and [`reflection`].
 
 pub mod health;
 pub mod reflection;
 
-use std::sync::Arc;
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    task::{Context, Poll},
+};
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use meshstore_api::limits;
 use meshstore_node::Node;
-use tonic::service::Routes;
+use tonic::{Status, body::Body, service::Routes};
+use tower::{BoxError, Layer as _, Service};
 
 use crate::{
-    door::{
-        authorise::Authorise,
-        forward::AcceptForwarded,
-        load_limits::{LimitLayer, LoadLimits},
-        trace::Trace,
-        transaction::TransactionLayer,
-    },
+    door::{Door, authorise::Authorise, forward::AcceptForwarded, load_limits::LoadLimits, request::Head},
     execution::permissions::Authority,
     services::{ServiceState, handlers},
 };
+
+/// Gives gRPC requests to the middleware.
+#[derive(Clone)]
+pub(crate) struct Grpc(pub(crate) Arc<Door>);
+
+impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<http::Request<B>> for Grpc {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<B>) -> Self::Future {
+        let (head, body) = request.into_parts();
+        serve(Arc::clone(&self.0), Head::from_http(head), Body::new(body))
+    }
+}
+
+/// Not generic, so that the middleware is compiled once.
+fn serve(door: Arc<Door>, head: Box<Head>, body: Body) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
+    Box::pin(async move { Ok(door.serve(head, body).await.unwrap_or_else(Status::into_http)) })
+}
 
 /// The services for the peer listener, which serve calls that other nodes forward.
 pub fn forwarded_routes(node: &Arc<Node>, state: ServiceState, authority: Option<Arc<Authority>>) -> Routes {
@@ -33,9 +58,15 @@ pub(crate) fn limited_forwarded_routes(
     authority: Option<Arc<Authority>>,
     load_limits: &Arc<LoadLimits>,
 ) -> Routes {
-    let transactions = state.transactions.clone();
-    let routes = handlers(node, state).routes().into_axum_router();
-    let routes =
-        routes.layer(TransactionLayer::new(transactions)).layer(Trace).layer(LimitLayer(Arc::clone(load_limits)));
-    Routes::from(routes.layer(Authorise::new(authority)).layer(AcceptForwarded))
+    let door = Door {
+        metrics: None,
+        authenticate: None,
+        authorise: Authorise::new(authority),
+        load_limits: Arc::clone(load_limits),
+        transactions: state.transactions.clone(),
+        forwarder: None,
+        drops_answer: None,
+        handlers: handlers(node, state),
+    };
+    Routes::from(axum::Router::new().fallback_service(AcceptForwarded.layer(Grpc(Arc::new(door)))))
 }

@@ -3,26 +3,27 @@
 use std::sync::LazyLock;
 
 use meshstore_api::{error::Fault, proto::FILE_DESCRIPTORS};
-use tonic::{Status, service::Routes};
+use tonic::{Status, body::Body, service::Routes};
 use tonic_reflection::server::{Builder, Error, v1, v1alpha};
 use tower::{ServiceExt as _, service_fn};
 
-use crate::protocol::methods;
+use crate::{door::dispatch::Handlers, protocol::methods};
 
 /// Both versions of the service. Each decodes all protos and keeps them, so they are created by the first call.
 static SERVICES: LazyLock<Result<Routes, Fault>> =
     LazyLock::new(|| Ok(Routes::new(service()?).add_service(v1alpha_service()?).prepare()));
 
-/// Adds both versions of the service to the routes.
-pub(crate) fn with_reflection(routes: Routes) -> Routes {
-    let reflect = service_fn(|request: axum::extract::Request| async {
+/// Registers both versions of the service.
+pub(crate) fn register(handlers: &mut Handlers) {
+    let reflect = service_fn(|request: http::Request<Body>| async {
         match &*SERVICES {
             Ok(services) => services.clone().oneshot(request).await,
             Err(fault) => Ok(Status::internal(fault.to_string()).into_http()),
         }
     });
-    let router = routes.into_axum_router();
-    methods::REFLECTION.iter().fold(router, |router, path| router.route_service(path, reflect)).into()
+    for path in methods::REFLECTION {
+        handlers.service(path, reflect);
+    }
 }
 
 /// Creates the service. Errors: the descriptors in this build cannot be read.

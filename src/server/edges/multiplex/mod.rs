@@ -1,7 +1,7 @@
 //! Many calls over one stream: the service `Calls`.
 //!
 //! An HTTP/2 stream for each small call is most of what the call costs client and server. So small calls share one, and save its
-//! tasks, frames and headers ([`direct`] saves more for some). Each call still goes through the same layers and handlers
+//! tasks, frames and headers. Each call still goes through the same middleware and handlers
 //! as a separate one. A message type for each operation would have been an alternative, but then every new call would have to be
 //! added twice.
 //!
@@ -12,49 +12,48 @@
 //! the stream and finishes the calls that still arrive until the client ends it. The client makes its next calls on another
 //! connection.
 
-pub mod direct;
 #[cfg(test)]
 mod tests;
 
 use std::{
     collections::BTreeMap,
     convert::Infallible,
-    future::Future,
-    pin::{Pin, pin},
+    pin::Pin,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
     vec,
 };
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{
     Stream, StreamExt,
-    future::{BoxFuture, Either, FutureExt, select},
+    future::{BoxFuture, FutureExt, ready},
     stream::FuturesUnordered,
 };
-use http::{Extensions, HeaderName, HeaderValue, Method, Uri, Version, header};
-use http_body::Body as _;
+use http::{HeaderName, HeaderValue, Uri, header};
 use meshstore_api::{
     Error, limits,
-    model::{Principal, identity::Identity},
-    proto::v1::{
-        self, CallStatus, MultiplexRequest, MultiplexResponse, MultiplexedAnswer, MultiplexedCall,
-        calls_server::{self, Calls as _, CallsServer},
-    },
+    model::trace::{TRACEPARENT, TraceParent},
+    proto::v1::{CallHeader, CallStatus, MultiplexRequest, MultiplexResponse, MultiplexedAnswer, MultiplexedCall},
 };
-use meshstore_platform::net::Connection;
 use tokio::{
     sync::{oneshot, watch},
     time::Instant,
 };
-use tonic::{Code, Request, Response, Status, Streaming, body::Body, service::Routes};
-use tower::{Service, util::BoxCloneSyncService};
+use tonic::{Response, Status, Streaming, metadata::BinaryMetadataValue};
 
 use crate::{
-    door::{authenticate::Credentials, drop_answers::HangUp},
-    protocol::{DirectRequest, DirectResponse, FRAME_BYTES, frame_head, methods::MULTIPLEX_PATH},
-    services::handlers,
+    door::{
+        Door,
+        dispatch::Handlers,
+        request::{Head, Origin},
+    },
+    protocol::{
+        methods::MULTIPLEX_PATH,
+        timeout::{self, TIMEOUT},
+        unary::Framed,
+    },
 };
 
 /// Responses are sent when they have this many bytes together, or when no more are ready.
@@ -66,38 +65,36 @@ const HEADER_BYTES: usize = 32;
 /// How long an authentication is valid.
 const AUTHENTICATION_TTL: Duration = Duration::from_secs(1);
 
-/// Handles a call with all layers that a separate call passes.
-pub type Handlers = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
+type Responding = BoxFuture<'static, Result<Framed, Status>>;
+/// Begins a call. Its request must be reserved or dropped before the future is polled.
+type Dispatch = Arc<dyn Fn(Box<Head>, Bytes) -> Responding + Send + Sync>;
 
 /// The `Calls` service, which runs multiplexed calls.
 pub struct Multiplex {
-    handlers: Handlers,
+    pub(crate) dispatch: Dispatch,
     /// True once the node stops.
-    drain: watch::Receiver<bool>,
+    pub(crate) drain: watch::Receiver<bool>,
+}
+
+/// Registers the stream of multiplexed calls, which go to `door` until the node stops.
+pub(crate) fn register(handlers: &mut Handlers, door: Arc<Door>, drain: watch::Receiver<bool>) {
+    let multiplex = Arc::new(Multiplex { dispatch: Arc::new(move |head, message| door.call(head, message)), drain });
+    handlers.exchange(MULTIPLEX_PATH, &multiplex, |multiplex, request| {
+        ready(Ok(Response::new(multiplex.open(request.head.origin, request.message).boxed())))
+    });
 }
 
 impl Multiplex {
-    /// Creates the service. Calls go to these handlers until the node stops.
-    pub fn new(handlers: Handlers, drain: watch::Receiver<bool>) -> Self {
-        Self { handlers, drain }
-    }
-}
-
-#[tonic::async_trait]
-#[deny(clippy::missing_trait_methods, reason = "a default method would refuse the call")]
-impl calls_server::Calls for Multiplex {
-    type MultiplexStream = Exchange;
-
-    async fn multiplex(&self, request: Request<Streaming<MultiplexRequest>>) -> Result<Response<Exchange>, Status> {
-        let (_, extensions, calls) = request.into_parts();
+    /// Begins a stream of an authenticated caller.
+    pub(crate) fn open(&self, origin: Origin, calls: Streaming<MultiplexRequest>) -> Exchange {
         let mut drain = self.drain.clone();
         let stopping = async move {
             // A dropped sender means that the node has ended, too.
             let _ = drain.wait_for(|drain| *drain).await;
         };
-        Ok(Response::new(Exchange {
-            caller: Caller::of(&extensions),
-            handlers: self.handlers.clone(),
+        Exchange {
+            caller: Caller { origin, authenticated_at: Instant::now() },
+            dispatch: Arc::clone(&self.dispatch),
             calls: Some(calls),
             queued: Vec::new().into_iter(),
             last_number: 0,
@@ -105,111 +102,83 @@ impl calls_server::Calls for Multiplex {
             cancel_handles: BTreeMap::new(),
             stopping: Some(stopping.boxed()),
             failure: None,
-        }))
+        }
     }
 }
 
-/// The caller, as authenticated by the layers before this service.
 struct Caller {
-    principal: Option<Principal>,
-    identity: Option<Arc<Identity>>,
-    connection: Option<Connection>,
-    hang_up: Option<HangUp>,
-    credentials: Option<Credentials>,
+    origin: Origin,
     authenticated_at: Instant,
 }
 
 impl Caller {
-    fn of(extensions: &Extensions) -> Self {
-        Self {
-            principal: extensions.get().cloned(),
-            identity: extensions.get().cloned(),
-            connection: extensions.get().cloned(),
-            hang_up: extensions.get().cloned(),
-            credentials: extensions.get().cloned(),
-            authenticated_at: Instant::now(),
-        }
-    }
-
     /// Authenticates the caller again if the result may have changed. Errors: `Unauthenticated`.
     fn check(&mut self) -> Result<(), Error> {
-        if let Some(credentials) = &mut self.credentials
+        if let Some(credentials) = &mut self.origin.credentials
             && (credentials.take_token_change() || self.authenticated_at.elapsed() >= AUTHENTICATION_TTL)
         {
-            let identity = credentials.authenticate()?;
-            self.principal = Some(identity.principal.clone());
-            self.identity = Some(identity);
+            self.origin.identity = Some(credentials.authenticate()?);
             self.authenticated_at = Instant::now();
         }
         Ok(())
     }
 
-    /// Makes the HTTP request that gRPC would have received. Errors: `InvalidArgument`.
-    fn request(&self, call: MultiplexedCall) -> Result<http::Request<Body>, Error> {
-        let MultiplexedCall { method, request, headers, .. } = call;
-        if method == MULTIPLEX_PATH {
-            return Err(Error::invalid("method", method, "must not be a stream itself"));
-        }
+    /// Errors: `InvalidArgument`.
+    fn head(&self, method: &str, headers: &[CallHeader]) -> Result<Box<Head>, Error> {
         let header_bytes = headers.iter().map(|header| header.name.len() + header.value.len() + HEADER_BYTES);
         if method.len() + header_bytes.sum::<usize>() > HEAD_BYTES {
             return Err(Error::invalid("headers", "", format!("must have at most {} KiB", HEAD_BYTES >> 10)));
         }
-        // Request and values are copied. As parts of the stream's message they would keep all of it in memory, uncounted.
-        let request = Bytes::copy_from_slice(&request);
-        let invalid_path = |_| Error::invalid("method", "", "must be like /meshstore.v1.Mesh/PutState");
-        let mut http_request = http::Request::new(Body::new(Framed::new(request.clone())));
-        http_request.extensions_mut().insert(DirectRequest(request));
-        *http_request.uri_mut() = Uri::try_from(method).map_err(invalid_path)?;
-        *http_request.method_mut() = Method::POST;
-        *http_request.version_mut() = Version::HTTP_2;
-        self.add_extensions(http_request.extensions_mut());
-        let metadata = http_request.headers_mut();
-        metadata.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        metadata.insert(header::TE, HeaderValue::from_static("trailers"));
-        for v1::CallHeader { name, value } in headers {
-            let invalid = || Error::invalid("headers", &name, "must be valid gRPC metadata");
-            let header_name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
-            let value = match name.ends_with("-bin") {
-                true => tonic::metadata::BinaryMetadataValue::from_bytes(&value).as_encoded_bytes().to_vec().into(),
-                false => Bytes::copy_from_slice(&value),
-            };
-            metadata.append(header_name, HeaderValue::from_maybe_shared(value).map_err(|_| invalid())?);
+        let mut head = Head::new(method, self.origin.clone());
+        if head.rpc.path == MULTIPLEX_PATH {
+            return Err(Error::invalid("method", method, "must not be a stream itself"));
         }
-        // The caller is authenticated for the whole stream.
-        metadata.remove(header::AUTHORIZATION);
-        Ok(http_request)
+        if head.rpc.method.is_none() && Uri::try_from(method).is_err() {
+            return Err(Error::invalid("method", "", "must be like /meshstore.v1.Mesh/PutState"));
+        }
+        for header in headers {
+            add_header(&mut head, header)?;
+        }
+        Ok(head)
     }
+}
 
-    fn add_extensions(&self, extensions: &mut Extensions) {
-        if let Some(principal) = &self.principal {
-            extensions.insert(principal.clone());
-        }
-        if let Some(identity) = &self.identity {
-            extensions.insert(Arc::clone(identity));
-        }
-        if let Some(credentials) = &self.credentials {
-            extensions.insert(credentials.clone());
-        }
-        if let Some(connection) = &self.connection {
-            extensions.insert(connection.clone());
-        }
-        if let Some(hang_up) = &self.hang_up {
-            extensions.insert(hang_up.clone());
-        }
+/// Errors: `InvalidArgument`.
+fn add_header(head: &mut Head, CallHeader { name, value }: &CallHeader) -> Result<(), Error> {
+    if name.eq_ignore_ascii_case(TRACEPARENT) {
+        head.trace = head.trace.or(TraceParent::parse(value));
+        return Ok(());
     }
+    if name.eq_ignore_ascii_case(TIMEOUT)
+        && let Some(allowed) = timeout::parse(value)
+    {
+        head.timeout.allowed.get_or_insert(allowed);
+        return Ok(());
+    }
+    let invalid = || Error::invalid("headers", name, "must be valid gRPC metadata");
+    let header_name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
+    let value = match name.ends_with("-bin") {
+        true => HeaderValue::from_bytes(BinaryMetadataValue::from_bytes(value).as_encoded_bytes()),
+        false => HeaderValue::from_bytes(value),
+    };
+    // The caller is authenticated for the whole stream.
+    if header_name != header::AUTHORIZATION {
+        head.headers.append(header_name, value.map_err(|_| invalid())?);
+    }
+    Ok(())
 }
 
 /// One stream: reads calls and yields responses when polled.
 pub struct Exchange {
     caller: Caller,
-    handlers: Handlers,
+    dispatch: Dispatch,
     /// The incoming messages; `None` once they have ended.
     calls: Option<Streaming<MultiplexRequest>>,
     /// Calls of the last message that wait for capacity.
     queued: vec::IntoIter<MultiplexedCall>,
     /// The number of the last call.
     last_number: u64,
-    in_flight: FuturesUnordered<BoxFuture<'static, MultiplexedAnswer>>,
+    in_flight: FuturesUnordered<InFlight>,
     /// By the number of each call in flight: dropping the sender cancels the call.
     cancel_handles: BTreeMap<u64, oneshot::Sender<Infallible>>,
     /// Completes when the node stops; `None` once the client was told that the stream closes.
@@ -261,20 +230,15 @@ impl Exchange {
 
     fn start_call(&mut self, call: MultiplexedCall) -> Result<(), Status> {
         self.caller.check()?;
-        let number = call.number;
+        let MultiplexedCall { number, method, request, headers } = call;
         let (handle, given_up) = oneshot::channel();
         self.cancel_handles.insert(number, handle);
-        match self.caller.request(call) {
-            Ok(request) => {
-                let answer = self.handlers.call(request);
-                self.in_flight.push(await_answer(number, answer, given_up).boxed());
-            }
-            Err(error) => {
-                let status = Some(call_status(&error.into()));
-                let answer = MultiplexedAnswer { number, response: Bytes::new(), status };
-                self.in_flight.push(std::future::ready(answer).boxed());
-            }
-        }
+        let response = match self.caller.head(&method, &headers) {
+            // As a part of the stream's message, the request would keep all of that in memory, uncounted.
+            Ok(head) => (self.dispatch)(head, Bytes::copy_from_slice(&request)),
+            Err(error) => ready(Err(error.into())).boxed(),
+        };
+        self.in_flight.push(InFlight { number, response, given_up });
         Ok(())
     }
 
@@ -324,25 +288,29 @@ impl Stream for Exchange {
     }
 }
 
-/// Waits for the response to a call, or until it is cancelled.
-async fn await_answer(
+/// A call, until it has its response or is cancelled.
+struct InFlight {
     number: u64,
-    answer: impl Future<Output = Result<http::Response<Body>, Infallible>> + Send,
+    response: Responding,
     given_up: oneshot::Receiver<Infallible>,
-) -> MultiplexedAnswer {
-    let read = pin!(async {
-        match answer.await {
-            Ok(answer) => read(answer).await,
-            Err(never) => match never {},
-        }
-    });
-    let read = match select(read, given_up).await {
-        Either::Left((read, _)) => read,
-        Either::Right(_) => Err(Status::cancelled("the caller cancelled it")),
-    };
-    match read {
-        Ok(response) => MultiplexedAnswer { number, response, status: None },
-        Err(status) => MultiplexedAnswer { number, response: Bytes::new(), status: Some(call_status(&status)) },
+}
+
+impl Future for InFlight {
+    type Output = MultiplexedAnswer;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<MultiplexedAnswer> {
+        let response = match self.response.poll_unpin(cx) {
+            Poll::Ready(response) => response,
+            Poll::Pending if self.given_up.poll_unpin(cx).is_ready() => {
+                Err(Status::cancelled("the caller cancelled it"))
+            }
+            Poll::Pending => return Poll::Pending,
+        };
+        let number = self.number;
+        Poll::Ready(match response {
+            Ok(response) => MultiplexedAnswer { number, response: response.into_message(), status: None },
+            Err(status) => MultiplexedAnswer { number, response: Bytes::new(), status: Some(call_status(&status)) },
+        })
     }
 }
 
@@ -352,103 +320,4 @@ fn call_status(status: &Status) -> CallStatus {
         message: status.message().to_owned(),
         details: Bytes::copy_from_slice(status.details()),
     }
-}
-
-/// Reads the single message of a response. Errors: its status.
-pub(crate) async fn read(answer: http::Response<Body>) -> Result<Bytes, Status> {
-    let (mut head, mut body) = answer.into_parts();
-    if let Some(DirectResponse(message)) = head.extensions.remove() {
-        return Ok(message);
-    }
-    // An error without a body has its status in the headers.
-    if let Some(status) = Status::from_header_map(&head.headers) {
-        return Err(status);
-    }
-    let mut message = Bytes::new();
-    let mut status = None;
-    while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-        match frame?.into_data() {
-            Ok(data) if message.is_empty() => message = data,
-            Ok(data) => {
-                // The buffer has only one owner, so this does not copy it.
-                let mut whole = BytesMut::from(message);
-                whole.put(data);
-                message = whole.freeze();
-            }
-            Err(frame) => status = frame.trailers_ref().and_then(Status::from_header_map),
-        }
-        if has_more(&message) {
-            return Err(Status::invalid_argument("the response of this method is a stream: call it by itself"));
-        }
-    }
-    match status {
-        Some(status) if status.code() != Code::Ok => Err(status),
-        Some(_) if message.len() >= FRAME_BYTES => {
-            message.advance(FRAME_BYTES);
-            Ok(message)
-        }
-        _ => Err(Status::internal("the response was truncated")),
-    }
-}
-
-/// Whether the response has more than one message.
-fn has_more(answer: &[u8]) -> bool {
-    let length = answer.get(1..).and_then(<[u8]>::first_chunk).map(|length| u32::from_be_bytes(*length));
-    length.is_some_and(|length| answer.len() - FRAME_BYTES > usize::try_from(length).unwrap_or(usize::MAX))
-}
-
-/// The body of a unary call: the header of the message, then the message.
-pub(crate) struct Framed {
-    is_head_sent: bool,
-    message: Bytes,
-}
-
-impl Framed {
-    pub(crate) fn new(message: Bytes) -> Self {
-        Self { is_head_sent: false, message }
-    }
-
-    fn head(&self) -> Bytes {
-        // The message is part of a larger one, whose size is limited.
-        Bytes::copy_from_slice(&frame_head(u32::try_from(self.message.len()).unwrap_or(u32::MAX)))
-    }
-}
-
-impl http_body::Body for Framed {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<http_body::Frame<Bytes>, Status>>> {
-        let next = if self.is_head_sent { std::mem::take(&mut self.message) } else { self.head() };
-        self.is_head_sent = true;
-        Poll::Ready((!next.is_empty()).then(|| Ok(http_body::Frame::data(next))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.is_head_sent && self.message.is_empty()
-    }
-
-    fn size_hint(&self) -> http_body::SizeHint {
-        let head = if self.is_head_sent { 0 } else { FRAME_BYTES };
-        http_body::SizeHint::with_exact((head + self.message.len()) as u64)
-    }
-}
-
-/// Adds the stream of multiplexed calls, which go to `handlers`.
-pub(crate) fn with_multiplexed(routes: Routes, handlers: Handlers, drain: watch::Receiver<bool>) -> Routes {
-    let mut stream = handlers::Handlers::default();
-    stream.exchange(MULTIPLEX_PATH, &Arc::new(Multiplex::new(handlers, drain)), |calls, request| async move {
-        Ok(calls.multiplex(request).await?.map(|answers| answers.boxed()))
-    });
-    Routes::from(routes.into_axum_router().route_service(MULTIPLEX_PATH, stream))
-}
-
-/// The `Calls` service for a tonic server.
-pub fn multiplexed(handlers: Handlers, drain: watch::Receiver<bool>) -> CallsServer<Multiplex> {
-    CallsServer::new(Multiplex::new(handlers, drain))
-        .max_decoding_message_size(limits::CLIENT_DECODE_BYTES)
-        .max_encoding_message_size(limits::PEER_DECODE_BYTES)
 }

@@ -10,17 +10,18 @@ use std::{
 };
 
 use hyper_util::rt::TokioIo;
-use meshstore_api::proto::v1::{CallHeader, calls_client::CallsClient};
+use meshstore_api::proto::v1::{calls_client::CallsClient, calls_server};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
-    codegen::http::Uri,
+    Code,
+    body::Body,
     transport::{Endpoint, Server},
 };
-use tower::service_fn;
+use tower::{service_fn, util::BoxCloneSyncService};
 
 use super::*;
-use crate::protocol::methods::MULTIPLEX_PATH;
+use crate::protocol::frame_head;
 
 /// Counts a call as in flight until it is dropped.
 struct UnderWay(Arc<AtomicUsize>);
@@ -54,12 +55,14 @@ impl Bench {
                     "/Refuse" => return Ok(Status::not_found("nothing").into_http()),
                     _ => {}
                 }
-                let names: Vec<&str> = request.headers().keys().map(HeaderName::as_str).collect();
+                let mut names: Vec<&str> = request.headers().keys().map(HeaderName::as_str).collect();
+                names.sort_unstable();
                 let text = Bytes::from(format!("{path} {names:?}"));
                 let mut trailers = http::HeaderMap::new();
                 Status::ok("").add_header(&mut trailers).unwrap();
                 let messages = if path == "/Stream" { 2 } else { 1 };
-                let data = std::iter::repeat_n([Framed::new(text.clone()).head(), text], messages);
+                let head = Bytes::copy_from_slice(&frame_head(text.len() as u32));
+                let data = std::iter::repeat_n([head, text], messages);
                 let data = data.flatten().map(|data| Ok(http_body::Frame::data(data)));
                 let frames = data.chain([Ok(http_body::Frame::trailers(trailers))]);
                 let body = http_body_util::StreamBody::new(futures_util::stream::iter(frames));
@@ -134,7 +137,7 @@ async fn headers_are_metadata_and_the_caller_is_that_of_the_stream() {
     ];
     bench.send([MultiplexedCall { headers, ..call(1, "/Method") }]).await;
     let answers = bench.answers(1).await;
-    assert_eq!(answers[&1], Ok(r#"/Method ["content-type", "te", "grpc-timeout", "fence-bin"]"#.into()));
+    assert_eq!(answers[&1], Ok(r#"/Method ["content-type", "fence-bin", "grpc-timeout", "te"]"#.into()));
 }
 
 #[tokio::test]
@@ -189,16 +192,12 @@ async fn a_node_that_stops_says_so_and_works_on_until_the_caller_ends() {
 }
 
 #[test]
-fn a_call_keeps_nothing_of_the_message_that_brought_it() {
+fn the_head_of_a_call_keeps_nothing_of_the_message_that_brought_it() {
     let message = Bytes::from(b"request, a header's value, and whatever else".to_vec());
-    let call = |headers: usize| MultiplexedCall {
-        number: 1,
-        method: "/Hang".into(),
-        request: message.slice(..7),
-        headers: vec![CallHeader { name: "name".into(), value: message.slice(9..25) }; headers],
-    };
-    let caller = Caller::of(&Extensions::new());
-    let _waiting = caller.request(call(1)).unwrap();
+    let headers = |count: usize| vec![CallHeader { name: "name".into(), value: message.slice(9..25) }; count];
+    let caller = Caller { origin: Origin::default(), authenticated_at: Instant::now() };
+    let _waiting = caller.head("/Hang", &headers(1)).unwrap();
     assert!(message.is_unique());
-    assert!(matches!(caller.request(call(40_000)), Err(Error::InvalidArgument { field, .. }) if field == "headers"));
+    let too_many = caller.head("/Hang", &headers(40_000));
+    assert!(matches!(too_many, Err(Error::InvalidArgument { field, .. }) if field == "headers"));
 }

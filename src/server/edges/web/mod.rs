@@ -27,7 +27,6 @@ use meshstore_api::{
     model::trace::{TRACEPARENT, TRACESTATE},
 };
 use meshstore_etcd::wire;
-use meshstore_platform::net::Connection;
 use tonic::{Status, body::Body};
 use tonic_web::GrpcWebLayer;
 use tower::{Layer, Service, ServiceExt as _};
@@ -40,9 +39,8 @@ pub(crate) use self::{
 };
 use crate::door::{
     authenticate::Authenticate,
-    gate::Gate as _,
     load_limits::{LoadLimits, Memory, Part},
-    principal_of,
+    request::Origin,
 };
 
 const GRPC: &str = "application/grpc";
@@ -140,7 +138,7 @@ impl Edge {
         Ok(answer)
     }
 
-    async fn translate<S: Grpc>(&self, mut request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
+    async fn translate<S: Grpc>(&self, request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
         if is_grpc_web(request.headers()) {
             return from_grpc_web(request, inner).await;
         }
@@ -148,11 +146,11 @@ impl Edge {
             Ok(connect) => connect,
             Err(refused) => return Ok(*refused),
         };
-        let connection = request.extensions().get::<Connection>().cloned().unwrap_or_default();
-        // Nothing of an unknown caller is read or parsed. The layers below this one refuse and count the call.
-        let is_known = self.authenticate.check(&mut request).is_ok();
-        let principal = is_known.then(|| principal_of(request.extensions()));
-        let memory = match self.load_limits.admit_to_edge(principal, request.extensions()) {
+        let mut origin = Origin::of(request.extensions());
+        // Nothing of an unknown caller is read or parsed. The middleware refuses and counts the call.
+        let is_known = self.authenticate.check_origin(&mut origin, request.headers()).is_ok();
+        let principal = is_known.then(|| origin.principal().clone());
+        let memory = match self.load_limits.admit_to_edge(principal, origin.link.as_ref()) {
             Ok(memory) => memory,
             Err(error) => return Ok(connect.answer(Status::from(error).into_http(), Memory::default()).await),
         };
@@ -162,7 +160,7 @@ impl Edge {
         };
         memory.count(Part::Request, 0);
         let answer = connect.answer(answer, memory.clone()).await;
-        Ok(answer.map(|body| self.load_limits.in_pieces(body, memory, connection.unread)))
+        Ok(answer.map(|body| self.load_limits.in_pieces(body, memory, origin.connection.unwrap_or_default().unread)))
     }
 }
 

@@ -20,11 +20,14 @@ use meshstore_domain::{
     large_deletion, page_limit,
 };
 use meshstore_node::Node;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::handlers::{self, Answer};
 use crate::{
-    door::call::{Call, check_fence},
+    door::{
+        call::{Call, check_fence},
+        request::Request,
+    },
     execution::blocking,
 };
 

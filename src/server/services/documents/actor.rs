@@ -10,19 +10,18 @@ use meshstore_api::{
 };
 use meshstore_domain::documents::access::Actor;
 use meshstore_platform::security::Access;
-use tonic::Request;
 
 use crate::door::{
     authorise::AccessCheck,
     call::Call,
-    principal_of,
+    request::Request,
     required_permissions::{CollectionRequest, Collections, RequiredPermissions},
 };
 
 /// Opens a request about collections. Returns the call, the actor on whose behalf it is made, and the request.
 pub(crate) async fn open<T: RequiredPermissions + CollectionRequest>(request: Request<T>) -> Result<(Call, Actor, T)> {
-    let principal = principal_of(request.extensions());
-    let permission = match request.extensions().get() {
+    let principal = request.head.principal().clone();
+    let permission = match &request.head.access_check {
         Some(AccessCheck { access: Access::Of(permission, _), .. }) => *permission,
         _ => Permission::Admin,
     };

@@ -4,11 +4,13 @@
 //! trail; what must be recorded with a change is passed along in the request ([`Auditor::begin`]).
 
 use serde_json::json;
-use tonic::Request;
 
 use super::Broker;
 use crate::{
-    door::audit::{Audited, Subject, Summary, audited},
+    door::{
+        audit::{Audited, Subject, Summary, audited},
+        request::Request,
+    },
     services::handlers::{self, Answer},
 };
 

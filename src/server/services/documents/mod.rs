@@ -21,7 +21,7 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_domain::documents::{access, access::requests, collection, manifest::Manifest, read};
 use meshstore_node::Node;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use self::{
     actor::open,
@@ -34,7 +34,7 @@ use super::handlers::{
 use crate::{
     door::{
         call::Call,
-        principal_of,
+        request::Request,
         required_permissions::{CollectionRequest, Collections, RequiredPermissions},
     },
     execution::searches::Searches,
@@ -128,7 +128,7 @@ impl handlers::Broker for Broker {
         self: Arc<Self>,
         request: Request<v1::ApplyManifestRequest>,
     ) -> Answer<v1::ApplyManifestResponse> {
-        let principal = principal_of(request.extensions());
+        let principal = request.head.principal().clone();
         let (mut call, request) = Call::open(request).await?;
         let v1::ApplyManifestRequest { attempt, service, manifest, strict, dry_run } = request;
         let manifest = Manifest::parse(&manifest, strict)?;

@@ -13,7 +13,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::HeaderValue;
 use meshstore_api::{
     Result,
     error::{Error, Fault},
@@ -21,16 +20,15 @@ use meshstore_api::{
         ScopeId,
         insight::{IndexUse, Queries, Shape, ShapeUse},
         query::{Access, Explanation, SortField},
-        trace::TRACEPARENT,
+        trace::TraceParent,
     },
 };
 use meshstore_core::{View, cache::ScopeCache, view::Source};
 use meshstore_domain::documents::read::query_shape;
 use tokio::time::Instant;
-use tonic::Request;
 
 use crate::{
-    door::{call_metrics::SlowQuery, trace},
+    door::{call_metrics::SlowQuery, request::Request, trace},
     execution::intercept::Interceptor,
 };
 
@@ -95,8 +93,8 @@ impl QueryStats {
             query: Query::default(),
             began: Instant::now(),
             sink: PlanSink::default(),
-            slow_query: request.extensions().get().cloned(),
-            trace_header: request.metadata().as_ref().get(TRACEPARENT).cloned(),
+            slow_query: request.head.slow_query.clone(),
+            trace: request.head.trace,
         }
     }
 }
@@ -167,7 +165,7 @@ pub(super) struct QueryRecorder {
     /// Receives the description of a slow call for the log. `None` for a call from another node, which logs it itself.
     slow_query: Option<SlowQuery>,
     /// The trace id of the call.
-    trace_header: Option<HeaderValue>,
+    trace: Option<TraceParent>,
 }
 
 impl QueryRecorder {
@@ -206,12 +204,7 @@ impl Drop for QueryRecorder {
                 Some(slow_query) => slow_query.set(text),
                 None => {
                     let ms = took.as_millis();
-                    tracing::warn!(
-                        query = text,
-                        ms,
-                        trace = trace::id(self.trace_header.as_ref()),
-                        "a slow query for another node"
-                    );
+                    tracing::warn!(query = text, ms, trace = trace::id(self.trace), "a slow query for another node");
                 }
             }
         }

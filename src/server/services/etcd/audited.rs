@@ -6,11 +6,13 @@ use meshstore_etcd::{
     txn,
     wire::{self, TxnRequest, request_op},
 };
-use tonic::Request;
 
 use super::Etcd;
 use crate::{
-    door::audit::{Subject, Summary},
+    door::{
+        audit::{Subject, Summary},
+        request::Request,
+    },
     services::handlers::Answer,
 };
 
@@ -24,7 +26,7 @@ impl Etcd {
         if !self.state.is_audited {
             return handler(self, request).await;
         }
-        let writes = request.get_ref().writes();
+        let writes = request.message.writes();
         let subject = |request: &Q| Subject::etcd_key(request.key());
         let entry = Box::pin(self.auditor.begin(&mut request, Q::OPERATION, writes, subject)).await?;
         let response = handler(Arc::clone(&self), request).await;

@@ -25,14 +25,14 @@ use meshstore_etcd::{
     wire::{self, AuthNameRequest, AuthRoleRequest, AuthRolesResponse, Done, Empty},
 };
 use serde_json::{Value, json};
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use super::Etcd;
 use crate::{
     door::{
         audit::{Subject, Summary},
-        call::{Call, deadline},
-        principal_of,
+        call::Call,
+        request::Request,
     },
     execution::{self, Decision},
     services::handlers::Answer,
@@ -40,12 +40,11 @@ use crate::{
 
 /// Takes the message out of a request.
 fn split<T>(request: Request<T>) -> (Request<()>, T) {
-    let (metadata, extensions, message) = request.into_parts();
-    (Request::from_parts(metadata, extensions, ()), message)
+    (Request { head: request.head, message: () }, request.message)
 }
 
 fn caller_name<T>(request: &Request<T>) -> Option<String> {
-    if let Principal::Service(name) = principal_of(request.extensions()) { Some(name) } else { None }
+    if let Principal::Service(name) = request.head.principal() { Some(name.clone()) } else { None }
 }
 
 /// Whoever can set a password or change a role can gain any permission.
@@ -191,7 +190,7 @@ impl Etcd {
         if !hashed.is_empty() {
             return Err(Error::invalid("hashedPassword", "", "is not supported; send the password itself"));
         }
-        self.state.verifier(&self.node, password, deadline(request)?).await
+        self.state.verifier(&self.node, password, request.head.deadline()?).await
     }
 
     /// A view for a caller who may read the policy, or whose own part of it is asked for.

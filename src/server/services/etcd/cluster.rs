@@ -14,11 +14,11 @@ use meshstore_etcd::{
     },
 };
 use meshstore_node::{ChangeContext, MemberStatus, NewAddresses, Status};
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::Etcd;
 use crate::{
-    door::call::Call,
+    door::{call::Call, request::Request},
     execution::{blocking, permissions::proposal_permit},
     services::handlers::Answer,
 };
@@ -121,7 +121,7 @@ impl Etcd {
     pub(super) async fn alarm(self: Arc<Self>, request: Request<wire::AlarmRequest>) -> Answer<wire::AlarmResponse> {
         let status = blocking(|| self.node.status(false));
         let of_member = |(kind, _): (AlarmType, _)| AlarmMember { member_id: status.node_id, alarm: kind.into() };
-        let alarms = match request.get_ref().action() {
+        let alarms = match request.message.action() {
             AlarmAction::Get => alarms(&status).map(of_member).collect(),
             AlarmAction::Deactivate => Vec::new(),
             AlarmAction::Activate => return Err(Error::Refused("only the nodes themselves raise alarms".into()).into()),

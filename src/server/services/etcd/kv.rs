@@ -20,11 +20,11 @@ use meshstore_etcd::{
         TxnRequest, TxnResponse, response_op, {self},
     },
 };
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::{Etcd, transaction::WatchHistory};
 use crate::{
-    door::call::Call,
+    door::{call::Call, request::Request},
     execution::{Decision, DependsOn, blocking, change},
     services::handlers::Answer,
 };
@@ -34,10 +34,10 @@ const TRIM_POLL: Duration = Duration::from_millis(100);
 
 impl Etcd {
     pub(super) async fn range(self: Arc<Self>, request: Request<wire::RangeRequest>) -> Answer<wire::RangeResponse> {
-        let in_chunks = request.extensions().get().copied();
+        let accepts_chunks = request.head.accepts_chunks;
         let (call, request) = Call::open(request).await?;
         range::check(&request)?;
-        Ok(Response::new(self.read_range(&call, &request, in_chunks).await?))
+        Ok(Response::new(self.read_range(&call, &request, accepts_chunks).await?))
     }
 
     pub(super) async fn put(self: Arc<Self>, request: Request<wire::PutRequest>) -> Answer<wire::PutResponse> {

@@ -13,11 +13,11 @@ use meshstore_etcd::{
     errors::{LEASE_NOT_FOUND, TTL_TOO_LARGE},
     wire,
 };
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::Etcd;
 use crate::{
-    door::call::Call,
+    door::{call::Call, request::Request},
     execution::{self, Decision, blocking},
     services::{handlers::Answer, lease::operations},
 };

@@ -41,7 +41,7 @@ use meshstore_platform::{
 use tokio::sync::RwLock;
 use tonic::Streaming;
 
-pub(crate) use self::range_stream::{InChunks, RANGE_BYTES};
+pub(crate) use self::range_stream::RANGE_BYTES;
 use super::{handlers::Handlers, slow_hashes::SlowHashes};
 use crate::door::{audit::Auditor, required_permissions::RequiredPermissions};
 

@@ -1,6 +1,6 @@
 //! `RangeStream`: a range of any size, read chunk by chunk as the client takes them.
 //!
-//! The edge serves a large `Range` from it, too ([`InChunks`]). A gRPC message begins with its length, so that range is read twice.
+//! The edge serves a large `Range` from it, too. A gRPC message begins with its length, so that range is read twice.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use meshstore_etcd::{
     wire::{RangeRequest, RangeResponse, RangeStreamResponse},
 };
 use meshstore_node::Node;
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use super::{Etcd, header};
 use crate::{
@@ -24,17 +24,14 @@ use crate::{
         audit::{Subject, Summary},
         call::Call,
         load_limits::Part,
+        request::Request,
     },
     execution::blocking,
     services::handlers::Answer,
 };
 
-/// An extension of a request: the edge can put a large response together from chunks. `Range` then returns an empty message
-/// instead, and `RangeStream` sends [`RANGE_BYTES`].
-#[derive(Clone, Copy)]
-pub(crate) struct InChunks;
-
-/// The header with the encoded length of all chunks.
+/// The header with the encoded length of all chunks, for an edge that puts a large response together from them. To such an edge
+/// `Range` returns an empty message instead of a large one.
 pub(crate) const RANGE_BYTES: &str = "x-meshstore-range-bytes";
 
 type Responses = BoxStream<'static, Result<RangeStreamResponse, Status>>;
@@ -55,7 +52,7 @@ impl Etcd {
     }
 
     async fn open_range_stream(&self, request: Request<RangeRequest>) -> Answer<Responses> {
-        let needs_length = request.extensions().get::<InChunks>().is_some();
+        let needs_length = request.head.accepts_chunks;
         let (call, request) = Call::open(request).await?;
         range::check(&request)?;
         call.reserve_answer(2 * (CHUNK_BYTES + self.state.settings.request_bytes)).await?;

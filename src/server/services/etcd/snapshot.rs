@@ -13,10 +13,13 @@ use meshstore_etcd::{
     wire::{Empty, SnapshotResponse},
 };
 use meshstore_node::backup::{Outgoing, padding};
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use super::Etcd;
-use crate::{door::call::Call, services::handlers::Answer};
+use crate::{
+    door::{call::Call, request::Request},
+    services::handlers::Answer,
+};
 
 /// etcdctl takes a file for complete if it has the length of whole sectors and a SHA-256.
 const SECTOR_BYTES: usize = 512;

@@ -24,7 +24,7 @@ use meshstore_node::Node;
 use prost::Message as _;
 use tokio::{sync::RwLockWriteGuard, time::Instant};
 
-use super::{Etcd, InChunks, has_caught_up};
+use super::{Etcd, has_caught_up};
 use crate::{
     door::{call::Call, load_limits::Part},
     execution::{Caller, Decision, DependsOn, Done, blocking, change_depending},
@@ -49,7 +49,7 @@ impl Etcd {
         &self,
         call: &Call,
         request: &wire::RangeRequest,
-        in_chunks: Option<InChunks>,
+        accepts_chunks: bool,
     ) -> Result<wire::RangeResponse> {
         let max = max_answer_bytes(call);
         let mut budgets = RANGE_BUDGETS.into_iter().filter(|bytes| *bytes < max);
@@ -64,7 +64,7 @@ impl Etcd {
             };
             let answer = run_by_size(reads_one_current_key(request), read);
             let is_large = budget.was_too_small() && bytes >= WHOLE_RANGE_BYTES.min(max);
-            if is_large && in_chunks.is_some() && chunks::serve(&view, request)? {
+            if is_large && accepts_chunks && chunks::serve(&view, request)? {
                 return Ok(wire::RangeResponse::default());
             }
             if !budget.was_too_small() || bytes == max {

@@ -29,14 +29,14 @@ use meshstore_etcd::{
 use meshstore_node::{Group, NextChanges, Node, Watcher};
 use prost::Message as _;
 use tokio::{task::coop::consume_budget, time::Instant};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use super::{CATCH_UP_TIMEOUT, Etcd, EtcdState, header, transaction::WatchHistory};
 use crate::{
     door::{
         call::Call,
         load_limits::{Memory, Part},
-        principal_of,
+        request::Request,
     },
     execution::blocking,
     protocol::encoded::{Encoded, framed_beginning},
@@ -55,8 +55,8 @@ impl Etcd {
         self: Arc<Self>,
         request: Request<Streaming<WatchRequest>>,
     ) -> Answer<BoxStream<'static, Result<WatchResponse, Status>>> {
-        let principal = principal_of(request.extensions());
-        let credentials = request.extensions().get().cloned();
+        let principal = request.head.principal().clone();
+        let credentials = request.head.origin.credentials.clone();
         let (call, requests) = Call::open(request).await?;
         let watches = Watches::default();
         let mut watcher = self.node.watches().watcher()?;

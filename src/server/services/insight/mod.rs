@@ -28,7 +28,7 @@ use meshstore_domain::documents::{
 };
 use meshstore_node::Node;
 use serde_json::json;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::{
     documents::{actor::open, operations, query_stats::QueryStats},
@@ -41,6 +41,7 @@ use crate::{
     door::{
         audit::{Audited, Subject, Summary, audited},
         call::{Call, page_header},
+        request::Request,
     },
     execution::searches::Searches,
 };

@@ -4,11 +4,13 @@
 
 use meshstore_api::proto::v1;
 use meshstore_etcd::NAMESPACE;
-use tonic::Request;
 
 use super::Storage;
 use crate::{
-    door::audit::{Audited, Subject, Summary, audited},
+    door::{
+        audit::{Audited, Subject, Summary, audited},
+        request::Request,
+    },
     services::handlers::{self, Answer},
 };
 

@@ -17,12 +17,12 @@ use meshstore_api::{
     with_storage_calls,
 };
 use meshstore_node::Node;
-use tonic::{Request, Response};
+use tonic::Response;
 
 pub use self::handler::Handler;
 use super::handlers::{self, Answer};
 use crate::{
-    door::call::Call,
+    door::{call::Call, request::Request},
     execution::{searches::Searches, transactions::Transactions},
 };
 

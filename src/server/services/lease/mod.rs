@@ -14,10 +14,10 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_domain::{lease, lease_keys, presence::last_presence};
 use meshstore_node::Node;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::handlers::{self, Answer};
-use crate::door::call::Call;
+use crate::door::{call::Call, request::Request};
 
 /// The `Lease` service.
 pub(super) struct Lease {

@@ -10,10 +10,10 @@ use meshstore_api::{
 };
 use meshstore_domain::lock::{self, Claim};
 use meshstore_node::Node;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::handlers::{self, Answer};
-use crate::door::call::Call;
+use crate::door::{call::Call, request::Request};
 
 /// The `Lock` service.
 pub(super) struct Lock {

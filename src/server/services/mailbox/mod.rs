@@ -14,7 +14,7 @@ use meshstore_api::{
         mail::{Mail, MailReceipt, MailTransaction, MailboxActivity},
         mailbox::{Ack, Nack, OutgoingMessage, Receive, SentMessage},
         mesh::PageRequest,
-        trace::{TRACEPARENT, TRACESTATE, TraceParent},
+        trace::{TRACESTATE, TraceParent},
         update_mask::UpdateMask,
     },
     proto::{
@@ -41,12 +41,15 @@ use meshstore_domain::{
 };
 use meshstore_node::Node;
 use tokio::time::Instant;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use self::{operations::MailRequest, receive::Received, request::RequestCall, routing::MeshCache};
 use super::handlers::{self, Answer};
 use crate::{
-    door::call::{Call, write_response},
+    door::{
+        call::{Call, write_response},
+        request::Request,
+    },
     execution::{blocking, searches::Searches, transactions::Target},
 };
 
@@ -101,9 +104,8 @@ pub(crate) fn now(node: &Node) -> Now {
 
 /// The trace context of a request whose caller is in a span.
 fn trace_of<T>(request: &Request<T>) -> Option<TraceContext> {
-    let metadata = request.metadata();
-    let parent = TraceParent::parse(metadata.get(TRACEPARENT)?.as_bytes()).filter(TraceParent::has_span)?;
-    let state = metadata.get(TRACESTATE).and_then(|state| state.to_str().ok()).map(Into::into);
+    let parent = request.head.trace.filter(TraceParent::has_span)?;
+    let state = request.head.headers.get(TRACESTATE).and_then(|state| state.to_str().ok()).map(Into::into);
     Some(TraceContext { parent, state })
 }
 

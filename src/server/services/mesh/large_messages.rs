@@ -47,11 +47,12 @@ use tokio::{
     task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use crate::{
     door::{
         call::{Call, exact_revision},
+        request::Request,
         required_permissions,
     },
     execution::permissions::proposal_permit,

@@ -20,14 +20,14 @@ use meshstore_domain::{
     mesh::{config, message, node_state, retention, route, state, transaction},
 };
 use meshstore_node::Node;
-use tonic::{Request, Response, Streaming};
+use tonic::{Response, Streaming};
 
 use self::large_messages::{Frames, Uploads};
 use super::handlers::{
     Answer, {self},
 };
 use crate::{
-    door::call::Call,
+    door::{call::Call, request::Request},
     execution::{self, Decision},
 };
 

@@ -9,7 +9,7 @@ use meshstore_core::View;
 use meshstore_domain::documents::migration;
 use meshstore_node::Node;
 use serde_json::json;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use self::operations::Begin;
 use super::{
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::door::{
     audit::{Audited, Subject, Summary, audited},
-    principal_of,
+    request::Request,
     required_permissions::{CollectionRequest, Collections, RequiredPermissions},
 };
 
@@ -33,7 +33,7 @@ impl Migrations {
         dry_run: bool,
         into_action: impl FnOnce(T) -> Begin,
     ) -> Answer<v1::BeginMigrationResponse> {
-        let author = principal_of(request.extensions()).to_string();
+        let author = request.head.principal().to_string();
         let (call, actor, request) = open(request).await?;
         let actor = actor.within(match request.collections().1 {
             Collections::Owner(owner) | Collections::Collection(owner) => owner,
@@ -52,7 +52,7 @@ impl handlers::Migrations for Migrations {
         self: Arc<Self>,
         request: Request<v1::BeginMigrationRequest>,
     ) -> Answer<v1::BeginMigrationResponse> {
-        let v1::BeginMigrationRequest { attempt, dry_run, .. } = *request.get_ref();
+        let v1::BeginMigrationRequest { attempt, dry_run, .. } = request.message;
         self.begin(request, attempt, dry_run, |request| Begin::New(request.into())).await
     }
 
@@ -60,7 +60,7 @@ impl handlers::Migrations for Migrations {
         self: Arc<Self>,
         request: Request<v1::UndoMigrationRequest>,
     ) -> Answer<v1::BeginMigrationResponse> {
-        let v1::UndoMigrationRequest { attempt, dry_run, .. } = *request.get_ref();
+        let v1::UndoMigrationRequest { attempt, dry_run, .. } = request.message;
         self.begin(request, attempt, dry_run, |request| Begin::Undo(request.version)).await
     }
 

@@ -24,14 +24,14 @@ use meshstore_core::View;
 use meshstore_domain::registry::Stamp;
 use meshstore_node::Node;
 use serde_json::json;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use super::handlers::{self, Answer};
 use crate::{
     door::{
         audit::{Audited, Subject, Summary, audited},
         call::Call,
-        principal_of,
+        request::Request,
         required_permissions::RequiredPermissions,
     },
     execution::searches::Searches,
@@ -78,7 +78,7 @@ impl Registry {
         request: Request<T>,
         mask: UpdateMask,
     ) -> Answer<v1::RegistryItem> {
-        let principal = principal_of(request.extensions());
+        let principal = request.head.principal().clone();
         let (mut call, request) = Call::open(request).await?;
         let (attempt, author, command) = request.command()?;
         let by = call.authorise_author(&principal, author).await?;
@@ -153,7 +153,7 @@ macro_rules! calls {
                 self: Arc<Self>,
                 request: Request<latest::ConfigureRegistryRequest>,
             ) -> Answer<v1::RegistryItem> {
-                let mask = UpdateMask(request.get_ref().update_mask.clone());
+                let mask = UpdateMask(request.message.update_mask.clone());
                 self.execute(request, mask).await
             }
 

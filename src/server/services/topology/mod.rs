@@ -31,14 +31,17 @@ use meshstore_domain::topology::{
 };
 use meshstore_node::Node;
 use tokio::sync::Mutex;
-use tonic::{Request, Response};
+use tonic::Response;
 
 use self::{changes::created_id, join_key::JoinKeys};
 use super::handlers::{
     Answer, {self},
 };
 use crate::{
-    door::call::{Call, write_response},
+    door::{
+        call::{Call, write_response},
+        request::Request,
+    },
     execution::{
         Decision, {self},
     },

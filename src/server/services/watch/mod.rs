@@ -27,8 +27,7 @@ use meshstore_api::{
 };
 use meshstore_domain::documents::access::Actor;
 use meshstore_node::{Node, Permit as _};
-use meshstore_platform::net::Connection;
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use super::handlers;
 use crate::{
@@ -36,7 +35,7 @@ use crate::{
         audit::{Auditor, Subject, Summary},
         authenticate::Credentials,
         call::Call,
-        principal_of,
+        request::Request,
         required_permissions::Collections,
     },
     execution::permissions::Permit,
@@ -59,7 +58,7 @@ type Messages = BoxStream<'static, Result<v1::WatchResponse, Status>>;
 
 impl handlers::Watch for Watch {
     async fn watch(self: Arc<Self>, mut request: Request<v1::WatchRequest>) -> Result<Response<Messages>, Status> {
-        let subject = match &request.get_ref().what {
+        let subject = match &request.message.what {
             Some(What::Documents(documents)) => {
                 Subject::new(&documents.service, &documents.collection, &documents.filter_json)
             }
@@ -78,8 +77,8 @@ impl handlers::Watch for Watch {
 impl Watch {
     async fn begin(&self, request: Request<v1::WatchRequest>) -> Result<Response<Messages>, Status> {
         let slot = WatchSlot::acquire(&request)?;
-        let principal = principal_of(request.extensions());
-        let credentials = request.extensions().get().cloned();
+        let principal = request.head.principal().clone();
+        let credentials = request.head.origin.credentials.clone();
         let (mut call, request) = Call::open(request).await?;
         let actor = match &request.what {
             Some(What::Documents(documents)) => {
@@ -139,7 +138,7 @@ struct WatchSlot(Arc<AtomicUsize>);
 impl WatchSlot {
     /// Counts one more watch. Errors: `ResourceExhausted`.
     fn acquire<T>(request: &Request<T>) -> Result<Self> {
-        let watches = request.extensions().get::<Connection>().map(|connection| Arc::clone(&connection.watches));
+        let watches = request.head.origin.connection.as_ref().map(|connection| Arc::clone(&connection.watches));
         let slot = Self(watches.unwrap_or_default());
         if slot.0.fetch_add(1, SeqCst) >= limits::WATCHES_PER_CONNECTION {
             let max = limits::WATCHES_PER_CONNECTION;

@@ -1,5 +1,8 @@
 //! Released signatures, which forward to their successors.
 
+pub mod layers;
+pub mod multiplex;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
@@ -15,13 +18,11 @@ use meshstore_platform::executor::Executor;
 use tokio::time::Instant;
 use tonic::service::Routes;
 
+use self::layers::Direct;
 use crate::{
     backup::{Archives, DocumentExpiry, Schedule, archive::Series},
-    door::{call_metrics::CallMetrics, load_limits::LoadLimits, transaction::TransactionLayer},
-    edges::{
-        http::{Http, MetricSources},
-        multiplex::direct::Direct,
-    },
+    door::{call_metrics::CallMetrics, load_limits::LoadLimits},
+    edges::http::{Http, MetricSources},
     execution::{
         Caller, Core,
         audit::{CallResult, PendingEntry, Trail},
@@ -192,14 +193,6 @@ impl CallMetrics {
     #[deprecated(note = "use `load_limits`")]
     pub fn pressure(&self) -> &Arc<LoadLimits> {
         self.load_limits()
-    }
-}
-
-impl TransactionLayer {
-    /// Forwards to `new`.
-    #[deprecated(note = "use `new`")]
-    pub fn to(transactions: Transactions) -> Self {
-        Self::new(transactions)
     }
 }
 

@@ -1,0 +1,59 @@
+//! Tests of the middleware as a whole, with a handler that does nothing.
+
+use meshstore_api::proto::v1::{PutStateRequest, WriteResponse};
+use prost::Message as _;
+use tonic::{Code, Response};
+
+use super::{
+    request::{Origin, Request},
+    *,
+};
+use crate::door::load_limits::frames::Frame;
+
+const PUT: &str = "/meshstore.v1.Mesh/PutState";
+
+fn door(calls_per_principal: usize) -> Arc<Door> {
+    let mut handlers = Handlers::default();
+    handlers
+        .unary(PUT, &Arc::new(()), |_, _: Request<PutStateRequest>| ready(Ok(Response::new(WriteResponse::default()))));
+    Arc::new(Door {
+        metrics: None,
+        authenticate: None,
+        authorise: Authorise::new(None),
+        load_limits: Arc::new(LoadLimits::new(calls_per_principal)),
+        transactions: Transactions::default(),
+        forwarder: None,
+        drops_answer: None,
+        handlers,
+    })
+}
+
+fn head() -> Box<Head> {
+    Head::new(PUT, Origin::default())
+}
+
+#[tokio::test]
+async fn a_call_counts_against_the_limits_before_it_is_polled() {
+    let door = door(1);
+    let request = Bytes::from(PutStateRequest { value: vec![7; 1 << 20].into(), ..Default::default() }.encode_to_vec());
+    let admitted = door.call(head(), request.clone());
+    assert!(door.load_limits.reserved_bytes() >= request.len());
+    let refused = door.call(head(), request.clone());
+    assert!(admitted.await.is_ok());
+    assert!(request.is_unique(), "the refused call holds its request");
+    assert_eq!(refused.await.err().map(|status| status.code()), Some(Code::ResourceExhausted));
+    assert_eq!((door.load_limits.calls(), door.load_limits.reserved_bytes()), (0, 0));
+}
+
+#[tokio::test]
+async fn a_unary_request_needs_one_plain_message() {
+    let door = door(1);
+    let frame = |flags| Body::new(http_body_util::Full::new(Frame { flags, message: Bytes::new() }.encoded()));
+    let refusal = async |head, body| door.serve(head, body).await.err().map(|status| status.code());
+    assert_eq!(refusal(head(), frame(0)).await, None);
+    assert_eq!(refusal(head(), Body::empty()).await, Some(Code::Internal));
+    assert_eq!(refusal(head(), frame(1)).await, Some(Code::Internal));
+    let mut gzipped = head();
+    gzipped.headers.insert("grpc-encoding", "gzip".parse().unwrap());
+    assert_eq!(refusal(gzipped, frame(1)).await, Some(Code::Unimplemented));
+}

@@ -216,6 +216,10 @@ struct State {
     cancellations: Vec<u64>,
     /// The callers that wait for a response, by the number of their call.
     waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
+    /// The number of callers that have been woken with their outcome, and have not run yet.
+    resuming: usize,
+    /// Whether the stream has just let those callers go first.
+    has_yielded: bool,
     /// Wakes the stream when there is something to send.
     waker: Option<Waker>,
     /// No more calls are accepted.
@@ -281,6 +285,7 @@ impl Calls {
         }
         for MultiplexedAnswer { number, response, status } in answers {
             if let Some(waiting) = state.waiting.remove(&number) {
+                state.resuming += 1;
                 // The caller may have given up in the meantime.
                 let _ = waiting.send(match status {
                     None => Outcome::Answered(response),
@@ -352,6 +357,7 @@ impl Drop for PendingCall {
     fn drop(&mut self) {
         let mut state = lock(&self.calls.0);
         if state.waiting.remove(&self.number).is_none() {
+            state.resuming = state.resuming.saturating_sub(1);
             return;
         }
         match state.queue.iter().position(|call| call.number == self.number) {
@@ -379,6 +385,13 @@ impl Stream for Outgoing {
             state.waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
+        // tokio runs a task that was just woken before all others, so each call would be sent alone. Callers that were answered
+        // together are about to make their next calls: the stream goes to the back of the queue once.
+        state.has_yielded = !state.has_yielded && state.resuming > 0;
+        if state.has_yielded {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let mut bytes = 0;
         let batch = state.queue.iter().take(limits::MULTIPLEXED_CALLS).take_while(|call| {
             let fits = bytes < BATCH_BYTES;
@@ -388,5 +401,41 @@ impl Stream for Outgoing {
         let batch_len = batch.count();
         let calls = state.queue.drain(..batch_len).collect();
         Poll::Ready(Some(MultiplexRequest { calls, given_up: std::mem::take(&mut state.cancellations) }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn call(calls: &Arc<Calls>) -> PendingCall {
+        Calls::add(calls, MultiplexedCall::default()).unwrap()
+    }
+
+    fn answer(calls: &Calls, callers: &[PendingCall]) {
+        let answer = |caller: &PendingCall| MultiplexedAnswer { number: caller.number, ..Default::default() };
+        calls.dispatch(MultiplexResponse { answers: callers.iter().map(answer).collect(), closing: false });
+    }
+
+    /// The number of calls that one poll sends.
+    fn poll(calls: &Arc<Calls>) -> usize {
+        match Pin::new(&mut Outgoing(Arc::clone(calls))).poll_next(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(message) => message.unwrap().calls.len(),
+            Poll::Pending => 0,
+        }
+    }
+
+    #[test]
+    fn a_call_lets_callers_go_first_only_once_and_only_if_they_were_just_answered() {
+        let calls = Arc::default();
+        let alone = [call(&calls)];
+        assert_eq!(poll(&calls), 1);
+        answer(&calls, &alone);
+        drop(alone);
+        let answered = [call(&calls), call(&calls)];
+        assert_eq!(poll(&calls), 2, "nobody else is about to call");
+        answer(&calls, &answered);
+        let _next = call(&calls);
+        assert_eq!([poll(&calls), poll(&calls)], [0, 1], "callers that do not run hold up no other");
     }
 }

@@ -7,6 +7,7 @@
 //! tonic's own server is not used, because its timer responds in gRPC whichever protocol the caller speaks.
 
 pub mod authority_header;
+mod gather;
 mod joined_writes;
 
 use std::{
@@ -42,7 +43,10 @@ use tokio::{
 use tonic::{body::Body, transport::server::Connected as _};
 use tower::{BoxError, Service};
 
-use self::joined_writes::JoinedWrites;
+use self::{
+    gather::{Gathering, PendingCalls},
+    joined_writes::JoinedWrites,
+};
 use super::Api;
 use crate::door::{drop_answers::HangUp, load_limits::link::Link};
 
@@ -98,9 +102,11 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, options: Op
         let connection = io.connect_info();
         let link = Link::new(&connection);
         let hang_up = options.can_hang_up.then(HangUp::default);
-        let service = ConnectionService { api: api.clone(), connection, link: link.clone(), hang_up };
-        let task =
-            connections.spawn(serve_connection(io, service, Arc::clone(&protocols), draining.subscribe(), retired));
+        let pending = PendingCalls::default();
+        let service =
+            ConnectionService { api: api.clone(), connection, link: link.clone(), hang_up, pending: pending.clone() };
+        let serving = serve_connection(io, service, Arc::clone(&protocols), draining.subscribe(), retired);
+        let task = connections.spawn(Gathering::new(Box::pin(serving), pending));
         strangers.push_back(Stranger { link, task });
         close_oldest(&mut strangers, options.max_strangers);
     }
@@ -197,6 +203,7 @@ struct ConnectionService {
     connection: Connection,
     link: Link,
     hang_up: Option<HangUp>,
+    pending: PendingCalls,
 }
 
 impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<Request<B>>
@@ -217,11 +224,16 @@ impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> S
             request.extensions_mut().insert(hang_up.clone());
         }
         let answer = self.api.call(request.map(Body::new));
-        if self.link.is_authenticated() {
-            return answer;
-        }
-        let link = self.link.clone();
-        answer.map_ok(|answer| link.limit(answer)).boxed()
+        let pending = self.pending.begin();
+        let stranger = (!self.link.is_authenticated()).then(|| self.link.clone());
+        let finish = move |answer| {
+            drop(pending);
+            match stranger {
+                Some(link) => link.limit(answer),
+                None => answer,
+            }
+        };
+        answer.map_ok(finish).boxed()
     }
 }
 

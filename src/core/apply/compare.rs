@@ -28,7 +28,7 @@ impl<B: Base> Overlay<'_, B> {
         Ok(true)
     }
 
-    fn holds(&mut self, compare: &Compare) -> Result<bool, Fault> {
+    pub(super) fn holds(&mut self, compare: &Compare) -> Result<bool, Fault> {
         Ok(match compare {
             Compare::Exists { key, exists } => self.exists(key)? == *exists,
             Compare::Number { key, field, relation, to } => {

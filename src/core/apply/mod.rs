@@ -6,6 +6,7 @@ mod compare;
 mod compared;
 mod constraints;
 mod expiry;
+mod guards;
 mod history;
 mod key_index;
 mod operation;
@@ -16,15 +17,16 @@ mod write_set;
 use meshstore_api::{
     error::Fault,
     model::{
-        OperationResult, Outcome, Refusal, ScopeId, key, keyspace,
-        proposal::{Action, Batch, Call, Guards, Proposal},
-        transaction::{Operation, Put, Relation, Transaction},
+        OperationResult, Outcome, Refusal, key,
+        proposal::{Action, Batch, Call, Proposal},
+        transaction::{Operation, Put, Transaction},
     },
 };
 use meshstore_store::{Pair, codec};
 
 pub use self::write_set::MemoryBound;
 use self::{
+    guards::HeldGuards,
     overlay::{Abort, Overlay},
     write_set::EntryMemory,
 };
@@ -71,6 +73,7 @@ struct BatchProgress<'a> {
     commits: Vec<Commit>,
     large_commits: Vec<LargeCommit>,
     memory: Option<EntryMemory<'a>>,
+    held_guards: HeldGuards<'a>,
 }
 
 impl State {
@@ -121,17 +124,22 @@ impl State {
         self.apply_batch(base, batch, results, Some(EntryMemory::new(bound)))
     }
 
-    fn apply_batch(
+    fn apply_batch<'a>(
         &mut self,
         base: &mut impl Base,
-        batch: &Batch,
+        batch: &'a Batch,
         results: &[(u32, CallResult)],
-        memory: Option<EntryMemory<'_>>,
+        memory: Option<EntryMemory<'a>>,
     ) -> Result<BoundedApplied, Fault> {
         let mut results = results.iter().peekable();
         let proposals = batch.proposals.len();
         let mut outcomes = Vec::with_capacity(proposals);
-        let mut progress = BatchProgress { commits: Vec::with_capacity(proposals), large_commits: Vec::new(), memory };
+        let mut progress = BatchProgress {
+            commits: Vec::with_capacity(proposals),
+            large_commits: Vec::new(),
+            memory,
+            held_guards: HeldGuards::default(),
+        };
         for (ordinal, proposal) in (0..).zip(&batch.proposals) {
             self.advance_time(base, batch, &mut progress)?;
             let result = results.next_if(|(position, _)| *position == ordinal).map(|(_, result)| result);
@@ -174,13 +182,13 @@ impl State {
         }
     }
 
-    fn apply_one(
+    fn apply_one<'a>(
         &mut self,
         base: &mut impl Base,
         batch: &Batch,
-        proposal: &Proposal,
+        proposal: &'a Proposal,
         result: Option<&CallResult>,
-        progress: &mut BatchProgress<'_>,
+        progress: &mut BatchProgress<'a>,
     ) -> Result<Outcome, Fault> {
         let now_ms = self.meta.log_time_ms;
         if let Some(call) = &proposal.call {
@@ -221,19 +229,20 @@ impl State {
         Ok(outcome)
     }
 
-    fn transact(
+    fn transact<'a>(
         &mut self,
         base: &mut impl Base,
         batch: &Batch,
-        proposal: &Proposal,
+        proposal: &'a Proposal,
         transaction: &Transaction,
         result: Option<&CallResult>,
-        progress: &mut BatchProgress<'_>,
+        progress: &mut BatchProgress<'a>,
     ) -> Result<Outcome, Fault> {
         let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms).within(progress.memory.as_ref());
-        if !overlay.guards_hold(&proposal.guards)? {
+        if !overlay.guards_hold(&proposal.guards, progress.held_guards)? {
             return Ok(Outcome::Raced);
         }
+        progress.held_guards = HeldGuards { compares: &proposal.guards.compares, revision: self.meta.revision };
         let succeeded = overlay.all_hold(&transaction.compares)?;
         let operations = if succeeded { &transaction.then } else { &transaction.otherwise };
         let run = |overlay: &mut Overlay<'_, _>| {
@@ -331,19 +340,5 @@ impl<B: Base> Overlay<'_, B> {
             return Ok(Outcome::Applied { revision, succeeded, results: results::decode(&record)? });
         }
         Ok(outcome)
-    }
-
-    /// Optimistic concurrency control: whether nothing has changed that was read to make the proposal.
-    fn guards_hold(&mut self, guards: &Guards) -> Result<bool, Fault> {
-        let security = self.scope(ScopeId::new(keyspace::SECURITY, keyspace::NO_SCOPE));
-        if security.map_or(0, |scope| scope.account.last_revision) != guards.security_revision {
-            return Ok(false);
-        }
-        for (scope, incarnation) in &guards.incarnations {
-            if !self.scope(*scope).is_some_and(|scope| Relation::Equal.holds(&scope.incarnation, incarnation)) {
-                return Ok(false);
-            }
-        }
-        self.all_hold(&guards.compares)
     }
 }

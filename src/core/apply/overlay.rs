@@ -214,9 +214,10 @@ impl<'a, B: Base> Overlay<'a, B> {
         let mut start = vec![keyspace::FIRST_RECORD];
         loop {
             let keys = self.next_changed(&start, &[keyspace::LAST_RECORD + 1])?;
-            let Some(last) = keys.last() else { return Ok(()) };
-            start = key::successor(last.as_bytes());
+            let next = keys.get(PAGE - 1).map(|last| key::successor(last.as_bytes()));
             keys.into_iter().try_for_each(|record_key| visit(self, record_key))?;
+            let Some(next) = next else { return Ok(()) };
+            start = next;
         }
     }
 

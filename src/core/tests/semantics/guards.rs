@@ -3,7 +3,7 @@
 use meshstore_api::model::{
     Outcome, ScopeId, keyspace,
     proposal::{Action, Call, Proposal},
-    transaction::{Compare, ScopeSettings, Transaction},
+    transaction::{Compare, Relation, ScopeSettings, Transaction},
 };
 use meshstore_test_support::state_machine::*;
 
@@ -72,4 +72,52 @@ fn raced_is_not_recorded_in_the_session() {
     proposal.guards.compares.clear();
     assert!(matches!(store.propose(proposal), Outcome::Applied { .. }));
     assert_eq!(store.state.meta().sessions.all()[&session].outcomes.len(), 1);
+}
+
+#[test]
+fn a_guard_that_held_for_the_proposal_before_is_checked_again_after_a_change() {
+    let prepared = || {
+        let mut store = Store::new();
+        let scope = store.new_scope(ScopeSettings::default());
+        store.done(vec![put(&scope.key(b"setting"), "before")]);
+        (store, scope)
+    };
+    let (store, scope) = prepared();
+    let setting = scope.key(b"setting");
+    let guards = [
+        Compare::written_at(setting.clone(), store.revision()),
+        Compare::Exists { key: setting.clone(), exists: true },
+        Compare::Value { key: setting.clone(), relation: Relation::Equal, to: "before".into() },
+    ];
+    let changes = [
+        put(&key("elsewhere"), ""),
+        put(&scope.key(b"neighbour"), ""),
+        put(&setting, "after"),
+        delete(&setting),
+        drop_scope(scope),
+    ];
+    let mut raced = 0;
+    for (guard, change) in guards.iter().flat_map(|guard| changes.iter().map(move |change| (guard, change))) {
+        let proposals = [put(&key("a"), ""), change.clone(), put(&key("b"), ""), put(&key("c"), "")].map(|operation| {
+            let mut proposal = store.proposal(Action::Transact(Transaction::blind(vec![operation])));
+            proposal.guards.compares = vec![guard.clone()];
+            proposal
+        });
+        let (mut singly, _) = prepared();
+        let expected = proposals.clone().map(|proposal| singly.propose(proposal));
+        assert_eq!(prepared().0.apply(proposals.into()), expected, "{guard:?} after {change:?}");
+        raced += usize::from(expected[3] == Outcome::Raced);
+    }
+    assert_eq!(raced, 8);
+}
+
+#[test]
+fn a_guard_is_not_taken_for_another_one_that_held() {
+    let mut store = Store::new();
+    let proposals = [false, true].map(|exists| {
+        let mut proposal = write(&store);
+        proposal.guards.compares = vec![Compare::Exists { key: ScopeId::new(keyspace::SECURITY, 0).key(b"x"), exists }];
+        proposal
+    });
+    assert!(matches!(store.apply(proposals.into())[..], [Outcome::Applied { .. }, Outcome::Raced]));
 }

@@ -1,57 +1,66 @@
-//! An LRU cache of what readers have computed from the pairs of a scope, for as long as these pairs do not change.
+//! A cache of what readers have computed from the pairs of a scope: decoded settings, and the matches of text searches.
 //!
-//! Nothing has to be invalidated. A result is keyed by the hash of its scope's account, so a reader of other pairs does not
-//! find it. The cache belongs to one node and has no part in apply: it changes how fast a read is, never its result.
+//! Nothing has to be invalidated. A result is stored with the version of its scope, so a reader of other pairs does not find it. The
+//! cache belongs to one node and has no part in apply: it changes how fast a read is, never its result.
 
 use std::{
     any::Any,
-    collections::VecDeque,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use meshstore_api::model::ScopeId;
+use meshstore_api::model::{Key, ScopeId};
+use quick_cache::{Weighter, unsync};
+use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
-use crate::scope::Account;
-
-/// Max results. They are few and large, so a list is enough to find them.
-const MAX_RESULTS: usize = 64;
+/// The memory of a result beyond its name and what it counts itself, in bytes.
+const OVERHEAD_BYTES: usize = 256;
 
 /// The results of one node. Clones share them.
 #[derive(Clone)]
 pub struct Cache {
-    /// The least recently used result comes first.
-    results: Arc<Mutex<VecDeque<CacheEntry>>>,
+    results: Arc<Mutex<Results>>,
     max_bytes: usize,
 }
 
+/// By the scope and name of each.
+type Results = unsync::Cache<Key, CacheEntry, ByMemory, Xxh3DefaultBuilder>;
+
 struct CacheEntry {
-    scope: ScopeId,
-    hash: u128,
-    name: String,
+    version: u128,
     result: Arc<dyn Any + Send + Sync>,
     bytes: usize,
+}
+
+#[derive(Clone)]
+struct ByMemory;
+
+impl Weighter<Key, CacheEntry> for ByMemory {
+    fn weight(&self, name: &Key, entry: &CacheEntry) -> u64 {
+        (name.as_bytes().len() + entry.bytes + OVERHEAD_BYTES) as u64
+    }
 }
 
 /// The part of a cache that is valid for one scope at one revision.
 pub struct ScopeCache {
     cache: Cache,
     scope: ScopeId,
-    hash: u128,
+    version: u128,
 }
 
 impl Cache {
     /// An empty cache that holds at most this many bytes.
     pub fn new(max_bytes: usize) -> Self {
-        Self { results: Arc::default(), max_bytes }
+        let results = Results::with(max_bytes as u64, ByMemory, Xxh3DefaultBuilder, Default::default());
+        Self { results: Arc::new(Mutex::new(results)), max_bytes }
     }
 
-    /// The part for a reader of `revision`. `newest` is the scope's account at that revision or a later one. `None` if the scope
-    /// has changed since `revision`: its hash at that time is not known.
-    pub fn of(&self, scope: ScopeId, newest: Account, revision: u64) -> Option<ScopeCache> {
-        (newest.last_revision <= revision).then(|| ScopeCache { cache: self.clone(), scope, hash: newest.hash })
+    /// The part for the readers of one version of a scope. Readers with the same `version` must see the same pairs.
+    #[doc(hidden)]
+    pub fn of_version(&self, scope: ScopeId, version: u128) -> ScopeCache {
+        ScopeCache { cache: self.clone(), scope, version }
     }
 
-    fn results(&self) -> MutexGuard<'_, VecDeque<CacheEntry>> {
+    fn results(&self) -> MutexGuard<'_, Results> {
         self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -59,28 +68,26 @@ impl Cache {
 impl ScopeCache {
     /// The result with this name, if it was computed from the same pairs.
     pub fn get<T: Any + Send + Sync>(&self, name: &str) -> Option<Arc<T>> {
-        let mut results = self.cache.results();
-        let at = results
-            .iter()
-            .position(|entry| (entry.scope, entry.hash) == (self.scope, self.hash) && entry.name == name)?;
-        let entry = results.remove(at)?;
-        let result = Arc::clone(&entry.result);
-        results.push_back(entry);
-        result.downcast().ok()
+        self.get_by_key(&self.scope.key(name.as_bytes()))
     }
 
     /// Keeps a result that takes `bytes` of memory, unless that is more than half of the cache. It must depend on nothing but its
     /// name and the pairs of the scope.
     pub fn put<T: Any + Send + Sync>(&self, name: String, result: Arc<T>, bytes: usize) {
-        let Self { cache, scope, hash } = self;
-        if bytes > cache.max_bytes / 2 {
-            return;
-        }
-        let mut results = cache.results();
-        results.retain(|entry| entry.scope != *scope || entry.hash == *hash && entry.name != name);
-        results.push_back(CacheEntry { scope: *scope, hash: *hash, name, result, bytes });
-        while results.len() > MAX_RESULTS || results.iter().map(|entry| entry.bytes).sum::<usize>() > cache.max_bytes {
-            results.pop_front();
+        self.put_by_key(&self.scope.key(name.as_bytes()), result, bytes);
+    }
+
+    pub(crate) fn get_by_key<T: Any + Send + Sync>(&self, name: &Key) -> Option<Arc<T>> {
+        let results = self.cache.results();
+        let entry = results.get(name).filter(|entry| entry.version == self.version)?;
+        Arc::clone(&entry.result).downcast().ok()
+    }
+
+    pub(crate) fn put_by_key(&self, name: &Key, result: Arc<dyn Any + Send + Sync>, bytes: usize) {
+        if bytes <= self.cache.max_bytes / 2 {
+            // Copied, since it may be a slice of a whole request.
+            let name = self.scope.key(&name.user_bytes());
+            self.cache.results().insert(name, CacheEntry { version: self.version, result, bytes });
         }
     }
 }
@@ -91,31 +98,27 @@ mod tests {
 
     const SCOPE: ScopeId = ScopeId::new(1, 1);
 
-    fn account(hash: u128, last_revision: u64) -> Account {
-        Account { hash, last_revision, ..Account::default() }
-    }
-
     #[test]
     fn a_result_is_found_only_for_the_same_pairs() {
-        let cache = Cache::new(100);
-        cache.of(SCOPE, account(7, 3), 5).unwrap().put("a".into(), Arc::new(1_u8), 1);
-        let get = |scope, account, revision| cache.of(scope, account, revision)?.get::<u8>("a");
-        assert_eq!(get(SCOPE, account(7, 3), 3), Some(Arc::new(1)));
-        assert_eq!(get(SCOPE, account(7, 3), 9), Some(Arc::new(1)));
-        assert_eq!(get(SCOPE, account(7, 3), 2), None, "a revision before the last change");
-        assert_eq!(get(SCOPE, account(8, 6), 9), None, "the scope has changed");
-        assert_eq!(get(ScopeId::new(1, 2), account(7, 3), 9), None, "another scope");
+        let cache = Cache::new(10_000);
+        cache.of_version(SCOPE, 7).put("a".into(), Arc::new(1_u8), 1);
+        let get = |scope, version| cache.of_version(scope, version).get::<u8>("a");
+        assert_eq!(get(SCOPE, 7), Some(Arc::new(1)));
+        assert_eq!(get(SCOPE, 6), None, "an earlier version");
+        assert_eq!(get(SCOPE, 8), None, "a later version");
+        assert_eq!(get(ScopeId::new(1, 2), 7), None, "another scope");
     }
 
     #[test]
-    fn the_least_recently_used_result_makes_room() {
-        let part = Cache::new(100).of(SCOPE, account(7, 3), 5).unwrap();
-        let has = |name| part.get::<()>(name).is_some();
-        part.put("a".into(), Arc::new(()), 40);
-        part.put("b".into(), Arc::new(()), 40);
-        assert!(has("a"));
-        part.put("c".into(), Arc::new(()), 40);
-        part.put("too large".into(), Arc::new(()), 51);
-        assert_eq!(["a", "b", "c", "too large"].map(has), [true, false, true, false]);
+    fn the_results_stay_within_the_memory() {
+        let part = Cache::new(10_000).of_version(SCOPE, 7);
+        let has = |name: &str| part.get::<()>(name).is_some();
+        part.put("too large".into(), Arc::new(()), 5_001);
+        assert!(!has("too large"));
+        for name in ["a", "b", "c"] {
+            part.put(name.into(), Arc::new(()), 4_000);
+            assert!(has(name));
+        }
+        assert_eq!(["a", "b", "c"].into_iter().filter(|name| has(name)).count(), 2);
     }
 }

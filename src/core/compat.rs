@@ -2,10 +2,25 @@
 
 use meshstore_api::{
     Result,
-    model::transaction::{Compare, Operation},
+    model::{
+        ScopeId,
+        transaction::{Compare, Operation},
+    },
 };
 
-use crate::pending::{CommittedState, Pending, StageOutcome, WriteLimits};
+use crate::{
+    cache::{Cache, ScopeCache},
+    pending::{CommittedState, Pending, StageOutcome, WriteLimits},
+    scope::Account,
+};
+
+impl Cache {
+    /// The part for a reader of `revision`. `newest` is the scope's account at that revision or a later one. `None` if the scope
+    /// has changed since `revision`: its hash at that time is not known.
+    pub fn of(&self, scope: ScopeId, newest: Account, revision: u64) -> Option<ScopeCache> {
+        (newest.last_revision <= revision).then(|| self.of_version(scope, newest.hash))
+    }
+}
 
 impl Pending {
     /// Forwards to [`Self::stage`].

@@ -1,6 +1,6 @@
 //! Read access to the records and index entries of one revision, for the layers.
 
-use std::sync::Arc;
+use std::{any::Any, sync::Arc};
 
 use bytes::{Buf as _, Bytes};
 use meshstore_api::{
@@ -18,7 +18,7 @@ use crate::{
     cache::ScopeCache,
     derived,
     queue::{self, QueueLengths},
-    stored,
+    scope, stored,
 };
 
 /// Provides the stored pairs of a view. A source that meets a fault reports it to its node and returns `Unavailable`.
@@ -82,6 +82,15 @@ pub struct IndexEntry {
 
 /// More entries than the history of a record can have: versions, and markers of deletions between them.
 const MAX_HISTORY_ENTRIES: usize = 2 * crate::constants::HISTORY as usize + 2;
+
+/// About how many times its stored size a decoded setting takes.
+const DECODED_FACTOR: usize = 4;
+
+/// A cached result of [`View::has_any`].
+struct HasAny {
+    end: Option<Vec<u8>>,
+    found: bool,
+}
 
 /// An entry in the history of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -213,6 +222,40 @@ impl View {
         stored::decode(key.as_bytes(), &stored).map(Some).map_err(|fault| self.source.fault(fault))
     }
 
+    /// A record that many calls read and few write, as `decode` makes it. It is read and decoded again only after a write to its
+    /// scope, so `decode` must depend on nothing but the key and the record.
+    #[doc(hidden)]
+    pub fn setting<T: Any + Clone + Send + Sync>(
+        &self,
+        key: &Key,
+        decode: impl FnOnce(Record) -> Result<T>,
+    ) -> Result<Option<T>> {
+        let cache = self.source.cache(key.scope());
+        if let Some(setting) = cache.as_ref().and_then(|cache| cache.get_by_key::<Option<T>>(key)) {
+            return Ok(Option::clone(&setting));
+        }
+        let record = self.record(key)?;
+        let Some(cache) = cache else { return record.map(decode).transpose() };
+        let bytes = record.as_ref().map_or(0, |record| DECODED_FACTOR * scope::answer_bytes(key.as_bytes(), record));
+        let setting = record.map(|record| decode(record.detached())).transpose()?;
+        cache.put_by_key(key, Arc::new(setting.clone()), bytes);
+        Ok(setting)
+    }
+
+    /// Whether a scope has a pair in `start..end` (`None`: to its end). Like a [setting](View::setting), that is read again only after a
+    /// write to the scope.
+    #[doc(hidden)]
+    pub fn has_any(&self, scope: ScopeId, start: &[u8], end: Option<&[u8]>) -> Result<bool> {
+        let read = || Ok(!self.pairs(scope, start, end, 1)?.is_empty());
+        let Some(cache) = self.source.cache(scope) else { return read() };
+        let name = scope.key(start);
+        match cache.get_by_key::<HasAny>(&name).filter(|known| known.end.as_deref() == end) {
+            Some(known) => Ok(known.found),
+            None => read()
+                .inspect(|&found| cache.put_by_key(&name, Arc::new(HasAny { end: end.map(Into::into), found }), 0)),
+        }
+    }
+
     /// Like [`View::record`], but cheaper: the record's index entries are left out.
     pub fn record_without_entries(&self, key: &Key) -> Result<Option<Record>> {
         let Some(stored) = self.source.get(key.as_bytes())? else { return Ok(None) };
@@ -299,7 +342,7 @@ impl View {
 
     /// Whether the cluster has reached a feature level.
     pub fn has_reached(&self, level: u32) -> Result<bool> {
-        Ok(!self.pairs(features::SCOPE, &level.to_be_bytes(), None, 1)?.is_empty())
+        self.has_any(features::SCOPE, &level.to_be_bytes(), None)
     }
 
     /// How many entries a queue has.

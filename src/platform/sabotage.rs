@@ -52,6 +52,8 @@ pub enum Bug {
     UrgencyIgnored,
     /// Log time passes the expiry of a lease whose renewal is on its way through the log.
     LogTimeNotHeld,
+    /// Cached settings are used although they have been changed.
+    SettingsNotRefreshed,
 }
 
 impl Bug {
@@ -80,6 +82,7 @@ impl Bug {
             Self::NeverUnblocked => "never-unblocked",
             Self::UrgencyIgnored => "urgency-ignored",
             Self::LogTimeNotHeld => "log-time-not-held",
+            Self::SettingsNotRefreshed => "settings-not-refreshed",
         }
     }
 

@@ -18,7 +18,7 @@ use crate::{
     files::{Files, rewrite::Rewrite},
     integrity::Auditor,
     pace::{Progress, Throttle},
-    read::{open_views::OpenViews, tables::Tables},
+    read::{last_writes::LastWrites, open_views::OpenViews, tables::Tables},
 };
 
 /// For this long after a start nothing is verified: replaying the log needs the CPU and the disk.
@@ -33,6 +33,7 @@ pub(crate) struct Shared {
     /// The state that readers use. Only [`Shared::update`] replaces it.
     pub(crate) tables: ArcSwap<Tables>,
     update_lock: Mutex<()>,
+    pub(crate) last_writes: LastWrites,
     views: Mutex<OpenViews>,
     /// Tables that were replaced. They stay here until no reader has them, so that the flusher is the one who frees them.
     retired: Mutex<Vec<Arc<Tables>>>,
@@ -84,6 +85,7 @@ impl Shared {
             options,
             auditor,
             files,
+            last_writes: LastWrites::new(set.revision()),
             views: Mutex::new(OpenViews::new(set.revision())),
             tables: ArcSwap::from_pointee(Tables::new(set)),
             update_lock: Mutex::default(),

@@ -256,6 +256,7 @@ impl Store {
             self.0.compactor.raise();
         }
         for (key, value) in pairs {
+            self.0.last_writes.note(&key, revision);
             tables.active.insert(revision, key, value);
         }
     }
@@ -264,6 +265,7 @@ impl Store {
     pub fn write_spill(&self, revision: u64, pairs: Arc<Spill>) -> Result<(), Fault> {
         let active = Arc::clone(&self.0.tables.load().active);
         self.note_first_write(&active);
+        self.0.last_writes.note_all(revision);
         active.attach(revision, pairs)
     }
 

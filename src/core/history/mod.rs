@@ -113,7 +113,7 @@ impl History {
     /// The history of a scope, if it keeps one.
     pub fn of(view: &View, scope: ScopeId) -> Result<Option<Self>> {
         let key = record_key(scope);
-        let history = view.record(&key)?.map(|record| Self::decode(view, &key, &record)).transpose()?;
+        let history = view.setting(&key, |record| Self::decode(view, &key, &record))?;
         Ok(history.filter(|history| !history.is_stopped()))
     }
 

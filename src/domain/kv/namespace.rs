@@ -170,7 +170,7 @@ impl Namespace {
     /// Reads a namespace; `None` if it has no record. Errors: `InvalidArgument`.
     pub(crate) fn find(view: &View, name: &str) -> Result<Option<Self>> {
         let name = check_name(name)?;
-        view.record(&record_key(name))?.map(|record| decode(view, name, record)).transpose()
+        view.setting(&record_key(name), |record| decode(view, name, record))
     }
 
     /// Like [`find`](Self::find), but a missing namespace is an error: `NotFound`. Only the default namespace may have no record

@@ -91,8 +91,8 @@ pub fn all(view: &View) -> Result<Vec<Quota>> {
 pub fn for_principal(view: &View, principal: &Principal) -> Result<Option<Quota>> {
     for grantee in grantees(principal) {
         let key = quota_key(&grantee);
-        if let Some(record) = view.record(&key)? {
-            return decode(view, &key, &record).map(Some);
+        if let Some(quota) = view.setting(&key, |record| decode(view, &key, &record))? {
+            return Ok(Some(quota));
         }
     }
     Ok(None)

@@ -57,7 +57,7 @@ pub(super) const FIRST_ENTRY: &[u8] = &[keyspace::INDEX_MARK + 1];
 
 /// Whether an index has marks.
 pub(super) fn has_marks(view: &View, index: u32) -> Result<bool> {
-    Ok(!view.entries(index, MARK_PREFIX, Some(FIRST_ENTRY), 1)?.is_empty())
+    view.has_any(ScopeId::new(keyspace::ENTRIES, index), MARK_PREFIX, Some(FIRST_ENTRY))
 }
 
 /// An index that a search may use.

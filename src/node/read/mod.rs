@@ -320,9 +320,8 @@ impl Source for NodeView {
     }
 
     fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
-        let node = self.node.upgrade()?;
-        let newest = node.machine.with_state(|_, meta| meta.scopes.get(&scope).map(|scope| scope.account))?;
-        node.cache.of(scope, newest, self.view.revision())
+        let since = if Bug::SettingsNotRefreshed.is_on() { 0 } else { self.view.unchanged_since(scope)? };
+        Some(self.node.upgrade()?.cache.of_version(scope, since.into()))
     }
 }
 

@@ -40,7 +40,7 @@ pub struct MemoryShares {
     pub log_tail_bytes: usize,
     /// What is kept for open views, on top of one memtable.
     pub view_bytes: usize,
-    /// The cached matches of text searches.
+    /// Decoded settings, and the matches of text searches.
     pub search_cache_bytes: usize,
     /// The uncommitted writes of interactive transactions.
     pub transaction_bytes: usize,

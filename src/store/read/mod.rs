@@ -5,9 +5,10 @@
 //! decides. Ranges are merged from all of them.
 //!
 //! Filters tell which is the newest file that may have a key. If the [index](crate::index) holds that key's keyspace and has caught
-//! up with that file, a view asks it instead of the files. The writer never does: what it decides on every node depends on the files
-//! alone, and their blocks are quicker to read.
+//! up with that file, a view asks it instead of the files, and keeps the value in the block cache. The writer never does: what it
+//! decides on every node depends on the files alone, and their blocks are quicker to read.
 
+pub(crate) mod last_writes;
 pub(crate) mod open_views;
 pub(crate) mod tables;
 mod tombstones;
@@ -40,7 +41,7 @@ pub(crate) fn get(tables: &Tables, key: &[u8], revision: u64) -> Result<Option<B
     for file in open_files(tables)?.files_for(key) {
         let Some(block) = file.sorted.block_of(key, hash) else { continue };
         if revision != LATEST
-            && let Some(value) = tables.index_value(key, file)
+            && let Some(value) = tables.index_value(key, hash, file)
         {
             return Ok(Some(value));
         }

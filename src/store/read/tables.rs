@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{
     checkpoint::Checkpoint,
-    files::{FileSet, StoredFile},
+    files::{FileSet, StoredFile, format::KeyHash},
     index::{Index, is_resident},
     memtable::Memtable,
 };
@@ -49,9 +49,9 @@ impl Tables {
     }
 
     /// The index's value of a key that no file newer than `file` has; `None` if the files must be read instead.
-    pub(crate) fn index_value(&self, key: &[u8], file: &StoredFile) -> Option<Bytes> {
+    pub(crate) fn index_value(&self, key: &[u8], hash: KeyHash, file: &StoredFile) -> Option<Bytes> {
         let ready = self.index.as_ref().filter(|ready| file.revision <= ready.revision && is_resident(key))?;
-        ready.index.get(key, self.files.revision())
+        file.sorted.cached_value(key, hash, || ready.index.get(key, self.files.revision()))
     }
 
     /// Size of the frozen memtables, in bytes.

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meshstore_api::error::Fault;
+use meshstore_api::{error::Fault, model::ScopeId};
 
 use super::{open_views::Token, tables::Tables};
 use crate::{read, shared::Shared};
@@ -52,6 +52,13 @@ impl View {
     /// The revision of the view.
     pub fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// A revision since which nothing was written to a scope: all views that return the same one show the same pairs there. `None`
+    /// if the scope may have been written after this view's revision.
+    #[doc(hidden)]
+    pub fn unchanged_since(&self, scope: ScopeId) -> Option<u64> {
+        Some(self.shared.last_writes.of(scope)).filter(|written| *written <= self.revision)
     }
 
     /// The value of a key. Errors: `TooOld` if the view was ended meanwhile.

@@ -160,6 +160,7 @@ impl Built {
     pub(crate) fn install(self, shared: &Shared) -> (Checkpoint, Replaced) {
         let Self { checkpoint } = self;
         let replaced = Replaced(shared.tables.load_full());
+        shared.last_writes.note_all(checkpoint.revision);
         shared.update(|tables| {
             // Ended before the tables change, so that a view that is still read notices.
             shared.views().end_all(checkpoint.revision);

@@ -11,6 +11,7 @@
     reason = "a test"
 )]
 
+mod caches;
 mod crash;
 mod damage;
 mod dead_ranges;

@@ -1,7 +1,8 @@
-//! Cache of decoded collections. Each call on documents needs its collection, and decoding one parses all its indexes.
+//! Cache of decoded collections, since decoding one parses all its indexes. It serves the views that do not cache
+//! [settings](View::setting): transactions, the past, and embedded stores.
 //!
-//! A collection is a function of its name and its record, and the record is still read and compared for every call. So nothing has
-//! to be invalidated, and all stores of a process can share the cache.
+//! A collection is a function of its name and its record, which is compared for every call. So nothing has to be invalidated, and all
+//! stores of a process can share the cache.
 
 use std::{
     collections::BTreeMap,

@@ -129,7 +129,7 @@ impl Collection {
 
     /// Like [`existing`](Self::existing), for calls that do not change the collection: it is not decoded again for each.
     pub(super) fn shared(view: &View, name: &str) -> Result<Arc<Self>> {
-        cache::open(view, name, &view.record(&record_key(name))?.ok_or_else(|| missing(name))?)
+        view.setting(&record_key(name), |record| cache::open(view, name, &record))?.ok_or_else(|| missing(name))
     }
 
     /// The collection with this full name, if there is one.

@@ -41,7 +41,7 @@ use meshstore_api::{
     Error, Result,
     error::Fault,
     model::{
-        Entry, Key, ScopeId,
+        Entry, Key, Record, ScopeId,
         document::{CollectionIndex, IndexSpec, IndexState},
         key::prefix_end,
         keyspace::{self, NO_SCOPE},
@@ -233,9 +233,10 @@ impl Index {
     fn progress(&self, view: &View) -> Result<Progress> {
         let name = &self.definition.name;
         let corrupt = |why: String| view.fault(Fault::bug(format!("the index {name:?} cannot be read: {why}")));
-        let record = view.record(&self.progress_key())?;
-        let record = record.ok_or_else(|| corrupt("its progress is missing".into()))?;
-        codec::decode(Kind::CollectionIndex, &record.value).map_err(|error| corrupt(error.to_string()))
+        let decode = |record: Record| {
+            codec::decode(Kind::CollectionIndex, &record.value).map_err(|error| corrupt(error.to_string()))
+        };
+        view.setting(&self.progress_key(), decode)?.ok_or_else(|| corrupt("its progress is missing".into()))
     }
 
     /// When it was declared, in milliseconds since 1970.

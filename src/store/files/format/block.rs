@@ -1,25 +1,14 @@
-//! A block: some pairs of a file, compressed and checksummed together. And the cache of decompressed blocks.
+//! A block: some pairs of a file, compressed and checksummed together.
 
-use std::{iter, sync::Arc};
+use std::iter;
 
 use bytes::Bytes;
-use meshstore_api::error::Fault;
-use quick_cache::{
-    OptionsBuilder, Weighter,
-    sync::{Cache, DefaultLifecycle},
-};
-use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
-use super::{BLOCK_BYTES, BLOCK_BYTES_MAX, decompress, open_envelope};
+use super::{BLOCK_BYTES_MAX, decompress, open_envelope};
 use crate::{
     codec::{DecodeError, Kind},
     index::engine::Pair,
 };
-
-/// Memory for a cached block beyond its pairs and their offsets, in bytes.
-const CACHED_BLOCK_OVERHEAD: usize = 160;
-/// Parts of the cache, each with its own lock. A fixed number, so that what is evicted does not depend on the machine.
-const CACHE_SHARDS: usize = 8;
 
 /// The decompressed pairs of a block.
 pub(super) fn open_block(sealed: &[u8]) -> Result<Bytes, DecodeError> {
@@ -95,6 +84,10 @@ impl Block {
         self.starts.len()
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.pairs.len() + self.starts.capacity() * size_of::<u32>()
+    }
+
     fn pair_at(&self, start: u32) -> Option<RawPair<'_>> {
         RawPair::first_of(self.pairs.get(start as usize..)?)
     }
@@ -120,47 +113,5 @@ impl Block {
             true => Bytes::copy_from_slice(value),
             false => self.pairs.slice_ref(value),
         }))
-    }
-}
-
-/// Names a block among all files of a store.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct BlockId {
-    pub(super) file: u64,
-    pub(super) offset: u64,
-}
-
-#[derive(Clone)]
-struct ByMemory;
-
-impl Weighter<BlockId, Arc<Block>> for ByMemory {
-    fn weight(&self, _: &BlockId, block: &Arc<Block>) -> u64 {
-        (block.pairs.len() + block.starts.capacity() * size_of::<u32>() + CACHED_BLOCK_OVERHEAD) as u64
-    }
-}
-
-/// Decompressed blocks of all files of a store, up to a total size. A block that is read once, as by a scan, does not displace
-/// those that are read again and again.
-pub(crate) struct BlockCache(Cache<BlockId, Arc<Block>, ByMemory, Xxh3DefaultBuilder>);
-
-impl BlockCache {
-    /// An empty cache that takes up to so much memory.
-    pub(crate) fn new(bytes: u64) -> Result<Arc<Self>, Fault> {
-        let options = OptionsBuilder::new()
-            .shards(CACHE_SHARDS)
-            .weight_capacity(bytes)
-            .estimated_items_capacity(usize::try_from(bytes).unwrap_or(usize::MAX) / BLOCK_BYTES)
-            .build()
-            .map_err(|error| Fault::bug(format!("a block cache of {bytes} bytes: {error}")))?;
-        let cache = Cache::with_options(options, ByMemory, Xxh3DefaultBuilder, DefaultLifecycle::default());
-        Ok(Arc::new(Self(cache)))
-    }
-
-    pub(super) fn get(&self, id: BlockId) -> Option<Arc<Block>> {
-        self.0.get(&id)
-    }
-
-    pub(super) fn insert(&self, id: BlockId, block: Arc<Block>) {
-        self.0.insert(id, block);
     }
 }

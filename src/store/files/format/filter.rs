@@ -11,7 +11,7 @@ const LINE_BYTES: usize = 64;
 const LINE_BITS: usize = LINE_BYTES * 8;
 
 /// The hash of a key, computed once for the filters of all files.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct KeyHash(u64);
 
 impl KeyHash {

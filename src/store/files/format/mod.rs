@@ -12,6 +12,7 @@
 //! blocks. With its [map] a file can also be [read at random](SortedFile). Every error names file and offset.
 
 mod block;
+mod cache;
 mod filter;
 mod map;
 mod read;
@@ -20,8 +21,8 @@ mod write;
 
 use std::cell::RefCell;
 
-pub(crate) use block::BlockCache;
 use bytes::Bytes;
+pub(crate) use cache::BlockCache;
 pub(crate) use filter::KeyHash;
 pub(crate) use map::{MAPPED_BYTES, Map, ScopeSize};
 use meshstore_api::{error::Fault, model::Position};

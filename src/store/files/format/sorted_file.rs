@@ -8,7 +8,8 @@ use meshstore_platform::{Disk, disk::File};
 
 use super::{
     KeyHash, Map, Reader,
-    block::{Block, BlockCache, BlockId},
+    block::Block,
+    cache::{BlockCache, BlockId, ValueId},
     map::Entry,
     read::read_exactly,
 };
@@ -71,6 +72,17 @@ impl SortedFile {
     /// Like [`SortedFile::get`], with the result of [`SortedFile::block_of`].
     pub(crate) fn get_from(&self, block: usize, key: &[u8]) -> Result<Option<Option<Bytes>>, Fault> {
         Ok(self.block(block, Caching::Keep)?.get(key))
+    }
+
+    /// The value that a key has in this file or else in the older ones, from the cache or from `fetch`.
+    pub(crate) fn cached_value(
+        &self,
+        key: &[u8],
+        hash: KeyHash,
+        fetch: impl FnOnce() -> Option<Bytes>,
+    ) -> Option<Bytes> {
+        let id = ValueId { file: self.number, key: hash };
+        self.cache.value(id, key).or_else(|| fetch().inspect(|value| self.cache.insert_value(id, key, value)))
     }
 
     /// The pairs with `start <= key < end`, in order; with `back` in reverse order.

@@ -22,7 +22,6 @@ use meshstore_api::{
 use meshstore_core::{
     View,
     cache::{Cache, ScopeCache},
-    scope::Account,
     view::Source,
 };
 use serde_json::{Value as Json, json};
@@ -210,7 +209,7 @@ impl Source for CachingSource {
     }
 
     fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
-        self.cache.of(scope, Account::default(), self.store.revision())
+        Some(self.cache.of_version(scope, self.store.revision().into()))
     }
 }
 

@@ -34,6 +34,7 @@ declare_part simulation-long 5 "$rust_suites tests/simulation tests/regress/simu
 declare_part upgrade 3 "$rust_suites scripts/upgrade tests/cluster/upgrade.rs"
 declare_part chaos-regress 6 "$rust_suites tests/chaos tests/regress/chaos.txt"
 declare_part load 3 "$rust_suites src/embedded tests/cluster tests/contract"
+declare_part instructions 6 "$client $server src/etcd benches/compare benches/budgets.json"
 declare_part client 1 "$client Cargo.toml src/lib.rs src/exports"
 declare_part rustdoc 2 "Cargo.toml proto src tests/support clients/*/native/* scripts/documented"
 declare_part cluster-kinds 4 "$rust_suites tests/contract"

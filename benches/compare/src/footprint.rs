@@ -17,7 +17,7 @@ use tokio::{task::JoinSet, time::sleep};
 
 use crate::{
     Shared,
-    load::{Data, Op, Turn},
+    load::{Data, Generator, Op},
     processes::mib,
     report,
     systems::{Kind, System},
@@ -98,10 +98,10 @@ async fn measure(shared: &Shared, plan: &Footprint, kind: Kind) -> Result<Found>
     system.fill(Data::Keys, plan.records, plan.value_bytes).await?;
     sleep(REST).await;
     let used = system.usage().await?;
-    let mut turn = Turn::new(plan.records, plan.value_bytes, 0, 0);
-    let after_stop = system.restart(true, &mut turn).await?.as_secs_f64();
+    let mut generator = Generator::new(plan.records, plan.value_bytes, 0, 0);
+    let after_stop = system.restart(true, &mut generator).await?.as_secs_f64();
     sleep(REST).await;
-    let after_kill = system.restart(false, &mut turn).await?.as_secs_f64();
+    let after_kill = system.restart(false, &mut generator).await?.as_secs_f64();
     system.stop().await;
     Ok(Found {
         system: kind,
@@ -120,10 +120,10 @@ async fn overwrite(system: &System, plan: &Footprint, look: u64, times: u64) -> 
     for number in 0..CLIENTS {
         let client = system.client(number).await?;
         let left = left.clone();
-        let mut turn = Turn::new(plan.keys, plan.value_bytes, look, number);
+        let mut generator = Generator::new(plan.keys, plan.value_bytes, look, number);
         loops.spawn(async move {
             while left.fetch_sub(1, Relaxed) > 0 {
-                client.call(Op::Put, &mut turn).await?;
+                client.call(Op::Put, &mut generator).await?;
             }
             anyhow::Ok(())
         });

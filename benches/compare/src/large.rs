@@ -81,7 +81,9 @@ pub async fn run(shared: &Shared, plan: &Large) -> Result<()> {
 async fn measure(shared: &Shared, subject: Subject, size: u64) -> Result<Vec<Timing>> {
     eprintln!("{subject:?}: {size}");
     let home = shared.home()?;
-    let system = System::start_with(Kind::Stream, Setup { nodes: 1, flush_after_s: 5 }, shared, home.path()).await?;
+    let system =
+        System::start_with(Kind::Stream, Setup { nodes: 1, flush_after_s: 5, ..Setup::default() }, shared, home.path())
+            .await?;
     let client = Client::connect(system.endpoints()).await?.with_deadline(PATIENCE);
     match subject {
         Subject::Documents => documents(&system, &client, size).await,

@@ -197,7 +197,7 @@ pub struct Rate {
 }
 
 /// The state of a client between its calls.
-pub struct Turn {
+pub struct Generator {
     pub rng: StdRng,
     pub keys: u64,
     pub value_bytes: usize,
@@ -211,7 +211,7 @@ pub struct Turn {
     pub revision: Option<u64>,
 }
 
-impl Turn {
+impl Generator {
     /// The state before the first call of a client in a run.
     pub fn new(keys: u64, value_bytes: usize, run: u64, client: u32) -> Self {
         let rng = StdRng::seed_from_u64(run << 20 | u64::from(client));
@@ -301,7 +301,7 @@ pub fn value(number: u64, bytes: usize) -> Bytes {
     random_bytes(&mut record_rng(number), bytes).into()
 }
 
-/// Its seeds count down from the top, so that no record repeats what a [`Turn`] writes.
+/// Its seeds count down from the top, so that no record repeats what a [`Generator`] writes.
 fn record_rng(number: u64) -> StdRng {
     StdRng::seed_from_u64(!number)
 }
@@ -343,7 +343,7 @@ pub async fn run_clients(system: &System, plan: &Plan) -> Result<Measured> {
     let mut loops = JoinSet::new();
     for number in 0..plan.clients {
         let client = system.client(number).await?;
-        let mut turn = turn(plan, number);
+        let mut generator = generator(plan, number);
         let op = plan.op;
         let is_alone = plan.clients == 1;
         let calls = calls.clone();
@@ -357,8 +357,8 @@ pub async fn run_clients(system: &System, plan: &Plan) -> Result<Measured> {
                 if began >= end && !has_no_sample {
                     return anyhow::Ok((latency_us, errors));
                 }
-                let done = client.call(op, &mut turn).await;
-                turn.calls += 1;
+                let done = client.call(op, &mut generator).await;
+                generator.calls += 1;
                 calls.fetch_add(1, Relaxed);
                 match done {
                     _ if began < from => {}
@@ -390,8 +390,8 @@ pub fn drain(watches: Vec<Box<dyn Events>>) -> JoinSet<()> {
     watches.into_iter().map(|mut events| async move { while let Ok(Some(_)) = events.next().await {} }).collect()
 }
 
-fn turn(plan: &Plan, client: u32) -> Turn {
-    Turn::new(plan.keys, plan.value_bytes, plan.run, client)
+fn generator(plan: &Plan, client: u32) -> Generator {
+    Generator::new(plan.keys, plan.value_bytes, plan.run, client)
 }
 
 /// Runs `clients` watchers and a few writers. The latency is the time from the start of a write until a watcher receives the
@@ -416,12 +416,12 @@ async fn watch(system: &System, plan: &Plan) -> Result<Measured> {
     let mut writers = JoinSet::new();
     for number in 0..WATCH_WRITERS {
         let client = system.client(number).await?;
-        let mut turn = turn(plan, number);
+        let mut generator = generator(plan, number);
         writers.spawn(async move {
             let mut calls = 0_u64;
             while Instant::now() < end {
-                turn.stamp = Some(now_us());
-                client.call(Op::Put, &mut turn).await?;
+                generator.stamp = Some(now_us());
+                client.call(Op::Put, &mut generator).await?;
                 calls += 1;
             }
             anyhow::Ok(calls)

@@ -2,20 +2,25 @@
 //! load on the same disk. All have the same durability: a write is acknowledged after a quorum has synced it.
 //! `scripts/bench` installs what is missing, and runs this program.
 
+mod callgrind;
+mod certificates;
 mod chart;
 mod encryption;
 mod engines;
 mod footprint;
 mod growth;
+mod instructions;
 mod large;
 mod load;
 mod outages;
 mod processes;
 mod queue;
 mod report;
+mod requests;
 mod summary;
 mod systems;
 mod timeline;
+mod turns;
 
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
 
@@ -29,6 +34,7 @@ use self::{
     engines::Engines,
     footprint::Footprint,
     growth::Growth,
+    instructions::Instructions,
     large::Large,
     load::{Cost, Measured, Op, Plan},
     outages::Outages,
@@ -58,6 +64,8 @@ struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Other {
+    /// Count the instructions that the nodes execute for a request
+    Instructions(Instructions),
     /// Measure the main figures for one table: calls beside etcd, NATS and PostgreSQL, bulk load, disk, memory and growth
     Summary(Summary),
     /// Measure memory, disk space, and the time of a restart
@@ -79,7 +87,7 @@ enum Other {
 }
 
 /// Paths of programs, data and results.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 struct Shared {
     /// Path of the meshstore binary
     #[arg(long, global = true, env = "MESHSTORE_BINARY", default_value = "target/release/meshstore")]
@@ -158,6 +166,7 @@ async fn main() -> ExitCode {
     let measured = async {
         match &other {
             None => measure(&shared, speed).await,
+            Some(Other::Instructions(plan)) => instructions::run(&shared, plan).await,
             Some(Other::Summary(plan)) => summary::run(&shared, plan).await,
             Some(Other::Footprint(plan)) => footprint::run(&shared, plan).await,
             Some(Other::Growth(plan)) => growth::run(&shared, plan).await,

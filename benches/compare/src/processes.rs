@@ -142,21 +142,31 @@ impl Nodes {
 
     pub fn usage(&self, syncs: u64) -> Result<Usage> {
         let mut used = Usage {
-            server_cpu: Duration::ZERO,
-            client_cpu: cpu("self")?.unwrap_or_default(),
+            server_cpu: self.cpu()?,
+            client_cpu: own_cpu()?,
             syncs,
             peak_bytes: 0,
             resident_bytes: 0,
             disk_bytes: on_disk(&self.home)?,
         };
         for child in &self.children {
-            for pid in family(child.id())? {
-                used.server_cpu += cpu(&pid)?.unwrap_or_default();
-            }
             used.peak_bytes = used.peak_bytes.max(memory(child.id(), "VmHWM:"));
             used.resident_bytes = used.resident_bytes.max(memory(child.id(), "VmRSS:"));
         }
         Ok(used)
+    }
+
+    /// CPU time of all processes so far.
+    pub fn cpu(&self) -> Result<Duration> {
+        let mut total = Duration::ZERO;
+        for pid in self.children.iter().flat_map(|child| family(child.id())) {
+            total += cpu(&pid)?.unwrap_or_default();
+        }
+        Ok(total)
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.children.iter().map(Child::id).collect()
     }
 
     fn signal(&self, signal: Signal) {
@@ -229,17 +239,14 @@ pub fn metric(page: &str, name: &str) -> u64 {
 }
 
 /// The ids of a process and its direct children: PostgreSQL has a child for each connection.
-fn family(parent: u32) -> Result<Vec<String>> {
-    let mut pids = vec![parent.to_string()];
-    for entry in fs::read_dir("/proc")?.flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if name.bytes().all(|byte| byte.is_ascii_digit())
-            && stat(&name)?.and_then(|fields| fields.get(1)?.parse::<u32>().ok()) == Some(parent)
-        {
-            pids.push(name);
-        }
-    }
-    Ok(pids)
+fn family(parent: u32) -> Vec<String> {
+    let children = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default();
+    children.split_whitespace().map(str::to_owned).chain([parent.to_string()]).collect()
+}
+
+/// CPU time of this process so far.
+pub fn own_cpu() -> Result<Duration> {
+    Ok(cpu("self")?.unwrap_or_default())
 }
 
 /// The fields of `/proc/PID/stat` after the process name, starting with the state; `None` if the process has ended.

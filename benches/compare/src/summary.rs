@@ -1,22 +1,25 @@
-//! The main figures in one table: calls beside etcd, NATS and PostgreSQL, bulk load, disk, memory, and what makes a put cost more.
+//! The main figures: [requests](crate::requests) compared with etcd and PostgreSQL, their [instructions](crate::instructions),
+//! queues, bulk load, disk, memory, and what makes a put cost more.
 //!
 //! Each row starts the systems that it compares, so it can be measured alone. They are filled once, and take turns round by round:
-//! the speed of a machine drifts, and filling takes longer than measuring. While one is measured the others are idle.
+//! the speed of a machine drifts, and filling takes longer than measuring.
 
-use std::{fs, time::Duration};
+use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use tempfile::TempDir;
 
 use crate::{
-    Shared,
+    Shared, instructions,
     load::{self, GROUP, Op, Plan, Rate},
     one,
     processes::{self, mib},
     queue::{self, Pattern},
     report::{self, Figure, Row, median},
+    requests::{self, Comparison},
     systems::{Kind, Setup, System, export_file},
+    turns::TURN,
 };
 
 const VALUE_BYTES: usize = 256;
@@ -38,7 +41,7 @@ pub struct Summary {
     /// Rows to measure [default: all]
     #[arg(long, value_delimiter = ',', value_name = "ROW")]
     only: Vec<Topic>,
-    /// Number of rounds; the table has the medians
+    /// Number of rounds; the table has the medians. The rows from put to find divide that time into short turns
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Duration of each measurement of writes in seconds, after a warm-up of a fifth of it. Reads take half as long
@@ -47,25 +50,35 @@ pub struct Summary {
     /// Percentage of the usual numbers of records and watchers, to try the rows quickly
     #[arg(long, default_value_t = 100, value_name = "PERCENT", value_parser = clap::value_parser!(u64).range(1..=100))]
     scale: u64,
+    /// Numbers of clients for the rows from put to find [default: those of each row]
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
+    clients: Vec<u32>,
+    /// Compare the rows from put to find with this meshstore binary, instead of etcd and PostgreSQL
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
 }
 
 /// A row of the table. It has a line for each of its cases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum Topic {
-    /// Puts of 1, 64 and 256 clients, beside etcd
+    /// Puts of 1, 64 and 256 clients by the Rust client, plain gRPC and etcd's API, compared with etcd
+    #[value(alias = "put-grpc")]
     Put,
-    /// Puts of 64 and 256 clients by plain gRPC and by etcd's API, beside etcd
-    PutGrpc,
-    /// Linearizable gets of 1, 64 and 256 clients, beside etcd
+    /// The same for linearizable gets
+    #[value(alias = "get-grpc")]
     Get,
-    /// Linearizable gets of 64 and 256 clients by plain gRPC and by etcd's API, beside etcd
-    GetGrpc,
+    /// Puts of 64 clients with mutual TLS between all processes, compared with etcd
+    PutTls,
+    /// The same for linearizable gets
+    GetTls,
     /// 1 and 64 clients store messages, beside PostgreSQL
     Message,
     /// 1 and 64 clients insert documents, beside PostgreSQL
     Insert,
     /// 1 and 64 clients find 10 of 100,000 documents, also with lease reads, beside PostgreSQL
     Find,
+    /// The instructions that the nodes execute for these requests
+    Instructions,
     /// 64 clients send, and 8 receive and acknowledge, beside the better of NATS and PostgreSQL
     Queue,
     /// The time of a scan of 100,000 values, beside PostgreSQL
@@ -91,40 +104,71 @@ impl Topic {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
+    /// `None` for the rows that are not measured in short turns.
+    fn requests(self) -> Option<requests::Row> {
+        Some(match self {
+            Self::Put => requests::Row::against_etcd(Op::Put),
+            Self::Get => requests::Row::against_etcd(Op::Get),
+            Self::PutTls => requests::Row::against_etcd(Op::Put).with_tls(),
+            Self::GetTls => requests::Row::against_etcd(Op::Get).with_tls(),
+            Self::Message => requests::Row::against_postgres(Op::Message, &[Kind::Stream]),
+            Self::Insert => requests::Row::against_postgres(Op::Insert, &[Kind::Stream]),
+            Self::Find => requests::Row::against_postgres(Op::Find, &[Kind::Stream, Kind::Lease]),
+            _ => return None,
+        })
+    }
+
     /// The other systems that it runs.
-    fn peers(self) -> &'static [Kind] {
+    fn peers(self, plan: &Summary) -> Vec<Kind> {
+        match (self, self.requests()) {
+            (_, Some(row)) if plan.baseline.is_none() => vec![row.peer],
+            (Self::Scan, _) => vec![Kind::Postgres],
+            (Self::Queue, _) => vec![Kind::JetStream, Kind::Postgres],
+            _ => vec![],
+        }
+    }
+
+    /// The beginning of the section that it is in.
+    fn section(self, plan: &Summary) -> String {
         match self {
-            Self::Put | Self::PutGrpc | Self::Get | Self::GetGrpc => &[Kind::Etcd],
-            Self::Message | Self::Insert | Self::Find | Self::Scan => &[Kind::Postgres],
-            Self::Queue => &[Kind::JetStream, Kind::Postgres],
-            _ => &[],
+            _ if self.requests().is_some() => format!("## Requests\n\n{}", requests::head()),
+            Self::Instructions => format!("## Instructions\n\n{}", instructions::head()),
+            _ => format!(
+                "## Queues, scans and size\n\nA scan and a count read documents of about 110 bytes. Medians of {} rounds; in \
+                 brackets the least and the most. The ratio is meshstore's figure divided by the one beside it. In the notes, \
+                 *unpaid* is the rate without the background work, *servers* the CPU time of all nodes per request, and *load* that \
+                 of the clients and watchers. {}\n\n{HEAD}",
+                plan.rounds,
+                report::METHOD
+            ),
         }
     }
 }
 
 pub async fn run(shared: &Shared, plan: &Summary) -> Result<()> {
     let topics = if plan.only.is_empty() { Topic::value_variants() } else { &plan.only };
-    let kinds: Vec<Kind> = topics.iter().flat_map(|topic| topic.peers()).copied().chain([Kind::Stream]).collect();
+    let topics: BTreeSet<Topic> = topics.iter().copied().collect();
+    let kinds: Vec<Kind> = topics.iter().flat_map(|topic| topic.peers(plan)).chain([Kind::Stream]).collect();
     let head = format!(
         "# Summary\n\n`{}`\n\n{}\n\nThree nodes of each system unless a case says otherwise. Distinct random values of \
-         {VALUE_BYTES} bytes; a scan and a count read documents of about 110. Medians of {} rounds; in brackets the least and the \
-         most. The ratio is meshstore's figure divided by the one beside it. In the notes, *unpaid* is the rate without the \
-         background work, *servers* the processor time of all nodes for one call, and *load* that of the clients and \
-         watchers.\n\n{}\n\n{HEAD}",
+         {VALUE_BYTES} bytes.",
         report::command(),
         shared.environment(&kinds)?,
-        plan.rounds,
-        report::METHOD,
     );
     processes::allow_most_files()?;
     fs::create_dir_all(&shared.out)?;
     let mut table = Table { shared, plan, text: String::new(), topic: Topic::Put, runs: 0, imports: Vec::new() };
     table.print(&head)?;
     let mut failed = Vec::new();
+    let mut section = String::new();
     for topic in topics {
+        if section != topic.section(plan) {
+            section = topic.section(plan);
+            table.print(&format!("\n{section}"))?;
+        }
         eprintln!("{}", topic.name());
         // One failure must not cost the other rows of a long run.
-        if let Err(error) = table.measure(*topic).await {
+        if let Err(error) = table.measure(topic).await {
             eprintln!("{}: {error:#}", topic.name());
             table.line(Line { case: "failed".into(), ..Line::default() })?;
             failed.push(topic.name());
@@ -169,15 +213,11 @@ struct Import {
 impl Table<'_> {
     async fn measure(&mut self, topic: Topic) -> Result<()> {
         self.topic = topic;
-        let plain = [Kind::Unary, Kind::AsEtcd];
         match topic {
-            Topic::Put => self.calls(Op::Put, &[Kind::Stream], &[1, 64, 256]).await,
-            Topic::PutGrpc => self.calls(Op::Put, &plain, &[64, 256]).await,
-            Topic::Get => self.calls(Op::Get, &[Kind::Stream], &[1, 64, 256]).await,
-            Topic::GetGrpc => self.calls(Op::Get, &plain, &[64, 256]).await,
-            Topic::Message => self.calls(Op::Message, &[Kind::Stream], &[1, 64]).await,
-            Topic::Insert => self.calls(Op::Insert, &[Kind::Stream], &[1, 64]).await,
-            Topic::Find => self.calls(Op::Find, &[Kind::Stream, Kind::Lease], &[1, 64]).await,
+            Topic::Put | Topic::Get | Topic::PutTls | Topic::GetTls | Topic::Message | Topic::Insert | Topic::Find => {
+                self.requests().await
+            }
+            Topic::Instructions => self.print(&instructions::lines(self.shared).await?),
             Topic::Queue => self.queue().await,
             Topic::Scan => self.scan().await,
             Topic::Count => self.count().await,
@@ -190,22 +230,17 @@ impl Table<'_> {
         }
     }
 
-    /// The rates of several kinds of meshstore, beside the peer of the row.
-    async fn calls(&mut self, op: Op, kinds: &[Kind], clients: &[u32]) -> Result<()> {
-        let peer_kind = self.topic.peers().first().context("no peer")?;
-        let mut clusters = Vec::new();
-        for kind in kinds.iter().chain([peer_kind]) {
-            clusters.push(self.cluster(*kind, 3, op, RECORDS).await?);
-        }
-        for clients in clients {
-            let rows = self.rounds(&clusters, op, *clients).await?;
-            let (peer, ours) = rows.split_last().context("no peer")?;
-            for (kind, rows) in kinds.iter().zip(ours) {
-                let case = format!("{kind}, {clients} at once");
-                self.line(Line::of_rates(case, &rates(rows), *peer_kind, &rates(peer)))?;
-            }
-        }
-        Ok(())
+    async fn requests(&mut self) -> Result<()> {
+        let time = Duration::from_secs(self.plan.seconds) * self.plan.rounds;
+        let comparison = Comparison {
+            shared: self.shared,
+            keys: self.scaled(RECORDS),
+            rounds: time.div_duration_f64(TURN) as u32,
+            clients: &self.plan.clients,
+            baseline: self.plan.baseline.as_ref(),
+        };
+        let lines = comparison.measure(&self.topic.requests().context("not a row of requests")?).await?;
+        self.print(&lines.join("\n"))
     }
 
     async fn queue(&mut self) -> Result<()> {

@@ -22,7 +22,7 @@ use tokio::{
 use crate::{
     Shared,
     chart::{self, Line, Scale},
-    load::{Data, Op, Turn, histogram},
+    load::{Data, Generator, Op, histogram},
     report,
     systems::{Kind, System},
 };
@@ -87,7 +87,7 @@ pub async fn run(shared: &Shared, plan: &Timeline) -> Result<()> {
     let mut all = Vec::new();
     for number in 0..plan.clients {
         let client = system.client(number).await?;
-        let mut turn = Turn::new(plan.keys, plan.value_bytes, 1, number);
+        let mut generator = Generator::new(plan.keys, plan.value_bytes, 1, number);
         let latencies = Arc::new(Latencies { puts: Mutex::new(histogram()?), gets: Mutex::new(histogram()?) });
         all.push(latencies.clone());
         let is_writer = number % 4 == 0;
@@ -95,7 +95,7 @@ pub async fn run(shared: &Shared, plan: &Timeline) -> Result<()> {
         loops.spawn(async move {
             while Instant::now() < end {
                 let began = Instant::now();
-                client.call(op, &mut turn).await?;
+                client.call(op, &mut generator).await?;
                 let us = began.elapsed().as_micros().max(1) as u64;
                 let histogram = if is_writer { &latencies.puts } else { &latencies.gets };
                 histogram.lock().unwrap_or_else(PoisonError::into_inner).saturating_record(us);

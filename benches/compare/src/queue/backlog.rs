@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Queue;
 use crate::{
     Shared,
-    load::{Turn, parts, value},
+    load::{Generator, parts, value},
     processes::PATIENCE,
     report::median,
     systems::{Kind, Setup, System},
@@ -95,7 +95,7 @@ pub async fn measure(shared: &Shared, plan: &Queue) -> Result<Vec<Measured>> {
     }
     system.settle().await?;
     let mut probe =
-        Probe { sender: sender.mailbox(PROBE_SENDER), receiver, turn: Turn::new(1, plan.value_bytes, 0, 0) };
+        Probe { sender: sender.mailbox(PROBE_SENDER), receiver, generator: Generator::new(1, plan.value_bytes, 0, 0) };
     let mut all = Backlog::ALL.map(|backlog| Measured { backlog, medians_ms: Vec::new(), max_ms: 0.0 });
     for _ in 0..plan.rounds {
         for measured in &mut all {
@@ -135,7 +135,7 @@ async fn fill(client: &Client, backlog: Backlog, plan: &Queue) -> Result<()> {
 struct Probe {
     sender: Mailbox,
     receiver: Client,
-    turn: Turn,
+    generator: Generator,
 }
 
 impl Probe {
@@ -145,9 +145,9 @@ impl Probe {
         let mut times_ms = Vec::new();
         let mut given_back = 0;
         for _ in 0..PROBES {
-            let content = self.turn.value();
+            let content = self.generator.value();
             // Lets the consumer begin to wait. It varies, so that a busy consumer is met at any point of its loop.
-            let pause = Duration::from_millis(self.turn.rng.random_range(3..10));
+            let pause = Duration::from_millis(self.generator.rng.random_range(3..10));
             let send = async {
                 sleep(pause).await;
                 let began = Instant::now();

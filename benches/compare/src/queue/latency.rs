@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Shared,
-    load::{Op, Turn},
+    load::{Generator, Op},
     report::median,
     systems::{Kind, System},
 };
@@ -27,14 +27,14 @@ pub struct Latencies {
 pub async fn measure(shared: &Shared, kind: Kind, value_bytes: usize) -> Result<Latencies> {
     let home = shared.home()?;
     let system = System::start(kind, shared, home.path()).await?;
-    let mut turn = Turn::new(1, value_bytes, 0, 0);
+    let mut generator = Generator::new(1, value_bytes, 0, 0);
     let producer = system.producer(0).await?;
     let mut consumer = system.consumer(1, 1).await?;
     let mut puts = Vec::new();
     let mut deliveries = Vec::new();
     let ms_since = |began: Instant| began.elapsed().as_secs_f64() * 1e3;
     for _ in 0..PINGS {
-        let content = turn.value();
+        let content = generator.value();
         let send = async {
             // Lets the consumer begin to wait.
             sleep(Duration::from_millis(3)).await;
@@ -49,7 +49,7 @@ pub async fn measure(shared: &Shared, kind: Kind, value_bytes: usize) -> Result<
             let client = system.client(0).await?;
             sleep(Duration::from_millis(3)).await;
             let began = Instant::now();
-            client.call(Op::Put, &mut turn).await?;
+            client.call(Op::Put, &mut generator).await?;
             puts.push(ms_since(began));
         }
     }

@@ -19,7 +19,7 @@ use tokio::{sync::Semaphore, task::JoinSet, time::sleep};
 
 use crate::{
     Shared,
-    load::{Rate, Turn, warm_up},
+    load::{Generator, Rate, warm_up},
     systems::{Kind, Producer, Setup, System, Worker},
 };
 
@@ -124,13 +124,13 @@ impl Clients {
             });
         }
         for (number, producer) in (0..).zip(self.producers) {
-            let mut turn = Turn::new(1, load.value_bytes, 0, number);
+            let mut generator = Generator::new(1, load.value_bytes, 0, number);
             let copies = load.copies();
             let room = Arc::clone(&room);
             loops.spawn(async move {
                 loop {
                     room.acquire_many(copies).await?.forget();
-                    producer.send(turn.value()).await?;
+                    producer.send(generator.value()).await?;
                 }
             });
         }

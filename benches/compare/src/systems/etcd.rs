@@ -5,11 +5,15 @@ use std::{path::Path, process::Command};
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use bytes::Bytes;
-use etcd_client::{Client as Etcd3, Compare, CompareOp, GetOptions, Txn, TxnOp, WatchOptions, WatchStream};
+use etcd_client::{
+    Certificate, Client as Etcd3, Compare, CompareOp, ConnectOptions, GetOptions, Identity, TlsOptions, Txn, TxnOp,
+    WatchOptions, WatchStream,
+};
 
 use super::{CONNECTIONS, Client, Events, found};
 use crate::{
-    load::{BATCH, Op, RANGE, TRANSACTION, Turn, key, parts, value},
+    certificates::{Certificates, ClientFiles},
+    load::{BATCH, Generator, Op, RANGE, TRANSACTION, key, parts, value},
     processes::{Nodes, free_port, metric, page},
 };
 
@@ -19,22 +23,31 @@ pub struct Etcd {
     /// Connections to all nodes, for stale reads.
     any: Vec<Etcd3>,
     addresses: Vec<String>,
+    /// Where etcd serves its metrics, in plain text.
+    metrics: Vec<String>,
 }
 
-pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Etcd)> {
+pub async fn start(binary: &Path, home: &Path, tls: Option<&Certificates>) -> Result<(Nodes, Etcd)> {
     let mut nodes = Nodes::new(home);
-    let mut ports = Vec::new();
-    for _ in 0..3 {
-        ports.push((free_port()?, free_port()?));
-    }
-    let addresses: Vec<String> = ports.iter().map(|(client, _)| format!("127.0.0.1:{client}")).collect();
-    let members: Vec<String> =
-        ports.iter().enumerate().map(|(n, (_, peer))| format!("n{n}=http://127.0.0.1:{peer}")).collect();
-    for (n, (client, peer)) in ports.iter().enumerate() {
-        let client = format!("http://127.0.0.1:{client}");
-        let peer = format!("http://127.0.0.1:{peer}");
+    let three_addresses = || (0..3).map(|_| Ok(format!("127.0.0.1:{}", free_port()?))).collect::<Result<Vec<_>>>();
+    let addresses = three_addresses()?;
+    let peers = three_addresses()?;
+    let metrics = three_addresses()?;
+    let members: Vec<String> = peers.iter().enumerate().map(|(n, peer)| format!("n{n}={}", url(peer, tls))).collect();
+    for (n, ((client, peer), metrics)) in addresses.iter().zip(&peers).zip(&metrics).enumerate() {
+        let client = url(client, tls);
+        let peer = url(peer, tls);
         let mut command = Command::new(binary);
         command.args(["--name", &format!("n{n}"), "--data-dir"]).arg(home.join(format!("etcd-{n}")));
+        command.args(["--listen-metrics-urls", &url(metrics, None)]);
+        if let Some(tls) = tls {
+            for side in ["", "peer-"] {
+                command.arg(format!("--{side}cert-file")).arg(tls.file(format!("node-{}.crt", n + 1)));
+                command.arg(format!("--{side}key-file")).arg(tls.file(format!("node-{}.key", n + 1)));
+                command.arg(format!("--{side}trusted-ca-file")).arg(tls.file("ca.crt"));
+                command.arg(format!("--{side}client-cert-auth"));
+            }
+        }
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         command.args(["--initial-cluster", &members.join(","), "--initial-cluster-state", "new"]);
@@ -44,24 +57,37 @@ pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Etcd)> {
         command.args(["--auto-compaction-mode", "revision", "--auto-compaction-retention", "1000"]);
         nodes.spawn(&format!("etcd-{n}"), command)?;
     }
-    nodes.ready(|| async { leader(&addresses).await.is_ok() }).await?;
-    Ok((nodes, connect(addresses).await?))
+    nodes.ready(|| async { leader(&addresses, tls).await.is_ok() }).await?;
+    Ok((nodes, Etcd { metrics, ..connect(addresses, tls).await? }))
 }
 
 /// Connects to running nodes that speak etcd's API.
-pub async fn connect(addresses: Vec<String>) -> Result<Etcd> {
-    let leader = leader(&addresses).await?;
-    let mut etcd = Etcd { leader: Vec::new(), any: Vec::new(), addresses };
+pub async fn connect(addresses: Vec<String>, tls: Option<&Certificates>) -> Result<Etcd> {
+    let leader = [leader(&addresses, tls).await?];
+    let mut etcd = Etcd { leader: Vec::new(), any: Vec::new(), addresses, metrics: Vec::new() };
     for _ in 0..CONNECTIONS {
-        etcd.leader.push(Etcd3::connect([&leader], None).await?);
-        etcd.any.push(Etcd3::connect(&etcd.addresses, None).await?);
+        etcd.leader.push(connection(&leader, tls).await?);
+        etcd.any.push(connection(&etcd.addresses, tls).await?);
     }
     Ok(etcd)
 }
 
-async fn leader(addresses: &[String]) -> Result<String> {
+fn url(address: &str, tls: Option<&Certificates>) -> String {
+    format!("{}://{address}", if tls.is_some() { "https" } else { "http" })
+}
+
+async fn connection(addresses: &[String], tls: Option<&Certificates>) -> Result<Etcd3> {
+    let urls: Vec<String> = addresses.iter().map(|address| url(address, tls)).collect();
+    let options = tls.map(Certificates::of_clients).transpose()?.map(|ClientFiles { ca, cert, key }| {
+        let tls = TlsOptions::new().ca_certificate(Certificate::from_pem(ca)).identity(Identity::from_pem(cert, key));
+        ConnectOptions::new().with_tls(tls)
+    });
+    Ok(Etcd3::connect(urls, options).await?)
+}
+
+async fn leader(addresses: &[String], tls: Option<&Certificates>) -> Result<String> {
     for address in addresses {
-        let status = Etcd3::connect([address], None).await?.status().await?;
+        let status = connection(std::slice::from_ref(address), tls).await?.status().await?;
         if status.leader() != 0 && status.header().is_some_and(|header| header.member_id() == status.leader()) {
             return Ok(address.clone());
         }
@@ -94,7 +120,7 @@ impl Etcd {
     /// Syncs of the logs, plus commits of the databases, since each of them syncs as well.
     pub async fn syncs(&self) -> Result<u64> {
         let mut syncs = 0;
-        for address in &self.addresses {
+        for address in &self.metrics {
             let page = page(address, "/metrics").await?;
             syncs += metric(&page, "etcd_disk_wal_fsync_duration_seconds_count");
             syncs += metric(&page, "etcd_disk_backend_commit_duration_seconds_count");
@@ -110,38 +136,39 @@ pub struct Session {
 
 #[async_trait]
 impl Client for Session {
-    async fn call(&self, op: Op, turn: &mut Turn) -> Result<()> {
+    async fn call(&self, op: Op, generator: &mut Generator) -> Result<()> {
         let mut leader = self.leader.clone();
         match op {
-            Op::Put => drop(leader.put(turn.key(), turn.value(), None).await?),
-            Op::New => drop(leader.put(turn.new_key(), turn.value(), None).await?),
-            Op::Mixed if turn.calls % 5 == 4 => drop(leader.put(turn.key(), turn.value(), None).await?),
-            Op::Get | Op::Mixed => found(leader.get(turn.key(), None).await?.kvs().len(), 1)?,
+            Op::Put => drop(leader.put(generator.key(), generator.value(), None).await?),
+            Op::New => drop(leader.put(generator.new_key(), generator.value(), None).await?),
+            Op::Mixed if generator.calls % 5 == 4 => drop(leader.put(generator.key(), generator.value(), None).await?),
+            Op::Get | Op::Mixed => found(leader.get(generator.key(), None).await?.kvs().len(), 1)?,
             Op::Stale => {
                 let options = Some(GetOptions::new().with_serializable());
-                found(self.any.clone().get(turn.key(), options).await?.kvs().len(), 1)?;
+                found(self.any.clone().get(generator.key(), options).await?.kvs().len(), 1)?;
             }
             Op::Cas => {
-                let own = turn.own();
-                let compare = Compare::mod_revision(own.clone(), CompareOp::Equal, turn.revision.unwrap_or(0) as i64);
+                let own = generator.own();
+                let compare =
+                    Compare::mod_revision(own.clone(), CompareOp::Equal, generator.revision.unwrap_or(0) as i64);
                 let answer =
-                    leader.txn(Txn::new().when([compare]).and_then([TxnOp::put(own, turn.value(), None)])).await?;
+                    leader.txn(Txn::new().when([compare]).and_then([TxnOp::put(own, generator.value(), None)])).await?;
                 if !answer.succeeded() {
                     bail!("another has written the key");
                 }
-                turn.revision = answer.header().map(|header| header.revision() as u64);
+                generator.revision = answer.header().map(|header| header.revision() as u64);
             }
             Op::Txn8 | Op::Batch => {
                 let count = if op == Op::Txn8 { TRANSACTION } else { BATCH };
-                drop(leader.txn(Txn::new().and_then(puts(turn, count))).await?);
+                drop(leader.txn(Txn::new().and_then(puts(generator, count))).await?);
             }
             Op::Range => {
                 let options = Some(GetOptions::new().with_prefix());
-                found(leader.get(turn.range(), options).await?.kvs().len(), RANGE)?;
+                found(leader.get(generator.range(), options).await?.kvs().len(), RANGE)?;
             }
             Op::Delete => {
-                leader.put(turn.own(), turn.value(), None).await?;
-                found(leader.delete(turn.own(), None).await?.deleted() as usize, 1)?;
+                leader.put(generator.own(), generator.value(), None).await?;
+                found(leader.delete(generator.own(), None).await?.deleted() as usize, 1)?;
             }
             _ => bail!("not a call of etcd"),
         }
@@ -156,11 +183,11 @@ impl Client for Session {
 }
 
 /// Puts of random keys without duplicates, which etcd rejects in a transaction.
-fn puts(turn: &mut Turn, count: usize) -> Vec<TxnOp> {
-    let mut keys: Vec<String> = (0..count).map(|_| turn.key()).collect();
+fn puts(generator: &mut Generator, count: usize) -> Vec<TxnOp> {
+    let mut keys: Vec<String> = (0..count).map(|_| generator.key()).collect();
     keys.sort_unstable();
     keys.dedup();
-    keys.into_iter().map(|key| TxnOp::put(key, turn.value(), None)).collect()
+    keys.into_iter().map(|key| TxnOp::put(key, generator.value(), None)).collect()
 }
 
 struct WatchEvents {

@@ -20,7 +20,7 @@ use futures_util::{TryStreamExt, future::try_join_all, stream};
 use meshstore::{
     Client as Store,
     client::{
-        Declaration, Delivery, Documents, Filter, IndexSpec, Mailbox, Operator, Set, SortField, Transacted, Value,
+        Declaration, Delivery, Documents, Filter, IndexSpec, Mailbox, Operator, Set, SortField, Tls, Transacted, Value,
         mailbox,
     },
     contract::{
@@ -38,7 +38,9 @@ use serde_json::json;
 
 use super::{CONNECTIONS, Client, Consumer, Events, Kind, Producer, Topic, Worker, found, handle};
 use crate::{
-    load::{BATCH, Data, FOUND, Op, RANGE, TRANSACTION, Turn, document, group, key, parts, value, warm_up},
+    callgrind,
+    certificates::{Certificates, ClientFiles},
+    load::{BATCH, Data, FOUND, Generator, Op, RANGE, TRANSACTION, document, group, key, parts, value, warm_up},
     processes::{Nodes, PATIENCE, free_port, metric, page},
 };
 
@@ -76,11 +78,14 @@ pub struct Setup {
     pub nodes: u32,
     /// The age at which a memtable is flushed.
     pub flush_after_s: u64,
+    /// Whether clients and nodes authenticate each other with certificates.
+    pub tls: bool,
+    pub under_callgrind: bool,
 }
 
 impl Default for Setup {
     fn default() -> Self {
-        Self { nodes: 3, flush_after_s: FLUSH_AFTER_S }
+        Self { nodes: 3, flush_after_s: FLUSH_AFTER_S, tls: false, under_callgrind: false }
     }
 }
 
@@ -92,13 +97,27 @@ impl Setup {
     }
 }
 
-pub async fn start(binary: &Path, home: &Path, kind: Kind, setup: Setup) -> Result<(Nodes, Meshstore)> {
+pub async fn start(
+    binary: &Path,
+    home: &Path,
+    kind: Kind,
+    setup: Setup,
+    tls: Option<&Certificates>,
+) -> Result<(Nodes, Meshstore)> {
     let mut nodes = Nodes::new(home);
     let mut config = "[cluster]\nname = \"bench\"\n".to_owned();
     config += &format!("[storage]\nflush_after_s = {}\n", setup.flush_after_s);
+    config += "[raft]\n";
     // Older programs, which are measured for comparison, do not know the setting.
     if kind == Kind::Lease {
-        config += "[raft]\nlease_reads = true\n";
+        config += "lease_reads = true\n";
+    }
+    if setup.under_callgrind {
+        // It slows the nodes down so much that heartbeats would be a large part of their work.
+        config += "heartbeat_ms = 2000\nelection_min_ms = 10000\nelection_max_ms = 20000\n";
+    }
+    if tls.is_some() {
+        config += "[tls]\nca = \"tls/ca.crt\"\ncert = \"tls/node-{node}.crt\"\nkey = \"tls/node-{node}.key\"\n";
     }
     if kind == Kind::Encrypted {
         fs::write(home.join("keys"), STANDARD.encode([7; 32]))?;
@@ -118,10 +137,13 @@ pub async fn start(binary: &Path, home: &Path, kind: Kind, setup: Setup) -> Resu
     fs::write(&file, config)?;
     let mut directories = Vec::new();
     for id in 1..=setup.nodes {
-        let mut command = Command::new(binary);
+        let mut command = if setup.under_callgrind { callgrind::command(binary, home) } else { Command::new(binary) };
         command.arg("serve").arg("--config").arg(&file).args(["--node", &id.to_string(), "--data"]);
         let directory = home.join(format!("node-{id}"));
         command.arg(&directory);
+        if setup.under_callgrind {
+            command.args(["--slow-call", "60s"]);
+        }
         directories.push(directory);
         nodes.spawn(&format!("node-{id}"), command)?;
     }
@@ -134,9 +156,18 @@ pub async fn start(binary: &Path, home: &Path, kind: Kind, setup: Setup) -> Resu
         true
     };
     nodes.ready(ready).await?;
+    let mut builder = Store::builder().endpoints(&endpoints).streaming(kind != Kind::Unary);
+    if let Some(tls) = tls {
+        tls.grant_clients(binary, &endpoints)?;
+        let ClientFiles { ca, cert, key } = tls.of_clients()?;
+        builder = builder.tls(Tls::new(ca).identity(cert, key));
+    }
+    if setup.under_callgrind {
+        builder = builder.deadline(PATIENCE);
+    }
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
-        clients.push(Store::builder().endpoints(&endpoints).streaming(kind != Kind::Unary).connect().await?);
+        clients.push(builder.clone().connect().await?);
     }
     Ok((nodes, Meshstore { clients, endpoints, http, directories }))
 }
@@ -199,6 +230,20 @@ impl Meshstore {
             }
         }
         Ok(watches)
+    }
+
+    /// The position of the leader among the nodes.
+    pub async fn leader(&self) -> Result<usize> {
+        self.metrics().await?.iter().position(|page| metric(page, "meshstore_is_leader") == 1).context("no leader")
+    }
+
+    /// Has every node flush its memtable now, as a backup does.
+    pub async fn flush(&self) -> Result<()> {
+        for endpoint in &self.endpoints {
+            let mut backup = self.connection(0)?.pin(endpoint)?.cluster().backup().await?;
+            while backup.next().await?.is_some() {}
+        }
+        Ok(())
     }
 
     /// Number of watches that the nodes serve.
@@ -272,65 +317,67 @@ pub struct Session(Store);
 
 #[async_trait]
 impl Client for Session {
-    async fn call(&self, op: Op, turn: &mut Turn) -> Result<()> {
+    async fn call(&self, op: Op, generator: &mut Generator) -> Result<()> {
         let state = self.0.state();
         match op {
-            Op::Put => drop(state.put(&turn.key(), turn.value()).await?),
-            Op::New => drop(state.put(&turn.new_key(), turn.value()).await?),
-            Op::Mixed if turn.calls % 5 == 4 => drop(state.put(&turn.key(), turn.value()).await?),
-            Op::Get | Op::Mixed => drop(state.get(&turn.key()).await?),
-            Op::Stale => drop(state.with_read(ReadMode::Stale(STALE)).get(&turn.key()).await?),
+            Op::Put => drop(state.put(&generator.key(), generator.value()).await?),
+            Op::New => drop(state.put(&generator.new_key(), generator.value()).await?),
+            Op::Mixed if generator.calls % 5 == 4 => drop(state.put(&generator.key(), generator.value()).await?),
+            Op::Get | Op::Mixed => drop(state.get(&generator.key()).await?),
+            Op::Stale => drop(state.with_read(ReadMode::Stale(STALE)).get(&generator.key()).await?),
             Op::Cas => {
-                let own = turn.own();
-                let condition = Condition::ModRevision(turn.revision.unwrap_or(0));
+                let own = generator.own();
+                let condition = Condition::ModRevision(generator.revision.unwrap_or(0));
                 let change = Transaction::default().require(RecordId::State(own.clone()), condition);
-                turn.revision = Some(done(self.0.commit(change.put_state(own, turn.value())).await?)?);
+                generator.revision = Some(done(self.0.commit(change.put_state(own, generator.value())).await?)?);
             }
             Op::Txn8 | Op::Batch => {
                 let count = if op == Op::Txn8 { TRANSACTION } else { BATCH };
-                let mut keys: Vec<String> = (0..count).map(|_| turn.key()).collect();
+                let mut keys: Vec<String> = (0..count).map(|_| generator.key()).collect();
                 keys.sort_unstable();
                 keys.dedup();
-                let put = |transaction: Transaction, key| transaction.put_state(key, turn.value());
+                let put = |transaction: Transaction, key| transaction.put_state(key, generator.value());
                 done(self.0.commit(keys.into_iter().fold(Transaction::default(), put)).await?)?;
             }
             Op::Range => {
                 let page = PageRequest { limit: RANGE as u32, ..PageRequest::default() };
-                found(state.list(&turn.range(), page).await?.items.len(), RANGE)?;
+                found(state.list(&generator.range(), page).await?.items.len(), RANGE)?;
             }
             Op::Delete => {
-                state.put(&turn.own(), turn.value()).await?;
-                state.delete(&turn.own()).await?;
+                state.put(&generator.own(), generator.value()).await?;
+                state.delete(&generator.own()).await?;
             }
             Op::Message => {
                 let message = Message {
-                    id: turn.new_key(),
-                    from: format!("node-{}", turn.client % 100),
-                    to: format!("node-{}", turn.calls % 100),
-                    content: turn.value(),
-                    timestamp: turn.calls as i64,
+                    id: generator.new_key(),
+                    from: format!("node-{}", generator.client % 100),
+                    to: format!("node-{}", generator.calls % 100),
+                    content: generator.value(),
+                    timestamp: generator.calls as i64,
                     large: None,
                 };
                 self.0.messages().store(message).await?;
             }
             Op::Insert => {
-                let new = document(turn.new_number(), "new", turn.value_bytes);
+                let new = document(generator.new_number(), "new", generator.value_bytes);
                 collection(&self.0).insert(&new).await?;
             }
             Op::Find => {
-                let (group, bound) = turn.place();
+                let (group, bound) = generator.place();
                 let find = collection(&self.0).find(&json!({"group": group, "n": {"$lt": bound}}))?;
                 found(find.sort_by_descending("n").limit(FOUND as u32).page().await?.items.len(), FOUND)?;
             }
             Op::Count => {
-                let bound = turn.keys / 5;
+                let bound = generator.keys / 5;
                 let documents = collection(&self.0.clone().with_deadline(PATIENCE));
                 found(documents.count(&json!({"number": {"$lt": bound}})).await? as usize, bound as usize)?;
             }
-            Op::Set => drop(self.0.kv(BYTES_NAMESPACE).set(Set::new(turn.key(), Value::Bytes(turn.value()))).await?),
-            Op::Lookup => drop(self.0.kv(BYTES_NAMESPACE).get(&turn.key()).await?),
+            Op::Set => {
+                self.0.kv(BYTES_NAMESPACE).set(Set::new(generator.key(), Value::Bytes(generator.value()))).await?;
+            }
+            Op::Lookup => drop(self.0.kv(BYTES_NAMESPACE).get(&generator.key()).await?),
             Op::Scan => {
-                let (n, wanted) = turn.field_value();
+                let (n, wanted) = generator.field_value();
                 let query = self.0.kv(JSON_NAMESPACE).query(Filter::of("n", Operator::Eq, &n)?);
                 found(query.all().await?.len(), wanted)?;
             }

@@ -23,7 +23,8 @@ use tokio::time::{Instant, sleep};
 pub use self::meshstore::{Setup, collection, export_file};
 use crate::{
     Shared,
-    load::{Cost, Data, Op, Turn},
+    certificates::Certificates,
+    load::{Cost, Data, Generator, Op},
     processes::{Nodes, PATIENCE, Usage},
 };
 
@@ -127,7 +128,7 @@ impl fmt::Display for Kind {
 #[async_trait]
 pub trait Client: Send + Sync {
     /// Executes the operation once. Errors: it failed.
-    async fn call(&self, op: Op, turn: &mut Turn) -> Result<()>;
+    async fn call(&self, op: Op, generator: &mut Generator) -> Result<()>;
 
     /// Watches all keys that [`Op::Put`] writes.
     async fn watch(&self) -> Result<Box<dyn Events>>;
@@ -223,20 +224,22 @@ impl System {
         Self::start_with(kind, Setup::default(), options, home).await
     }
 
-    /// Like [`start`](Self::start). Only meshstore follows the `setup`.
+    /// Like [`start`](Self::start). etcd follows only the TLS setting of the `setup`, and NATS and PostgreSQL none.
     pub async fn start_with(kind: Kind, setup: Setup, options: &Shared, home: &Path) -> Result<Self> {
+        let certificates = setup.tls.then(|| Certificates::create(&options.meshstore, home)).transpose()?;
+        let tls = certificates.as_ref();
         let (nodes, target) = match kind {
             Kind::Etcd => {
-                let (nodes, etcd) = etcd::start(&options.etcd, home).await?;
+                let (nodes, etcd) = etcd::start(&options.etcd, home, tls).await?;
                 (nodes, Target::Etcd(etcd))
             }
             Kind::Unary | Kind::Stream | Kind::Lease | Kind::Encrypted => {
-                let (nodes, meshstore) = meshstore::start(&options.meshstore, home, kind, setup).await?;
+                let (nodes, meshstore) = meshstore::start(&options.meshstore, home, kind, setup, tls).await?;
                 (nodes, Target::Meshstore(meshstore))
             }
             Kind::AsEtcd => {
-                let (nodes, meshstore) = meshstore::start(&options.meshstore, home, kind, setup).await?;
-                (nodes, Target::AsEtcd(etcd::connect(meshstore.endpoints().to_vec()).await?, meshstore))
+                let (nodes, meshstore) = meshstore::start(&options.meshstore, home, kind, setup, tls).await?;
+                (nodes, Target::AsEtcd(etcd::connect(meshstore.endpoints().to_vec(), tls).await?, meshstore))
             }
             Kind::Nats => {
                 let (nodes, nats) = nats::start(&options.nats, home).await?;
@@ -327,9 +330,30 @@ impl System {
     /// The cluster, for what only meshstore does.
     pub fn meshstore(&self) -> Result<&meshstore::Meshstore> {
         match &self.target {
-            Target::Meshstore(meshstore) => Ok(meshstore),
+            Target::Meshstore(meshstore) | Target::AsEtcd(_, meshstore) => Ok(meshstore),
             _ => bail!("this system is not meshstore"),
         }
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.nodes.pids()
+    }
+
+    /// CPU time of all nodes so far.
+    pub fn cpu(&self) -> Result<Duration> {
+        self.nodes.cpu()
+    }
+
+    /// Lets the system settle. Returns the CPU time of the work that was left, without that of idling.
+    pub async fn leftover_cpu(&self) -> Result<Duration> {
+        let before = self.cpu()?;
+        let began = Instant::now();
+        self.settle().await?;
+        let settled = self.cpu()?;
+        let elapsed = began.elapsed();
+        sleep(2 * IDLE_TIME).await;
+        let idle = self.cpu()?.saturating_sub(settled).mul_f64(elapsed.div_duration_f64(2 * IDLE_TIME));
+        Ok(settled.saturating_sub(before + idle))
     }
 
     /// The resources used so far.
@@ -341,6 +365,14 @@ impl System {
             Target::Postgres(postgres) => postgres.syncs().await?,
         };
         self.nodes.usage(syncs)
+    }
+
+    /// Like [`System::settle`], but has meshstore flush at once, which takes extra CPU time.
+    pub async fn settle_now(&self) -> Result<()> {
+        if let Ok(meshstore) = self.meshstore() {
+            meshstore.flush().await?;
+        }
+        self.settle().await
     }
 
     /// Waits until all that was written is flushed and merged, and the nodes are idle.
@@ -386,12 +418,12 @@ impl System {
 
     /// Stops all nodes at the same time, with SIGTERM if `in_order` and otherwise with SIGKILL, and starts them again. Returns
     /// the time from the start until a read is answered.
-    pub async fn restart(&mut self, in_order: bool, turn: &mut Turn) -> Result<Duration> {
+    pub async fn restart(&mut self, in_order: bool, generator: &mut Generator) -> Result<Duration> {
         self.nodes.end(in_order).await;
         let began = Instant::now();
         self.nodes.start_again()?;
         let client = self.client(0).await?;
-        while client.call(Op::Get, turn).await.is_err() {
+        while client.call(Op::Get, generator).await.is_err() {
             if began.elapsed() > PATIENCE {
                 bail!("no answer within {PATIENCE:?} of the start");
             }

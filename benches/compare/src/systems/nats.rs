@@ -20,7 +20,7 @@ use tokio::{task::JoinSet, time::sleep};
 
 use super::{CONNECTIONS, Client, Consumer, Events, Producer, Topic, Worker, handle};
 use crate::{
-    load::{Op, Turn, key, parts, value},
+    load::{Generator, Op, key, parts, value},
     processes::{Nodes, free_port},
 };
 
@@ -134,10 +134,10 @@ pub struct Session(kv::Store);
 
 #[async_trait]
 impl Client for Session {
-    async fn call(&self, op: Op, turn: &mut Turn) -> Result<()> {
+    async fn call(&self, op: Op, generator: &mut Generator) -> Result<()> {
         match op {
-            Op::Put => drop(self.0.put(turn.key(), turn.value()).await?),
-            Op::Stale => drop(self.0.get(turn.key()).await?),
+            Op::Put => drop(self.0.put(generator.key(), generator.value()).await?),
+            Op::Stale => drop(self.0.get(generator.key()).await?),
             _ => bail!("not a call of NATS"),
         }
         Ok(())

@@ -10,7 +10,7 @@ use tokio_postgres::{NoTls, Statement};
 
 use super::{Client, Consumer, Events, Producer, found};
 use crate::{
-    load::{FOUND, Op, Turn, document, group, parts},
+    load::{FOUND, Generator, Op, document, group, parts},
     processes::{Nodes, free_port},
 };
 
@@ -186,25 +186,25 @@ pub struct Session {
 
 #[async_trait]
 impl Client for Session {
-    async fn call(&self, op: Op, turn: &mut Turn) -> Result<()> {
+    async fn call(&self, op: Op, generator: &mut Generator) -> Result<()> {
         match op {
             Op::Message => {
-                let from = format!("node-{}", turn.client % 100);
-                let to = format!("node-{}", turn.calls % 100);
-                let content: &[u8] = &turn.value();
-                let time = turn.calls as i64;
-                self.client.execute(&self.store, &[&turn.new_key(), &from, &to, &content, &time]).await?;
+                let from = format!("node-{}", generator.client % 100);
+                let to = format!("node-{}", generator.calls % 100);
+                let content: &[u8] = &generator.value();
+                let time = generator.calls as i64;
+                self.client.execute(&self.store, &[&generator.new_key(), &from, &to, &content, &time]).await?;
             }
             Op::Insert => {
-                let new = document(turn.new_number(), "new", turn.value_bytes).to_string();
+                let new = document(generator.new_number(), "new", generator.value_bytes).to_string();
                 self.client.execute(&self.insert, &[&new]).await?;
             }
             Op::Find => {
-                let (group, bound) = turn.place();
+                let (group, bound) = generator.place();
                 found(self.client.query(&self.find, &[&group, &(bound as i64)]).await?.len(), FOUND)?;
             }
             Op::Scan => {
-                let (n, wanted) = turn.field_value();
+                let (n, wanted) = generator.field_value();
                 found(self.client.query(&self.scan, &[&(n as i64)]).await?.len(), wanted)?;
             }
             _ => bail!("not a call of PostgreSQL"),

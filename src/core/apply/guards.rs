@@ -1,4 +1,4 @@
-//! Optimistic concurrency control: checks that nothing has changed that was read to make a proposal.
+//! Optimistic concurrency control: checks that what a proposal was based on has not changed.
 //!
 //! The proposals of a log entry often have the same guards, such as that on the settings of their namespace. A guard on a record is
 //! not evaluated again if it held for the proposal before, and nothing in the record's scope has changed since.
@@ -41,7 +41,7 @@ impl<B: Base> Overlay<'_, B> {
 
     /// Whether a compare is certain to have the result that it had at a revision.
     fn is_same_since(&self, compare: &Compare, revision: u64) -> bool {
-        // These look only at what readers see, and only such changes move the revision of a scope.
+        // `last_revision` moves with every change that readers can see, and these compares look at nothing else.
         let (Compare::Exists { key, .. } | Compare::Number { key, .. } | Compare::Value { key, .. }) = compare else {
             return false;
         };

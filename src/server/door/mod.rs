@@ -72,8 +72,8 @@ pub(crate) struct Door {
 }
 
 impl Door {
-    /// Serves a call whose request the edge has read, and whose response it counts against the limits itself. The call is admitted and
-    /// its request reserved at once, since the edge may not poll it for a long time.
+    /// Serves a call whose request the edge has already read. The edge must count the response against the limits. The call is admitted
+    /// and its request reserved before this returns, since the future may not be polled for a long time.
     pub(crate) fn call(
         self: &Arc<Self>,
         mut head: Box<Head>,

@@ -1,4 +1,4 @@
-//! The revision at which each scope was last written, so that readers can tell whether what they have computed from it still holds.
+//! The revision at which each scope was last written. It tells readers whether a cached result is still valid.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

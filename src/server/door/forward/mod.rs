@@ -205,7 +205,7 @@ impl Forwarder {
                 if is_intact == Some(false) {
                     return Err(lost);
                 }
-                // There is no checksum. Either the leader refused the call before it knew it as forwarded, or the checksum
+                // There is no checksum. Either the leader refused the call before `AcceptForwarded` saw it, or the checksum
                 // was lost, perhaps from a response to another call.
                 response.headers_mut().remove(DETAILS);
                 let refused = Status::from_header_map(response.headers());

@@ -370,7 +370,8 @@ impl Caller {
         Ok(answer)
     }
 
-    /// Gives back what a handler has added to the edge's memory. A call that pauses, or whose response is unread, is not in flight.
+    /// Stops counting the call as in flight. Releases the memory of its request if it has succeeded; otherwise that of its response,
+    /// since the request is needed for the next attempt.
     fn end_attempt(&self, has_response: bool) {
         self.memory.stop_counting_call();
         if has_response {

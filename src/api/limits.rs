@@ -83,7 +83,7 @@ pub const SORT_FIELDS: usize = 8;
 pub const SORT_BYTES: usize = 16 << 20;
 /// Most bytes that the groups and sorts of an aggregation pipeline keep in memory.
 pub const AGGREGATION_BYTES: usize = 48 << 20;
-/// Most bytes in which a node keeps the matches of text searches for frequent words.
+/// Most bytes in which a node caches decoded settings, and the matches of text searches for frequent words.
 pub const SEARCH_CACHE_BYTES: usize = 32 << 20;
 /// Most indexes of a namespace.
 pub const INDEXES: usize = 16;

@@ -20,6 +20,7 @@ mod requests;
 mod summary;
 mod systems;
 mod timeline;
+mod training;
 mod turns;
 
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
@@ -84,6 +85,8 @@ enum Other {
     Encryption(Encryption),
     /// Run meshstore under load for a long time, and record speed, memory and disk space
     Timeline(Timeline),
+    /// Send every kind of request without measuring, so that an instrumented binary records a profile
+    Train,
 }
 
 /// Paths of programs, data and results.
@@ -176,6 +179,7 @@ async fn main() -> ExitCode {
             Some(Other::Outages(plan)) => outages::run(&shared, plan).await,
             Some(Other::Encryption(plan)) => encryption::run(&shared, plan).await,
             Some(Other::Timeline(plan)) => timeline::run(&shared, plan).await,
+            Some(Other::Train) => training::run(&shared).await,
         }
     };
     let ended = tokio::select! {

@@ -142,7 +142,9 @@ impl Door {
         let reply = async {
             let write = transaction::join(&self.transactions, &mut head)?;
             let reply = self.route(head, payload).await;
-            if let (Some(write), Err(status)) = (write, &reply) {
+            if let Some(write) = write
+                && let Err(status) = &reply
+            {
                 write.report_refusal(status);
             }
             reply

@@ -12,7 +12,7 @@ use meshstore_api::{
         trace::{TRACEPARENT, TRACESTATE, TraceParent},
     },
 };
-use meshstore_platform::net::{Connection, Proof};
+use meshstore_platform::net::{Connection, Proof, unread::Unread};
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 
@@ -114,6 +114,11 @@ impl Origin {
 
     pub(crate) fn proof(&self) -> &Proof {
         self.connection.as_ref().map_or(&Proof::Plain, |connection| &connection.proof)
+    }
+
+    /// The responses that wait to be read on the caller's connection.
+    pub(crate) fn unread(&self) -> Arc<Unread> {
+        self.connection.as_ref().map(|connection| Arc::clone(&connection.unread)).unwrap_or_default()
     }
 
     /// The caller, with the roles of its groups.

@@ -35,8 +35,17 @@ impl Framed {
         self.0.len() - FRAME_BYTES
     }
 
+    pub(crate) fn message(&self) -> &[u8] {
+        self.0.get(FRAME_BYTES..).unwrap_or_default()
+    }
+
     pub(crate) fn into_message(mut self) -> Bytes {
         self.0.advance(FRAME_BYTES);
+        self.0
+    }
+
+    /// The message with its prefix.
+    pub(crate) fn into_bytes(self) -> Bytes {
         self.0
     }
 

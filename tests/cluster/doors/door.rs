@@ -4,7 +4,10 @@ use std::{convert::Infallible, path::Path, sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt as _, stream};
+use futures_util::{
+    Stream, StreamExt as _,
+    stream::{self, BoxStream},
+};
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -15,7 +18,7 @@ use meshstore_test_support::processes::{Node, http_get};
 use prost::Message;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, sync::oneshot};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::{Code, Status, body::Body};
 
@@ -241,13 +244,31 @@ impl Connection {
     }
 
     /// Sends a call, and waits for the head of its answer.
-    pub async fn send(mut self, call: Written) -> Answer {
+    pub async fn send(self, call: Written) -> Answer {
+        let data = stream::iter([call.body.clone()]);
+        let body = if call.ends { data.boxed() } else { data.chain(stream::pending()).boxed() };
+        self.send_body(call, body).await
+    }
+
+    /// Like [`Connection::send`], but holds back the last byte until `pause` is over.
+    pub async fn send_with_pause(self, call: Written, pause: impl Future<Output = ()>) -> Answer {
+        let mut first = call.body.clone();
+        let last = first.split_off(first.len() - 1);
+        let (resume, resumed) = oneshot::channel();
+        let body = stream::iter([first]).chain(stream::once(async { resumed.await.unwrap() }));
+        let finish = async {
+            pause.await;
+            resume.send(last).unwrap();
+        };
+        tokio::join!(self.send_body(call, body.boxed()), finish).0
+    }
+
+    async fn send_body(mut self, call: Written, body: BoxStream<'static, Bytes>) -> Answer {
         let mut request = Request::post(format!("http://{}{}", self.address, call.path)).header("host", &self.address);
         for (name, value) in call.headers {
             request = request.header(name, value);
         }
-        let data = stream::iter([Ok::<_, Infallible>(Frame::data(call.body))]);
-        let frames = if call.ends { data.boxed() } else { data.chain(stream::pending()).boxed() };
+        let frames = body.map(|data| Ok::<_, Infallible>(Frame::data(data)));
         let response = self.sender.send_request(request.body(Body::new(StreamBody::new(frames))).unwrap()).await;
         Answer { door: self.door, response: response.unwrap(), read: Vec::new(), trailers: HeaderMap::new() }
     }

@@ -87,6 +87,11 @@ impl Bench {
         self.tokens.iter().find(|(known, _)| *known == name).map(|(_, token)| token.as_str())
     }
 
+    fn revoke(&self, name: &str) {
+        let id = self.token(name).unwrap().split('_').nth(1).unwrap();
+        done(&["security", "token", "revoke", self.secured.tls.to_str().unwrap(), id]);
+    }
+
     /// A name that is not known calls without credentials.
     async fn caller(&self, door: Door, name: &str) -> Caller {
         Caller::new(door, self.node(), self.secured.ca().as_ref(), self.token(name)).await
@@ -266,8 +271,7 @@ async fn a_revoked_token_ends_an_idle_stream(bench: &Bench, door: Door) {
     };
     let mut stream = greedy.connect().await.send(call).await;
     assert!(stream.read(1).await.is_none());
-    let id = bench.token("greedy").unwrap().split('_').nth(1).unwrap();
-    done(&["security", "token", "revoke", bench.secured.tls.to_str().unwrap(), id]);
+    bench.revoke("greedy");
     let status = timeout(PATIENCE, stream.end()).await.expect("an end before the next report of progress");
     assert_eq!(status.code(), Code::Unauthenticated, "{door:?}: {status}");
 }
@@ -414,6 +418,26 @@ async fn watches_that_share_streams_fill_one_share() {
     };
     assert!(refusal.contains("service/greedy hold its share of the 128 MiB"), "{refusal}");
     bench.check_it_goes_on(caller.door, "many watches").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn etcd_refuses_a_token_that_is_revoked_while_the_request_arrives() {
+    let door = Door::EtcdGrpc;
+    let bench = Bench::start().await;
+    let greedy = bench.caller(door, "greedy").await;
+    let revoke = async {
+        let reserved = async || bench.node().metric("reserved_bytes").await.filter(|held| *held >= BYTES as u64);
+        until("the request to be admitted", reserved).await;
+        // A shorter request is not authenticated again.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        bench.revoke("greedy");
+        let probe = calls::put(door, "probe", 1);
+        until("the revocation", async || (greedy.ask(&probe).await.code() == Code::Unauthenticated).then_some(()))
+            .await;
+    };
+    let put = greedy.write(&calls::put(door, "key", BYTES).within(PATIENCE));
+    let status = greedy.connect().await.send_with_pause(put, revoke).await.end().await;
+    assert_eq!(status.code(), Code::Unauthenticated, "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

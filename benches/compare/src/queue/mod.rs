@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, fmt, fs, time::Duration};
 use anyhow::{Context, Result, bail};
 use clap::{ValueEnum, value_parser};
 
-pub use self::throughput::{Load, Pattern, rate};
+pub use self::throughput::{Clients, Load, Pattern, rate};
 use crate::{
     Shared,
     load::Rate,

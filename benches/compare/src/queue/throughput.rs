@@ -66,10 +66,7 @@ impl Load {
 pub async fn rate(shared: &Shared, kind: Kind, load: &Load) -> Result<Rate> {
     let home = shared.home()?;
     let system = System::start_with(kind, Setup::for_window(load.seconds), shared, home.path()).await?;
-    let clients = match load.pattern {
-        Pattern::Batches | Pattern::Prefetch => Clients::of_queue(&system, load).await?,
-        Pattern::FanOut => Clients::of_topic(&system, load).await?,
-    };
+    let clients = Clients::connect(&system, load).await?;
     system.settle().await?;
     let (acknowledged, cost) = system.meter(clients.run(load)).await?;
     ensure!(!acknowledged.is_empty(), "no message was acknowledged in {:?}", load.seconds);
@@ -77,12 +74,20 @@ pub async fn rate(shared: &Shared, kind: Kind, load: &Load) -> Result<Rate> {
     Ok(cost.rate(measured as f64 / load.seconds.as_secs_f64(), acknowledged.end))
 }
 
-struct Clients {
+/// The producers and workers of a load.
+pub struct Clients {
     producers: Vec<Box<dyn Producer>>,
     workers: Vec<Box<dyn Worker>>,
 }
 
 impl Clients {
+    pub async fn connect(system: &System, load: &Load) -> Result<Self> {
+        match load.pattern {
+            Pattern::Batches | Pattern::Prefetch => Self::of_queue(system, load).await,
+            Pattern::FanOut => Self::of_topic(system, load).await,
+        }
+    }
+
     async fn of_queue(system: &System, load: &Load) -> Result<Self> {
         let mut workers = Vec::new();
         for number in 0..load.consumers {
@@ -108,7 +113,7 @@ impl Clients {
     }
 
     /// Returns how many deliveries were acknowledged after the warm-up, and at the end.
-    async fn run(self, load: &Load) -> Result<Range<u64>> {
+    pub async fn run(self, load: &Load) -> Result<Range<u64>> {
         let room = Arc::new(Semaphore::new(load.backlog()));
         let acknowledged = Arc::new(AtomicU64::new(0));
         let mut loops: JoinSet<Result<()>> = JoinSet::new();

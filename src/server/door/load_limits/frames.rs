@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use meshstore_api::{Error, limits};
 use tonic::{Code, Status, body::Body};
 
 use super::{Memory, Part};
-use crate::protocol::{FRAME_BYTES, timeout::exceeded};
+use crate::protocol::{FRAME_BYTES, frame_head, timeout::exceeded};
 
 /// How long a caller may send nothing in the middle of a request.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
@@ -20,11 +20,6 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// A frame without flags.
-    pub(crate) fn of(message: Bytes) -> Self {
-        Self { flags: 0, message }
-    }
-
     fn decode(mut encoded: Bytes) -> Self {
         let flags = encoded.get_u8();
         encoded.advance(FRAME_BYTES - 1);
@@ -32,11 +27,8 @@ impl Frame {
     }
 
     pub(crate) fn encoded(&self) -> Bytes {
-        let mut encoded = BytesMut::with_capacity(FRAME_BYTES + self.message.len());
-        encoded.put_u8(self.flags);
-        encoded.put_u32(u32::try_from(self.message.len()).unwrap_or(u32::MAX));
-        encoded.put_slice(&self.message);
-        encoded.freeze()
+        let [_, length @ ..] = frame_head(u32::try_from(self.message.len()).unwrap_or(u32::MAX));
+        [&[self.flags][..], &length, &self.message].concat().into()
     }
 }
 

@@ -108,8 +108,7 @@ impl LoadLimits {
     ) -> Result<http::Response<Body>, Status> {
         let Head { rpc, timeout, .. } = *head;
         let memory = head.memory.clone();
-        let unread =
-            head.origin.connection.as_ref().map(|connection| Arc::clone(&connection.unread)).unwrap_or_default();
+        let unread = head.origin.unread();
         // The calls in a multiplexed stream have limits of their own, and must complete before it ends.
         let early_end = (rpc.is_server_streaming && rpc.path != MULTIPLEX_PATH).then(|| end_of_stream(&head));
         let payload = read_request(&head, body).await?;

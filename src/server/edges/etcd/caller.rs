@@ -23,7 +23,7 @@ use meshstore_etcd::{
     wire::{self, path},
 };
 use meshstore_platform::{
-    net::{Connection, unread::Unread},
+    net::Connection,
     security::{bearer_token, jwt::is_jwt, login::LoginToken},
 };
 use prost::Message;
@@ -37,7 +37,7 @@ use super::{
 use crate::{
     door::{
         authenticate::RECHECK_AFTER,
-        load_limits::{Memory, Part, frames::Frame},
+        load_limits::{Memory, Part},
         request::{Head, Origin, trace_of},
     },
     protocol::{
@@ -63,7 +63,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The response to a call.
 pub(super) enum Answer {
-    One(Bytes),
+    One(Framed),
     /// A stream, or one message that may take longer than a call may.
     Many(Messages),
 }
@@ -93,6 +93,14 @@ enum Purpose {
     Call,
     /// It is one of several steps of that call, which may come much later or at the same time.
     Step,
+}
+
+/// One of the tries of a call.
+#[derive(Clone, Copy)]
+struct Attempt {
+    /// The time until the deadline.
+    left: Duration,
+    is_first: bool,
 }
 
 /// The status for a client of etcd. One without details is not ours, or is translated already.
@@ -173,9 +181,9 @@ impl Caller {
             let keep_alive = move |request: wire::LeaseKeepAliveRequest| {
                 let caller = caller.clone();
                 async move {
-                    caller
-                        .unary(path::KEEP_ALIVE, request.encode_to_vec().into(), caller.time_allowed, Purpose::Step)
-                        .await
+                    let request = request.encode_to_vec().into();
+                    let answer = caller.unary(path::KEEP_ALIVE, request, caller.time_allowed, Purpose::Step).await;
+                    answer.map(Framed::into_message)
                 }
             };
             // Decoded first, so that those that wait hold nothing but an id.
@@ -202,7 +210,7 @@ impl Caller {
         request: impl Message,
     ) -> Result<A, Status> {
         let time = Duration::from_millis(limits::DEADLINE_DEFAULT_MS);
-        decode(self.unary(path, request.encode_to_vec().into(), time, Purpose::Step).await?)
+        decode(self.unary(path, request.encode_to_vec().into(), time, Purpose::Step).await?.into_message())
     }
 
     /// Opens a stream of watches whose messages are small.
@@ -216,14 +224,14 @@ impl Caller {
     }
 
     async fn open_watch(&self, requests: Messages) -> Result<Response<Body>, Status> {
-        let frames = requests.map_ok(|request| http_body::Frame::data(Frame::of(request).encoded()));
+        let frames = requests.map_ok(|request| http_body::Frame::data(Framed::copy_of(&request).into_bytes()));
         self.open_stream(self.head(path::WATCH), Body::new(StreamBody::new(frames))).await.map_err(to_etcd_status)
     }
 
     /// The response to a range; `None` if it must be read by [`Self::large_range`] or [`Self::range_chunks`].
-    pub(super) async fn small_range(&self, request: Bytes) -> Result<Option<Bytes>, Status> {
+    pub(super) async fn small_range(&self, request: Bytes) -> Result<Option<Framed>, Status> {
         let answer = self.unary(path::RANGE, request, self.time_allowed, Purpose::Call).await?;
-        Ok(Some(answer).filter(|answer| !answer.is_empty()))
+        Ok(Some(answer).filter(|answer| !answer.message().is_empty()))
     }
 
     /// The length of the encoded response to a range, and its parts.
@@ -310,16 +318,12 @@ impl Caller {
 
     /// Counts the unread parts of a response against the node's limit.
     pub(super) fn in_pieces(&self, answer: Body) -> Body {
-        self.shared.door.load_limits.in_pieces(answer, self.memory.clone(), self.unread())
+        self.shared.door.load_limits.in_pieces(answer, self.memory.clone(), self.origin.unread())
     }
 
     /// Like [`Self::in_pieces`], for a stream that shares its connection with others.
     pub(super) fn in_pieces_with_pauses(&self, answer: Body) -> Body {
-        self.shared.door.load_limits.in_pieces_with_pauses(answer, self.memory.clone(), self.unread())
-    }
-
-    fn unread(&self) -> Arc<Unread> {
-        self.origin.connection.as_ref().map(|connection| Arc::clone(&connection.unread)).unwrap_or_default()
+        self.shared.door.load_limits.in_pieces_with_pauses(answer, self.memory.clone(), self.origin.unread())
     }
 
     fn lacks_leader(&self) -> bool {
@@ -337,8 +341,8 @@ impl Caller {
         message: Bytes,
         time: Duration,
         purpose: Purpose,
-    ) -> Result<Bytes, Status> {
-        let attempt = |left: Duration| {
+    ) -> Result<Framed, Status> {
+        let attempt = |Attempt { left, is_first }| {
             let allowed = if path == path::KEEP_ALIVE { left.min(KEEP_ALIVE_TIMEOUT) } else { left };
             let mut head = self.head(path);
             head.timeout.allowed = Some(allowed.max(Duration::from_millis(1)));
@@ -347,7 +351,7 @@ impl Caller {
                 head.accepts_chunks = true;
                 head.memory = self.memory.clone();
                 // After a slow request or a pause the caller is authenticated again.
-                if left == time && self.timeout.began().elapsed() < RECHECK_AFTER {
+                if is_first && self.timeout.began().elapsed() < RECHECK_AFTER {
                     head.origin.clone_from(&self.origin);
                 }
             }
@@ -357,12 +361,12 @@ impl Caller {
                 }
             })
         };
-        let answer = self.repeat(path, time, attempt).await?.into_message();
+        let answer = self.repeat(path, time, attempt).await?;
         // The stream of keep-alives counts its responses itself.
         if path != path::KEEP_ALIVE {
             self.memory.count(Part::Answer, answer.len());
         }
-        let answer = self.record_revision(path, answer);
+        self.record_revision(path, answer.message());
         if path.starts_with("/etcdserverpb.Auth/") {
             // The next call is authenticated by this node's state.
             Box::pin(self.shared.state.catch_up(&self.shared.node)).await;
@@ -381,19 +385,19 @@ impl Caller {
         }
     }
 
-    /// Makes attempts, each with the time that is left, until one gets a response or none may follow.
+    /// Makes attempts until one gets a response or none may follow.
     async fn repeat<A, F: Future<Output = Result<A, Status>>>(
         &self,
         path: &str,
         time: Duration,
-        attempt: impl Fn(Duration) -> F,
+        make: impl Fn(Attempt) -> F,
     ) -> Result<A, Status> {
         let deadline = Instant::now() + time;
-        let mut left = time;
+        let mut attempt = Attempt { left: time, is_first: true };
         let is_repeatable =
             [path::RANGE, path::RANGE_STREAM, path::KEEP_ALIVE, path::TIME_TO_LIVE, path::ALARM].contains(&path);
         loop {
-            let status = match attempt(left).await {
+            let status = match make(attempt).await {
                 Ok(answer) => return Ok(answer),
                 Err(status) if status.details().is_empty() => return Err(status),
                 Err(status) => status,
@@ -411,18 +415,17 @@ impl Caller {
                 return Err(errors::status(&error));
             }
             sleep(RETRY_PAUSE).await;
-            left = deadline.saturating_duration_since(Instant::now());
+            attempt = Attempt { left: deadline.saturating_duration_since(Instant::now()), is_first: false };
         }
     }
 
     /// Notes the revision of a response that may have come from the leader.
-    fn record_revision(&self, path: &str, answer: Bytes) -> Bytes {
+    fn record_revision(&self, path: &str, answer: &[u8]) {
         if path != path::RANGE
-            && let Ok(wire::Done { header: Some(header) }) = wire::Done::decode(answer.clone())
+            && let Ok(wire::Done { header: Some(header) }) = wire::Done::decode(answer)
         {
             self.shared.state.record_acknowledged(header.revision.cast_unsigned());
         }
-        answer
     }
 
     /// The head of a call that is still to be authenticated.
@@ -436,7 +439,7 @@ impl Caller {
     }
 
     /// Handles `Authenticate`. A principal with a JWT or a token of `tokens.toml` gives that as its password.
-    async fn log_in(&self, request: wire::AuthenticateRequest) -> Result<Bytes, Status> {
+    async fn log_in(&self, request: wire::AuthenticateRequest) -> Result<Framed, Status> {
         let Shared { node, state, .. } = &*self.shared;
         let headers = bearer(request.password.as_bytes()).map(|token| (AUTHORIZATION, token)).into_iter().collect();
         self.shared.authenticate.fetch_missing_key(&headers).await;
@@ -448,12 +451,14 @@ impl Caller {
         let token = if owner.is_some_and(is_named) {
             request.password
         } else {
-            let attempt = |left| state.log_in(node, request.clone(), Instant::now() + left).map_err(Status::from);
+            let attempt =
+                |Attempt { left, .. }| state.log_in(node, request.clone(), Instant::now() + left).map_err(Status::from);
             self.repeat(path::AUTHENTICATE, self.time_allowed, attempt).await.map_err(|status| match verified {
                 Err(refused) if is_jwt(&request.password) => refused.into(),
                 _ => status,
             })?
         };
-        Ok(wire::AuthenticateResponse { header: Some(header(node, node.revision())), token }.encode_to_vec().into())
+        let response = wire::AuthenticateResponse { header: Some(header(node, node.revision())), token };
+        Ok(Framed::copy_of(&response.encode_to_vec()))
     }
 }

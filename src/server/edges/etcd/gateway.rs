@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     edges::web::http_status,
+    protocol::unary::Framed,
     protocol::{etcd::descriptors, timeout::Timeout},
 };
 
@@ -102,7 +103,7 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
         return watch(&caller, kind, caller.watch_in_pieces(requests).await?);
     }
     let mut answers = match caller.call(path, requests).await? {
-        Answer::One(message) => stream::iter([Ok(message)]).boxed(),
+        Answer::One(message) => stream::iter([Ok(message.into_message())]).boxed(),
         Answer::Many(messages) => messages,
     };
     if !method.is_server_streaming() {
@@ -122,7 +123,7 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
 
 /// The response to a range. A large one is read while it is sent, and an error then breaks off its JSON.
 async fn range(caller: &Caller, kind: MessageDescriptor, request: Bytes) -> Result<Body, Status> {
-    let chunks = match caller.small_range(request.clone()).await? {
+    let chunks = match caller.small_range(request.clone()).await?.map(Framed::into_message) {
         Some(message) if message.len() <= WHOLE_RANGE_BYTES => return whole(caller, &kind, message),
         Some(message) => stream::iter([Ok(message)]).boxed(),
         None => Box::pin(caller.range_chunks(request)).await?,

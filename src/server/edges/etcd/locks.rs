@@ -28,7 +28,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::caller::{Answer, Caller, decode, to_etcd_status};
-use crate::door::load_limits::Part;
+use crate::{door::load_limits::Part, protocol::unary::Framed};
 
 /// The life of the lease that a candidate without one gets, in seconds.
 const DEFAULT_LEASE_S: i64 = 60;
@@ -78,7 +78,7 @@ pub(super) async fn call(caller: &Caller, path: &str, request: Bytes) -> Result<
         }
         _ => return Err(Status::unimplemented(format!("meshstore does not serve {path}"))),
     };
-    Ok(Answer::One(answer))
+    Ok(Answer::One(Framed::copy_of(&answer)))
 }
 
 /// Asks for the candidates, the oldest first.

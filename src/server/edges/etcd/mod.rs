@@ -178,7 +178,7 @@ async fn grpc_call(shared: Arc<Shared>, request: Request<Body>) -> Result<Respon
         match caller.call(head.uri.path(), requests).await? {
             Answer::One(message) => whole(&caller, message),
             Answer::Many(messages) => {
-                let frames = messages.map_ok(|message| Frame::of(message).encoded());
+                let frames = messages.map_ok(|message| Framed::copy_of(&message).into_bytes());
                 caller.in_pieces_with_pauses(with_status(frames.boxed()))
             }
         }
@@ -200,9 +200,10 @@ async fn range(caller: &Caller, request: Bytes) -> Result<Body, Status> {
 }
 
 /// A gRPC body with one message.
-fn whole(caller: &Caller, message: Bytes) -> Body {
-    let body = Framed::copy_of(&message).into_response_body();
-    if message.len() < limits::PIECE_BYTES { Body::new(body) } else { caller.in_pieces(Body::new(body)) }
+fn whole(caller: &Caller, message: Framed) -> Body {
+    let is_short = message.len() < limits::PIECE_BYTES;
+    let body = Body::new(message.into_response_body());
+    if is_short { body } else { caller.in_pieces(body) }
 }
 
 /// The message of a call that takes no stream.

@@ -145,7 +145,7 @@ impl Connect {
             message = run_by_size(message.len(), || json::to_protobuf(self.method.input(), &message))?;
         }
         memory.count(Part::Request, message.len());
-        Ok(Frame::of(message).encoded())
+        Ok(Frame { flags: 0, message }.encoded())
     }
 
     fn request_stream(self, body: Body, is_gzip: bool, memory: Memory) -> Body {
@@ -213,7 +213,7 @@ impl Connect {
             };
             let end = |json: serde_json::Value| Frame { flags: END, message: json.to_string().into() };
             let (frame, open) = match next {
-                Ok(Some(message)) => (Frame::of(message), Some(open)),
+                Ok(Some(message)) => (Frame { flags: 0, message }, Some(open)),
                 Ok(None) => (end(json!({})), None),
                 Err(status) => (end(json!({ "error": error_json(&status) })), None),
             };

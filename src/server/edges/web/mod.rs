@@ -160,7 +160,7 @@ impl Edge {
         };
         memory.count(Part::Request, 0);
         let answer = connect.answer(answer, memory.clone()).await;
-        Ok(answer.map(|body| self.load_limits.in_pieces(body, memory, origin.connection.unwrap_or_default().unread)))
+        Ok(answer.map(|body| self.load_limits.in_pieces(body, memory, origin.unread())))
     }
 }
 

@@ -53,7 +53,10 @@ async fn train(shared: &Shared, kind: Kind, setup: Setup, ops: &[Op]) -> Result<
         let measured = load::run(&system, &plan).await.with_context(|| format!("{kind}, {op}"))?;
         ensure!(measured.errors == 0, "{kind}, {op}: {} requests have failed", measured.errors);
     }
-    system.meshstore()?.flush().await?;
+    if kind == Kind::Stream {
+        // It makes backups.
+        system.meshstore()?.flush().await?;
+    }
     system.stop().await;
     Ok(())
 }

@@ -95,22 +95,25 @@ impl Case {
 #[derive(Clone, Copy)]
 struct Count {
     leader: f64,
-    /// Parts of `leader`.
-    stages: Stages,
+    /// A part of `leader`; `None` if its functions are inlined, as in the packaged binary, or have no symbols.
+    serve: Option<f64>,
+    /// Likewise.
+    apply: Option<f64>,
     /// The mean of both.
     follower: f64,
 }
 
 #[derive(Clone, Copy, serde::Deserialize)]
-struct Stages {
+struct Budget {
     serve: f64,
     apply: f64,
 }
 
 impl Count {
     fn line(self, case: Case) -> String {
-        let Self { leader, stages: Stages { serve, apply }, follower } = self;
-        let cells = [leader, serve, apply, follower].map(|instructions| rounded(instructions).to_string());
+        let cell =
+            |instructions: Option<f64>| instructions.map_or("inlined".into(), |count| rounded(count).to_string());
+        let cells = [Some(self.leader), self.serve, self.apply, Some(self.follower)].map(cell);
         format!("| {} | {} |", case.name(), cells.join(" | "))
     }
 }
@@ -142,8 +145,10 @@ pub async fn run(shared: &Shared, plan: &Instructions) -> Result<()> {
         let count = count(shared, plan, *case).await.with_context(|| name.clone())?;
         println!("{}", count.line(*case));
         if let Some(budgets) = &budgets {
-            let Stages { serve, apply } = *budgets.get(&name).with_context(|| format!("{name} has no budget"))?;
-            if count.stages.serve > serve || count.stages.apply > apply {
+            let Budget { serve, apply } = *budgets.get(&name).with_context(|| format!("{name} has no budget"))?;
+            let missing =
+                "a stage is not in the profile: its function is inlined or renamed, or the binary has no symbols";
+            if count.serve.context(missing)? > serve || count.apply.context(missing)? > apply {
                 exceeded.push(format!("{name} (serve {serve}, apply {apply})"));
             }
         }
@@ -158,7 +163,7 @@ fn rounded(instructions: f64) -> f64 {
     (instructions.max(0.0) / 100.0).round() * 100.0
 }
 
-fn read_budgets(file: &Path) -> Result<BTreeMap<String, Stages>> {
+fn read_budgets(file: &Path) -> Result<BTreeMap<String, Budget>> {
     let budgets = fs::read(file).map_err(anyhow::Error::from).and_then(|json| Ok(serde_json::from_slice(&json)?));
     budgets.with_context(|| format!("cannot read the budgets in {}", file.display()))
 }
@@ -193,18 +198,12 @@ async fn count(shared: &Shared, plan: &Instructions, case: Case) -> Result<Count
     let total = |node| per_request(node, &|executed| executed.instructions);
     let within = |function: &str, is_expected: bool| {
         let is_missing = is_expected && loaded[leader].within(function) == 0;
-        ensure!(
-            !is_missing,
-            "the profile has no function {function}; it is inlined or renamed, or the binary has no symbols"
-        );
-        Ok(per_request(leader, &|executed| executed.within(function)))
+        (!is_missing).then(|| per_request(leader, &|executed| executed.within(function)))
     };
-    let stages = Stages {
-        serve: SERVE_FUNCTIONS.iter().map(|function| within(function, true)).sum::<Result<_>>()?,
-        apply: within(APPLY_FUNCTION, matches!(case.op(), Op::Put | Op::Insert))?,
-    };
+    let serve = SERVE_FUNCTIONS.iter().map(|function| within(function, true)).sum();
+    let apply = within(APPLY_FUNCTION, matches!(case.op(), Op::Put | Op::Insert));
     let followers: Vec<f64> = (0..loaded.len()).filter(|node| *node != leader).map(total).collect();
-    Ok(Count { leader: total(leader), stages, follower: followers.iter().sum::<f64>() / followers.len() as f64 })
+    Ok(Count { leader: total(leader), serve, apply, follower: followers.iter().sum::<f64>() / followers.len() as f64 })
 }
 
 fn loaded_less_idle(loaded: &Executed, idle: &Executed, part: &dyn Fn(&Executed) -> u64) -> f64 {

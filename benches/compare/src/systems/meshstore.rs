@@ -121,7 +121,8 @@ pub async fn start(
     }
     if kind == Kind::Encrypted {
         fs::write(home.join("keys"), STANDARD.encode([7; 32]))?;
-        config += "[encryption]\nkey_file = \"keys\"\n";
+        // `Meshstore::flush` reads a backup.
+        config += "[encryption]\nkey_file = \"keys\"\nunencrypted_backups = true\n";
     }
     let mut endpoints = Vec::new();
     let mut http = Vec::new();

@@ -21,6 +21,7 @@ use crate::{
     Shared,
     callgrind::{Counter, Executed},
     load::{Generator, Op},
+    report,
     systems::{Client, Kind, Setup, System},
 };
 
@@ -70,7 +71,7 @@ enum Case {
 
 impl Case {
     fn name(self) -> String {
-        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+        report::argument_name(&self)
     }
 
     fn kind(self) -> Kind {

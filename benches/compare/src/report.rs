@@ -207,6 +207,11 @@ fn markdown(environment: &str, cases: &BTreeMap<Case, BTreeMap<Kind, Median>>) -
     text
 }
 
+/// A value as it is written on the command line.
+pub fn argument_name(value: &impl clap::ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
 /// The command line of this run.
 pub fn command() -> String {
     let rest: Vec<String> = std::env::args().skip(1).collect();

@@ -101,7 +101,7 @@ enum Topic {
 
 impl Topic {
     fn name(self) -> String {
-        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+        report::argument_name(&self)
     }
 
     /// `None` for the rows that are not measured in short turns.

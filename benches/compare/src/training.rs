@@ -54,7 +54,7 @@ async fn train(shared: &Shared, kind: Kind, setup: Setup, ops: &[Op]) -> Result<
         ensure!(measured.errors == 0, "{kind}, {op}: {} requests have failed", measured.errors);
     }
     if kind == Kind::Stream {
-        // It makes backups.
+        // This reads a backup from each node, so that the profile has backups too.
         system.meshstore()?.flush().await?;
     }
     system.stop().await;

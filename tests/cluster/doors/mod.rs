@@ -428,7 +428,7 @@ async fn etcd_refuses_a_token_that_is_revoked_while_the_request_arrives() {
     let revoke = async {
         let reserved = async || bench.node().metric("reserved_bytes").await.filter(|held| *held >= BYTES as u64);
         until("the request to be admitted", reserved).await;
-        // A shorter request is not authenticated again.
+        // The node authenticates a caller again only if its request has taken this long. Nothing else shows that it has.
         tokio::time::sleep(Duration::from_millis(100)).await;
         bench.revoke("greedy");
         let probe = calls::put(door, "probe", 1);

@@ -24,8 +24,7 @@ use super::{
 };
 use crate::{
     edges::web::http_status,
-    protocol::unary::Framed,
-    protocol::{etcd::descriptors, timeout::Timeout},
+    protocol::{etcd::descriptors, timeout::Timeout, unary::Framed},
 };
 
 /// A longer response to a range is converted key by key, while it is sent.

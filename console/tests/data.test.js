@@ -6,7 +6,9 @@ import { join } from 'node:path';
 
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
+import mongosh from '../../src/notation/mongosh/examples.json';
 import { DAY_MS, growsForEver, growth } from '../src/pages/data/analysis';
+import { closeBrackets } from '../src/pages/data/completion';
 import { Cluster, HOSTILE, expectSound, open, picture } from './support/browser.js';
 import {
   browser,
@@ -150,7 +152,18 @@ test('filter, order and fields are typed as in mongosh, and a download has all m
   expect(lines.slice(0, 2)).toEqual(['Name;Acceleration', 'ford country;12,5']);
   expect(lines).toHaveLength(1 + 3 * CARS.filter(({ Name }) => Name.startsWith('ford')).length);
   await find('{Name: ford}');
-  await see('line 1, column 8: ford is not a value');
+  await see('invalid filter: line 1, column 8: ford is not a value');
+  await page.getByRole('combobox', { name: 'Fields' }).fill('');
+  await page.getByRole('combobox', { name: 'Sort by' }).fill('{Name: -1}');
+  await find('');
+  await page.locator('th[aria-sort=descending]').getByText('Name').waitFor();
+  await page.getByRole('combobox', { name: 'Sort by' }).fill('{Name: 2}');
+  await find('');
+  await see('a sort order gives each field 1 or -1');
+});
+
+test('a complete filter gets no more brackets', () => {
+  for (const [typed] of mongosh.values) expect(closeBrackets(typed)).toBe(typed.trim());
 });
 
 test('a telephone shows five documents on its first screen', async () => {
@@ -253,7 +266,7 @@ test('a table is previewed with the types of the schema, and imported once nothi
   await see('is a workbook', dialog);
   const table = 'Prices;;;;\r\n_id;item;price;since;shelf\r\n007;Café;1.234,50;01/02/2026;12\r\n';
   await chooseFile('prices.csv', Buffer.from(table, 'latin1'));
-  await see('"01/02/2026" may have the day or the month first', dialog);
+  await see('"01/02/2026" may have the day or the month first: set “Order of dates”', dialog);
   await dialog.getByLabel('Order of dates').selectOption('day-first');
   await dialog.getByText('Types of the columns').click();
   await dialog.getByLabel('shelf').selectOption('string');
@@ -281,6 +294,22 @@ test('an import stops at a refused document, and goes on from there', async () =
   await expectSound(page, { failedCalls: true });
   expect(await meshstore('doc', 'count', 'shop.tickets')).toBe('1200');
 });
+
+test('a file of 32 MiB is imported and downloaded, and a larger one is refused', async () => {
+  await fill('shop.manuals', []);
+  await visit('collections/shop.manuals?fields=_id');
+  await click('Import');
+  const rows = Array.from({ length: 512 }, (_, index) => `m${1_000 + index},${'x'.repeat(65_528)}\r\n`);
+  const table = `_id,text\r\n${rows.join('')}`.slice(0, 32 << 20);
+  await chooseFile('manuals.csv', `${table}x`);
+  await see('The file has more than 32', dialog);
+  await chooseFile('manuals.csv', table);
+  await see('512 documents; the first 5', dialog);
+  await confirm('Import');
+  await see('512 of 512 documents imported.');
+  await visit('collections/shop.manuals');
+  expect((await downloaded('CSV')) === `\uFEFF${table}\r\n`).toBe(true);
+}, 600_000);
 
 test('documents that are too much for one transaction are imported in smaller parts', async () => {
   await fill('shop.padded', [], '--schema', JSON.stringify({ fields: { terms: { default: 'x'.repeat(45_000) } } }));

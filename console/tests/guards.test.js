@@ -192,6 +192,13 @@ test('every page says that the quorum is lost, until it is back', { tags: 'secon
   await notice.waitFor();
   await page.reload();
   await page.getByText('This cannot be read without a quorum').first().waitFor();
+  const headers = await asPage(cluster.consoles[0]);
+  const converted = await fetch(`${cluster.consoles[0]}/console/mongosh`, {
+    method: 'POST',
+    headers,
+    body: '{"field":"filter"}\n{a: 1}',
+  });
+  expect(await converted.text()).toBe('{"a":1}');
   for (const title of PAGES) {
     await turnTo(page, title);
     await notice.waitFor();
@@ -232,6 +239,8 @@ describe('logins', () => {
       await page.waitForFunction(() => !document.querySelector('.loading'));
       expect(await page.locator('main').textContent()).not.toMatch(/Failed|No node answers/);
     }
+    await page.goto(`${origin}/tools/mesh/#/data/namespaces/default?filter={name: ada}`);
+    await page.getByText('ada is not a value').waitFor();
     expect(strays).toEqual([]);
     await page.evaluate(() => fetch('/wiki'));
     expect(strays).toEqual([{ path: '/wiki', cookie: undefined }]);

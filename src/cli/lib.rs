@@ -9,13 +9,11 @@
 //! output ends the command quietly; the exit code says what kind of failure it was.
 
 mod commands;
-mod csv;
 mod failure;
 mod input;
 mod output;
 mod session;
 mod signals;
-mod syntax;
 mod traces;
 
 use std::{

@@ -305,7 +305,9 @@ async fn serve_until(
     let (clients, api) =
         serve_clients(&networks, &config, &running.node, &calls, state, hooks.drops_answer, drained).await?;
     let secret = environment.clock.random();
-    let console = Arc::new(Console::new(&config, api, networks.security.clone(), secret, hooks.supervisor_url)?);
+    let load_limits = Arc::clone(calls.load_limits());
+    let console = Console::new(&config, api, load_limits, networks.security.clone(), secret, hooks.supervisor_url)?;
+    let console = Arc::new(console);
     background.spawn(Arc::clone(&console).follow_members(running.node.clone()));
     http.set_serving(&running.node, edges::http::MetricSources { calls, backups }, Some(console));
     let fault = tokio::select! {

@@ -24,7 +24,7 @@ affected_parts() {
 
 api="Cargo.lock proto src/api"
 client="$api src/client"
-server="$api src/platform src/store src/core src/raft src/node src/domain src/server :!src/server/edges/console/page"
+server="$api src/platform src/store src/core src/raft src/node src/domain src/notation src/server :!src/server/edges/console/page"
 cluster="$client $server src/dev src/cli"
 rust_suites="$cluster src/check src/etcd tests/support/*.rs tests/library.rs tests/processes.rs .config"
 etcd="proto src/etcd src/core src/node/watch src/server/*/etcd* tests/etcd"

@@ -14,17 +14,19 @@ export async function postWithFreshToken(node: ConsoleNode, path: string, reques
   return now.requestToken === node.requestToken ? answer : post(now, path, request);
 }
 
-/** A client of a service. Its calls go to `node`, or else to the node that is current at the time. None is applied twice. */
+/** A POST to `node`, or else to the node that is current at the time. Throws `Unavailable` if there is no response. */
+export async function postToNode(path: string, request: RequestInit, node?: ConsoleNode): Promise<Response> {
+  const target = node ?? currentNode.value;
+  if (!target) throw new ConnectError('no node has answered yet', Code.Unavailable);
+  return postWithFreshToken(target, path, request).catch((error: unknown) => {
+    throw request.signal?.aborted ? error : new ConnectError(`node ${target.nodeId} does not answer`, Code.Unavailable);
+  });
+}
+
+/** A client of a service. Its calls go to `node`, or else to the current node. None is applied twice. */
 export function client<S extends DescService>(service: S, node?: ConsoleNode): Client<S> {
-  const send = async (path: RequestInfo | URL, request: RequestInit = {}): Promise<Response> => {
-    const target = node ?? currentNode.value;
-    if (!target) throw new ConnectError('no node has answered yet', Code.Unavailable);
-    return postWithFreshToken(target, String(path), request).catch((error: unknown) => {
-      throw request.signal?.aborted
-        ? error
-        : new ConnectError(`node ${target.nodeId} does not answer`, Code.Unavailable);
-    });
-  };
+  const send = (path: RequestInfo | URL, request: RequestInit = {}): Promise<Response> =>
+    postToNode(String(path), request, node);
   return createClient(service, createConnectTransport({ baseUrl: '', fetch: send }));
 }
 

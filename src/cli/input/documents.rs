@@ -3,19 +3,16 @@
 use std::{
     fs::File,
     io::{self, BufReader, Cursor, Read},
-    path::Path,
 };
 
 use meshstore_api::{
     limits,
-    model::{
-        file_kind::FileKind,
-        text_file::{self, Utf8, Values},
-    },
+    model::text_file::{self, Utf8, Values},
 };
+use meshstore_notation::{Document, csv, mongosh};
 
-use super::{file_argument, mongosh, object, read, unreadable};
-use crate::{csv, failure::Failure, output::Output, syntax::pattern};
+use super::{file_argument, object, read, unreadable};
+use crate::{failure::Failure, output::Output};
 
 /// Largest table, in bytes. It is held in memory, since the type of a column depends on all its cells.
 const TABLE_BYTES: usize = 512 << 20;
@@ -53,7 +50,7 @@ impl<'a> DocumentInput<'a> {
         let (head, rest) = split_head(reader).map_err(|error| unreadable(path.unwrap_or_default(), &error))?;
         let has_options = *options != csv::ReadOptions::default();
         let is_table = match path {
-            Some(path) => is_table(path, &head, has_options).map_err(|why| Failure::usage(why).in_file(path))?,
+            Some(path) => csv::is_table(path, &head, has_options).map_err(|why| Failure::usage(why).in_file(path))?,
             None => false,
         };
         if has_options && !is_table {
@@ -68,18 +65,20 @@ impl<'a> DocumentInput<'a> {
         let path = self.path.unwrap_or("the argument");
         let text = text_file::text(read(path, self.reader, limits::VALUE_BYTES)?);
         let text = text.map_err(|why| Failure::usage(why).in_file(path))?;
-        let text = match mongosh::sequence_to_json(&text) {
-            Ok(json) => json,
-            Err(_) if each => text,
+        let documents: Vec<Document> = match mongosh::Documents::new(&text).collect() {
+            Ok(documents) => documents,
+            Err(_) if each => {
+                let mut source = Source::json(Box::new(Cursor::new(text.clone())));
+                std::iter::from_fn(|| source.next_document().transpose()).collect::<Result<_, _>>()?
+            }
             Err(why) => return Err(super::invalid_notation("document", self.path, &why)),
         };
-        let mut source = Source::json(Box::new(Cursor::new(text.clone())));
-        let mut texts = Vec::new();
-        while let Some((_, text)) = source.next_document()? {
-            texts.push(text);
-        }
         // An argument without any document is sent as it is, so that the error says what is wrong with it.
-        Ok(if texts.is_empty() { vec![text] } else { texts })
+        Ok(if documents.is_empty() {
+            vec![text]
+        } else {
+            documents.into_iter().map(|document| document.json).collect()
+        })
     }
 
     /// Checks a table as a whole, and prints what was assumed about it.
@@ -90,8 +89,9 @@ impl<'a> DocumentInput<'a> {
         out: &Output,
     ) -> Result<Source, Failure> {
         let Some(path) = self.path.filter(|_| self.is_table) else { return Ok(Source::json(self.reader)) };
-        let table = csv::Reader::new(read(path, self.reader, TABLE_BYTES)?, declared, options);
-        let table = table.map_err(|why| Failure::usage(why).in_file(path))?;
+        let table = csv::Sheet::open(read(path, self.reader, TABLE_BYTES)?, options);
+        let table =
+            table.and_then(|sheet| sheet.into_reader(declared)).map_err(|why| Failure::usage(why).in_file(path))?;
         for note in &table.notes {
             let note = format!("{}: {note}", super::name(path));
             out.note(&if out.json { serde_json::json!({ "note": note }).to_string() } else { format!("note: {note}") });
@@ -110,38 +110,19 @@ fn split_head(reader: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
     Ok((head, rest))
 }
 
-/// Tells a table from JSON, by the name and the beginning of a file. Errors: it is something else.
-fn is_table(path: &str, head: &[u8], has_table_options: bool) -> Result<bool, String> {
-    csv::refuse_workbook(head)?;
-    let text = text_file::beginning(head);
-    if text.trim().is_empty() || text.trim_start().trim_start_matches('[').trim_start().starts_with('{') {
-        return Ok(false);
-    }
-    let extension = Path::new(path).extension().unwrap_or_default().to_string_lossy().to_lowercase();
-    let is_our_table = pattern!(r"^_id[,;\t\r\n]").is_match(&text);
-    if has_table_options || ["csv", "tsv"].contains(&extension.as_str()) || is_our_table {
-        return Ok(true);
-    }
-    let has_json = text.lines().any(|line| line.trim_start().starts_with(['{', '[']));
-    match FileKind::Documents.mistaken(&text) {
-        Some(why) if !text.starts_with("sep=") => Err(why),
-        _ => Ok(!has_json && csv::looks_like_table(&text)),
-    }
-}
-
 impl Source {
     pub(crate) fn json(reader: Box<dyn Read>) -> Self {
         Self::Json(Values::new(BufReader::new(Utf8::new(reader)), limits::VALUE_BYTES))
     }
 
-    /// The next document, and the line in which it begins; `None` after the last.
-    pub(crate) fn next_document(&mut self) -> Result<Option<(u64, String)>, Failure> {
+    /// The next document; `None` after the last.
+    pub(crate) fn next_document(&mut self) -> Result<Option<Document>, Failure> {
         match self {
             // The node refuses a malformed document like any other, so `--each` continues after it.
             Self::Json(values) => Ok(values
                 .next_value()?
-                .map(|(line, text)| (line, mongosh::to_json(text).unwrap_or_else(|_| text.into())))),
-            Self::Table(table) => table.next_document().map_err(Failure::Usage),
+                .map(|(line, text)| Document { line, json: mongosh::to_json(text).unwrap_or_else(|_| text.into()) })),
+            Self::Table(table) => Ok(table.next()),
         }
     }
 }

@@ -9,12 +9,12 @@ pub(crate) mod condition;
 pub(crate) mod documents;
 pub(crate) mod grammar;
 pub(crate) mod keys;
-mod mongosh;
 pub(crate) mod options;
 pub(crate) mod paging;
 pub(crate) mod pipe;
 pub(crate) mod projection;
 pub(crate) mod sort_order;
+pub(crate) mod table_options;
 pub(crate) mod trailing_options;
 pub(crate) mod value_filter;
 
@@ -30,6 +30,7 @@ use meshstore_api::{
     model::{file_kind::FileKind, json::describe_error_in, text_file},
 };
 use meshstore_domain::yaml;
+use meshstore_notation::mongosh;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::{failure::Failure, output};

@@ -1,8 +1,9 @@
 //! Which fields of documents are shown: `--only`, `--without`, or a projection as in mongosh.
 
 use clap::Args;
+use meshstore_notation::syntax::members;
 
-use crate::{failure::Failure, input, syntax::members};
+use crate::{failure::Failure, input};
 
 /// Selects fields of the result.
 #[derive(Args, Clone, Debug)]
@@ -41,7 +42,7 @@ pub(crate) fn name(text: &str) -> Result<String, &'static str> {
     }
 }
 
-pub(super) fn parse(argument: &str) -> Result<Projection, Failure> {
+fn parse(argument: &str) -> Result<Projection, Failure> {
     let invalid = || Failure::usage("a projection gives each field 1 or 0, like '{item: 1, _id: 0}'");
     let json = input::mongosh("projection", argument)?;
     let mut projection = Projection::default();
@@ -53,4 +54,17 @@ pub(super) fn parse(argument: &str) -> Result<Projection, Failure> {
         }
     }
     Ok(projection)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_projection_becomes_lists_of_fields() {
+        let Projection { only, without } = parse("{item: 1, a.b: true, _id: 0}").unwrap();
+        assert_eq!(only, ["item", "a.b"]);
+        assert_eq!(without, ["_id"]);
+        assert!(parse("{tags: {$slice: 1}}").is_err());
+    }
 }

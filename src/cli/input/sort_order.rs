@@ -1,10 +1,10 @@
 //! Parses the sort orders of `--sort` and of index definitions: `item, -at`, `at desc`, `at:desc`, `{at: -1}`.
 
 use meshstore_client::SortField;
+use meshstore_notation::{mongosh, syntax::members};
 use serde_json::Value as Json;
 
-use super::mongosh;
-use crate::{failure::Failure, syntax::members};
+use crate::failure::Failure;
 
 /// Words for an order, and whether it is descending.
 const ORDERS: [(&str, bool); 6] =
@@ -104,7 +104,7 @@ mod tests {
             "name:asc,age:desc",
             "name:1,age:-1",
             r#"{"name": 1, "age": -1}"#,
-            r#"{"name": "asc", "age": "desc"}"#,
+            "{name: 'asc', 'age': 'desc'}",
             r#"["name", "-age"]"#,
             r#"[["name", 1], ["age", -1]]"#,
         ] {

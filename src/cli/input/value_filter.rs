@@ -5,7 +5,7 @@ use meshstore_client::{Comparison, Filter, Operator};
 use serde_json::value::RawValue;
 use time::{OffsetDateTime, UtcOffset, format_description::well_known::Rfc3339, macros::format_description};
 
-use crate::syntax::{members, pattern};
+use meshstore_notation::syntax::{members, pattern};
 
 /// An object with one of these members is a tree of conditions.
 const TREE_MEMBERS: [&str; 5] = ["field", "operator", "and", "or", "not"];

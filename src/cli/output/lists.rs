@@ -1,18 +1,21 @@
 //! `--csv` and `--tsv`: which commands have them, and how the list in their JSON result becomes a table.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, IsTerminal, Seek, Write};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use meshstore_api::model::json::one_line;
-use serde_json::{Map, Value, json};
-
-use super::{Output, digits, time, visible};
-use crate::{
+use meshstore_api::model::{json::one_line, text_file};
+use meshstore_notation::{
     csv::{DecimalMark, Dialect, Writer},
-    failure::Failure,
     syntax::quote,
 };
+use serde_json::{Map, Value, json};
+use tempfile::SpooledTempFile;
 
+use super::{Output, digits, time, visible};
+use crate::{failure::Failure, input::table_options::decimal_mark};
+
+/// How many bytes of rows wait in memory, before they go into a file.
+const IN_MEMORY: usize = 16 << 20;
 /// Options that choose another output.
 const OTHER_FORMATS: [&str; 4] = ["raw", "explain", "keys", "null"];
 /// Members that identify an item. They are the first columns.
@@ -66,7 +69,7 @@ struct TableArgs {
     #[arg(long, group = "table")]
     tsv: bool,
     /// Decimal mark in CSV and TSV; with `comma`, CSV has semicolons between its cells [default: point]
-    #[arg(long, value_name = "MARK", requires = "table")]
+    #[arg(long, value_name = "MARK", requires = "table", value_parser = decimal_mark())]
     decimal: Option<DecimalMark>,
 }
 
@@ -119,8 +122,8 @@ impl TableFormat {
         let items = items.ok_or_else(|| Failure::usage("this result is not a list: leave out --csv and --tsv"))?;
         let has_bare_values = self.list_pointer == "/values";
         let writer = Writer::new(self.dialect);
-        let mut printer =
-            DocumentPrinter::Table(if has_bare_values { writer } else { writer.with_empty_texts_unmarked() });
+        let writer = if has_bare_values { writer } else { writer.with_empty_texts_unmarked() };
+        let mut printer = DocumentPrinter::Table(SpooledTable::new(writer));
         for item in items {
             let row = match item {
                 _ if has_bare_values => json!({ "value": item }).to_string(),
@@ -161,22 +164,22 @@ fn row(members: &Map<String, Value>, last_columns: &[&str]) -> String {
 
 /// Prints any number of JSON objects: as a table if the user has asked for one, or else one on each line.
 pub(crate) enum DocumentPrinter {
-    Lines(io::BufWriter<io::Stdout>),
-    Table(Writer),
+    Lines(BufWriter<io::Stdout>),
+    Table(SpooledTable),
 }
 
 impl DocumentPrinter {
     pub(super) fn new(table: Option<TableFormat>) -> Self {
         match table {
-            Some(format) => Self::Table(Writer::new(format.dialect)),
-            None => Self::Lines(io::BufWriter::new(io::stdout())),
+            Some(format) => Self::Table(SpooledTable::new(Writer::new(format.dialect))),
+            None => Self::Lines(BufWriter::new(io::stdout())),
         }
     }
 
     pub(crate) fn print(&mut self, object: &str) -> io::Result<()> {
         match self {
             Self::Lines(out) => writeln!(out, "{}", one_line(object)),
-            Self::Table(writer) => writer.add(object),
+            Self::Table(table) => table.add(object),
         }
     }
 
@@ -184,12 +187,48 @@ impl DocumentPrinter {
         match self {
             Self::Lines(mut out) => out.flush(),
             // Unlike JSON, a table has no escapes for characters that control a terminal.
-            Self::Table(writer) if io::stdout().is_terminal() => {
-                let mut table = Vec::new();
-                writer.finish(&mut table)?;
-                write!(io::stdout(), "{}", visible(&String::from_utf8_lossy(&table)))
+            Self::Table(table) if io::stdout().is_terminal() => {
+                let mut text = Vec::new();
+                table.finish(&mut text)?;
+                write!(io::stdout(), "{}", visible(&String::from_utf8_lossy(&text)))
             }
-            Self::Table(writer) => writer.finish(io::stdout().lock()),
+            Self::Table(table) => table.finish(io::stdout().lock()),
         }
+    }
+}
+
+/// The header of a table depends on all its rows, so they wait in a temporary file.
+pub(crate) struct SpooledTable {
+    writer: Writer,
+    rows: BufWriter<SpooledTempFile>,
+    is_ascii: bool,
+}
+
+impl SpooledTable {
+    fn new(writer: Writer) -> Self {
+        Self { writer, rows: BufWriter::new(SpooledTempFile::new(IN_MEMORY)), is_ascii: true }
+    }
+
+    fn add(&mut self, object: &str) -> io::Result<()> {
+        self.writer.observe(object).map_err(io::Error::other)?;
+        self.is_ascii &= object.is_ascii() && !object.contains("\\u");
+        writeln!(self.rows, "{}", one_line(object))
+    }
+
+    /// Writes the table; nothing if it has no columns.
+    fn finish(self, out: impl Write) -> io::Result<()> {
+        let Some(header) = self.writer.header() else { return Ok(()) };
+        let mut out = BufWriter::new(out);
+        // Excel reads UTF-8 only after a byte order mark. Other programs stumble over it, so it is left out where possible.
+        if !self.is_ascii {
+            write!(out, "{}", text_file::MARK)?;
+        }
+        writeln!(out, "{header}")?;
+        let mut rows = self.rows.into_inner()?;
+        rows.rewind()?;
+        for row in BufReader::new(rows).lines() {
+            writeln!(out, "{}", self.writer.row(&row?))?;
+        }
+        out.flush()
     }
 }

@@ -7,22 +7,17 @@ pub(crate) mod lists;
 pub(crate) mod ownership;
 pub(crate) mod progress;
 
-use std::{
-    borrow::Cow,
-    io::{self, IsTerminal, Write},
-};
+use std::io::{self, IsTerminal, Write};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use comfy_table::{ContentArrangement, Table, presets};
-use meshstore_api::model::isolation::UNCOMMITTED;
+pub(crate) use meshstore_api::model::text::{cell, visible};
+use meshstore_api::model::{isolation::UNCOMMITTED, text::is_control};
 use meshstore_client::{Stored, Written};
 use serde_json::{Map, Value, json};
 
 use self::lists::{DocumentPrinter, TableFormat};
 use crate::{failure::Failure, input::options::Options};
-
-/// Longest value that a table shows, in characters.
-const MAX_CELL_CHARS: usize = 80;
 
 /// The output of a command, as text, JSON or a table.
 pub(crate) struct Output {
@@ -167,39 +162,12 @@ pub(crate) fn shell_quote(path: &std::path::Path) -> String {
     }
 }
 
-/// Whether a character controls a terminal, or changes the direction of the text after it.
-fn is_control(char: char) -> bool {
-    char.is_control() || matches!(char, '\u{202A}'..='\u{202E}' | '\u{2066}'..='\u{2069}')
-}
-
-/// The text with its control characters escaped, so that it cannot control the terminal.
-pub(crate) fn visible(text: &str) -> Cow<'_, str> {
-    let controls = |char: char| is_control(char) && char != '\n' && char != '\t';
-    if !text.contains(controls) {
-        return Cow::Borrowed(text);
-    }
-    Cow::Owned(
-        text.chars().map(|char| if controls(char) { char.escape_default().to_string() } else { char.into() }).collect(),
-    )
-}
-
 /// Bytes for people: as text if they are UTF-8, else in base64.
 pub(crate) fn display_bytes(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => visible(text).into_owned(),
         Err(_) => format!("({} bytes, base64) {}", bytes.len(), BASE64_STANDARD.encode(bytes)),
     }
-}
-
-/// The text as one line, shortened to fit into a table.
-pub(crate) fn cell(text: &str) -> String {
-    let mut line: String =
-        text.chars().map(|char| if char.is_whitespace() { ' ' } else { char }).take(MAX_CELL_CHARS + 1).collect();
-    if line.chars().count() > MAX_CELL_CHARS {
-        line.pop();
-        line.push('…');
-    }
-    line
 }
 
 /// Bytes under `name` if they are text, else under `name_base64`.
@@ -289,7 +257,7 @@ mod tests {
         assert_eq!(display_bytes(&[0xff, 0]), "(2 bytes, base64) /wA=");
         assert_eq!(cell("a\nb"), "a b");
         assert_eq!(key("a\nb\tc"), "a\\nb\\tc");
-        assert_eq!(cell(&"é".repeat(200)).chars().count(), MAX_CELL_CHARS + 1);
+        assert_eq!(cell(&"é".repeat(200)).chars().count(), 81);
     }
 
     #[test]

@@ -195,6 +195,12 @@ impl Caller {
         self.write_as(self.door, call)
     }
 
+    /// Writes a request for one of the console's conversions.
+    pub fn conversion(&self, name: &str, parameters: &Value, content: &[u8]) -> Written {
+        let body = [format!("{parameters}\n").as_bytes(), content].concat().into();
+        Written { path: format!("/console/{name}"), headers: self.credentials.clone(), body, ends: true }
+    }
+
     /// Writes a call in the protocol of another door.
     pub fn write_as(&self, door: Door, call: &Call) -> Written {
         let milliseconds = call.timeout.map(|timeout| timeout.as_millis());

@@ -4,6 +4,7 @@
 //! memory that it may take.
 
 pub mod calls;
+mod conversions;
 pub mod door;
 
 use std::{fs, io::Write as _, time::Duration};

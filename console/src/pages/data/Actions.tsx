@@ -13,7 +13,7 @@ import { Editor } from './Editor';
 import { HistoryButton } from './History';
 import type { Item, Source } from './items';
 import { checkedJson, inLayoutOf, prettyPrint } from './json';
-import { toJson } from './mongosh';
+import { toJson } from './notation';
 
 export interface ActionProps {
   source: Source;
@@ -108,7 +108,7 @@ function Edit(props: ActionProps): JSX.Element {
   const save = async (): Promise<void> => {
     if (draft.current?.revision !== base.revision) return;
     let { text } = draft.current;
-    if (isJson) text = source.noun === 'document' && text.trim() ? toJson('document', text) : checkedJson(text);
+    if (isJson) text = source.noun === 'document' && text.trim() ? await toJson('document', text) : checkedJson(text);
     if (isReindented) text = inLayoutOf(stored, text);
     if (text === stored) return;
     await write.send(() => source.replace?.(base, text));

@@ -12,7 +12,7 @@ import { useRead } from '../../shell/read';
 import { currentRoute, hrefWithQuery, navigate } from '../../shell/route';
 import { Downloads } from './Downloads';
 import { describeAccessPath } from './explain';
-import { toJson } from './mongosh';
+import { toJson } from './notation';
 import { ObjectTable } from './ObjectTable';
 
 type ResultPage = AggregateResponse & { items: string[] };
@@ -70,7 +70,7 @@ export function Aggregate({ collection }: { collection: string }): JSX.Element {
 
 function Results({ collection, pipeline }: { collection: string; pipeline: string }): JSX.Element {
   const fetcher = async (cursor: string, call: { signal: AbortSignal }): Promise<ResultPage> => {
-    const request = { collection, pipelineJson: toJson('pipeline', pipeline), cursor, explain: true };
+    const request = { collection, pipelineJson: await toJson('pipeline', pipeline, call), cursor, explain: true };
     const page = await client(Broker).aggregate(request, call);
     return { ...page, items: page.documentsJson };
   };

@@ -16,7 +16,7 @@ import { Aggregate } from './Aggregate';
 import { REGISTRY_SERVICE } from './analysis';
 import { NewCollection } from './Create';
 import { Import } from './Import';
-import { toJson } from './mongosh';
+import { toJson } from './notation';
 import { Query } from './Query';
 import { DOCUMENT_DIALECT, parseProjection } from './querySyntax';
 import { Schema, declaredFields } from './Schema';
@@ -136,14 +136,16 @@ function Documents(props: { collection: Collection; onStale: () => void }): JSX.
         const request = {
           ...rest,
           collection,
-          filterJson: toJson('filter', filter),
-          projection: parseProjection(projection),
+          filterJson: await toJson('filter', filter, call),
+          projection: await parseProjection(projection),
           explain: true,
         };
         const page = await broker.find(request, call);
         return { ...page, items: page.documents.map(documentItem) };
       }}
-      count={(filter, call) => broker.countDocuments({ collection, filterJson: toJson('filter', filter) }, call)}
+      count={async (filter, call) =>
+        broker.countDocuments({ collection, filterJson: await toJson('filter', filter, call) }, call)
+      }
       empty={
         <Empty command={`meshstore doc insert ${collection} '{"item": "tea"}'`}>There are no documents yet.</Empty>
       }

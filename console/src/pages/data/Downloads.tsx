@@ -7,7 +7,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { Failure } from '../../components/Loaded';
 import { pluralize } from '../../format';
 import { allPages } from '../../shell/api';
-import { tableLines } from './csv/write';
+import { toTable } from './notation';
 import { refuse } from './refuse';
 
 /** The file is put together in the page's memory. */
@@ -34,8 +34,9 @@ export function Downloads({ name, noun, fetcher }: DownloadsProps): JSX.Element 
     const { signal } = running.current;
     try {
       const objects = await readAll(fetcher, signal, (read) => setStatus(`${pluralize(read, noun)} read…`));
-      const text = format === 'JSON' ? `[\n${objects.join(',\n')}\n]\n` : asTable(objects, separator);
-      save(`${name.replace(/[^\w.-]+/g, '_')}.${format.toLowerCase()}`, text);
+      const content =
+        format === 'JSON' ? `[\n${objects.join(',\n')}\n]\n` : await toTable(objects, separator, { signal });
+      save(`${name.replace(/[^\w.-]+/g, '_')}.${format.toLowerCase()}`, content);
       setStatus(`${pluralize(objects.length, noun)} downloaded`);
     } catch (thrown) {
       if (!signal.aborted) setStatus(ConnectError.from(thrown));
@@ -83,14 +84,9 @@ function readAll(
   });
 }
 
-function asTable(objects: string[], separator: string): string {
-  // Without the byte order mark Excel does not read the file as UTF-8.
-  return `\uFEFF${tableLines(objects, separator).join('\r\n')}\r\n`;
-}
-
-function save(fileName: string, text: string): void {
+function save(fileName: string, content: BlobPart): void {
   const anchor = document.createElement('a');
-  anchor.href = URL.createObjectURL(new Blob([text], { type: 'application/octet-stream' }));
+  anchor.href = URL.createObjectURL(new Blob([content], { type: 'application/octet-stream' }));
   anchor.download = fileName;
   anchor.click();
   // The browser may read the file later than the click.

@@ -1,22 +1,22 @@
 // The dialog that imports a file into a collection. It shows the first documents, and what was assumed, before it sends any.
 
-import { ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
-import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import { ChangeButton } from '../../components/ChangeButton';
-import { Failure } from '../../components/Loaded';
+import { Loaded } from '../../components/Loaded';
 import { Notice } from '../../components/Notice';
 import { bytes, pluralize } from '../../format';
 import { Broker, type Collection } from '../../generated/meshstore/v1/broker_pb';
 import { client } from '../../shell/api';
-import type { ReadOptions } from './csv/options';
-import { Insertion, parseFile, type ParsedFile } from './importFile';
+import { useRead } from '../../shell/read';
 import { ImportOptions } from './ImportOptions';
+import { Insertion } from './insertion';
+import { parseFile, type FileDocument, type ImportSource, type ParsedFile, type ReadOptions } from './notation';
 import { ObjectTable } from './ObjectTable';
 import { refuse } from './refuse';
 
-/** The file is read in the page's memory. */
+/** The node reads the file in its memory, and the page holds the documents. */
 const MAX_BYTES = 32 << 20;
 const PREVIEW_ROWS = 5;
 
@@ -27,10 +27,16 @@ interface ImportProps {
 }
 
 export function Import({ collection, onDone }: ImportProps): JSX.Element {
+  const source = useRef<ImportSource>(undefined);
   const insertion = useRef<Insertion>(undefined);
+  const choose = (chosen?: ImportSource): void => {
+    source.current = chosen;
+    insertion.current = undefined;
+  };
   const [done, setDone] = useState<number>();
   const send = async (fields: FormData, closed: AbortSignal): Promise<void> => {
-    const current = insertion.current ?? refuse('Nothing was imported: choose a file that can be read.');
+    const current = insertion.current ?? new Insertion(await allDocuments(source.current, closed));
+    insertion.current = current;
     const request = { collection: collection.name, each: fields.has('each') };
     try {
       while (current.done < current.documents.length && !closed.aborted) {
@@ -50,10 +56,7 @@ export function Import({ collection, onDone }: ImportProps): JSX.Element {
       send={send}
     >
       <fieldset class="stack data-import" disabled={done !== undefined}>
-        <FileChoice
-          schemaJson={collection.schemaJson}
-          onParsed={(file) => (insertion.current = file && !file.error ? new Insertion(file.documents) : undefined)}
-        />
+        <FileChoice schemaJson={collection.schemaJson} onChange={choose} />
       </fieldset>
       <label class="data-check">
         <input type="checkbox" name="each" />
@@ -64,65 +67,74 @@ export function Import({ collection, onDone }: ImportProps): JSX.Element {
   );
 }
 
-function FileChoice({
-  schemaJson,
-  onParsed,
-}: {
+async function allDocuments(source: ImportSource | undefined, signal: AbortSignal): Promise<FileDocument[]> {
+  const parsed = source && (await parseFile(checked(source), { signal }));
+  if (!parsed || parsed.error) refuse('Nothing was imported: choose a file that can be read.');
+  return parsed.documents;
+}
+
+/** Refuses what need not be sent to the node. */
+function checked(source: ImportSource): ImportSource {
+  const { name, size } = source.file;
+  if (size > MAX_BYTES) refuse(`The file has more than ${bytes(MAX_BYTES)}: import it with meshstore doc insert.`);
+  if (/\.(ya?ml|toml|xml|html?)$/i.test(name)) refuse('The file is not CSV, TSV or JSON: convert it to one of these.');
+  return source;
+}
+
+interface FileChoiceProps {
   schemaJson: string;
-  onParsed: (file?: ParsedFile) => void;
-}): JSX.Element {
-  const [file, setFile] = useState<{ name: string; content: Uint8Array }>();
-  const [error, setError] = useState<ConnectError>();
+  onChange: (source?: ImportSource) => void;
+}
+
+function FileChoice({ schemaJson, onChange }: FileChoiceProps): JSX.Element {
+  const [choices, setChoices] = useState(0);
+  const [file, setFile] = useState<File>();
   const [options, setOptions] = useState<ReadOptions>({});
-  const choose = async (chosen?: File): Promise<void> => {
-    setFile(undefined);
-    setError(undefined);
+  const choose = (chosen?: File): void => {
+    setChoices(choices + 1);
+    setFile(chosen);
     setOptions({});
-    try {
-      if (chosen) setFile({ name: chosen.name, content: await bytesOf(chosen) });
-    } catch (thrown) {
-      setError(ConnectError.from(thrown));
-    }
   };
-  const parsed = useMemo(() => file && parseFile(file.name, file.content, schemaJson, options), [file, options]);
-  useLayoutEffect(() => void onParsed(parsed), [parsed]);
+  const source = file && { file, schemaJson, options };
+  useLayoutEffect(() => onChange(source), [file, options]);
+  const preview = useRead(async (call) => source && parseFile(checked(source), call, PREVIEW_ROWS), [choices], {
+    reloadOn: options,
+  });
   return (
     <>
       <label>
         File: CSV, TSV, JSON or the output of mongoexport
         <input type="file" required onChange={(event) => choose(event.currentTarget.files?.[0])} />
       </label>
-      {error && <Failure error={error} />}
-      {parsed && <Preview file={parsed} />}
-      {parsed && !parsed.isJson && <ImportOptions titles={parsed.titles} options={options} onChange={setOptions} />}
+      {file && <Loaded read={preview}>{(parsed) => parsed && <Preview name={file.name} file={parsed} />}</Loaded>}
+      {preview.value?.isTable && (
+        <ImportOptions titles={preview.value.titles} options={options} onChange={setOptions} />
+      )}
     </>
   );
 }
 
-async function bytesOf(file: File): Promise<Uint8Array> {
-  if (file.size > MAX_BYTES) refuse(`The file has more than ${bytes(MAX_BYTES)}: import it with meshstore doc insert.`);
-  return new Uint8Array(await file.arrayBuffer());
-}
-
-function Preview({ file: { documents, notes, error } }: { file: ParsedFile }): JSX.Element {
+function Preview({ name, file: { count, documents, notes, error } }: { name: string; file: ParsedFile }): JSX.Element {
   if (error)
     return (
       <Notice tone="bad" title="The file cannot be read">
-        {error}
+        {name}: {error}
       </Notice>
     );
   return (
     <>
       <p role="status">
-        {pluralize(documents.length, 'document')}
-        {documents.length > PREVIEW_ROWS && `; the first ${PREVIEW_ROWS}`}:
+        {pluralize(count, 'document')}
+        {count > PREVIEW_ROWS && `; the first ${PREVIEW_ROWS}`}:
       </p>
-      <ObjectTable label="Preview" objects={documents.slice(0, PREVIEW_ROWS).map(({ json }) => json)} />
+      <ObjectTable label="Preview" objects={documents.map(({ json }) => json)} />
       {notes.length > 0 && (
         <Notice tone="warning" title="Check what was assumed">
           <ul>
             {notes.map((note) => (
-              <li key={note}>{note}</li>
+              <li key={note}>
+                {name}: {note}
+              </li>
             ))}
           </ul>
         </Notice>

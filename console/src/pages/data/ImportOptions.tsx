@@ -3,7 +3,7 @@
 import type { JSX } from 'preact';
 
 import { truncate } from './Content';
-import { TYPES, type ReadOptions, type Type } from './csv/options';
+import type { ReadOptions } from './notation';
 
 const SEPARATORS = { ',': 'comma', ';': 'semicolon', '\t': 'tab', '|': 'vertical bar' };
 const DECIMAL_MARKS = { point: 'point: 1,234.5', comma: 'comma: 1.234,5' };
@@ -25,7 +25,8 @@ const ENCODINGS = {
   gbk: 'Chinese (GBK)',
   big5: 'Chinese (Big5)',
 };
-const TYPE_NAMES = Object.fromEntries(TYPES.filter((type) => type !== 'any').map((type) => [type, type]));
+const TYPES = ['string', 'integer', 'number', 'boolean', 'date', 'datetime', 'object', 'array'];
+const TYPE_NAMES = Object.fromEntries(TYPES.map((type) => [type, type]));
 
 interface ImportOptionsProps {
   titles: string[];
@@ -35,7 +36,7 @@ interface ImportOptionsProps {
 
 export function ImportOptions({ titles, options, onChange }: ImportOptionsProps): JSX.Element {
   const set = (change: ReadOptions): void => onChange({ ...options, ...change });
-  const setType = (title: string, type?: Type): void => set({ types: new Map(options.types).set(title, type) });
+  const setType = (title: string, type?: string): void => set({ types: new Map(options.types).set(title, type) });
   return (
     <>
       <div class="data-options">
@@ -58,7 +59,7 @@ export function ImportOptions({ titles, options, onChange }: ImportOptionsProps)
             min={1}
             placeholder="automatic"
             value={options.headerLine ?? ''}
-            onInput={(event) => set({ headerLine: event.currentTarget.valueAsNumber || undefined })}
+            onInput={(event) => set({ headerLine: lineNumber(event.currentTarget.valueAsNumber) })}
           />
         </label>
         <Choice
@@ -78,7 +79,7 @@ export function ImportOptions({ titles, options, onChange }: ImportOptionsProps)
           <input
             placeholder="+01:00, or Z"
             value={options.utcOffset ?? ''}
-            onInput={(event) => set({ utcOffset: event.currentTarget.value })}
+            onInput={(event) => set({ utcOffset: event.currentTarget.value || undefined })}
           />
         </label>
       </div>
@@ -86,7 +87,7 @@ export function ImportOptions({ titles, options, onChange }: ImportOptionsProps)
         <summary>Types of the columns</summary>
         <div class="data-options">
           {[...new Set(titles)].map((title) => (
-            <Choice<Type>
+            <Choice
               key={title}
               label={truncate(title)}
               choices={TYPE_NAMES}
@@ -100,19 +101,23 @@ export function ImportOptions({ titles, options, onChange }: ImportOptionsProps)
   );
 }
 
-interface ChoiceProps<Value extends string> {
+function lineNumber(typed: number): number | undefined {
+  return Number.isSafeInteger(typed) && typed > 0 ? typed : undefined;
+}
+
+interface ChoiceProps {
   label: string;
   /** The texts of the values. */
   choices: Record<string, string>;
-  value: Value | undefined;
-  onChange: (value: Value | undefined) => void;
+  value: string | undefined;
+  onChange: (value: string | undefined) => void;
 }
 
-function Choice<Value extends string>({ label, choices, value, onChange }: ChoiceProps<Value>): JSX.Element {
+function Choice({ label, choices, value, onChange }: ChoiceProps): JSX.Element {
   return (
     <label>
       {label}
-      <select value={value ?? ''} onChange={(event) => onChange((event.currentTarget.value as Value) || undefined)}>
+      <select value={value ?? ''} onChange={(event) => onChange(event.currentTarget.value || undefined)}>
         <option value="">automatic</option>
         {Object.entries(choices).map(([choice, text]) => (
           <option key={choice} value={choice}>

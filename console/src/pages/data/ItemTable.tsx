@@ -4,11 +4,11 @@ import type { ComponentChildren, JSX } from 'preact';
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
 import { pluralize, time } from '../../format';
-import { currentRoute, hrefWithQuery, navigate } from '../../shell/route';
+import { hrefWithQuery, navigate } from '../../shell/route';
 import { Brief, BriefContent, truncate } from './Content';
 import { MAX_COLUMNS, gridColumns, type GridColumn, type Item, type Source } from './items';
 import { pathPart, typeOf, unquote } from './json';
-import { formatOrder, parseOrder } from './querySyntax';
+import { formatOrder, parseFieldList, type Order } from './querySyntax';
 
 /** The field whose heading was just pressed. The sorted table is a new one, and its heading takes the focus back. */
 let fieldToRefocus: string | undefined;
@@ -16,11 +16,12 @@ let fieldToRefocus: string | undefined;
 interface ItemTableProps {
   source: Source;
   items: Item[];
+  order?: Order[];
   isDeleted: (item: Item) => boolean;
   actions: (item: Item) => ComponentChildren;
 }
 
-export function ItemTable({ source, items, isDeleted, actions }: ItemTableProps): JSX.Element {
+export function ItemTable({ source, items, order, isDeleted, actions }: ItemTableProps): JSX.Element {
   const all = useMemo(() => gridColumns(source, items), [items]);
   const columns = all.slice(0, MAX_COLUMNS).map((column) => {
     const types = new Set(items.map((_, row) => typeOf(column.json(row) ?? 'null')));
@@ -34,7 +35,13 @@ export function ItemTable({ source, items, isDeleted, actions }: ItemTableProps)
           <thead>
             <tr>
               {columns.map((column, index) => (
-                <Heading key={index} column={column} align={column.align} isSortable={source.hasMemberColumns} />
+                <Heading
+                  key={index}
+                  column={column}
+                  align={column.align}
+                  order={order}
+                  isSortable={source.hasMemberColumns}
+                />
               ))}
               <th scope="col">Changed</th>
               <th scope="col">
@@ -66,14 +73,14 @@ export function ItemTable({ source, items, isDeleted, actions }: ItemTableProps)
   );
 }
 
-function Heading(props: { column: GridColumn; align?: string; isSortable?: boolean }): JSX.Element {
+function Heading(props: { column: GridColumn; align?: string; order?: Order[]; isSortable?: boolean }): JSX.Element {
   const { title, part } = props.column;
   const field = part === 'member' ? pathPart(title) : title;
-  const [first] = parseOrder(currentRoute.value.query.get('sort') ?? '');
+  const [first] = props.order ?? [];
   const direction = first?.field === field ? (first.descending ? 'descending' : 'ascending') : undefined;
   const next = direction === 'descending' ? '' : formatOrder([{ field, descending: direction === 'ascending' }]);
   // A name with a comma, or a sign or bracket in front, cannot be written in a sort order.
-  const isSortable = props.isSortable && !/^[[{]/.test(field) && parseOrder(field)[0]?.field === field;
+  const isSortable = props.isSortable && !/^[[{]/.test(field) && parseFieldList(field)[0]?.field === field;
   const button = useRef<HTMLButtonElement>(null);
   useLayoutEffect(() => {
     if (fieldToRefocus !== field) return;

@@ -114,7 +114,7 @@ function Page({ source, page, overrides, override, above, empty }: PageProps): J
       {above?.(page)}
       {items.length === 0 && empty}
       {items.length > 0 && !isJson && (
-        <ItemTable source={source} items={items} isDeleted={isDeleted} actions={actions} />
+        <ItemTable source={source} items={items} order={page.order} isDeleted={isDeleted} actions={actions} />
       )}
       {isJson &&
         items.map((item) => (

@@ -96,11 +96,11 @@ function Values({ info, onStale }: { info: NamespaceInfo; onStale: () => void })
       declared={new Map(declared.map(([path, type]) => [path, { type, values: new Set() }]))}
       example="{$key: {$startsWith: 'user:'}, age: {$gte: 18}}"
       find={async ({ filter, sort, cursor, limit }, call) => {
-        const request = { namespace, filter: valueFilter(filter), sort, cursor, limit, explain: true };
+        const request = { namespace, filter: await valueFilter(filter), sort, cursor, limit, explain: true };
         const page = await storage.query(request, call);
         return { ...page, items: page.entries.map(valueItem) };
       }}
-      count={(filter, call) => storage.count({ namespace, filter: valueFilter(filter) }, call)}
+      count={async (filter, call) => storage.count({ namespace, filter: await valueFilter(filter) }, call)}
       empty={<Empty command={`meshstore kv set KEY 1 -n ${shellQuote(namespace)}`}>There are no values yet.</Empty>}
       onStale={onStale}
     />

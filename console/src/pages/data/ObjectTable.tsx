@@ -5,15 +5,33 @@ import type { JSX } from 'preact';
 import { Table, type Column } from '../../components/Table';
 import { pluralize } from '../../format';
 import { Brief, truncate } from './Content';
-import { joinPath } from './csv/escape';
-import { flatColumns } from './csv/write';
 import { MAX_COLUMNS } from './items';
-import { typeOf } from './json';
+import { members, typeOf } from './json';
+
+/** Objects that are nested more deeply get no columns of their own. */
+const MAX_DEPTH = 4;
+
+/** A column with the JSON text of each row; empty where a row has none. */
+interface FlatColumn {
+  path: string[];
+  values: string[];
+}
+
+/** The members of objects, in the order in which they first appear. One that is always an object is split into its own members. */
+function flatColumns(objects: string[], parent: string[] = []): FlatColumn[] {
+  const rows = objects.map(members);
+  return [...new Set(rows.flatMap((row) => [...row.keys()]))].flatMap((name) => {
+    const path = [...parent, name];
+    const values = rows.map((row) => row.get(name) ?? '');
+    const isSplit = path.length < MAX_DEPTH && values.every((json) => !json || /^\{\s*"/.test(json));
+    return isSplit ? flatColumns(values, path) : [{ path, values }];
+  });
+}
 
 export function ObjectTable({ label, objects }: { label: string; objects: string[] }): JSX.Element {
   const all = flatColumns(objects);
   const columns = all.slice(0, MAX_COLUMNS).map(({ path, values }): Column<number> => ({
-    title: truncate(joinPath(path)),
+    title: truncate(path.join('.')),
     isNumber: values.filter(Boolean).every((json) => ['number', 'null'].includes(typeOf(json))),
     cell: (row) => values[row] && <Brief json={values[row]} />,
   }));

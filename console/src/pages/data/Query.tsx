@@ -49,9 +49,10 @@ export function Query(props: QueryProps): JSX.Element {
     else navigate(hrefWithQuery(submitted));
   };
   const fetcher = async (request: PageRequest, call: Call): Promise<ItemPage> => {
-    const page = await find({ ...request, filter, sort: parseOrder(sort), projection }, call);
+    const order = await parseOrder(sort);
+    const page = await find({ ...request, filter, sort: order, projection }, call);
     setFields((known) => withFieldsOf(known, page.items));
-    return page;
+    return { ...page, order };
   };
   const above = ({ explanation, nextCursor }: ItemPage): ComponentChildren =>
     (filter || sort) && (

@@ -4,6 +4,7 @@ import { base64Encode } from '@bufbuild/protobuf/wire';
 
 import type { QueryExplanation } from '../../generated/meshstore/v1/storage_pb';
 import { members, objectOf, typeOf } from './json';
+import type { Order } from './querySyntax';
 
 export type Content =
   | { kind: 'json' | 'text'; text: string }
@@ -27,6 +28,8 @@ export interface ItemPage {
   items: Item[];
   nextCursor: string;
   explanation?: QueryExplanation;
+  /** The sort order that the user has chosen. */
+  order?: Order[];
 }
 
 /** A data source. `replace` and `remove` fail with `Aborted` or `NotFound` if the item has changed since it was read. */

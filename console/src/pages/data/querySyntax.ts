@@ -5,7 +5,7 @@ import type { MessageInitShape } from '@bufbuild/protobuf';
 
 import { FilterOperator, type FilterSchema } from '../../generated/meshstore/v1/storage_pb';
 import { members, objectOf, typeOf, unquote } from './json';
-import { toJson } from './mongosh';
+import { toJson } from './notation';
 import { refuse } from './refuse';
 
 type Filter = MessageInitShape<typeof FilterSchema>;
@@ -76,14 +76,17 @@ export const DOCUMENT_DIALECT: Dialect = {
 };
 
 /** Parses a sort order such as `item, -at` or `{item: 1, at: -1}`. */
-export function parseOrder(text: string): Order[] {
-  if (/^\s*[[{]/.test(text)) {
-    return [...members(toJson('sort order', text))].map(([field, json]) => {
-      const isValid = typeOf(text) === 'object' && /^(-?1|(a|de)sc(ending)?)$/.test(unquote(json));
-      if (!isValid) refuse('a sort order gives each field 1 or -1, like {item: 1, at: -1}');
-      return { field, descending: /^[-d]/.test(unquote(json)) };
-    });
-  }
+export async function parseOrder(text: string): Promise<Order[]> {
+  if (!/^\s*[[{]/.test(text)) return parseFieldList(text);
+  return [...members(await toJson('sort order', text))].map(([field, json]) => {
+    const isValid = typeOf(text) === 'object' && /^(-?1|(a|de)sc(ending)?)$/.test(unquote(json));
+    if (!isValid) refuse('a sort order gives each field 1 or -1, like {item: 1, at: -1}');
+    return { field, descending: /^[-d]/.test(unquote(json)) };
+  });
+}
+
+/** Parses a sort order such as `item, -at`. */
+export function parseFieldList(text: string): Order[] {
   const fields = text.split(',').map((field) => field.trim());
   return fields
     .filter(Boolean)
@@ -91,14 +94,14 @@ export function parseOrder(text: string): Order[] {
 }
 
 /** Parses a projection such as `item, at`, `-notes` or `{item: 1, _id: 0}`. */
-export function parseProjection(text: string): { include: string[]; exclude: string[] } {
+export async function parseProjection(text: string): Promise<{ include: string[]; exclude: string[] }> {
   const include: string[] = [];
   const exclude: string[] = [];
   if (typeOf(text) !== 'object') {
-    for (const { field, descending: hasMinus } of parseOrder(text)) (hasMinus ? exclude : include).push(field);
+    for (const { field, descending: hasMinus } of await parseOrder(text)) (hasMinus ? exclude : include).push(field);
     return { include, exclude };
   }
-  for (const [field, json] of members(toJson('projection', text))) {
+  for (const [field, json] of members(await toJson('projection', text))) {
     if (['1', 'true'].includes(json)) include.push(field);
     else if (['0', 'false'].includes(json)) exclude.push(field);
     else refuse('a projection gives each field 1 or 0, like {item: 1, _id: 0}');
@@ -170,6 +173,6 @@ function translateFilter(json: string): Filter {
 }
 
 /** The filter of the service Storage for a typed one. Throws `InvalidArgument`. */
-export function valueFilter(text: string): Filter | undefined {
-  return text ? translateFilter(toJson('filter', text)) : undefined;
+export async function valueFilter(text: string): Promise<Filter | undefined> {
+  return text ? translateFilter(await toJson('filter', text)) : undefined;
 }

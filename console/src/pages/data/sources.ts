@@ -16,7 +16,7 @@ import { Storage, type StorageEntry, type StorageMetadata } from '../../generate
 import { client } from '../../shell/api';
 import { contentOf, type Content, type Item, type Source } from './items';
 import { checkedJson } from './json';
-import { toJson } from './mongosh';
+import { toJson } from './notation';
 
 type Change = MessageInitShape<typeof ChangeSchema>;
 type RecordKind = 'message' | 'state' | 'config';
@@ -56,7 +56,7 @@ export function documents(collection: string): Source {
     deleteNote: 'Documents that refer to it are deleted or changed, too, if their schema says so.',
     createNote: "JSON, or as in mongosh: {item: 'tea', at: new Date()}. Without an _id it gets one.",
     create: async (text) => {
-      const { results } = await broker.insert({ collection, documentsJson: [toJson('document', text)] });
+      const { results } = await broker.insert({ collection, documentsJson: [await toJson('document', text)] });
       return required(results[0]).id;
     },
     read: async (id) => documentItem(required((await broker.getDocument({ collection, id })).document)),

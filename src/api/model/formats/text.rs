@@ -1,7 +1,11 @@
-//! Truncates long texts.
+//! Makes texts fit to be shown: truncates long ones, and escapes control characters.
+
+use std::borrow::Cow;
 
 /// Marks the end of a truncated text.
 const MARK: &str = "…";
+/// Longest value that a table shows, in characters.
+const MAX_CELL_CHARS: usize = 80;
 
 /// Truncates a text to at most `limit` bytes, including the mark.
 pub fn shortened(text: &str, limit: usize) -> String {
@@ -10,4 +14,31 @@ pub fn shortened(text: &str, limit: usize) -> String {
     }
     let end = text.floor_char_boundary(limit.saturating_sub(MARK.len()));
     format!("{}{MARK}", text.get(..end).unwrap_or_default())
+}
+
+/// Whether a character controls a terminal, or changes the direction of the text after it.
+pub fn is_control(char: char) -> bool {
+    char.is_control() || matches!(char, '\u{202A}'..='\u{202E}' | '\u{2066}'..='\u{2069}')
+}
+
+/// The text with its control characters escaped, so that it cannot control the terminal.
+pub fn visible(text: &str) -> Cow<'_, str> {
+    let controls = |char: char| is_control(char) && char != '\n' && char != '\t';
+    if !text.contains(controls) {
+        return Cow::Borrowed(text);
+    }
+    Cow::Owned(
+        text.chars().map(|char| if controls(char) { char.escape_default().to_string() } else { char.into() }).collect(),
+    )
+}
+
+/// The text as one line, shortened to fit into a table.
+pub fn cell(text: &str) -> String {
+    let mut line: String =
+        text.chars().map(|char| if char.is_whitespace() { ' ' } else { char }).take(MAX_CELL_CHARS + 1).collect();
+    if line.chars().count() > MAX_CELL_CHARS {
+        line.pop();
+        line.push('…');
+    }
+    line
 }

@@ -10,15 +10,17 @@ use clap::Args;
 use indicatif::ProgressBar;
 use meshstore_api::{Error, limits};
 use meshstore_client::{Documents, batches::parts};
+use meshstore_notation::{Document, csv, syntax::is_json};
 
 use super::{bulk::counter, insert_report::Report};
 use crate::{
-    csv,
     failure::Failure,
-    input::documents::{DocumentInput, Source},
+    input::{
+        documents::{DocumentInput, Source},
+        table_options::TableOptions,
+    },
     output::progress,
     session::Session,
-    syntax::is_json,
 };
 
 /// How many bytes of documents are read before they are sent.
@@ -40,13 +42,14 @@ pub(super) struct Insert {
     #[arg(long, conflicts_with = "each")]
     dry_run: bool,
     #[command(flatten)]
-    table: csv::ReadOptions,
+    table: TableOptions,
 }
 
 impl Insert {
     pub(super) async fn run(self, session: &Session, service: &str, collection: &str) -> Result<(), Failure> {
         let documents = session.writer()?.broker(service).collection(collection);
-        let inputs = self.documents.iter().map(|argument| DocumentInput::open(argument, &self.table));
+        let options = csv::ReadOptions::from(self.table.clone());
+        let inputs = self.documents.iter().map(|argument| DocumentInput::open(argument, &options));
         let inputs = inputs.collect::<Result<Vec<_>, _>>()?;
         let has_table = inputs.iter().any(|input| input.is_table);
         if !self.lines && !has_table {
@@ -59,7 +62,7 @@ impl Insert {
         };
         let declared = csv::declared_types(&schema);
         let json_bytes = inputs.iter().map(|input| input.bytes.filter(|_| !input.is_table)).sum();
-        let sources = inputs.into_iter().map(|input| input.into_source(&declared, &self.table, &session.out));
+        let sources = inputs.into_iter().map(|input| input.into_source(&declared, &options, &session.out));
         let input = Input { arguments: &self.documents, sources: sources.collect::<Result<_, _>>()?, file: 0 };
         if self.dry_run {
             return print_all(session, input);
@@ -181,9 +184,9 @@ impl Input<'_> {
                 Some(path) => failure.in_file(path),
                 None => failure,
             };
-            while let Some((line, text)) = source.next_document().map_err(in_file)? {
-                batch.bytes += text.len() + 1;
-                batch.texts.push(text);
+            while let Some(Document { line, json }) = source.next_document().map_err(in_file)? {
+                batch.bytes += json.len() + 1;
+                batch.texts.push(json);
                 batch.locations.push(Location { file, line });
                 if batch.bytes >= BATCH_BYTES {
                     return Ok(batch);

@@ -5,11 +5,14 @@
 //! cookie ([`login`]); so it can do nothing that its user may not. This module adds what a browser needs on top ([`sites`]): other
 //! sites can neither frame the page, nor call through it, nor reach it under a name of theirs.
 //!
+//! The page has no parsers of its own for CSV and mongosh's notation: the node converts them ([`notation`]).
+//!
 //! The page fails over to another member when its node dies. So the consoles of one cluster trust each other's origins.
 
 mod cookies;
 mod files;
 mod login;
+mod notation;
 mod sites;
 
 use std::{sync::Arc, time::Duration};
@@ -23,7 +26,7 @@ use http::{
     HeaderMap, HeaderValue, Method, StatusCode,
     header::{AUTHORIZATION, CACHE_CONTROL, COOKIE, ORIGIN},
 };
-use meshstore_api::{Error, Result, error::Fault};
+use meshstore_api::{Error, Result, error::Fault, model::Principal};
 use meshstore_node::Node;
 use meshstore_platform::{
     config::Config,
@@ -34,12 +37,12 @@ use serde_json::json;
 use tonic::body::Body;
 use tower::ServiceExt as _;
 
-use self::{login::Login, sites::Sites};
+use self::{login::Login, notation::Conversion, sites::Sites};
 use super::{
     Api,
-    web::{not_for_pages, refusal},
+    web::{not_for_pages, read_to_end, refusal},
 };
-use crate::protocol::methods;
+use crate::{door::load_limits::LoadLimits, protocol::methods};
 
 /// The header in which the page sends the CSRF token.
 const REQUEST_TOKEN: &str = "x-request-token";
@@ -59,6 +62,7 @@ pub(crate) struct Console {
     /// `None` if the node does not authenticate callers.
     login: Option<Login>,
     api: Api,
+    load_limits: Arc<LoadLimits>,
     /// The supervisor, if `meshstore dev` has started this node. The page calls it directly, with a key that no node has.
     supervisor_url: Option<String>,
 }
@@ -70,6 +74,7 @@ impl Console {
     pub(crate) fn new(
         config: &Config,
         api: Api,
+        load_limits: Arc<LoadLimits>,
         security: Option<Arc<Security>>,
         secret: u128,
         supervisor_url: Option<String>,
@@ -86,6 +91,7 @@ impl Console {
             sites: Sites::new(config),
             login: security.map(|security| Login::new(config, security)).transpose()?,
             api,
+            load_limits,
             supervisor_url,
         })
     }
@@ -148,8 +154,23 @@ impl Console {
             ("/console/logout", Some(login)) => login.log_out(request).await,
             ("/console/oidc/start", Some(login)) => login.start_at_provider(request).await,
             ("/console/oidc/finish", Some(login)) => login.finish_at_provider(request).await,
+            ("/console/mongosh", _) => self.convert(Conversion::Mongosh, request).await,
+            ("/console/import", _) => self.convert(Conversion::Import, request).await,
+            ("/console/export", _) => self.convert(Conversion::Export, request).await,
             _ => self.call(request, connection).await,
         }
+    }
+
+    /// A conversion touches no data, so it needs a login, but neither a permission nor a quorum.
+    async fn convert(&self, conversion: Conversion, request: Request) -> Result<Response> {
+        let request = request.map(|body| read_to_end(Body::new(body)));
+        let principal = match &self.login {
+            Some(login) => login.user(request.headers()).await?,
+            None => Some(Principal::Anonymous),
+        };
+        let principal = principal.ok_or_else(|| Error::Unauthenticated("log in to the console first".into()))?;
+        let answer = conversion.answer(request, principal, &self.load_limits).await;
+        Ok(answer.unwrap_or_else(|status| refusal(None, &status)).into_response())
     }
 
     /// What the page needs to know before its first call.

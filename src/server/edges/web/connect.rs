@@ -108,7 +108,11 @@ impl Connect {
             (false, _) => Body::empty(),
             (true, false) => {
                 let timeout = Timeout::start(&parts.headers);
-                let frame = self.request_frame(timeout.receive(read_body(body, memory)).await?, is_gzip, memory)?;
+                let frame = self.request_frame(
+                    timeout.receive(read_body(body, limits::HTTP_MESSAGE_BYTES, memory)).await?,
+                    is_gzip,
+                    memory,
+                )?;
                 timeout.put_remaining(&mut parts.headers);
                 Body::new(Full::new(frame))
             }
@@ -235,15 +239,15 @@ fn streams(method: &MethodDescriptor) -> bool {
 }
 
 /// Reads the body of a unary call. One that is announced as too large is refused unread.
-async fn read_body(mut body: Body, memory: &Memory) -> Result<Bytes, Status> {
+pub(crate) async fn read_body(mut body: Body, max_bytes: usize, memory: &Memory) -> Result<Bytes, Status> {
     let content_length = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    check_request_size(content_length)?;
+    check_size(content_length, max_bytes)?;
     memory.reserve(Part::Request, content_length)?;
     let mut read = BytesMut::with_capacity(content_length);
     while let Some(bytes) = next_bytes_in_time(&mut body).await? {
         let length = read.len() + bytes.len();
         if length > content_length {
-            check_request_size(length)?;
+            check_size(length, max_bytes)?;
             // The buffer doubles when it grows.
             memory.reserve(Part::Request, 2 * length)?;
         }
@@ -254,10 +258,14 @@ async fn read_body(mut body: Body, memory: &Memory) -> Result<Bytes, Status> {
 
 /// Checks the length of a message, as it is sent and after decompression. Errors: `InvalidArgument`.
 fn check_request_size(bytes: usize) -> Result<(), Status> {
-    if bytes <= limits::HTTP_MESSAGE_BYTES {
+    check_size(bytes, limits::HTTP_MESSAGE_BYTES)
+}
+
+fn check_size(bytes: usize, max_bytes: usize) -> Result<(), Status> {
+    if bytes <= max_bytes {
         return Ok(());
     }
-    Err(Error::invalid("request", "", format!("must be at most {} MiB long", limits::HTTP_MESSAGE_BYTES >> 20)).into())
+    Err(Error::invalid("request", "", format!("must be at most {} MiB long", max_bytes >> 20)).into())
 }
 
 /// Converts a message of this size. A large one does not block the other calls of this thread.

@@ -34,6 +34,7 @@ use tower::{Layer, Service, ServiceExt as _};
 use self::connect::Connect;
 pub use self::cors::Origins;
 pub(crate) use self::{
+    connect::read_body,
     drain::read_to_end,
     errors::{http_status, refusal},
 };

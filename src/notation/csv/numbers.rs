@@ -1,14 +1,29 @@
 //! Numbers as spreadsheets write them: `1234.5`, `1,234.5`, `1.234,5`, `1 234,5`, `1.2E+03`. All digits are kept.
 
-use clap::ValueEnum;
+use std::str::FromStr;
 
 use crate::syntax::pattern;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum DecimalMark {
+/// What separates the fraction of a number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DecimalMark {
+    /// `1,234.5`
     #[default]
     Point,
+    /// `1.234,5`
     Comma,
+}
+
+impl FromStr for DecimalMark {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        match name {
+            "point" => Ok(Self::Point),
+            "comma" => Ok(Self::Comma),
+            _ => Err("must be point or comma"),
+        }
+    }
 }
 
 /// Whether a spreadsheet may take a text for a number. True of all that [`parse`] accepts.

@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 
+use super::options::Limits;
+
 /// A position in a text.
 #[derive(Clone, Copy)]
 pub(super) struct Position {
@@ -37,19 +39,28 @@ pub(super) struct Records<'t> {
     rest: &'t str,
     line: u64,
     separator: char,
+    limits: Limits,
 }
 
 impl<'t> Records<'t> {
-    pub(super) fn new(text: &'t str, separator: char, from: Position) -> Self {
-        Self { text, rest: text.get(from.byte..).unwrap_or_default(), line: from.line, separator }
+    pub(super) fn new(text: &'t str, separator: char, from: Position, limits: Limits) -> Self {
+        Self { text, rest: text.get(from.byte..).unwrap_or_default(), line: from.line, separator, limits }
     }
 
     fn record(&mut self) -> Result<Record<'t>, String> {
         let line = self.line;
+        let bytes_before = self.rest.len();
+        let Limits { columns, row_bytes, .. } = self.limits;
         let mut cells = vec![self.cell()?];
         while let Some(rest) = self.rest.strip_prefix(self.separator) {
+            if cells.len() == columns {
+                return Err(format!("line {line} has more than {columns} cells: import the file with the CLI"));
+            }
             self.rest = rest;
             cells.push(self.cell()?);
+        }
+        if bytes_before - self.rest.len() > row_bytes {
+            return Err(format!("line {line} is longer than {} KiB, too long for a document", row_bytes >> 10));
         }
         self.rest = self.rest.strip_prefix("\r\n").or(self.rest.get(1..)).unwrap_or_default();
         self.line += 1;

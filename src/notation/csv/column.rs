@@ -5,26 +5,25 @@
 
 use std::collections::BTreeMap;
 
-use clap::ValueEnum;
 use serde_json::Value;
 
 use super::{
     dates::{self, DateOrder},
     escape,
     numbers::{self, DecimalMark},
-    options::ReadOptions,
+    options::{OptionNames, ReadOptions},
     shown,
 };
 use crate::syntax::quote;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Type {
+/// The type of a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "they are the types of schemas")]
+pub enum Type {
     /// Each cell is what it looks like.
     Any,
-    #[value(alias = "uuid")]
     String,
     Integer,
-    #[value(alias = "decimal")]
     Number,
     Boolean,
     Date,
@@ -33,17 +32,34 @@ pub(crate) enum Type {
     Array,
 }
 
+impl Type {
+    pub(super) fn named(name: &str) -> Option<Self> {
+        Some(match name {
+            "any" => Self::Any,
+            "string" | "uuid" => Self::String,
+            "integer" => Self::Integer,
+            "number" | "decimal" => Self::Number,
+            "boolean" => Self::Boolean,
+            "date" => Self::Date,
+            "datetime" => Self::Datetime,
+            "object" => Self::Object,
+            "array" => Self::Array,
+            _ => return None,
+        })
+    }
+}
+
 /// The types of fields, by their paths.
-pub(crate) type Types = BTreeMap<String, Type>;
+pub type Types = BTreeMap<String, Type>;
 
 const TRUE: [&str; 7] = ["true", "t", "yes", "1", "wahr", "vrai", "verdadero"];
 const FALSE: [&str; 7] = ["false", "f", "no", "0", "falsch", "faux", "falso"];
 
 /// The types in the schema of a collection, which is empty if there is none.
-pub(crate) fn declared_types(schema: &str) -> Types {
+pub fn declared_types(schema: &str) -> Types {
     let schema: Value = serde_json::from_str(schema).unwrap_or_default();
     let declared = |rules: &Value| {
-        let named = rules.get("type").and_then(Value::as_str).and_then(|name| Type::from_str(name, false).ok());
+        let named = rules.get("type").and_then(Value::as_str).and_then(Type::named);
         let choices = rules.get("enum").and_then(Value::as_array);
         match named.unwrap_or(Type::Any) {
             Type::Any if choices.is_some_and(|choices| choices.iter().all(Value::is_string)) => Type::String,
@@ -102,6 +118,7 @@ pub(super) struct Column {
     dates: Evidence<DateOrder>,
     chosen_dates: Option<DateOrder>,
     utc_offset: Option<String>,
+    names: OptionNames,
     /// How many cells are numbers, booleans or JSON.
     literals: usize,
     texts: usize,
@@ -119,7 +136,8 @@ impl Column {
             decimal: Evidence { proven: options.decimal, ..Evidence::new() },
             dates: Evidence { proven: options.dates, ..Evidence::new() },
             chosen_dates: options.dates,
-            utc_offset: options.utc_offset.clone(),
+            utc_offset: options.utc_offset.clone().map(|offset| offset.0),
+            names: options.names,
             literals: 0,
             texts: 0,
             first_text: None,
@@ -166,8 +184,9 @@ impl Column {
             column.dates.proven = column.dates.proven.or(dates);
             notes.extend(column.assume_decimal_mark(separator)?);
             if let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &column.dates {
-                let why = "may have the day or the month first: pass --dates day-first or --dates month-first";
-                return Err(column.describe(*line, text, why));
+                let option = column.names.dates;
+                let why = format!("may have the day or the month first: set {option} to day-first or month-first");
+                return Err(column.describe(*line, text, &why));
             }
         }
         Ok(())
@@ -179,13 +198,12 @@ impl Column {
             return None;
         }
         if self.texts == 0 && self.literals > 0 {
-            let Example { line, text } = self.first_doubtful_number.as_ref()?;
-            let why = "is read as a number, but may be a code or have lost digits; a schema or --type sets the type";
-            return Some(self.describe(*line, text, why));
+            let why = "is read as a number, but may be a code or have lost digits";
+            return Some(self.note_type(self.first_doubtful_number.as_ref()?, why));
         }
         self.kind = Type::String;
         self.decimal = Evidence::new();
-        let Example { line, text } = self.first_text.as_ref()?;
+        let example @ Example { text, .. } = self.first_text.as_ref()?;
         let why = if self.literals >= self.texts {
             "makes the whole column text"
         } else if dates::looks_local(text) {
@@ -195,7 +213,11 @@ impl Column {
         } else {
             return None;
         };
-        Some(self.describe(*line, text, &format!("{why}; a schema or --type sets the type")))
+        Some(self.note_type(example, why))
+    }
+
+    fn note_type(&self, Example { line, text }: &Example, why: &str) -> String {
+        self.describe(*line, text, &format!("{why}; a schema or {} sets the type", self.names.types))
     }
 
     /// Takes the mark of the other columns, unless this one has its own. Returns a note if that decides a cell against the custom
@@ -208,20 +230,22 @@ impl Column {
         let Example { line, text } = self.decimal.ambiguous.as_ref()?;
         let number = numbers::parse(text, mark)?;
         let is_unusual = (mark == DecimalMark::Comma) != (separator == ';');
-        let why = format!("is read as {number}, by the decimal mark of other columns; --decimal names another");
+        let why =
+            format!("is read as {number}, by the decimal mark of other columns; {} names another", self.names.decimal);
         (is_unusual && separator != ',').then(|| self.describe(*line, text, &why))
     }
 
     /// If no cell tells, `1,234` is a fraction between semicolons, and `1.234` is one elsewhere.
     fn assume_decimal_mark(&mut self, separator: char) -> Result<Option<String>, String> {
         let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &self.decimal else { return Ok(None) };
+        let option = self.names.decimal;
         let mark = if text.contains(',') { DecimalMark::Comma } else { DecimalMark::Point };
         if (mark == DecimalMark::Comma) != (separator == ';') || self.kind == Type::Integer {
-            let why = "may be a fraction or thousands: pass --decimal point or --decimal comma";
-            return Err(self.describe(*line, text, why));
+            let why = format!("may be a fraction or thousands: set {option} to point or comma");
+            return Err(self.describe(*line, text, &why));
         }
-        let note =
-            self.describe(*line, text, "is read as a fraction, not as thousands; --decimal names the decimal mark");
+        let why = format!("is read as a fraction, not as thousands; {option} names the decimal mark");
+        let note = self.describe(*line, text, &why);
         self.decimal.proven = Some(mark);
         Ok((separator != ',').then_some(note))
     }
@@ -236,11 +260,11 @@ impl Column {
         match cell.trim() {
             "" => Ok(None),
             "null" => Ok(Some("null".into())),
-            _ => self.convert(&cell).map(Some).map_err(|why| self.describe(line, &cell, why)),
+            _ => self.convert(&cell).map(Some).map_err(|why| self.describe(line, &cell, &why)),
         }
     }
 
-    fn convert(&self, cell: &str) -> Result<String, &'static str> {
+    fn convert(&self, cell: &str) -> Result<String, String> {
         let text = escape::unmark(cell).trim();
         let number = || match self.decimal.proven.unwrap_or_default() {
             mark @ DecimalMark::Point => numbers::parse(text, mark).ok_or("is not a number like -1234.5"),
@@ -251,7 +275,7 @@ impl Column {
             None => dates::parse_detected(text, self.dates.proven.unwrap_or(DateOrder::DayFirst)),
         };
         let json = |bracket: char| escape::literal(text).filter(|json| json.starts_with(bracket)).map(String::from);
-        match self.kind {
+        let converted = match self.kind {
             Type::Any => match cell.strip_prefix('\'') {
                 Some(text) => Ok(quote(text)),
                 None => escape::literal(text).map_or_else(number, |json| Ok(json.into())),
@@ -272,13 +296,15 @@ impl Column {
             }
             Type::Datetime => {
                 let moment = moment().ok_or("is not a time like 2026-01-31 12:00:00")?;
-                let offset = moment.offset.as_ref().or(self.utc_offset.as_ref());
-                let offset = offset.ok_or("has no time zone: pass --utc-offset, such as +01:00, or Z for UTC")?;
+                let offset = moment.offset.as_ref().or(self.utc_offset.as_ref()).ok_or_else(|| {
+                    format!("has no time zone: set {} to an offset like +01:00, or to Z for UTC", self.names.utc_offset)
+                })?;
                 Ok(format!("\"{}T{}{offset}\"", moment.date, moment.time))
             }
             Type::Object => json('{').ok_or("is not a JSON object"),
             Type::Array => json('[').ok_or("is not a JSON list like [\"a\", \"b\"]"),
-        }
+        };
+        Ok(converted?)
     }
 
     pub(super) fn describe(&self, line: u64, cell: &str, why: &str) -> String {

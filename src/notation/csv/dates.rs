@@ -1,14 +1,30 @@
 //! Dates and times as spreadsheets write them: `2026-01-31`, `31.01.2026`, `1/31/2026 2:05 PM`.
 
-use clap::ValueEnum;
+use std::str::FromStr;
+
 use time::{Date, Month};
 
 use crate::syntax::{group, pattern};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum DateOrder {
+/// How a date is read that has its year at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DateOrder {
+    /// `31/01/2026`
     DayFirst,
+    /// `01/31/2026`
     MonthFirst,
+}
+
+impl FromStr for DateOrder {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        match name {
+            "day-first" => Ok(Self::DayFirst),
+            "month-first" => Ok(Self::MonthFirst),
+            _ => Err("must be day-first or month-first"),
+        }
+    }
 }
 
 /// A date and a time of day, each as RFC 3339 writes it.

@@ -4,8 +4,6 @@
 //! `column` decides the type of each column from all its cells, and `read` makes the documents. What had to be assumed becomes
 //! a note; what cannot be decided is refused with the option that decides it. `write` is the way out, and `escape` has the
 //! marks by which the documents that it writes are read back with the same values.
-//!
-//! The console has the same modules, and `tests/notations/tables.json` holds both to the same results.
 
 mod column;
 mod dates;
@@ -20,17 +18,19 @@ mod records;
 mod tests;
 mod write;
 
-pub(crate) use self::{
-    column::{Types, declared_types},
-    encoding::refuse_workbook,
-    layout::looks_like_table,
+use meshstore_api::model::text::{cell, visible};
+
+pub use self::{
+    column::{Type, Types, declared_types},
+    dates::DateOrder,
+    layout::is_table,
     numbers::DecimalMark,
-    options::ReadOptions,
-    read::Reader,
+    options::{ColumnType, Encoding, Limits, OptionNames, ReadOptions, Separator, UtcOffset},
+    read::{Reader, Sheet},
     write::{Dialect, Writer},
 };
 
 /// A cell or a name in a message.
 fn shown(text: &str) -> String {
-    format!("\"{}\"", crate::output::cell(&crate::output::visible(text)))
+    format!("\"{}\"", cell(&visible(text)))
 }

@@ -1,32 +1,29 @@
-//! JSON objects as the rows of a table. The header depends on all of them, so they wait in a temporary file.
+//! JSON objects as the rows of a table. The header depends on all of them, so the caller goes through them twice.
 
-use std::{
-    collections::HashMap,
-    io::{self, BufRead, BufReader, BufWriter, Seek, Write},
-};
-
-use meshstore_api::model::{json::one_line, text_file};
-use tempfile::SpooledTempFile;
+use std::collections::HashMap;
 
 use super::{escape, layout::SEPARATORS, numbers::DecimalMark, read::MAX_DEPTH};
 use crate::syntax::members;
 
-/// How many bytes of rows wait in memory, before they go into a file.
-const IN_MEMORY: usize = 16 << 20;
+/// The memory of a field besides its names, in bytes.
+const FIELD_BYTES: usize = 256;
 
+/// The conventions of a table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Dialect {
-    pub(crate) separator: char,
-    pub(crate) decimal: DecimalMark,
+pub struct Dialect {
+    /// The character between cells.
+    pub separator: char,
+    /// The decimal mark of numbers.
+    pub decimal: DecimalMark,
 }
 
-pub(crate) struct Writer {
+/// Makes the lines of a table, without their ends, once it has [observed](Self::observe) all its objects.
+pub struct Writer {
     dialect: Dialect,
-    rows: BufWriter<SpooledTempFile>,
     /// The members of the rows, in the order in which they first appear.
     fields: Vec<Field>,
     positions: HashMap<String, usize>,
-    is_ascii: bool,
+    memory_bytes: usize,
     marks_empty_texts: bool,
 }
 
@@ -40,58 +37,54 @@ struct Field {
 }
 
 impl Writer {
-    pub(crate) fn new(dialect: Dialect) -> Self {
-        let rows = BufWriter::new(SpooledTempFile::new(IN_MEMORY));
-        Self { dialect, rows, fields: Vec::new(), positions: HashMap::new(), is_ascii: true, marks_empty_texts: true }
+    /// Begins a table without columns.
+    pub fn new(dialect: Dialect) -> Self {
+        Self { dialect, fields: Vec::new(), positions: HashMap::new(), memory_bytes: 0, marks_empty_texts: true }
     }
 
     /// For lists in which an empty text means that there is nothing to say.
-    pub(crate) fn with_empty_texts_unmarked(self) -> Self {
+    pub fn with_empty_texts_unmarked(self) -> Self {
         Self { marks_empty_texts: false, ..self }
     }
 
-    pub(crate) fn add(&mut self, object: &str) -> io::Result<()> {
-        for (name, json) in members(object).ok_or_else(|| io::Error::other("a row is not a JSON object"))? {
+    /// Adds the columns that an object needs. Errors: it is not an object.
+    pub fn observe(&mut self, object: &str) -> Result<(), &'static str> {
+        for (name, json) in members(object).ok_or("a row is not a JSON object")? {
             if let Some(field) = self.positions.get(&name).and_then(|position| self.fields.get_mut(*position)) {
                 field.observe(json);
             } else {
                 self.positions.insert(name.clone(), self.fields.len());
-                self.fields.push(Field::new(name, json, 1));
+                let field = Field::new(name, json, 1);
+                self.memory_bytes += field.memory_bytes(0);
+                self.fields.push(field);
             }
         }
-        self.is_ascii &= object.is_ascii() && !object.contains("\\u");
-        writeln!(self.rows, "{}", one_line(object))
+        Ok(())
     }
 
-    /// Writes the table; nothing if it has no columns.
-    pub(crate) fn finish(self, out: impl Write) -> io::Result<()> {
-        let Self { dialect, rows, fields, is_ascii, marks_empty_texts, .. } = self;
-        if fields.is_empty() {
-            return Ok(());
+    /// About how much memory the columns and the header take.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// The names of the columns; `None` if there are none.
+    pub fn header(&self) -> Option<String> {
+        let titles: Vec<String> = self.fields.iter().flat_map(|field| field.titles(&[])).collect();
+        (!titles.is_empty()).then(|| titles.join(&self.dialect.separator.to_string()))
+    }
+
+    /// The row of an object that was observed.
+    pub fn row(&self, object: &str) -> String {
+        let mut cells = Vec::with_capacity(self.fields.len());
+        push_cells(&self.fields, object, self.dialect.decimal, &mut cells);
+        if !self.marks_empty_texts {
+            cells.iter_mut().filter(|cell| *cell == "'").for_each(String::clear);
         }
-        let mut out = BufWriter::new(out);
-        // Excel reads UTF-8 only after a byte order mark. Other programs stumble over it, so it is left out where possible.
-        if !is_ascii {
-            write!(out, "{}", text_file::MARK)?;
+        match cells.as_slice() {
+            // In a single column a decimal comma would pass for the separator.
+            [only] if only.contains(',') && !only.starts_with('"') => format!("\"{only}\""),
+            _ => cells.join(&self.dialect.separator.to_string()),
         }
-        let separator = dialect.separator.to_string();
-        let titles: Vec<String> = fields.iter().flat_map(|field| field.titles(&[])).collect();
-        writeln!(out, "{}", titles.join(&separator))?;
-        let mut rows = rows.into_inner()?;
-        rows.rewind()?;
-        for row in BufReader::new(rows).lines() {
-            let mut cells = Vec::with_capacity(titles.len());
-            push_cells(&fields, &row?, dialect.decimal, &mut cells);
-            if !marks_empty_texts {
-                cells.iter_mut().filter(|cell| *cell == "'").for_each(String::clear);
-            }
-            match cells.as_slice() {
-                // In a single column a decimal comma would pass for the separator.
-                [only] if only.contains(',') && !only.starts_with('"') => writeln!(out, "\"{only}\"")?,
-                _ => writeln!(out, "{}", cells.join(&separator))?,
-            }
-        }
-        out.flush()
     }
 }
 
@@ -116,6 +109,12 @@ impl Field {
             self.inner.clear();
         }
         self.inner.iter_mut().zip(found).for_each(|(field, (_, json))| field.observe(json));
+    }
+
+    /// Each title repeats the names of the fields around it, and is held twice while the header is made.
+    fn memory_bytes(&self, parent_bytes: usize) -> usize {
+        let title_bytes = parent_bytes + self.name.len();
+        FIELD_BYTES + 4 * title_bytes + self.inner.iter().map(|field| field.memory_bytes(title_bytes)).sum::<usize>()
     }
 
     fn titles(&self, parent: &[String]) -> Vec<String> {

@@ -1,8 +1,12 @@
-//! Finds the separator and the header of a table, from its first rows.
+//! Recognises a table, and finds its separator and its header, from its first rows.
+
+use std::path::Path;
+
+use meshstore_api::model::{file_kind::FileKind, text_file};
 
 use super::{
-    numbers,
-    options::ReadOptions,
+    encoding, numbers,
+    options::{Limits, ReadOptions},
     records::{Position, Record, Records},
     shown,
 };
@@ -12,17 +16,37 @@ use crate::syntax::{group, pattern};
 pub(super) const SEPARATORS: [char; 4] = ['|', ',', ';', '\t'];
 const SAMPLE_ROWS: usize = 50;
 
-/// Whether most of the first rows have the same number of cells, and more than one.
-pub(crate) fn looks_like_table(text: &str) -> bool {
-    let separator = separator(text);
-    let regular = regular_rows(text, separator);
-    regular >= 2 && regular * 2 >= sample(text, separator).len()
+/// Tells a table from JSON, by the name and the beginning of a file. Errors: it is something else.
+pub fn is_table(path: &str, head: &[u8], has_table_options: bool) -> Result<bool, String> {
+    encoding::refuse_workbook(head)?;
+    let text = text_file::beginning(head);
+    if text.trim().is_empty() || text.trim_start().trim_start_matches('[').trim_start().starts_with('{') {
+        return Ok(false);
+    }
+    let extension = Path::new(path).extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    let is_our_table = pattern!(r"^_id[,;\t\r\n]").is_match(&text);
+    if has_table_options || ["csv", "tsv"].contains(&extension.as_str()) || is_our_table {
+        return Ok(true);
+    }
+    let has_json = text.lines().any(|line| line.trim_start().starts_with(['{', '[']));
+    match FileKind::Documents.mistaken(&text) {
+        Some(why) if !text.starts_with("sep=") => Err(why),
+        _ => Ok(!has_json && looks_like_table(&text)),
+    }
 }
 
-pub(super) fn separator(text: &str) -> char {
+/// Whether most of the first rows have the same number of cells, and more than one.
+fn looks_like_table(beginning: &str) -> bool {
+    let limits = Limits::default();
+    let rows = sample(beginning, separator(beginning, limits), limits);
+    let regular = regular_rows(&rows);
+    regular >= 2 && regular * 2 >= rows.len()
+}
+
+pub(super) fn separator(text: &str, limits: Limits) -> char {
     announced_separator(text).unwrap_or_else(|| {
-        let best = SEPARATORS.into_iter().max_by_key(|separator| regular_rows(text, *separator));
-        best.filter(|separator| regular_rows(text, *separator) > 0).unwrap_or(',')
+        let regular = |separator: &char| regular_rows(&sample(text, *separator, limits));
+        SEPARATORS.into_iter().max_by_key(regular).filter(|separator| regular(separator) > 0).unwrap_or(',')
     })
 }
 
@@ -31,14 +55,13 @@ fn announced_separator(text: &str) -> Option<char> {
     group(&pattern!(r"^sep=([,;|\t])[\r\n]").captures(text)?, 1).parse().ok()
 }
 
-fn sample(text: &str, separator: char) -> Vec<Record<'_>> {
-    Records::new(text, separator, Position::START).map_while(Result::ok).take(SAMPLE_ROWS).collect()
+fn sample(text: &str, separator: char, limits: Limits) -> Vec<Record<'_>> {
+    Records::new(text, separator, Position::START, limits).map_while(Result::ok).take(SAMPLE_ROWS).collect()
 }
 
-/// The largest number of rows that this separator cuts into equally many cells.
-fn regular_rows(text: &str, separator: char) -> usize {
-    let rows = sample(text, separator);
-    rows.iter().filter(|row| row.cells.len() > 1).map(|row| count_alike(&rows, row)).max().unwrap_or(0)
+/// The largest number of rows that have equally many cells, and more than one.
+fn regular_rows(rows: &[Record]) -> usize {
+    rows.iter().filter(|row| row.cells.len() > 1).map(|row| count_alike(rows, row)).max().unwrap_or(0)
 }
 
 fn count_alike(rows: &[Record], row: &Record) -> usize {
@@ -51,7 +74,8 @@ pub(super) fn header<'t>(
     options: &ReadOptions,
     notes: &mut Vec<String>,
 ) -> Result<Record<'t>, String> {
-    let mut records = Records::new(text, separator, Position::START);
+    let mut records = Records::new(text, separator, Position::START, options.limits);
+    let option = options.names.header_line;
     if let Some(line) = options.header_line {
         let found = records.find(|record| record.as_ref().map_or(true, |record| record.line == line));
         return found.ok_or_else(|| format!("no row begins in line {line}, where the header should be"))?;
@@ -64,14 +88,12 @@ pub(super) fn header<'t>(
     if let Some(number) = header.filled().find(|cell| numbers::looks_numeric(cell)) {
         return Err(format!(
             "line {line} has the number {}, so it may not be the header: add a row with the names of the columns, or \
-             name its line with --header-line",
+             name its line with {option}",
             shown(number)
         ));
     }
     if titles > 0 {
-        notes.push(format!(
-            "line {line} is taken as the header, and all above it is skipped; --header-line names another"
-        ));
+        notes.push(format!("line {line} is taken as the header, and all above it is skipped; {option} names another"));
     }
     Ok(header)
 }

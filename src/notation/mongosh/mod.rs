@@ -1,19 +1,23 @@
 //! Translates what people type in mongosh into Extended JSON: bare names, single quotes, `/patterns/`, `ISODate(…)`.
 //!
-//! Only literals are read; nothing is evaluated. JSON passes byte for byte, and numbers keep their digits. The console has the
-//! same reader, and `tests/notations/mongosh.json` holds both to the same results.
+//! Only literals are read; nothing is evaluated. JSON passes byte for byte, and numbers keep their digits.
 
-use meshstore_api::model::lookalike;
+use meshstore_api::{limits, model::lookalike};
 use meshstore_platform::{Clock, clock::RealClock};
-use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 
-use crate::syntax::{group, is_json, pattern, quote};
+use crate::{
+    Document,
+    syntax::{group, is_json, pattern, quote},
+};
 
 /// Deepest nesting of brackets.
 const MAX_DEPTH: usize = 128;
+/// Longest value that is not JSON already, in bytes. Its parts take many times that in memory.
+pub const MAX_BYTES: usize = 2 * limits::VALUE_BYTES;
 
 /// The JSON of one value. A blank text stays as it is. Errors: what is wrong, and where.
-pub(crate) fn to_json(text: &str) -> Result<String, String> {
+pub fn to_json(text: &str) -> Result<String, String> {
     if text.trim_ascii().is_empty() || is_json(text) {
         return Ok(text.into());
     }
@@ -22,28 +26,78 @@ pub(crate) fn to_json(text: &str) -> Result<String, String> {
     if parser.is_at_end() { Ok(json) } else { Err(parser.expected("the end")) }
 }
 
-/// Like [`to_json`], for any number of values that follow each other.
-pub(crate) fn sequence_to_json(text: &str) -> Result<String, String> {
-    if serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().all(|value| value.is_ok()) {
-        return Ok(text.into());
+/// The documents of a text, which follow each other or are in a list. It ends after an error, which says what is wrong, and where.
+pub struct Documents<T> {
+    text: T,
+    /// How many bytes have been read.
+    offset: usize,
+    /// The line at that offset.
+    line: u64,
+    is_in_list: bool,
+}
+
+impl<T: AsRef<str>> Documents<T> {
+    /// Begins to read a text.
+    pub fn new(text: T) -> Self {
+        Self { text, offset: 0, line: 1, is_in_list: false }
     }
-    let mut parser = Parser::new(text);
-    let mut values = Vec::new();
-    while !parser.is_at_end() {
-        values.push(parser.value()?);
+
+    fn next_document(&mut self) -> Result<Option<Document>, String> {
+        let text = self.text.as_ref();
+        let mut parser = Parser::new(text);
+        parser.advance(self.offset);
+        while parser.eat(if self.is_in_list { ']' } else { '[' }) {
+            self.is_in_list = !self.is_in_list;
+        }
+        if parser.is_at_end() && !self.is_in_list {
+            return Ok(None);
+        }
+        let count_lines = |from: usize, to: usize| text.get(from..to).unwrap_or_default().matches('\n').count() as u64;
+        let start = parser.offset();
+        let json = parser.document()?;
+        if self.is_in_list && !parser.eat(',') && !parser.rest.starts_with(']') {
+            return Err(parser.expected("a comma or ]"));
+        }
+        let line = self.line + count_lines(self.offset, start);
+        self.offset = parser.offset();
+        self.line = line + count_lines(start, self.offset);
+        Ok(Some(Document { line, json }))
     }
-    Ok(values.join("\n"))
+}
+
+impl<T: AsRef<str>> Iterator for Documents<T> {
+    type Item = Result<Document, String>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let next = self.next_document().transpose();
+        if !matches!(next, Some(Ok(_))) {
+            self.offset = self.text.as_ref().len();
+            self.is_in_list = false;
+        }
+        next
+    }
 }
 
 struct Parser<'t> {
     text: &'t str,
+    /// The text from the beginning of the outermost value.
+    start: &'t str,
     rest: &'t str,
     depth: usize,
 }
 
 impl<'t> Parser<'t> {
     fn new(text: &'t str) -> Self {
-        Self { text, rest: text, depth: 0 }
+        Self { text, start: text, rest: text, depth: 0 }
+    }
+
+    /// Like [`Self::value`], but JSON passes as it is.
+    fn document(&mut self) -> Result<String, String> {
+        self.start = self.rest;
+        match serde_json::Deserializer::from_str(self.rest).into_iter::<&RawValue>().next() {
+            Some(Ok(json)) => Ok(self.advance(json.get().len()).into()),
+            _ => self.value(),
+        }
     }
 
     fn value(&mut self) -> Result<String, String> {
@@ -71,6 +125,7 @@ impl<'t> Parser<'t> {
         self.depth += 1;
         let mut items = Vec::new();
         while !self.eat(close) {
+            self.check_length()?;
             items.push(item(self)?);
             if !self.eat(',') && !self.rest.starts_with(close) {
                 return Err(self.expected(&format!("a comma or {close}")));
@@ -101,6 +156,7 @@ impl<'t> Parser<'t> {
     fn string(&mut self) -> Result<String, String> {
         let literal = self.take(pattern!(r#"^("(\\.|[^"\\\n])*"|'(\\.|[^'\\\n])*')"#));
         let literal = literal.ok_or_else(|| self.error("this string has no closing quote"))?;
+        self.check_length()?;
         unescape(literal.get(1..literal.len() - 1).unwrap_or_default()).map_err(|why| self.error(&why))
     }
 
@@ -109,6 +165,7 @@ impl<'t> Parser<'t> {
         let (source, flags) = literal
             .and_then(|literal| literal.get(1..)?.rsplit_once('/'))
             .ok_or_else(|| self.error("this regular expression has no closing /"))?;
+        self.check_length()?;
         RegularExpression::new(source, flags).map_err(|why| self.error(&why))
     }
 
@@ -136,7 +193,10 @@ impl<'t> Parser<'t> {
     }
 
     fn skip_space(&mut self) {
-        self.take(pattern!(r"^([ \t\r\n]|//.*|/\*(?s:.*?)\*/)+"));
+        self.rest = self.rest.trim_start_matches([' ', '\t', '\r', '\n']);
+        if self.rest.starts_with('/') {
+            self.take(pattern!(r"^([ \t\r\n]|//.*|/\*(?s:.*?)\*/)+"));
+        }
     }
 
     fn is_at_end(&mut self) -> bool {
@@ -159,13 +219,24 @@ impl<'t> Parser<'t> {
         taken
     }
 
+    fn check_length(&self) -> Result<(), String> {
+        match self.start.len() - self.rest.len() {
+            ..=MAX_BYTES => Ok(()),
+            _ => Err(self.error(&format!("the value is longer than {} MiB", MAX_BYTES >> 20))),
+        }
+    }
+
+    fn offset(&self) -> usize {
+        self.text.len() - self.rest.len()
+    }
+
     fn expected(&self, what: &str) -> String {
         let found = self.rest.chars().next().map(|char| lookalike::described(char).unwrap_or_else(|| char.into()));
         self.error(&format!("expected {what}, found {}", found.as_deref().unwrap_or("the end")))
     }
 
     fn error(&self, why: &str) -> String {
-        let (before, _) = self.text.split_at(self.text.len() - self.rest.len());
+        let (before, _) = self.text.split_at(self.offset());
         let line = before.split('\n').count();
         let column = before.chars().rev().take_while(|char| *char != '\n').count() + 1;
         format!("line {line}, column {column}: {why}")
@@ -286,11 +357,10 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::input::{projection, sort_order};
 
     /// The examples of one kind: what is typed, and the result.
     fn examples(kind: &str) -> Vec<(String, String)> {
-        let all = include_str!("../../../tests/notations/mongosh.json");
+        let all = include_str!("examples.json");
         serde_json::from_str::<BTreeMap<String, _>>(all).unwrap().remove(kind).unwrap()
     }
 
@@ -299,7 +369,6 @@ mod tests {
         for (typed, json) in examples("values") {
             assert_eq!(to_json(&typed), Ok(json), "{typed}");
         }
-        assert_eq!(sequence_to_json("{a: '}'} {b: 2}\n").unwrap(), "{\"a\":\"}\"}\n{\"b\":2}");
     }
 
     #[test]
@@ -309,18 +378,23 @@ mod tests {
             assert!(why.contains(&part), "{typed}: {why}");
         }
         assert!(to_json(&"[".repeat(100_000)).unwrap_err().contains("nested more than"));
+        assert!(to_json(&format!("[{}]", "1,".repeat(MAX_BYTES))).unwrap_err().contains("longer than 2 MiB"));
     }
 
     #[test]
-    fn sorts_and_projections_become_lists_of_fields() {
-        for (typed, expected) in examples("sorts") {
-            let order = sort_order::parse_fields(&typed).map(|fields| sort_order::format_fields(&fields));
-            assert_eq!(order.as_deref().unwrap_or("refused"), expected, "{typed}");
+    fn documents_keep_their_text_and_line() {
+        let expected =
+            [Document { line: 1, json: "{\"a\":\n 1.0}".into() }, Document { line: 4, json: r#"{"b":"}"}"#.into() }];
+        for text in ["{\"a\":\n 1.0}\n// next\n{b: '}'}\n", "[{\"a\":\n 1.0},\n\n{b: '}'},]"] {
+            assert_eq!(Documents::new(text).collect::<Result<Vec<_>, _>>().unwrap(), expected, "{text}");
         }
-        for (typed, expected) in examples("projections") {
-            let fields = projection::parse(&typed)
-                .map(|fields| format!("only [{}] without [{}]", fields.only.join(","), fields.without.join(",")));
-            assert_eq!(fields.as_deref().unwrap_or("refused"), expected, "{typed}");
+        assert_eq!(Documents::new(" [ ] ").count(), 0);
+        for (text, why) in [
+            ("[{} {}]", "line 1, column 5: expected a comma or ], found {"),
+            ("[{},", "line 1, column 5: expected a value, found the end"),
+            ("{}\n{a: b} {}", "line 2, column 5: b is not a value: put text in quotes"),
+        ] {
+            assert_eq!(Documents::new(text).last(), Some(Err(why.into())), "{text}");
         }
     }
 }

@@ -1,12 +1,15 @@
 //! From the bytes of a table to its text.
 
-use encoding_rs::{Encoding, WINDOWS_1252};
+use encoding_rs::WINDOWS_1252;
 use meshstore_api::model::text_file;
 
-use super::shown;
+use super::{
+    options::{Encoding, ReadOptions},
+    shown,
+};
 
 /// Refuses the files of Excel, LibreOffice and Numbers, by their first bytes.
-pub(crate) fn refuse_workbook(head: &[u8]) -> Result<(), String> {
+pub(super) fn refuse_workbook(head: &[u8]) -> Result<(), String> {
     if head.starts_with(b"PK\x03\x04") || head.starts_with(b"\xd0\xcf\x11\xe0") {
         return Err(
             "is a workbook or another archive, not text: in the spreadsheet, choose File > Save As (or Export, \
@@ -17,23 +20,20 @@ pub(crate) fn refuse_workbook(head: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn decode(
-    bytes: Vec<u8>,
-    encoding: Option<&'static Encoding>,
-    notes: &mut Vec<String>,
-) -> Result<String, String> {
+pub(super) fn decode(bytes: Vec<u8>, options: &ReadOptions, notes: &mut Vec<String>) -> Result<String, String> {
     refuse_workbook(&bytes)?;
-    if let Some(encoding) = encoding {
+    let option = options.names.encoding;
+    if let Some(Encoding(encoding)) = options.encoding {
         let (text, used, is_malformed) = encoding.decode(&bytes);
         return if is_malformed { Err(format!("is not in the encoding {}", used.name())) } else { Ok(text.into()) };
     }
     if std::str::from_utf8(&bytes).is_ok() || !looks_western(&bytes) {
-        return text_file::text(bytes).map_err(|why| format!("{why}, or name its encoding with --encoding"));
+        return text_file::text(bytes).map_err(|why| format!("{why}, or name its encoding with {option}"));
     }
     let (text, _) = WINDOWS_1252.decode_without_bom_handling(&bytes);
     let mut words = text.split(|char: char| char.is_ascii() && !char.is_ascii_alphabetic());
     let sample = shown(words.find(|word| !word.is_ascii()).unwrap_or_default());
-    notes.push(format!("is not UTF-8, and is read as windows-1252; if {sample} is wrong, pass --encoding"));
+    notes.push(format!("is not UTF-8, and is read as windows-1252; if {sample} is wrong, set {option}"));
     Ok(text.into())
 }
 

@@ -9,6 +9,7 @@ use serde::{
 use serde_json::{Value, value::RawValue};
 
 /// A regular expression that is compiled at its first use.
+#[macro_export]
 macro_rules! pattern {
     ($source:expr) => {{
         static PATTERN: std::sync::LazyLock<regex::Regex> =
@@ -16,29 +17,31 @@ macro_rules! pattern {
         &*PATTERN
     }};
 }
-pub(crate) use pattern;
+pub use pattern;
 
+/// Compiles the source of a [`pattern!`].
 #[expect(clippy::expect_used, reason = "patterns are constants of the program")]
-pub(crate) fn compile(source: &'static str) -> regex::Regex {
+pub fn compile(source: &'static str) -> regex::Regex {
     regex::Regex::new(source).expect("a valid pattern")
 }
 
 /// The text of a group; empty if it took no part in the match.
-pub(crate) fn group<'t>(captures: &regex::Captures<'t>, index: usize) -> &'t str {
+pub fn group<'t>(captures: &regex::Captures<'t>, index: usize) -> &'t str {
     captures.get(index).map_or("", |group| group.as_str())
 }
 
-pub(crate) fn is_json(text: &str) -> bool {
+/// Whether a text is one JSON value.
+pub fn is_json(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 /// A text as a JSON string.
-pub(crate) fn quote(text: &str) -> String {
+pub fn quote(text: &str) -> String {
     Value::from(text).to_string()
 }
 
 /// The names and JSON texts of the members of an object, in their order; `None` for any other text.
-pub(crate) fn members(json: &str) -> Option<Vec<(String, &str)>> {
+pub fn members(json: &str) -> Option<Vec<(String, &str)>> {
     struct Members;
     impl<'t> Visitor<'t> for Members {
         type Value = Vec<(String, &'t str)>;

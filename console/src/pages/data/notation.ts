@@ -1,0 +1,77 @@
+// CSV and the notation of mongosh. The node converts them, with the code that the CLI uses.
+
+import { Code, ConnectError } from '@connectrpc/connect';
+import { errorFromJson } from '@connectrpc/connect/protocol-connect';
+
+import { postToNode } from '../../shell/api';
+import { jsonError } from './json';
+
+type Call = { signal?: AbortSignal };
+
+/** What a table itself does not tell, as the CLI's options of these names take it. What is left out is detected. */
+export interface ReadOptions {
+  separator?: string;
+  encoding?: string;
+  headerLine?: number;
+  decimal?: string;
+  dates?: string;
+  utcOffset?: string;
+  /** By the names in the header. */
+  types?: Map<string, string | undefined>;
+}
+
+export interface ImportSource {
+  file: File;
+  schemaJson: string;
+  options: ReadOptions;
+}
+
+export interface FileDocument {
+  line: number;
+  json: string;
+}
+
+export interface ParsedFile {
+  isTable: boolean;
+  /** The names of the columns, if the header could be read. */
+  titles: string[];
+  /** The number of all its documents. */
+  count: number;
+  /** None if there is an error. */
+  documents: FileDocument[];
+  /** What was assumed, for the user to check. */
+  notes: string[];
+  error: string | null;
+}
+
+async function convert(conversion: string, parameters: object, content: BlobPart[], call: Call): Promise<Response> {
+  const body = new Blob([JSON.stringify(parameters), '\n', ...content]);
+  const response = await postToNode(`/console/${conversion}`, { body, signal: call.signal });
+  if (response.ok) return response;
+  const fromProxy =
+    response.status === 413
+      ? new ConnectError('the proxy in front of the node refuses a request of this size', Code.InvalidArgument)
+      : new ConnectError(`the proxy in front of the node responds with status ${response.status}`, Code.Unavailable);
+  throw errorFromJson(await response.json().catch(() => null), undefined, fromProxy);
+}
+
+/** The JSON of one value. A blank text stays as it is. `field` names the text in errors, such as `filter`. */
+export async function toJson(field: string, text: string, call: Call = {}): Promise<string> {
+  if (!text.trim() || !jsonError(text)) return text;
+  return (await convert('mongosh', { field }, [text], call)).text();
+}
+
+/** Checks a whole file, and returns its documents; with `limit` only the first. */
+export async function parseFile(source: ImportSource, call: Call, limit?: number): Promise<ParsedFile> {
+  const { file, schemaJson, options } = source;
+  const types = [...(options.types ?? [])].flatMap(([title, type]) => (type ? `${title}=${type}` : []));
+  const response = await convert('import', { ...options, types, fileName: file.name, schemaJson, limit }, [file], call);
+  const [summary = '', ...documents] = (await response.text()).trimEnd().split('\n');
+  return { ...(JSON.parse(summary) as ParsedFile), documents: documents.map((line) => JSON.parse(line)) };
+}
+
+/** JSON objects as a table that is safe to open in a spreadsheet. Between semicolons, numbers have a decimal comma. */
+export async function toTable(objects: string[], separator: string, call: Call): Promise<Blob> {
+  const lines = objects.map((json) => `${json.replace(/[\r\n]/g, ' ')}\n`);
+  return (await convert('export', { separator }, [lines.join('')], call)).blob();
+}

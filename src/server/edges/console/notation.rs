@@ -1,0 +1,276 @@
+//! Converts CSV and mongosh's notation for the page, with the code that the CLI uses.
+//!
+//! A request is a line of JSON with its parameters, followed by its content. The node keeps nothing between requests, so any node
+//! can serve the next one. The content is held in memory, which is reserved first. The response may be many times as long, so it is
+//! made piece by piece while it is read, and only after all of the content has been checked.
+
+use std::{
+    io::{BufRead as _, Cursor},
+    iter,
+    str::FromStr,
+    sync::Arc,
+};
+
+use bytes::{Buf as _, Bytes};
+use futures_util::stream;
+use http::{HeaderValue, Request, Response, header::CONTENT_TYPE};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use meshstore_api::{
+    Error, Result, limits,
+    model::{Principal, json, text_file},
+};
+use meshstore_notation::{
+    Document,
+    csv::{self, DecimalMark, Dialect, Limits, OptionNames, ReadOptions, Sheet, Writer},
+    mongosh,
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tonic::{Status, body::Body};
+
+use crate::{
+    door::{
+        load_limits::{LoadLimits, Part},
+        request::Origin,
+    },
+    edges::web::read_body,
+    execution::blocking,
+    protocol::timeout::Timeout,
+};
+
+/// Longest line of parameters, in bytes. It may hold a schema.
+const PARAMETER_BYTES: usize = limits::VALUE_BYTES;
+/// Largest file to import, in bytes.
+const IMPORT_BYTES: usize = 32 << 20;
+/// Most bytes of objects to export. The page collects up to 128 Mi characters, each of which may take three.
+const EXPORT_BYTES: usize = 384 << 20;
+/// The columns are Excel's limit. The page holds all documents as one string, which browsers limit.
+const TABLE_LIMITS: Limits = Limits { columns: 16_384, row_bytes: mongosh::MAX_BYTES, json_bytes: 384 << 20 };
+/// How many times its length a text may take while it is parsed: two bytes can be a column.
+const PARSED_FACTOR: usize = 256;
+/// The most that parsing takes, since the length of a row and of a document is limited.
+const PARSED_BYTES: usize = 64 << 20;
+/// The same factor for an object that becomes a row: six bytes can be a field.
+const ROW_FACTOR: usize = 32;
+
+/// The labels in the page's form.
+const OPTION_NAMES: OptionNames = OptionNames {
+    encoding: "“Encoding”",
+    header_line: "“Header line”",
+    decimal: "“Decimal mark”",
+    dates: "“Order of dates”",
+    utc_offset: "“UTC offset”",
+    types: "“Types of the columns”",
+};
+
+#[derive(Clone, Copy)]
+pub(super) enum Conversion {
+    /// From a value in mongosh's notation to JSON.
+    Mongosh,
+    /// From a file to a [`FileSummary`] and its documents, as JSON with a line for each.
+    Import,
+    /// From JSON objects, each on a line, to a table.
+    Export,
+}
+
+/// The parts of a response.
+type Parts = Box<dyn Iterator<Item = String> + Send>;
+
+impl Conversion {
+    /// Errors: `InvalidArgument`; `DeadlineExceeded`; those of the memory budget.
+    pub(super) async fn answer(
+        self,
+        request: Request<Body>,
+        principal: Principal,
+        load_limits: &Arc<LoadLimits>,
+    ) -> Result<Response<Body>, Status> {
+        let origin = Origin::of(request.extensions());
+        let timeout = Timeout::start(request.headers());
+        let memory = load_limits.admit_to_edge(Some(principal), origin.link.as_ref())?;
+        let max_bytes = match self {
+            Self::Mongosh => mongosh::MAX_BYTES,
+            Self::Import => IMPORT_BYTES + PARAMETER_BYTES,
+            Self::Export => EXPORT_BYTES,
+        };
+        let body = timeout.receive(read_body(request.into_body(), max_bytes, &memory)).await?;
+        let reserved_bytes = body.len() + (body.len() * PARSED_FACTOR).min(PARSED_BYTES);
+        // The page may have given up a conversion that is still running, so this one waits for its memory.
+        memory.reserve_by(Part::Request, reserved_bytes, timeout.deadline()).await?;
+        let reserve_extra = |bytes: usize| memory.reserve(Part::Request, reserved_bytes + bytes);
+        let mut parts = blocking(|| match self {
+            Self::Mongosh => from_mongosh(body),
+            Self::Import => import(body, reserve_extra),
+            Self::Export => export(body, reserve_extra),
+        })?;
+        let pieces = iter::from_fn(move || blocking(|| next_piece(&mut parts))).map(|piece| Ok(Frame::data(piece)));
+        let body = load_limits.in_pieces(StreamBody::new(stream::iter(pieces)), memory, origin.unread());
+        let mut response = Response::new(body);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+        Ok(response)
+    }
+}
+
+fn next_piece(parts: &mut Parts) -> Option<Bytes> {
+    let mut piece = parts.next()?;
+    while piece.len() < limits::PIECE_BYTES
+        && let Some(part) = parts.next()
+    {
+        piece.push_str(&part);
+    }
+    Some(piece.into())
+}
+
+/// Takes the line of parameters off a request.
+fn take_parameters<T: DeserializeOwned>(body: &mut Bytes) -> Result<T> {
+    let end = body.iter().take(PARAMETER_BYTES).position(|byte| *byte == b'\n').ok_or_else(|| {
+        Error::invalid(
+            "request",
+            "",
+            format!("must begin with a line of JSON of at most {} MiB", PARAMETER_BYTES >> 20),
+        )
+    })?;
+    let parameters = json::parsed("request", utf8(body.get(..end).unwrap_or_default())?)?;
+    body.advance(end + 1);
+    Ok(parameters)
+}
+
+fn utf8(bytes: &[u8]) -> Result<&str> {
+    std::str::from_utf8(bytes).map_err(|_| Error::invalid("request", "", "must be UTF-8"))
+}
+
+#[derive(Deserialize)]
+struct MongoshParameters {
+    /// What errors call the value, such as `filter`.
+    field: String,
+}
+
+fn from_mongosh(mut body: Bytes) -> Result<Parts> {
+    let MongoshParameters { field } = take_parameters(&mut body)?;
+    let json = mongosh::to_json(utf8(&body)?).map_err(|why| Error::invalid(field, "", why))?;
+    Ok(Box::new(iter::once(json)))
+}
+
+/// The options are texts as the CLI takes them.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct ImportParameters {
+    file_name: String,
+    schema_json: String,
+    /// How many documents to return, for a preview.
+    limit: Option<usize>,
+    separator: Option<String>,
+    encoding: Option<String>,
+    header_line: Option<u64>,
+    decimal: Option<String>,
+    dates: Option<String>,
+    utc_offset: Option<String>,
+    types: Vec<String>,
+}
+
+impl ImportParameters {
+    fn read_options(&self) -> Result<ReadOptions, String> {
+        fn parse<T: FromStr<Err = &'static str>>(name: &str, text: &str) -> Result<T, String> {
+            text.parse().map_err(|rule| format!("{name} {rule}"))
+        }
+        let names = OPTION_NAMES;
+        Ok(ReadOptions {
+            separator: self.separator.as_ref().map(|text| parse("“Separator”", text)).transpose()?,
+            encoding: self.encoding.as_ref().map(|text| parse(names.encoding, text)).transpose()?,
+            header_line: self.header_line,
+            decimal: self.decimal.as_ref().map(|text| parse(names.decimal, text)).transpose()?,
+            dates: self.dates.as_ref().map(|text| parse(names.dates, text)).transpose()?,
+            utc_offset: self.utc_offset.as_ref().map(|text| parse(names.utc_offset, text)).transpose()?,
+            types: self.types.iter().map(|text| parse(names.types, text)).collect::<Result<_, _>>()?,
+            names,
+            limits: TABLE_LIMITS,
+        })
+    }
+}
+
+/// What was found out about a file. A mistake in it is a result, since the page then offers the options for its columns.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct FileSummary {
+    is_table: bool,
+    /// The names of the columns, if the header could be read.
+    titles: Vec<String>,
+    count: usize,
+    /// What was assumed, for the user to check.
+    notes: Vec<String>,
+    error: Option<String>,
+}
+
+type Documents = Box<dyn Iterator<Item = Document> + Send>;
+
+fn import(mut body: Bytes, reserve_extra: impl Fn(usize) -> Result<()>) -> Result<Parts> {
+    let parameters: ImportParameters = take_parameters(&mut body)?;
+    // Decoding makes a copy, in which a byte may become three.
+    if parameters.encoding.is_some() || body.contains(&0) || std::str::from_utf8(&body).is_err() {
+        reserve_extra(3 * body.len())?;
+    }
+    let mut summary = FileSummary::default();
+    let documents = read_file(body.into(), &parameters, &mut summary).unwrap_or_else(|why| {
+        summary.error = Some(why);
+        Box::new(iter::empty())
+    });
+    let documents = documents.take(parameters.limit.unwrap_or(usize::MAX));
+    Ok(Box::new(iter::once(json_line(&summary)).chain(documents.map(|document| json_line(&document)))))
+}
+
+fn read_file(content: Vec<u8>, parameters: &ImportParameters, summary: &mut FileSummary) -> Result<Documents, String> {
+    let name = parameters.file_name.to_lowercase();
+    let is_named_json = [".json", ".jsonl", ".ndjson"].iter().any(|extension| name.ends_with(extension));
+    summary.is_table = csv::is_table(&name, &content, !is_named_json)?;
+    if summary.is_table {
+        let options = parameters.read_options()?;
+        let sheet = Sheet::open(content, &options)?;
+        summary.titles = sheet.titles().map(String::from).collect();
+        let mut reader = sheet.into_reader(&csv::declared_types(&parameters.schema_json))?;
+        summary.count = reader.count;
+        summary.notes = std::mem::take(&mut reader.notes);
+        return Ok(Box::new(reader));
+    }
+    let text = text_file::text(content)?;
+    for document in mongosh::Documents::new(&text) {
+        let Document { line, json } = document?;
+        if !json.starts_with('{') || json.len() > mongosh::MAX_BYTES {
+            return Err(format!("line {line} must have an object of at most {} MiB", mongosh::MAX_BYTES >> 20));
+        }
+        summary.count += 1;
+    }
+    if summary.count == 0 {
+        return Err("is empty".into());
+    }
+    Ok(Box::new(mongosh::Documents::new(text).map_while(Result::ok)))
+}
+
+fn json_line(item: &impl Serialize) -> String {
+    // Strings and numbers can always be written.
+    serde_json::to_string(item).unwrap_or_default() + "\n"
+}
+
+#[derive(Deserialize)]
+struct ExportParameters {
+    separator: char,
+}
+
+fn export(mut body: Bytes, reserve_extra: impl Fn(usize) -> Result<()>) -> Result<Parts> {
+    let ExportParameters { separator } = take_parameters(&mut body)?;
+    let decimal = match separator {
+        ',' | '\t' => DecimalMark::Point,
+        ';' => DecimalMark::Comma,
+        _ => return Err(Error::invalid("separator", separator.to_string(), "must be a comma, a semicolon or a tab")),
+    };
+    let mut writer = Writer::new(Dialect { separator, decimal });
+    let objects = utf8(&body)?;
+    let row_bytes = objects.lines().map(str::len).max().unwrap_or(0) * ROW_FACTOR;
+    reserve_extra(row_bytes)?;
+    for object in objects.lines() {
+        writer.observe(object).map_err(|why| Error::invalid("request", "", why))?;
+        reserve_extra(row_bytes + writer.memory_bytes())?;
+    }
+    // Without the byte order mark Excel does not read the file as UTF-8.
+    let header = format!("{}{}\r\n", text_file::MARK, writer.header().unwrap_or_default());
+    let rows = Cursor::new(body).lines().map_while(Result::ok).map(move |object| writer.row(&object) + "\r\n");
+    Ok(Box::new(iter::once(header).chain(rows)))
+}

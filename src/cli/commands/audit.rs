@@ -12,6 +12,7 @@ use meshstore_api::{
     model::{
         Principal,
         audit::{OPERATIONS, is_operation},
+        numbers::placeholder,
     },
 };
 use meshstore_client::{AuditFilter, AuditOutcome, Audited, PageRequest, Verified};
@@ -259,7 +260,7 @@ async fn write_all(
         bar.set_length(page.revision);
         for operation in &page.items {
             bar.set_position(operation.recorded);
-            writeln!(out, "{}", digits::restore_numbers(&object(operation).to_string()))?;
+            writeln!(out, "{}", placeholder::restore(&object(operation).to_string()))?;
             count += 1;
         }
         if page.next_cursor.is_empty() {

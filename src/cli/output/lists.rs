@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, BufWriter, IsTerminal, Seek, Write};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use meshstore_api::model::{json::one_line, text_file};
+use meshstore_api::model::{json::one_line, numbers::placeholder, text_file};
 use meshstore_notation::{
     csv::{DecimalMark, Dialect, Writer},
     syntax::quote,
@@ -11,7 +11,7 @@ use meshstore_notation::{
 use serde_json::{Map, Value, json};
 use tempfile::SpooledTempFile;
 
-use super::{Output, digits, time, visible};
+use super::{Output, time, visible};
 use crate::{failure::Failure, input::table_options::decimal_mark};
 
 /// How many bytes of rows wait in memory, before they go into a file.
@@ -130,7 +130,7 @@ impl TableFormat {
                 Value::Object(members) => row(members, self.last_columns),
                 key => json!({ "key": key }).to_string(),
             };
-            printer.print(&digits::restore_numbers(&row))?;
+            printer.print(&placeholder::restore(&row))?;
         }
         printer.finish()?;
         if let Some(cursor) = answer.get("next_cursor").and_then(Value::as_str).filter(|cursor| !cursor.is_empty()) {

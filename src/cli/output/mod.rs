@@ -1,7 +1,6 @@
 //! Prints every result as text for people, or as one JSON value for programs; lists also as CSV or TSV.
 
 pub(crate) mod atomic_file;
-pub(crate) mod digits;
 pub(crate) mod explain;
 pub(crate) mod lists;
 pub(crate) mod ownership;
@@ -12,7 +11,7 @@ use std::io::{self, IsTerminal, Write};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use comfy_table::{ContentArrangement, Table, presets};
 pub(crate) use meshstore_api::model::text::{cell, visible};
-use meshstore_api::model::{isolation::UNCOMMITTED, text::is_control};
+use meshstore_api::model::{isolation::UNCOMMITTED, numbers::placeholder, text::is_control};
 use meshstore_client::{Stored, Written};
 use serde_json::{Map, Value, json};
 
@@ -62,7 +61,7 @@ impl Output {
     /// Writes a line of text.
     pub(crate) fn line(&self, text: &str) -> Result<(), Failure> {
         let mut stdout = io::stdout().lock();
-        writeln!(stdout, "{}", digits::restore_numbers(text))?;
+        writeln!(stdout, "{}", placeholder::restore(text))?;
         Ok(stdout.flush()?)
     }
 
@@ -214,7 +213,7 @@ pub(crate) fn key(key: &str) -> String {
 /// Parses JSON, and keeps all digits of its numbers. The store contains only valid JSON; any other text would be shown
 /// unchanged.
 pub(crate) fn parsed(text: &str) -> Value {
-    digits::read(text).unwrap_or_else(|_| text.into())
+    placeholder::parse(text).unwrap_or_else(|_| text.into())
 }
 
 /// Milliseconds since 1970 as a date and time of day, UTC.

@@ -1,31 +1,29 @@
 //! Keeps all digits of the numbers in the registry's responses until they are printed.
 
-use meshstore_api::Result;
+use meshstore_api::{Result, model::numbers::placeholder};
 use meshstore_client::{
     repositories::{Calls, Command, Items, Question},
     storage::async_trait,
 };
 
-use crate::output::digits;
-
-/// A registry whose responses hold their numbers as [`digits`] does, so that they are shown as they were written.
+/// A registry whose responses hold their numbers as [`placeholder`]s, so that they are shown as they were written.
 pub(super) struct Exact<C>(pub(super) C);
 
-/// Replaces the numbers that parsing would change by marked strings. Typed fields are not affected: the registry serializes them
+/// Replaces the numbers that parsing would change by placeholders. Typed fields are not affected: the registry serializes them
 /// with `serde_json`, so they parse without loss.
-fn mark_numbers(item: String) -> String {
-    digits::read(&item).map_or(item, |value| value.to_string())
+fn with_placeholders(item: String) -> String {
+    placeholder::parse(&item).map_or(item, |value| value.to_string())
 }
 
 #[async_trait]
 impl<C: Calls> Calls for Exact<C> {
     async fn execute(&self, by: &str, command: Command) -> Result<String> {
-        self.0.execute(by, command).await.map(mark_numbers)
+        self.0.execute(by, command).await.map(with_placeholders)
     }
 
     async fn ask(&self, question: Question) -> Result<Items> {
         let Items { items, total } = self.0.ask(question).await?;
-        Ok(Items { items: items.into_iter().map(mark_numbers).collect(), total })
+        Ok(Items { items: items.into_iter().map(with_placeholders).collect(), total })
     }
 }
 
@@ -50,14 +48,11 @@ mod tests {
         push("12345678901234567890.123456789").await.unwrap();
         let document = registry.contracts().get("z").await.unwrap().unwrap().document;
         let text = yaml::of(&document).unwrap();
-        let text = digits::restore_numbers(&text);
         assert!(
             text.contains("maximum: 12345678901234567890.123456789\n") && text.contains("multipleOf: 0.10\n"),
             "{text}"
         );
-        assert!(
-            digits::restore_numbers(&document.to_string()).contains(r#""maximum":12345678901234567890.123456789,"#)
-        );
+        assert!(placeholder::restore(&document.to_string()).contains(r#""maximum":12345678901234567890.123456789,"#));
         // The same file changes nothing, another bound does.
         assert!(!push("12345678901234567890.1234567890").await.unwrap().changed);
         let message = push("12345678901234567890.999999999").await.unwrap_err().to_string();

@@ -1,5 +1,6 @@
 //! Shows the responses of the registry, as text or JSON.
 
+use meshstore_api::model::numbers::placeholder;
 use meshstore_client::repositories::{
     Change, Contract, ContractHit, ContractStatus, ContractVersion, Defaults, Detail, Difference, Finding, Pushed,
     SchemaEntry, Settings, Statistics,
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{
     failure::Failure,
-    output::{self, List, Output, digits, fields, table, time},
+    output::{self, List, Output, fields, table, time},
 };
 
 /// Findings that are shown one by one.
@@ -138,7 +139,7 @@ fn change(Change { kind, field, from, to, breaking, hint }: &Change) -> String {
 }
 
 fn detail(Detail { field, from, to }: &Detail) -> String {
-    let shown = |value: &Value| cell(&digits::restore_numbers(&value.to_string()));
+    let shown = |value: &Value| cell(&placeholder::restore(&value.to_string()));
     let text = match (from, to) {
         (Value::Null, to) => format!("added: {}", shown(to)),
         (from, Value::Null) => format!("removed: {}", shown(from)),

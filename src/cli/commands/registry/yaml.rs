@@ -1,6 +1,7 @@
 //! A contract as people write it: in YAML, its members in the order in which the standard's examples have them, whatever the order
 //! in which they were sent.
 
+use meshstore_api::model::numbers::placeholder;
 use meshstore_domain::yaml;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_json::Value;
@@ -68,7 +69,7 @@ impl Serialize for Ordered<'_> {
 
 /// The text of a contract file.
 pub(super) fn of(contract: &Value) -> Result<String, Failure> {
-    yaml::to_string(&Ordered(contract)).map_err(Failure::Failed)
+    placeholder::write_unquoted(contract, |contract| yaml::to_string(&Ordered(contract))).map_err(Failure::Failed)
 }
 
 #[cfg(test)]

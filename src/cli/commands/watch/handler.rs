@@ -8,13 +8,10 @@ use std::{
     process::{Command, ExitStatus, Stdio},
 };
 
+use meshstore_api::model::numbers::placeholder;
 use serde_json::Value;
 
-use crate::{
-    commands::follow,
-    failure::Failure,
-    output::{Output, digits},
-};
+use crate::{commands::follow, failure::Failure, output::Output};
 
 /// The longest text in a variable, in bytes. Linux refuses to start a program with one of 128 KiB.
 const VARIABLE_BYTES: usize = 64 << 10;
@@ -45,7 +42,7 @@ pub(super) async fn run(out: &Output, command: &[String], change: &Value) -> Res
             None => child.env_remove(name),
         };
     }
-    let line = format!("{}\n", digits::restore_numbers(&change.to_string()));
+    let line = format!("{}\n", placeholder::restore(&change.to_string()));
     let ended = tokio::task::spawn_blocking(move || run_with_input(child, &line)).await.map_err(io::Error::from)?;
     let status = ended.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
@@ -72,7 +69,7 @@ fn replay_option(change: &Value, revision: u64) -> String {
 }
 
 fn text(value: &Value) -> String {
-    digits::restore_numbers(&value.as_str().map_or_else(|| value.to_string(), str::to_owned)).into_owned()
+    placeholder::restore(&value.as_str().map_or_else(|| value.to_string(), str::to_owned)).into_owned()
 }
 
 fn run_with_input(mut command: Command, line: &str) -> io::Result<ExitStatus> {

@@ -26,26 +26,16 @@ const DATE: &str = "$date";
 /// How Extended JSON writes `/^a/i`: `{"$regularExpression": {"pattern": "^a", "options": "i"}}`.
 pub(crate) const REGEX_LITERAL: &str = "$regularExpression";
 
-/// The name that marks a number in the steps of migrations: `{"$number": "12345678901234567890123"}`. Steps are parsed by a
-/// library that would round it.
+/// How stored steps of migrations write a number that does not fit into 64 bits: `{"$number": "12345678901234567890123"}`.
 pub(crate) const EXACT_NUMBER: &str = "$number";
 
-/// The JSON text of a value in a step, in which marked numbers become ordinary ones with all of their digits.
-pub(crate) fn unwrap_exact_numbers(value: &serde_json::Value) -> String {
-    let json = value.to_string();
-    let mark = format!("{{\"{EXACT_NUMBER}\":\"");
-    let mut output = String::with_capacity(json.len());
-    let mut rest = json.as_str();
-    while let Some((before, from)) = rest.split_once(&mark) {
-        let number = from.split_once("\"}").filter(|(number, _)| is_number(number));
-        output.push_str(before);
-        match number {
-            Some((number, _)) => output.push_str(number),
-            None => output.push_str(&mark),
-        }
-        rest = number.map_or(from, |(_, after)| after);
-    }
-    output + rest
+/// The JSON text of a value in a stored step, in which such numbers become ordinary ones with all of their digits.
+pub(crate) fn unwrap_exact_numbers(value: &serde_json::Value) -> Result<String> {
+    let unwrap = |_: &str, text: &str| {
+        let digits = only_member(text).filter(|(name, _)| name == EXACT_NUMBER);
+        Ok(digits.and_then(|(_, digits)| serde_json::from_str::<String>(digits).ok()).filter(|text| is_number(text)))
+    };
+    replace_values("using", &value.to_string(), unwrap).map(Cow::into_owned)
 }
 
 fn is_number(text: &str) -> bool {
@@ -206,7 +196,7 @@ mod tests {
     #[test]
     fn a_value_in_a_step_has_all_digits() {
         let value = serde_json::json!({ "a": [{ "$number": "1.10" }, { "$number": "x" }, { "$number": "1", "b": 2 }], "$number": "\"}" });
-        let json = unwrap_exact_numbers(&value);
+        let json = unwrap_exact_numbers(&value).unwrap();
         assert!(json.contains(r#"[1.10,{"$number":"x"},{"$number":"1","b":2}]"#), "{json}");
         assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["$number"], "\"}");
     }

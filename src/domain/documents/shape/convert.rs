@@ -70,9 +70,10 @@ impl ValueSource {
     pub(super) fn new(using: &Using) -> Result<Self> {
         Ok(match using {
             Using::Type(kind) => Self::Type(*kind),
-            Using::Value(value) => Self::Value(unwrap_exact_numbers(value)),
+            Using::Value(value) => Self::Value(unwrap_exact_numbers(value)?),
             Using::Values(values) => {
-                Self::Values(values.iter().map(|(old, new)| (old.clone(), unwrap_exact_numbers(new))).collect())
+                let values = values.iter().map(|(old, new)| Ok((old.clone(), unwrap_exact_numbers(new)?)));
+                Self::Values(values.collect::<Result<_>>()?)
             }
             Using::Template(template) => Self::Template(parse_template(template)?),
         })

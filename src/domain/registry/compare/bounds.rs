@@ -175,7 +175,7 @@ mod tests {
     /// The changed rules of a field, and whether each became tighter.
     fn compare(kind: &str, before: &str, after: &str) -> Vec<(&'static str, bool)> {
         let field = |options: &str| {
-            let options = exact::value(options).unwrap();
+            let options = meshstore_api::model::numbers::placeholder::parse(options).unwrap();
             exact::normalize_numbers(&json!({"logicalType": kind, "logicalTypeOptions": options}))
         };
         let old = field(before);

@@ -13,6 +13,7 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         file_kind::FileKind,
+        numbers::placeholder,
         registry::{ContractStatus, Finding},
     },
 };
@@ -79,7 +80,7 @@ fn parse_document(text: &str) -> std::result::Result<Value, String> {
     // This also refuses JSON with duplicate members.
     let json = yaml::json(text)?;
     let is_json = serde_json::from_str::<IgnoredAny>(text).is_ok();
-    let mut document = exact::value(if is_json { text } else { &json }).map_err(|error| error.to_string())?;
+    let mut document = placeholder::parse(if is_json { text } else { &json }).map_err(|error| error.to_string())?;
     // YAML takes `version: 1.10` for a number.
     if let Some(version) = document.get_mut("version").filter(|version| exact::number(version).is_some()) {
         *version = exact::display(version).into();

@@ -64,7 +64,7 @@ fn version(document: &Value) -> Result<&str> {
     match document.get("apiVersion") {
         Some(Value::String(stated)) if known().any(|version| version == stated) => Ok(stated),
         Some(stated) if document.is_object() => {
-            let value = stated.as_str().map_or_else(|| stated.to_string(), str::to_owned);
+            let value = stated.as_str().map_or_else(|| exact::display(stated), str::to_owned);
             let all: Vec<&str> = known().copied().collect();
             let rule = format!("must be a version of the Open Data Contract Standard: {}", all.join(", "));
             Err(Error::invalid("apiVersion", value, rule))

@@ -17,6 +17,7 @@ use meshstore_api::model::{
     digits::Digits,
     document::Collection,
     migration::{Down, MigrationFile},
+    numbers::placeholder,
 };
 use meshstore_client::Broker;
 use meshstore_domain::yaml;
@@ -34,7 +35,7 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    output::{digits::restore_numbers, parsed, visible},
+    output::{parsed, visible},
     session::Session,
 };
 
@@ -54,8 +55,7 @@ down:
 /// A part of a file, in YAML.
 fn yaml_section(name: &str, part: &impl Serialize, digits: &Digits) -> Result<String, Failure> {
     let part = parsed(&digits.written(part)?);
-    let text = yaml::to_string(&json!({ name: part })).map_err(Failure::Failed)?;
-    Ok(restore_numbers(&text).into_owned())
+    placeholder::write_unquoted(&json!({ name: part }), yaml::to_string).map_err(Failure::Failed)
 }
 
 /// The collections of a service as they are, and as they are declared.

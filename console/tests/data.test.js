@@ -286,6 +286,7 @@ test('an import stops at a refused document, and goes on from there', async () =
   await click('Import');
   await chooseFile('tickets.json', Array.from({ length: 1_200 }, (_, index) => `{"_id":${index + 1}}\n`).join(''));
   await see('1,200 documents; the first 5', dialog);
+  await see('line 1: the ID 1 is stored as text', dialog);
   await click('Import', dialog);
   await see('1,000 of 1,200 documents imported. Stopped at lines 1001 to 1200', dialog);
   await dialog.getByLabel('Skip documents').check();

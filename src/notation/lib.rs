@@ -4,6 +4,7 @@
 //! node, so both read the same input in the same way. Nothing here does I/O.
 
 pub mod csv;
+pub mod ids;
 pub mod mongosh;
 pub mod syntax;
 

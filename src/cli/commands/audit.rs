@@ -28,7 +28,7 @@ use crate::{
     output::{
         self, List,
         atomic_file::{AtomicFile, file_error},
-        digits, progress, time,
+        progress, time,
     },
     session::Session,
 };

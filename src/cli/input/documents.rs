@@ -93,8 +93,7 @@ impl<'a> DocumentInput<'a> {
         let table =
             table.and_then(|sheet| sheet.into_reader(declared)).map_err(|why| Failure::usage(why).in_file(path))?;
         for note in &table.notes {
-            let note = format!("{}: {note}", super::name(path));
-            out.note(&if out.json { serde_json::json!({ "note": note }).to_string() } else { format!("note: {note}") });
+            out.assumption(&format!("{}: {note}", super::name(path)));
         }
         Ok(Source::Table(table))
     }

@@ -49,6 +49,11 @@ impl Output {
         let _ = writeln!(io::stderr().lock(), "{text}");
     }
 
+    /// Tells on standard error how the input was understood, for the user to check.
+    pub(crate) fn assumption(&self, note: &str) {
+        self.note(&if self.json { json!({ "note": note }).to_string() } else { format!("note: {note}") });
+    }
+
     /// Clears the screen, if standard output is a terminal and shows text.
     pub(crate) fn clear(&self) -> Result<(), Failure> {
         if self.json || !io::stdout().is_terminal() {

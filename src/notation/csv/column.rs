@@ -3,7 +3,10 @@
 //! A column without a declared type is text unless all its cells are numbers, booleans or JSON. So one `01234` keeps all
 //! postal codes text, and one `13/02/2026` tells how to read the other dates.
 
-use std::collections::BTreeMap;
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashSet},
+};
 
 use serde_json::Value;
 
@@ -12,6 +15,7 @@ use super::{
     escape,
     numbers::{self, DecimalMark},
     options::{OptionNames, ReadOptions},
+    paths::{self, Step},
     shown,
 };
 use crate::syntax::quote;
@@ -49,7 +53,7 @@ impl Type {
     }
 }
 
-/// The types of fields, by their paths.
+/// The types of fields, by their paths. The elements of a list are at `tags[]`.
 pub type Types = BTreeMap<String, Type>;
 
 const TRUE: [&str; 7] = ["true", "t", "yes", "1", "wahr", "vrai", "verdadero"];
@@ -66,8 +70,13 @@ pub fn declared_types(schema: &str) -> Types {
             named => named,
         }
     };
-    let fields = schema.get("fields").and_then(Value::as_object).into_iter().flatten();
-    fields.map(|(path, rules)| (path.clone(), declared(rules))).chain([("_id".into(), Type::String)]).collect()
+    let mut types = Types::new();
+    for (path, rules) in schema.get("fields").and_then(Value::as_object).into_iter().flatten() {
+        types.insert(path.clone(), declared(rules));
+        types.extend(rules.get("items").map(|items| (format!("{path}[]"), declared(items))));
+    }
+    types.insert("_id".into(), Type::String);
+    types
 }
 
 /// A cell that a message points to.
@@ -112,7 +121,7 @@ pub(super) struct Column {
     /// The position of its cells in the rows.
     pub(super) index: usize,
     pub(super) name: String,
-    pub(super) path: Vec<String>,
+    pub(super) path: Vec<Step>,
     kind: Type,
     decimal: Evidence<DecimalMark>,
     dates: Evidence<DateOrder>,
@@ -124,13 +133,17 @@ pub(super) struct Column {
     texts: usize,
     first_text: Option<Example>,
     first_doubtful_number: Option<Example>,
+    first_python_literal: Option<Example>,
+    first_with_comma: Option<Example>,
+    /// Whether each number may also be a list of whole numbers.
+    fits_lists: bool,
 }
 
 impl Column {
-    pub(super) fn new(index: usize, name: String, kind: Type, options: &ReadOptions) -> Self {
+    pub(super) fn new(index: usize, name: String, path: Vec<Step>, kind: Type, options: &ReadOptions) -> Self {
         Self {
             index,
-            path: escape::split_path(&name),
+            path,
             name,
             kind,
             decimal: Evidence { proven: options.decimal, ..Evidence::new() },
@@ -142,6 +155,9 @@ impl Column {
             texts: 0,
             first_text: None,
             first_doubtful_number: None,
+            first_python_literal: None,
+            first_with_comma: None,
+            fits_lists: true,
         }
     }
 
@@ -151,38 +167,56 @@ impl Column {
         if matches!(text, "" | "null") || cell.starts_with('\'') {
             return;
         }
-        let mut weigh_number =
-            || self.decimal.weigh(line, text, [DecimalMark::Point, DecimalMark::Comma], numbers::parse);
         match self.kind {
             Type::Integer | Type::Number => {
-                weigh_number();
+                self.weigh_number(line, text);
             }
             Type::Date | Type::Datetime => {
                 self.dates.weigh(line, text, [DateOrder::DayFirst, DateOrder::MonthFirst], dates::parse_detected);
             }
-            Type::Any if escape::literal(text).is_some() || !numbers::looks_like_code(text) && weigh_number() => {
-                self.literals += 1;
-                if self.first_doubtful_number.is_none() && numbers::has_doubtful_exponent(text) {
-                    self.first_doubtful_number = Some(Example { line, text: text.into() });
-                }
-            }
-            Type::Any => {
-                self.texts += 1;
-                self.first_text.get_or_insert_with(|| Example { line, text: text.into() });
-            }
+            Type::Any => self.observe_untyped(line, text),
             _ => {}
+        }
+    }
+
+    fn weigh_number(&mut self, line: u64, text: &str) -> bool {
+        self.decimal.weigh(line, text, [DecimalMark::Point, DecimalMark::Comma], numbers::parse)
+    }
+
+    fn observe_untyped(&mut self, line: u64, text: &str) {
+        let example = || Example { line, text: text.into() };
+        if let Some(json) = escape::literal(text) {
+            self.literals += 1;
+            if matches!(json, Cow::Owned(_)) {
+                self.first_python_literal.get_or_insert_with(example);
+            }
+        } else if !numbers::looks_like_code(text) && self.weigh_number(line, text) {
+            self.literals += 1;
+            self.fits_lists &= numbers::may_be_list(text);
+            if text.contains(',') {
+                self.first_with_comma.get_or_insert_with(example);
+            }
+            if self.first_doubtful_number.is_none() && numbers::has_doubtful_exponent(text) {
+                self.first_doubtful_number = Some(example());
+            }
+        } else {
+            self.texts += 1;
+            self.first_text.get_or_insert_with(example);
         }
     }
 
     /// Decides the types and conventions of all columns. What the others agree on holds for one that does not tell.
     pub(super) fn decide_all(columns: &mut [Self], separator: char, notes: &mut Vec<String>) -> Result<(), String> {
-        notes.extend(columns.iter_mut().filter_map(Self::decide_type));
-        let decimal = unanimous(columns.iter().filter_map(|column| column.decimal.proven));
+        let with_texts = columns.iter().filter(|column| column.texts > 0);
+        let text_lists: HashSet<String> = with_texts.filter_map(|column| paths::element_name(&column.path)).collect();
+        notes.extend(columns.iter_mut().filter_map(|column| column.decide_type(&text_lists)));
+        let decimal = Self::common_decimal_mark(columns, separator, notes)?;
         let dates = unanimous(columns.iter().filter_map(|column| column.dates.proven));
         for column in columns {
             notes.extend(decimal.and_then(|mark| column.adopt_decimal_mark(mark, separator)));
             column.dates.proven = column.dates.proven.or(dates);
             notes.extend(column.assume_decimal_mark(separator)?);
+            notes.extend(column.note_list_as_thousands(separator));
             if let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &column.dates {
                 let option = column.names.dates;
                 let why = format!("may have the day or the month first: set {option} to day-first or month-first");
@@ -192,17 +226,26 @@ impl Column {
         Ok(())
     }
 
-    /// Returns a note if the column may be meant as another type than it gets.
-    fn decide_type(&mut self) -> Option<String> {
+    /// Returns a note if the column may be meant as another type than it gets. `text_lists` have text among their elements.
+    fn decide_type(&mut self, text_lists: &HashSet<String>) -> Option<String> {
         if self.kind != Type::Any {
             return None;
         }
+        let is_in_text_list = paths::element_name(&self.path).is_some_and(|list| text_lists.contains(&list));
+        if self.texts == 0 && self.literals > 0 && is_in_text_list {
+            self.make_text();
+            let why =
+                format!("is text, like other elements of its list; a schema or {} sets the type", self.names.types);
+            return Some(format!("the column {} {why}", shown(&self.name)));
+        }
         if self.texts == 0 && self.literals > 0 {
+            if let Some(example) = &self.first_python_literal {
+                return Some(self.note_type(example, "is read as a list or dict of Python"));
+            }
             let why = "is read as a number, but may be a code or have lost digits";
             return Some(self.note_type(self.first_doubtful_number.as_ref()?, why));
         }
-        self.kind = Type::String;
-        self.decimal = Evidence::new();
+        self.make_text();
         let example @ Example { text, .. } = self.first_text.as_ref()?;
         let why = if self.literals >= self.texts {
             "makes the whole column text"
@@ -214,6 +257,60 @@ impl Column {
             return None;
         };
         Some(self.note_type(example, why))
+    }
+
+    fn make_text(&mut self) {
+        self.kind = Type::String;
+        self.decimal = Evidence::new();
+    }
+
+    /// The first cell with a comma, if all numbers of the column may as well be lists.
+    fn possible_list(&self) -> Option<&Example> {
+        self.first_with_comma.as_ref().filter(|_| self.kind == Type::Any && self.fits_lists)
+    }
+
+    /// The decimal mark that the columns agree on. Possible lists, like `22,80`, are weak evidence: unless the separator suggests
+    /// decimal commas, they stay text next to decimal points, and never turn `2.500` into 2500.
+    fn common_decimal_mark(
+        columns: &mut [Self],
+        separator: char,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<DecimalMark>, String> {
+        let is_weak = |column: &Self| column.has_decimal_commas() && column.possible_list().is_some();
+        let strong = columns.iter().filter(|column| !is_weak(column)).filter_map(|column| column.decimal.proven);
+        let strong: Vec<DecimalMark> = strong.collect();
+        if separator != ';' && unanimous(strong.iter()) == Some(&DecimalMark::Point) {
+            for column in columns.iter_mut().filter(|column| is_weak(column)) {
+                let why = "may be a list, and stays text, since other columns have decimal points";
+                notes.extend(column.possible_list().map(|example| column.note_type(example, why)));
+                column.make_text();
+            }
+        }
+        let common = unanimous(columns.iter().filter_map(|column| column.decimal.proven));
+        let witness = columns.iter().find(|column| strong.is_empty() && is_weak(column));
+        let Some(witness) = witness else { return Ok(common) };
+        for column in columns.iter().filter(|column| column.decimal.proven.is_none()) {
+            let Some(Example { line, text }) = column.decimal.ambiguous.as_ref() else { continue };
+            let Some(thousands) = numbers::parse(text, DecimalMark::Comma).filter(|_| text.contains('.')) else {
+                continue;
+            };
+            let option = column.names.decimal;
+            let doubt = format!("the commas in the column {} may be decimal marks or make lists", shown(&witness.name));
+            if separator != ';' {
+                let why = format!("may be a fraction or thousands, since {doubt}: set {option} to point or comma");
+                return Err(column.describe(*line, text, &why));
+            }
+            let why = format!("is read as {thousands}, but {doubt}; {option} names the decimal mark");
+            notes.push(column.describe(*line, text, &why));
+        }
+        Ok(common)
+    }
+
+    /// A note for `80,443` as 80443. Between semicolons, [`Self::adopt_decimal_mark`] has made one.
+    fn note_list_as_thousands(&self, separator: char) -> Option<String> {
+        let example = self.possible_list().filter(|_| separator != ';' && !self.has_decimal_commas())?;
+        let number = numbers::parse(&example.text, DecimalMark::Point)?;
+        Some(self.note_type(example, &format!("is read as {number}, but may be a list")))
     }
 
     fn note_type(&self, Example { line, text }: &Example, why: &str) -> String {
@@ -280,7 +377,7 @@ impl Column {
                 Some(text) => Ok(quote(text)),
                 None => escape::literal(text).map_or_else(number, |json| Ok(json.into())),
             },
-            Type::String => Ok(quote(escape::unmark(cell))),
+            Type::String => Ok(quote(escape::object_id(cell).as_deref().unwrap_or(escape::unmark(cell)))),
             Type::Number => number(),
             Type::Integer => {
                 number().ok().filter(|json| numbers::is_whole(json)).ok_or("is not a whole number with all its digits")

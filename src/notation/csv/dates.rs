@@ -37,9 +37,9 @@ pub(super) struct Moment {
 
 pub(super) const MIDNIGHT: &str = "00:00:00";
 
-/// Whether a text begins like a date that has its year at the end.
+/// Whether a text begins like a date that filters do not take for one: its year is at the end, or a space precedes its time.
 pub(super) fn looks_local(text: &str) -> bool {
-    pattern!(r"^[0-9]{1,2}[-./][0-9]{1,2}[-./][0-9]{4}( |$)").is_match(text)
+    pattern!(r"^([0-9]{1,2}[-./][0-9]{1,2}[-./][0-9]{4}( |$)|[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:)").is_match(text)
 }
 
 /// Like [`parse`], for an order that the user has not chosen: a date with points has the day first, whatever the others have.

@@ -6,12 +6,23 @@
 use std::borrow::Cow;
 
 use super::numbers;
-use crate::syntax::{is_json, pattern};
+use crate::{
+    mongosh,
+    syntax::{is_json, pattern},
+};
 
-/// The JSON of a cell that is a boolean, a list or an object.
-pub(super) fn literal(text: &str) -> Option<&str> {
-    let boolean = ["true", "false"].into_iter().find(|word| text.eq_ignore_ascii_case(word));
-    boolean.or_else(|| (text.starts_with(['[', '{']) && is_json(text)).then_some(text))
+/// The JSON of a cell that is a boolean, a list or an object. It is borrowed unless the cell is in Python's notation.
+pub(super) fn literal(text: &str) -> Option<Cow<'_, str>> {
+    if !text.starts_with(['[', '{']) {
+        return ["true", "false"].into_iter().find(|word| text.eq_ignore_ascii_case(word)).map(Cow::Borrowed);
+    }
+    if is_json(text) { Some(text.into()) } else { mongosh::python_to_json(text).map(Cow::Owned) }
+}
+
+/// The digits of an ID as mongoexport writes it: `ObjectId(60f6…)`.
+pub(super) fn object_id(text: &str) -> Option<String> {
+    let digits = text.strip_prefix("ObjectId(")?.strip_suffix(')')?.trim_matches(['"', '\'']);
+    (digits.len() == 24 && digits.bytes().all(|byte| byte.is_ascii_hexdigit())).then(|| digits.to_lowercase())
 }
 
 fn needs_mark(text: &str) -> bool {
@@ -20,6 +31,7 @@ fn needs_mark(text: &str) -> bool {
         || pattern!(r#"^[\s"]*[-=+@－＝＋＠]"#).is_match(text)
         || numbers::looks_numeric(text)
         || literal(text).is_some()
+        || object_id(text).is_some()
 }
 
 pub(super) fn mark(text: &str) -> String {
@@ -37,32 +49,4 @@ pub(super) fn mark_inside(cell: &str) -> Cow<'_, str> {
 
 pub(super) fn unmark_inside(cell: &str) -> Cow<'_, str> {
     pattern!(r#"([;\r\n])'('*[ \t"]*[-=+@－＝＋＠])"#).replace_all(cell, "$1$2")
-}
-
-/// Whether a name may be next to a dot in a path. So the dots in `No.` and `excl. VAT` make no path.
-pub(super) fn is_path_part(name: &str) -> bool {
-    !name.is_empty() && name.trim_matches(' ') == name
-}
-
-/// The name of the column for a field.
-pub(super) fn join_path(path: &[String]) -> String {
-    match path {
-        [name] if split_path(name) == path => name.clone(),
-        _ => path.iter().map(|name| name.replace('\\', "\\\\").replace('.', "\\.")).collect::<Vec<_>>().join("."),
-    }
-}
-
-pub(super) fn split_path(column: &str) -> Vec<String> {
-    let mut path = Vec::new();
-    let mut name = String::new();
-    let mut chars = column.chars().peekable();
-    while let Some(char) = chars.next() {
-        match char {
-            '\\' => name.push(chars.next_if(|next| matches!(next, '.' | '\\')).unwrap_or(char)),
-            '.' => path.push(std::mem::take(&mut name)),
-            _ => name.push(char),
-        }
-    }
-    path.push(name);
-    if path.iter().all(|name| is_path_part(name)) { path } else { vec![path.join(".")] }
 }

@@ -82,7 +82,7 @@ pub(super) fn header<'t>(
     }
     let announcements = usize::from(announced_separator(text).is_some());
     let rows: Vec<Record> = records.skip(announcements).take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
-    let titles = count_titles(&rows);
+    let titles = if is_series(&rows) { 0 } else { count_titles(&rows) };
     let header = rows.into_iter().nth(titles).ok_or("is empty")?;
     let line = header.line;
     if let Some(number) = header.filled().find(|cell| numbers::looks_numeric(cell)) {
@@ -96,6 +96,14 @@ pub(super) fn header<'t>(
         notes.push(format!("line {line} is taken as the header, and all above it is skipped; {option} names another"));
     }
     Ok(header)
+}
+
+/// Whether the rows are one column with its unnamed index, as pandas writes it. Its header is as narrow as a title.
+fn is_series(rows: &[Record]) -> bool {
+    let [header, first, ..] = rows else { return false };
+    matches!(header.cells.as_slice(), [index, _] if index.is_empty())
+        && first.cells.len() == 2
+        && first.filled().any(numbers::looks_numeric)
 }
 
 /// How many rows stand above the header: those that are much narrower than the table, or narrower and set apart from it.

@@ -36,6 +36,11 @@ pub(super) fn looks_like_code(text: &str) -> bool {
     pattern!(r"^(-?0[0-9].*|\+[0-9]+|\+?[0-9]+( [0-9]+)+|[0-9]+(\.[0-9]+){3})$").is_match(text)
 }
 
+/// Whether a text may be whole numbers with commas between them, like the ports `22,80`. A single one counts, too.
+pub(super) fn may_be_list(text: &str) -> bool {
+    text.split(',').all(|part| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
 /// Whether a number may be a code with an E, like `12E345`, or a long one that a spreadsheet has rounded, like `4.00638E+12`.
 pub(super) fn has_doubtful_exponent(text: &str) -> bool {
     pattern!(r"^([0-9]+[eE][0-9]+|[0-9][.,][0-9]+E\+1[1-9])$").is_match(text)

@@ -1,21 +1,27 @@
 //! The rows of a table as documents. The whole table is checked before the first one is returned.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    mem::discriminant,
+};
 
 use super::{
     column::{Column, Type, Types},
     encoding, escape, layout,
     options::{Limits, ReadOptions},
+    paths::{self, Step},
     records::{Position, Record, Records},
     shown,
 };
 use crate::{
-    Document,
+    Document, ids,
     syntax::{pattern, quote},
 };
 
 /// Most parts in the name of a column.
 pub(super) const MAX_DEPTH: usize = 32;
+/// The field for an unnamed first column, as `reset_index` of pandas calls it.
+const INDEX: &str = "index";
 
 /// A table whose header has been found.
 pub struct Sheet<'o> {
@@ -27,8 +33,30 @@ pub struct Sheet<'o> {
 
 struct Header {
     line: u64,
-    /// The name of each column up to the last that has one; empty for the others.
-    titles: Vec<String>,
+    /// The name of each column up to the last that has one.
+    titles: Vec<Option<String>>,
+    /// Whether the first column only numbers the rows.
+    has_row_numbers: bool,
+}
+
+impl Header {
+    /// pandas and R write the index of a data frame as a first column without a name. Returns a note if the table has one.
+    fn find_index(&mut self, rows: &Rows) -> Option<String> {
+        let labels = || rows.iter().map_while(Result::ok).filter_map(|row| row.cells.into_iter().next());
+        if self.titles.first()?.is_some() || labels().any(|label| label.is_empty()) {
+            return None;
+        }
+        let counts_from = |first: u64| labels().zip(first..).all(|(label, number)| label == number.to_string());
+        self.has_row_numbers = counts_from(0) || counts_from(1);
+        if self.has_row_numbers {
+            return Some("the first column has no name and only numbers the rows, so it is left out".into());
+        }
+        if self.titles.iter().flatten().any(|title| title == INDEX) {
+            return None;
+        }
+        *self.titles.first_mut()? = Some(INDEX.into());
+        Some(format!("the first column has no name, and fills the field {}", shown(INDEX)))
+    }
 }
 
 /// The rows of a text that have not been read yet.
@@ -53,16 +81,18 @@ impl<'o> Sheet<'o> {
         let text = encoding::decode(bytes, options, &mut notes)?;
         let separator = options.separator.map_or_else(|| layout::separator(&text, limits), |separator| separator.0);
         let Record { line, cells, end } = layout::header(&text, separator, options, &mut notes)?;
-        let mut titles: Vec<String> =
-            cells.into_iter().map(|cell| escape::unmark(&escape::unmark_inside(&cell)).into()).collect();
-        while titles.pop_if(|title| title.is_empty()).is_some() {}
+        let title = |cell: &str| (!cell.is_empty()).then(|| escape::unmark(&escape::unmark_inside(cell)).into());
+        let mut titles: Vec<Option<String>> = cells.into_iter().map(|cell| title(&cell)).collect();
+        while titles.pop_if(|title| title.is_none()).is_some() {}
         let rows = Rows { text, separator, position: end, limits };
-        Ok(Self { options, rows, header: Header { line, titles }, notes })
+        let mut header = Header { line, titles, has_row_numbers: false };
+        notes.extend(header.find_index(&rows));
+        Ok(Self { options, rows, header, notes })
     }
 
     /// The names in the header.
     pub fn titles(&self) -> impl Iterator<Item = &str> {
-        self.header.titles.iter().map(String::as_str).filter(|title| !title.is_empty())
+        self.header.titles.iter().flatten().map(String::as_str)
     }
 
     /// Decides the types of the columns, and checks all rows. Errors: what is wrong with the table, with its line.
@@ -71,14 +101,18 @@ impl<'o> Sheet<'o> {
         let mut columns = columns(&header, declared, options, &mut notes)?;
         let mut count = 0;
         let mut last = None;
+        let id_index = columns.iter().find(|column| column.name == "_id").map(|column| column.index);
+        let mut id_note = None;
         for row in rows.iter() {
             let row = row?;
             check_width(&row, &header)?;
             columns.iter_mut().for_each(|column| column.observe(row.line, cell(&row, column)));
+            id_note = id_note.or_else(|| note_numeric_id(&row, id_index?));
             count += 1;
             last = Some(row);
         }
         notes.extend(note_totals(&last.ok_or("has no rows below its header")?));
+        notes.extend(id_note);
         Column::decide_all(&mut columns, rows.separator, &mut notes)?;
         // Between commas, "1,2" may as well be a list.
         if rows.separator == ',' && options.decimal.is_none() && columns.iter().any(Column::has_decimal_commas) {
@@ -127,30 +161,32 @@ fn columns(
     options: &ReadOptions,
     notes: &mut Vec<String>,
 ) -> Result<Vec<Column>, String> {
-    let titles: HashSet<&String> = header.titles.iter().collect();
+    let titles: HashSet<&String> = header.titles.iter().flatten().collect();
     if let Some(chosen) = options.types.iter().find(|chosen| !titles.contains(&chosen.title)) {
         return Err(format!("has no column {}, which {} names", shown(&chosen.title), options.names.types));
     }
     let chosen: HashMap<&String, &Type> = options.types.iter().map(|chosen| (&chosen.title, &chosen.kind)).collect();
     let unfilled_fields: HashMap<String, &String> =
         declared.keys().rev().filter(|field| !titles.contains(field)).map(|field| (folded(field), field)).collect();
-    let mut columns = Vec::new();
-    let mut paths = BTreeSet::new();
-    for (index, title) in header.titles.iter().enumerate().filter(|(_, title)| !title.is_empty()) {
+    let named = || header.titles.iter().enumerate().filter_map(|(index, title)| Some((index, title.as_ref()?)));
+    let mut names = Vec::new();
+    for (_, title) in named() {
         let meant = unfilled_fields.get(&folded(title)).filter(|_| !declared.contains_key(title));
-        let name = meant.copied().unwrap_or(title);
-        if name != title {
-            notes.push(format!("the column {} fills the field {}", shown(title), shown(name)));
-        }
-        let kind = *chosen.get(title).copied().or(declared.get(name)).unwrap_or(&Type::Any);
-        let column = Column::new(index, name.clone(), kind, options);
-        if column.path.len() > MAX_DEPTH {
-            return Err(format!("line {}: the name {} has more than {MAX_DEPTH} parts", header.line, shown(name)));
-        }
-        if !paths.insert(column.path.clone()) {
-            return Err(format!("line {}: two columns are named {}; rename one", header.line, shown(name)));
-        }
-        columns.push(column);
+        notes.extend(meant.map(|name| format!("the column {} fills the field {}", shown(title), shown(name))));
+        names.push(meant.copied().unwrap_or(title));
+    }
+    let paths = paths::parse_all(&names, MAX_DEPTH)
+        .map_err(|name| format!("line {}: the name {} has more than {MAX_DEPTH} parts", header.line, shown(name)))?;
+    let mut seen = HashSet::new();
+    if let Some((name, _)) = names.iter().zip(&paths).find(|(_, path)| !seen.insert(*path)) {
+        return Err(format!("line {}: two columns are named {}; rename one", header.line, shown(name)));
+    }
+    let mut columns = Vec::new();
+    for (((index, title), name), path) in named().zip(names).zip(paths) {
+        // The paths of a schema lead through lists without naming them.
+        let in_list = || declared.get(&paths::element_name(&path)?.replace("[].", "."));
+        let kind = *chosen.get(title).copied().or(declared.get(name)).or_else(in_list).unwrap_or(&Type::Any);
+        columns.push(Column::new(index, name.clone(), path, kind, options));
     }
     Ok(columns)
 }
@@ -162,11 +198,12 @@ fn folded(name: &str) -> String {
 
 fn check_width(row: &Record, header: &Header) -> Result<(), String> {
     let line = row.line;
-    if let Some(missing) = header.titles.iter().skip(row.cells.len()).find(|name| !name.is_empty()) {
+    if let Some(missing) = header.titles.iter().skip(row.cells.len()).flatten().next() {
         let last = shown(row.filled().last().unwrap_or_default());
         return Err(format!("line {line} ends after {last}, without a cell for the column {}", shown(missing)));
     }
-    let has_name = |index: usize| header.titles.get(index).is_some_and(|title| !title.is_empty());
+    let has_name =
+        |index: usize| index == 0 && header.has_row_numbers || header.titles.get(index).is_some_and(Option::is_some);
     match row.cells.iter().enumerate().find(|(index, cell)| !cell.is_empty() && !has_name(*index)) {
         Some((index, cell)) => Err(format!(
             "line {line}: {} is in column {}, which has no name in line {}; name the column, or put quotes around \
@@ -177,6 +214,12 @@ fn check_width(row: &Record, header: &Header) -> Result<(), String> {
         )),
         None => Ok(()),
     }
+}
+
+/// IDs with leading zeros are written so that they sort as text.
+fn note_numeric_id(row: &Record, index: usize) -> Option<String> {
+    let id = row.cells.get(index).filter(|id| pattern!("^-?(0|[1-9][0-9]{0,18})$").is_match(id))?;
+    Some(format!("line {}: {}", row.line, ids::note(id)))
 }
 
 fn note_totals(last: &Record) -> Option<String> {
@@ -200,30 +243,42 @@ fn document(row: &Record, columns: &[Column]) -> Result<String, String> {
     for column in columns {
         fields.extend(column.value(row.line, cell(row, column))?.map(|json| Field { column, json }));
     }
-    nest(fields, 0)
-        .map_err(|column| column.describe(row.line, cell(row, column), "is given, and so are fields within it"))
+    nest(fields, 0).map_err(|column| {
+        column.describe(row.line, cell(row, column), "is given, and so are other fields or elements at its path")
+    })
 }
 
-/// The JSON of fields whose paths are equal up to `depth`. Errors: the column that has both a value and fields.
+/// The JSON of fields whose paths are equal up to `depth`. Errors: a column that makes a value, an object or a list of
+/// what others make another of them.
 fn nest(mut fields: Vec<Field<'_>>, depth: usize) -> Result<String, &Column> {
     if fields.len() == 1
         && let Some(field) = fields.pop_if(|field| field.column.path.len() == depth)
     {
         return Ok(field.json);
     }
-    let mut names = Vec::new();
-    let mut by_name: HashMap<&String, Vec<Field>> = HashMap::with_capacity(fields.len());
+    let mut steps = Vec::new();
+    let mut by_step: HashMap<&Step, Vec<Field>> = HashMap::with_capacity(fields.len());
     for field in fields {
-        let name = field.column.path.get(depth).ok_or(field.column)?;
-        let inner = by_name.entry(name).or_default();
+        let is_like_first =
+            |step: &&Step| steps.first().is_none_or(|first| discriminant(*first) == discriminant(*step));
+        let step = field.column.path.get(depth).filter(is_like_first).ok_or(field.column)?;
+        let inner = by_step.entry(step).or_default();
         if inner.is_empty() {
-            names.push(name);
+            steps.push(step);
         }
         inner.push(field);
     }
     let mut members = Vec::new();
-    for name in names {
-        members.push(format!("{}:{}", quote(name), nest(by_name.remove(name).unwrap_or_default(), depth + 1)?));
+    let mut elements = BTreeMap::new();
+    for step in steps {
+        let json = nest(by_step.remove(step).unwrap_or_default(), depth + 1)?;
+        match step {
+            Step::Name(name) => members.push(format!("{}:{json}", quote(name))),
+            Step::Index(index) => drop(elements.insert(*index, json)),
+        }
     }
-    Ok(format!("{{{}}}", members.join(",")))
+    let Some(last) = elements.keys().next_back() else { return Ok(format!("{{{}}}", members.join(","))) };
+    // Compass writes null as an empty cell.
+    let elements: Vec<&str> = (0..=*last).map(|index| elements.get(&index).map_or("null", String::as_str)).collect();
+    Ok(format!("[{}]", elements.join(",")))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::{escape, layout::SEPARATORS, numbers::DecimalMark, read::MAX_DEPTH};
+use super::{escape, layout::SEPARATORS, numbers::DecimalMark, paths, read::MAX_DEPTH};
 use crate::syntax::members;
 
 /// The memory of a field besides its names, in bytes.
@@ -91,7 +91,7 @@ impl Writer {
 impl Field {
     fn new(name: String, json: &str, depth: usize) -> Self {
         let mut inner = members(json).unwrap_or_default();
-        let has_plain_names = escape::is_path_part(&name) && inner.iter().all(|(name, _)| escape::is_path_part(name));
+        let has_plain_names = paths::is_path_part(&name) && inner.iter().all(|(name, _)| paths::is_path_part(name));
         if depth == MAX_DEPTH || !has_plain_names {
             inner.clear();
         }
@@ -120,7 +120,7 @@ impl Field {
     fn titles(&self, parent: &[String]) -> Vec<String> {
         let path = [parent, std::slice::from_ref(&self.name)].concat();
         match self.inner.is_empty() {
-            true => vec![text_cell(&escape::mark(&escape::join_path(&path)))],
+            true => vec![text_cell(&escape::mark(&paths::join_path(&path)))],
             false => self.inner.iter().flat_map(|field| field.titles(&path)).collect(),
         }
     }

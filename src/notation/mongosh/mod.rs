@@ -1,6 +1,8 @@
 //! Translates what people type in mongosh into Extended JSON: bare names, single quotes, `/patterns/`, `ISODate(…)`.
 //!
 //! Only literals are read; nothing is evaluated. JSON passes byte for byte, and numbers keep their digits.
+//!
+//! The lists and dicts that Python prints differ only in their words, so the same parser reads them for the cells of tables.
 
 use meshstore_api::{limits, model::lookalike};
 use meshstore_platform::{Clock, clock::RealClock};
@@ -24,6 +26,12 @@ pub fn to_json(text: &str) -> Result<String, String> {
     let mut parser = Parser::new(text);
     let json = parser.value()?;
     if parser.is_at_end() { Ok(json) } else { Err(parser.expected("the end")) }
+}
+
+/// The JSON of a list or dict as Python prints it: `[1, None]`, `{'a': True}`. `None` for any other text.
+pub(crate) fn python_to_json(text: &str) -> Option<String> {
+    let mut parser = Parser { is_python: true, ..Parser::new(text) };
+    parser.value().ok().filter(|_| parser.rest.is_empty())
 }
 
 /// The documents of a text, which follow each other or are in a list. It ends after an error, which says what is wrong, and where.
@@ -84,11 +92,12 @@ struct Parser<'t> {
     start: &'t str,
     rest: &'t str,
     depth: usize,
+    is_python: bool,
 }
 
 impl<'t> Parser<'t> {
     fn new(text: &'t str) -> Self {
-        Self { text, start: text, rest: text, depth: 0 }
+        Self { text, start: text, rest: text, depth: 0, is_python: false }
     }
 
     /// Like [`Self::value`], but JSON passes as it is.
@@ -106,6 +115,7 @@ impl<'t> Parser<'t> {
             Some('{') => Ok(format!("{{{}}}", self.items('{', '}', Self::member)?.join(","))),
             Some('[') => Ok(format!("[{}]", self.items('[', ']', Self::value)?.join(","))),
             Some('"' | '\'') => Ok(quote(&self.string()?)),
+            _ if self.is_python => self.python_word(),
             Some('/') => Ok(self.regex()?.to_json()),
             _ => self.word_or_call(),
         }
@@ -141,6 +151,7 @@ impl<'t> Parser<'t> {
             Some(':') => {
                 return Err(self.expected("a name") + "; a shell removes $names unless they are in single quotes");
             }
+            _ if self.is_python => self.word().and_then(number).ok_or_else(|| self.expected("a name"))?,
             _ => self.word().ok_or_else(|| self.expected("a name"))?.into(),
         };
         if !self.eat(':') {
@@ -185,6 +196,21 @@ impl<'t> Parser<'t> {
             self.rest = start;
             self.error(&why)
         })
+    }
+
+    fn python_word(&mut self) -> Result<String, String> {
+        let json = match self.word().unwrap_or_default() {
+            "True" | "np.True_" => Some("true".into()),
+            "False" | "np.False_" => Some("false".into()),
+            // To pandas, NaN is a missing value.
+            "None" | "nan" => Some("null".into()),
+            // NumPy's scalars, such as `np.float64(1.5)`.
+            word if pattern!(r"^np\.(u?int[0-9]+|float[0-9]+|str_)$").is_match(word) && self.rest.starts_with('(') => {
+                self.items('(', ')', Self::value)?.pop()
+            }
+            word => number(word),
+        };
+        json.ok_or_else(|| self.expected("a value"))
     }
 
     fn word(&mut self) -> Option<&'t str> {

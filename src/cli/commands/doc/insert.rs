@@ -10,7 +10,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use meshstore_api::{Error, limits};
 use meshstore_client::{Documents, batches::parts};
-use meshstore_notation::{Document, csv, syntax::is_json};
+use meshstore_notation::{Document, csv, ids, syntax::is_json};
 
 use super::{bulk::counter, insert_report::Report};
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
         documents::{DocumentInput, Source},
         table_options::TableOptions,
     },
-    output::progress,
+    output::{Output, progress},
     session::Session,
 };
 
@@ -69,7 +69,7 @@ impl Insert {
         }
         let bar = progress_bar(json_bytes);
         let mut report = Report::new(io::stdout(), session.out.json);
-        let inserted = insert_all(&documents, self.each, input, &mut report, &bar).await;
+        let inserted = insert_all(&documents, self.each, input, &mut report, &bar, IdNote::new(&session.out)).await;
         bar.finish_and_clear();
         match inserted {
             Ok(()) => report.end(),
@@ -91,6 +91,7 @@ impl Insert {
             let rule = format!("at most {} documents can be inserted together: pass --lines for more", limits::CHANGES);
             return Err(Failure::usage(rule));
         }
+        IdNote::new(&session.out).print_once(&texts);
         if self.dry_run {
             if let Some(index) = texts.iter().position(|text| !is_object(text)) {
                 return Err(Failure::usage(format!("document {} is not a JSON object", index + 1)));
@@ -105,6 +106,27 @@ impl Insert {
     }
 }
 
+/// The note that numbers as IDs become text.
+struct IdNote<'a> {
+    out: &'a Output,
+    is_printed: bool,
+}
+
+impl<'a> IdNote<'a> {
+    fn new(out: &'a Output) -> Self {
+        Self { out, is_printed: false }
+    }
+
+    fn print_once(&mut self, documents: &[String]) {
+        if !self.is_printed
+            && let Some(note) = documents.iter().find_map(|document| ids::note_numeric(document))
+        {
+            self.out.assumption(&note);
+            self.is_printed = true;
+        }
+    }
+}
+
 fn progress_bar(total_bytes: Option<u64>) -> ProgressBar {
     let Some(bytes) = total_bytes else { return counter() };
     let style = progress::style("{prefix:>14} [{bar:30}] {bytes}/{total_bytes} {eta} {msg}");
@@ -113,8 +135,10 @@ fn progress_bar(total_bytes: Option<u64>) -> ProgressBar {
 
 fn print_all(session: &Session, mut input: Input<'_>) -> Result<(), Failure> {
     let mut printer = session.out.documents();
+    let mut id_note = IdNote::new(&session.out);
     let mut batch = input.first()?;
     while !batch.texts.is_empty() {
+        id_note.print_once(&batch.texts);
         for (text, location) in batch.texts.iter().zip(batch.locations) {
             if !is_object(text) {
                 return Err(Failure::usage(format!("{}: is not a JSON object", location.describe(input.arguments))));
@@ -204,10 +228,12 @@ async fn insert_all<W: Write>(
     mut input: Input<'_>,
     report: &mut Report<W>,
     bar: &ProgressBar,
+    mut id_note: IdNote<'_>,
 ) -> Result<(), Failure> {
     let by_bytes = bar.length().is_some();
     let mut batch = input.first()?;
     while !batch.texts.is_empty() {
+        bar.suspend(|| id_note.print_once(&batch.texts));
         let mut locations = batch.locations.as_slice();
         for part in parts(&batch.texts) {
             let (part_locations, rest) = locations.split_at(part.len().min(locations.len()));

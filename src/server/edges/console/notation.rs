@@ -23,7 +23,7 @@ use meshstore_api::{
 use meshstore_notation::{
     Document,
     csv::{self, DecimalMark, Dialect, Limits, OptionNames, ReadOptions, Sheet, Writer},
-    mongosh,
+    ids, mongosh,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tonic::{Status, body::Body};
@@ -235,6 +235,9 @@ fn read_file(content: Vec<u8>, parameters: &ImportParameters, summary: &mut File
         let Document { line, json } = document?;
         if !json.starts_with('{') || json.len() > mongosh::MAX_BYTES {
             return Err(format!("line {line} must have an object of at most {} MiB", mongosh::MAX_BYTES >> 20));
+        }
+        if summary.notes.is_empty() {
+            summary.notes.extend(ids::note_numeric(&json).map(|note| format!("line {line}: {note}")));
         }
         summary.count += 1;
     }

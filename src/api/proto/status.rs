@@ -36,6 +36,7 @@ const MESSAGE_BYTES: usize = 512;
 /// Longest text in a detail, in bytes. `NotFound` names a key with its namespace, which must fit.
 const DETAIL_BYTES: usize = 1_536;
 const _: () = assert!(DETAIL_BYTES >= crate::limits::KEY_BYTES + crate::limits::ID_BYTES + 64);
+const _: () = assert!(DETAIL_BYTES >= crate::model::duplicate::MAX_NAME_BYTES);
 
 mod reason {
     pub(super) const INVALID_ARGUMENT: &str = "INVALID_ARGUMENT";

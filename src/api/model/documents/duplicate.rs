@@ -1,6 +1,7 @@
 //! What a document had in common with another when it was refused.
 //!
-//! [`Error::AlreadyExists`] has only a name, so that carries the details, in a form that people and this module can read:
+//! [`Error::AlreadyExists`] has only a name, and its shape is released, as is [`Error::duplicate`]. So the name carries the details, in
+//! a form that people and this module can read. On the wire they are also keys of `ErrorInfo`, which other languages use.
 //!
 //! ```text
 //! o3 in shop.orders
@@ -12,9 +13,14 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
 
-use crate::{Error, model::kind};
+use crate::{
+    Error,
+    model::{kind, text::shortened},
+};
 
 const ID: &str = "_id";
+/// Longest name that reaches the caller whole, in bytes.
+pub(crate) const MAX_NAME_BYTES: usize = 1_536;
 /// Longer values are left out, so that the name is not cut on its way to the caller.
 const MAX_VALUE_BYTES: usize = 512;
 
@@ -45,7 +51,9 @@ impl Duplicate {
             }
             _ => Value::from(fields.as_slice()).to_string(),
         };
-        let name = format!("{holder}, which has the same in the unique index {index} of {collection}: {details}");
+        let rest = format!(", which has the same in the unique index {index} of {collection}: {details}");
+        // The details are last, and would be lost if the name were cut on its way to the caller.
+        let name = shortened(holder, MAX_NAME_BYTES.saturating_sub(rest.len())) + &rest;
         Error::AlreadyExists { kind: kind::DOCUMENT, name }
     }
 
@@ -95,6 +103,14 @@ mod tests {
     use super::*;
 
     const MISLEADING: &str = r#"( of | in |a\.b|: |[\[\]{}",:\\x]){1,12}"#;
+
+    #[test]
+    fn the_details_reach_the_caller_whatever_the_length_of_the_id() {
+        let values = vec![Value::from("v".repeat(MAX_VALUE_BYTES - 2)).to_string()];
+        let duplicate = Duplicate { collection: "shop.users".into(), fields: vec!["email".into()], values };
+        let status = tonic::Status::from(duplicate.index_error("email_1", &"i".repeat(crate::limits::KEY_BYTES)));
+        assert_eq!(Error::from(status).duplicate(), Some(duplicate));
+    }
 
     proptest! {
         #[test]

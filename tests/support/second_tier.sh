@@ -45,7 +45,7 @@ declare_part engines 3 "$cluster src/etcd clients/python clients/go tests/engine
 declare_part console-long 4 "$cluster console examples/data clients/javascript/src/testing.ts clients/javascript/tests/support"
 declare_part benches 1 "Cargo.toml Cargo.lock src benches/*.rs"
 declare_part etcdctl 2 "$etcd src/cli/commands/etcd*"
-declare_part databases 4 "proto clients/javascript tests/contract/storage"
+declare_part databases 4 "proto clients/javascript tests/contract/storage tests/released/*/backends/*"
 declare_part alerts 2 "src/platform/metrics* src/node/monitor src/server/edges/http tests/alerts packaging/prometheus docs/reference/alerts.md"
 declare_part packages 3 "Cargo.toml src/cli clients/python clients/javascript tests/packages scripts/package packaging"
 declare_part fastapi 3 "$client src/dev clients/python tests/fastapi examples/fastapi"

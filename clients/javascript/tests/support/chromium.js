@@ -10,9 +10,10 @@ import { chromium } from 'playwright-core';
 
 const PAGE = `
   import * as meshstore from 'meshstore';
+  import * as released from './released.js';
   import { stockCalls } from './stock.js';
   import { tour } from './tour.js';
-  Object.assign(window, { meshstore, stockCalls, tour });`;
+  Object.assign(window, { meshstore, released, stockCalls, tour });`;
 
 export const executablePath = process.env.PATH.split(delimiter)
   .map((directory) => join(directory, 'chromium'))
@@ -37,4 +38,36 @@ export async function serve() {
 
 export function launch() {
   return chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic'] });
+}
+
+/** Runs in a page. Returns a database of IndexedDB as text, in which bytes are `{ base64 }`. */
+export async function dumpIndexedDb(name) {
+  const resultOf = (request) =>
+    new Promise((resolve) => request.addEventListener('success', () => resolve(request.result)));
+  const encode = (item) =>
+    typeof item === 'string' ? item : { base64: btoa(String.fromCharCode(...new Uint8Array(item))) };
+  const database = await resultOf(indexedDB.open(name));
+  const stores = {};
+  for (const storeName of database.objectStoreNames) {
+    const store = database.transaction(storeName).objectStore(storeName);
+    const [keys, values] = await Promise.all([resultOf(store.getAllKeys()), resultOf(store.getAll())]);
+    stores[storeName] = keys.map((key, index) => ({ key: encode(key), value: encode(values[index]) }));
+  }
+  database.close();
+  return JSON.stringify({ name, version: database.version, stores }, null, 1);
+}
+
+/** Runs in a page. Creates the database that `dumpIndexedDb` has read. */
+export function restoreIndexedDb(dump) {
+  const { name, version, stores } = JSON.parse(dump);
+  const decode = (item) =>
+    typeof item === 'string' ? item : Uint8Array.from(atob(item.base64), (character) => character.charCodeAt(0));
+  const request = indexedDB.open(name, version);
+  request.addEventListener('upgradeneeded', () => {
+    for (const [storeName, records] of Object.entries(stores)) {
+      const store = request.result.createObjectStore(storeName);
+      for (const { key, value } of records) store.put(decode(value), decode(key));
+    }
+  });
+  return new Promise((resolve) => request.addEventListener('success', () => resolve(request.result.close())));
 }

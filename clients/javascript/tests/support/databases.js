@@ -6,9 +6,9 @@ import { once } from 'node:events';
 import { chownSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { MongoClient } from 'mongodb';
+import { BSON, MongoClient } from 'mongodb';
 import { Client } from 'pg';
-import { createClient } from 'redis';
+import { createClient, RESP_TYPES } from 'redis';
 
 import { freeAddress, run, scratch, until } from './cluster.js';
 
@@ -118,6 +118,16 @@ class PostgreSql extends Server {
   async keysOf(name) {
     return (await this.send(`SELECT key FROM ${name} WHERE key <> ''`)).map(({ key }) => String(key));
   }
+
+  async dump(name) {
+    const { stdout } = await run('pg_dump', ['--no-owner', `--table=${name}`, this.url()]);
+    // Older versions of psql do not know these commands.
+    return stdout.replaceAll(/^\\(un)?restrict .*\n/gm, '');
+  }
+
+  async restore(_name, dump) {
+    execFileSync('psql', ['--no-psqlrc', '--set=ON_ERROR_STOP=1', this.url()], { input: dump });
+  }
 }
 
 class MongoDb extends Server {
@@ -160,6 +170,22 @@ class MongoDb extends Server {
     const documents = await this.use((database) => database.collection(name).find().toArray());
     return documents.flatMap(({ key }) => key ?? []);
   }
+
+  dump(name) {
+    return this.use(async (database) => {
+      const collection = database.collection(name);
+      const dump = { indexes: await collection.indexes(), documents: await collection.find().toArray() };
+      return BSON.EJSON.stringify(dump, undefined, 1, { relaxed: false });
+    });
+  }
+
+  restore(name, dump) {
+    const { indexes, documents } = BSON.EJSON.parse(dump, { relaxed: false });
+    return this.use(async (database) => {
+      await database.collection(name).insertMany(documents);
+      await database.command({ createIndexes: name, indexes });
+    });
+  }
 }
 
 export class MongoDbReplicaSet extends MongoDb {
@@ -185,10 +211,14 @@ class Redis extends Server {
     return `redis-server --bind 127.0.0.1 --port ${this.port} --appendonly yes --appendfsync no ${users}`;
   }
 
-  async send(...command) {
+  send(...command) {
+    return this.#send(command);
+  }
+
+  async #send(command, options) {
     const client = createClient({ url: this.url(), socket: { reconnectStrategy: false } });
     await client.on('error', () => {}).connect();
-    return client.sendCommand(command).finally(() => client.destroy());
+    return client.sendCommand(command, options).finally(() => client.destroy());
   }
 
   ping() {
@@ -202,7 +232,25 @@ class Redis extends Server {
   async keysOf(name) {
     return (await this.send('HKEYS', `{${name}}:records`)).filter(Boolean);
   }
+
+  async dump(name) {
+    const dump = {};
+    for (const key of await this.send('KEYS', `{${name}}:*`)) {
+      const serialized = await this.#send(['DUMP', key], { typeMapping: { [RESP_TYPES.BLOB_STRING]: Buffer } });
+      dump[key] = serialized.toString('base64');
+    }
+    return JSON.stringify(dump, null, 1);
+  }
+
+  async restore(_name, dump) {
+    for (const [key, serialized] of Object.entries(JSON.parse(dump))) {
+      await this.send('RESTORE', key, '0', Buffer.from(serialized, 'base64'));
+    }
+  }
 }
 
-/** `plant(name)` makes another program's data with the key `theirs`. `keysOf(name)` reads all keys with the driver. */
+/**
+ * `plant(name)` makes another program's data with the key `theirs`. `keysOf(name)` reads all keys with the driver. `dump(name)`
+ * returns a store as text, for `restore(name, dump)` under the same name.
+ */
 export const SERVERS = { postgresql: PostgreSql, mongodb: MongoDb, redis: Redis };

@@ -5,9 +5,9 @@ import { kindOf } from '../input.js';
 import type { Delivery } from '../mailbox.js';
 import { ERROR_HEADER } from '../request-reply.js';
 import { abortable, sleep, type Signals } from '../waiting.js';
+import { warn } from '../warn.js';
 import type { Handler, RunSettings, Undeliverable } from './options.js';
 import type { Source } from './runner.js';
-import { warn } from './warn.js';
 
 /** A run pauses for between this and twice this after an error. */
 const PAUSE_MS = 500;
@@ -57,7 +57,10 @@ export class Handling {
     try {
       await this.#settle(await this.#runHandler());
     } catch (error) {
-      warn(this.#worker.source.name, `the message ${this.#delivery.message.id} may be delivered again`, error);
+      warn(
+        `mailbox ${this.#worker.source.name}: the message ${this.#delivery.message.id} may be delivered again`,
+        error,
+      );
     } finally {
       done.abort();
     }
@@ -78,7 +81,10 @@ export class Handling {
       return { kind: 'handled' };
     } catch (error) {
       if (interrupts.some(({ aborted }) => aborted)) return { kind: 'interrupted' };
-      warn(source.name, `the handler has failed on delivery ${deliveryCount} of the message ${message.id}`, error);
+      warn(
+        `mailbox ${source.name}: the handler has failed on delivery ${deliveryCount} of the message ${message.id}`,
+        error,
+      );
       return { kind: 'failed', reason: shorten(reasonOf(error)) };
     } finally {
       clearTimeout(timer);

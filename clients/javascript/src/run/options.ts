@@ -4,8 +4,8 @@ import { between, callback, members, signal, type Check } from '../input.js';
 import type { Delivery } from '../mailbox.js';
 import { BATCH_LIMIT } from '../receiver.js';
 import { LONGEST_TIMER_MS } from '../waiting.js';
+import { warn } from '../warn.js';
 import type { RunStatus } from './status.js';
-import { warn } from './warn.js';
 
 /** The longest delay of a message that the store accepts. */
 const LONGEST_DELAY_MS = 30 * 86_400_000;
@@ -71,10 +71,11 @@ export function runSettings(options: unknown, mailbox: string): RunSettings {
     handlerTimeoutMs: 600_000,
     shutdownTimeoutMs: 10_000,
     onStatus: (status) => {
-      if (status.state === 'degraded') warn(mailbox, `the run is degraded, and keeps trying: ${status.reason}`);
+      if (status.state === 'degraded')
+        warn(`mailbox ${mailbox}: the run is degraded, and keeps trying: ${status.reason}`);
     },
     onUndeliverable: ({ messageId, destination, reason }) => {
-      warn(mailbox, `the message ${messageId} to ${destination} was not delivered: ${reason}`);
+      warn(`mailbox ${mailbox}: the message ${messageId} to ${destination} was not delivered: ${reason}`);
     },
     ...members(options, CHECKS),
   };

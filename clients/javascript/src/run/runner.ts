@@ -7,10 +7,10 @@ import { isRetryable, LockLost, NotFound } from '../errors.js';
 import type { Delivery } from '../mailbox.js';
 import { POLL_MS, type Poll } from '../receiver.js';
 import { abortable, settlesWithin, type Signals } from '../waiting.js';
+import { warn } from '../warn.js';
 import { Handling, pause, reasonOf, type Worker } from './handling.js';
 import type { Handler, RunSettings } from './options.js';
 import { StatusReporter } from './status.js';
-import { warn } from './warn.js';
 
 /** A run is degraded if the store is this late with a response. */
 const OVERDUE_MS = 2_000;
@@ -132,7 +132,7 @@ export class Runner {
     await settlesWithin(settling, this.#settings.shutdownTimeoutMs);
     this.#interrupting.abort(new DOMException('the run has ended', 'AbortError'));
     if (!(await settlesWithin(settling, LAST_CALLS_MS))) {
-      warn(this.#source.name, 'the store does not respond, so the last messages may be delivered again');
+      warn(`mailbox ${this.#source.name}: the store does not respond, so the last messages may be delivered again`);
     }
     this.#ended.abort();
   }

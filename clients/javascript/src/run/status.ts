@@ -1,6 +1,6 @@
 // The status of a run, and how its changes reach the program.
 
-import { warn } from './warn.js';
+import { warn } from '../warn.js';
 
 /** `starting` until the store has responded, and `degraded` while the run cannot take messages. */
 export type RunStatus =
@@ -35,7 +35,7 @@ export class StatusReporter {
     try {
       this.#listener(status);
     } catch (error) {
-      warn(this.#mailbox, 'onStatus has thrown', error);
+      warn(`mailbox ${this.#mailbox}: onStatus has thrown`, error);
     }
   }
 }

@@ -93,6 +93,8 @@ export interface DatabaseOptions extends CommonOptions {
   name?: string;
   /** The timeout of each call in milliseconds, including retries; at most 300,000. Default: 10,000. */
   deadlineMs?: number;
+  /** Only for `postgresql`: the maximum number of connections, at most 1,000. Default: 10. */
+  poolSize?: number;
 }
 
 /** Browsers have `indexeddb` and `cluster`. Node.js has all but `indexeddb`. */
@@ -157,6 +159,7 @@ const traceparent = traceHeader(/^[-0-9a-f]+$/);
 const tracestate = traceHeader(/^[\t -~]{1,512}(?=,|$)/);
 
 const deadlineMs = between(1, LONGEST_DEADLINE_MS);
+const poolSize = between(1, 1_000);
 const capacity = between(1, 2 ** 32 - 1);
 
 const COMMON = { backend: unchecked, strictNamespaces: flag, plainResults: flag };
@@ -205,7 +208,8 @@ const storeName: Check<string> = (value, argument) => {
 
 function inDatabase(backend: DatabaseOptions['backend'], schemes: string[]): (given: unknown) => Options {
   return (given) => {
-    const options = members(given, { ...COMMON, url: databaseUrl(schemes), name: storeName, deadlineMs });
+    const checks = { ...COMMON, url: databaseUrl(schemes), name: storeName, deadlineMs };
+    const options = members(given, backend === 'postgresql' ? { ...checks, poolSize } : checks);
     return { ...options, backend, url: required(options.url, 'url') };
   };
 }

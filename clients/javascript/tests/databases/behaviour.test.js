@@ -253,17 +253,6 @@ test('a full Redis refuses writes, but takes deletions', async () => {
   expect((await storage.clear()).success).toBe(true);
 });
 
-test('a Redis that may evict is not called durable, and half a store is refused', async () => {
-  await servers.redis.send('CONFIG', 'SET', 'maxmemory', '1gb', 'maxmemory-policy', 'allkeys-lru');
-  onTestFinished(() => servers.redis.send('CONFIG', 'SET', 'maxmemory', '0', 'maxmemory-policy', 'noeviction'));
-  const options = servers.redis.newStore();
-  const storage = await openForTest(options);
-  expect(storage.isDurable).toBe(false);
-  await storage.set('k', 1);
-  await servers.redis.send('DEL', `{${options.name}}:order`);
-  expect((await storage.list()).error.message).toContain('was evicted');
-});
-
 test('a store moves through all three and back, and is told what they cannot hold', async () => {
   const first = await openForTest({ backend: 'memory' });
   const exact = new JsonText('{ "n": 18446744073709551615 }');

@@ -22,8 +22,8 @@ class Server {
   #child;
   #stores = 0;
 
-  static async start() {
-    const server = new this();
+  static async start(properties = {}) {
+    const server = Object.assign(new this(), properties);
     server.port = Number((await freeAddress()).split(':')[1]);
     try {
       await server.create();
@@ -127,6 +127,36 @@ class PostgreSql extends Server {
 
   async restore(_name, dump) {
     execFileSync('psql', ['--no-psqlrc', '--set=ON_ERROR_STOP=1', this.url()], { input: dump });
+  }
+}
+
+/** A pooler in front of the PostgreSQL `upstream`. All its clients share one session. */
+export class PgBouncer extends PostgreSql {
+  crashSignal = 'SIGKILL';
+  upstream;
+
+  create() {
+    this.user = this.upstream.user;
+    if (this.user.uid) chownSync(this.home.path, this.user.uid, this.user.gid);
+    const settings = [
+      '[databases]',
+      `postgres = host=127.0.0.1 port=${this.upstream.port}`,
+      '[pgbouncer]',
+      'listen_addr = 127.0.0.1',
+      `listen_port = ${this.port}`,
+      'unix_socket_dir =',
+      'auth_type = scram-sha-256',
+      'auth_file = users',
+      'pool_mode = transaction',
+      'default_pool_size = 1',
+    ];
+    writeFileSync(join(this.home.path, 'pgbouncer.ini'), `${settings.join('\n')}\n`);
+    writeFileSync(join(this.home.path, 'users'), `"app" "${PASSWORD}"\n`);
+    return this.restart();
+  }
+
+  command() {
+    return 'pgbouncer pgbouncer.ini';
   }
 }
 

@@ -13,6 +13,7 @@ import {
   type Commit,
   type Database,
   type Head,
+  type Properties,
   type Range,
   type Reading,
 } from '../layered/database.js';
@@ -45,7 +46,7 @@ class IndexedDbBackend implements Database {
     this.#databaseName = databaseName;
   }
 
-  async open(): Promise<{ isDurable: boolean }> {
+  async open(): Promise<Properties> {
     // Without a version, so that the database of another program is not upgraded.
     let connection = await this.#connect();
     if (connection.version === 1 && FIRST_FORMAT_STORES.every((store) => connection.objectStoreNames.contains(store))) {

@@ -10,7 +10,7 @@
 
 import type * as mongodb from 'mongodb';
 
-import type { MeshstoreError } from '../../errors.js';
+import { Unavailable, type MeshstoreError } from '../../errors.js';
 import {
   EMPTY_HEAD,
   foreignData,
@@ -20,6 +20,7 @@ import {
   type Commit,
   type Database,
   type Head,
+  type Properties,
   type Range,
   type Reading,
 } from '../layered/database.js';
@@ -29,6 +30,8 @@ const HEAD_ID = 'meshstore-head';
 /** How the router of a sharded cluster introduces itself. */
 const ROUTER = 'isdbgrid';
 const DUPLICATE_KEY = 11_000;
+/** Its code, BadValue, has many other causes. */
+const MISSING_INDEX = /hint provided does not correspond to an existing index/;
 /** Unauthorized, AuthenticationFailed, InvalidNamespace, DocumentValidationFailure, the errors of Atlas, and OutOfDiskSpace. */
 const REASONS: Record<string, Reason> = {
   13: 'permission',
@@ -68,6 +71,7 @@ export class MongoDb implements Database {
   readonly #client: mongodb.MongoClient;
   readonly #collectionName: string;
   #isStandalone = false;
+  #isOpen = false;
   /** The last head that this process knows to be finished. */
   #finished: Head | undefined;
   readonly #finishing = new Map<Head, Promise<void>>();
@@ -83,13 +87,14 @@ export class MongoDb implements Database {
     this.#collectionName = name;
   }
 
-  async open(): Promise<{ isDurable: boolean }> {
+  async open(): Promise<Properties> {
     await this.#client.connect();
     const hello = await this.#client.db().command({ hello: 1 });
     this.#isStandalone = hello['setName'] === undefined && hello['msg'] !== ROUTER;
     if (!(await this.#heads.findOne({}, { projection: { _id: 1 } }))) await this.#createHead();
     await this.#readHead();
     await this.#records.createIndexes([{ key: BY_KEY }, { key: { pending: 1 }, sparse: true }]);
+    this.#isOpen = true;
     return { isDurable: true };
   }
 
@@ -147,6 +152,11 @@ export class MongoDb implements Database {
   refusal(error: unknown): MeshstoreError | undefined {
     if (!(error instanceof this.#driver.MongoServerError) || error instanceof this.#driver.MongoWriteConcernError)
       return undefined;
+    if (MISSING_INDEX.test(error.message)) {
+      return new Unavailable(
+        `unavailable: the index key_1 of the collection ${this.#collectionName} was dropped; open the store again to rebuild it`,
+      );
+    }
     const reason = /requires authentication|bad auth/.test(error.message) ? 'credentials' : REASONS[error.code ?? ''];
     return reason && refusalOf(this.name, reason);
   }
@@ -189,10 +199,19 @@ export class MongoDb implements Database {
     type Projected = { head: Head; isUnfinished: boolean; now: Date };
     const projection = { head: 1, isUnfinished: { $isArray: '$unfinished' }, now: '$$NOW' };
     const found = await this.#heads.findOne<Projected>({ _id: HEAD_ID }, { projection });
-    if (!found) throw foreignData(`the collection ${this.#collectionName}`);
+    if (!found) throw this.#missingHead();
     if (found.isUnfinished) await this.#once(found.head, () => this.#help(found.head));
     this.#finished = found.head;
     return { head: found.head, nowMs: BigInt(found.now.getTime()) };
+  }
+
+  #missingHead(): Unavailable {
+    const collection = `the collection ${this.#collectionName}`;
+    if (!this.#isOpen) return foreignData(collection);
+    return new Unavailable(
+      `unavailable: ${collection} was dropped, or its documents were deleted; ` +
+        'restore it from a backup, or drop it and open the store again to start with an empty one',
+    );
   }
 
   /** Lets the calls of this process share the work of finishing a commit. */

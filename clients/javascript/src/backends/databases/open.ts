@@ -18,11 +18,12 @@ export function openDatabase({
   url,
   name = 'meshstore',
   deadlineMs = 10_000,
+  poolSize = 10,
 }: DatabaseOptions): Promise<Backend> {
   const secrets = secretsOf(url);
   let database: Database;
   try {
-    database = new DATABASES[backend]({ url, name, timeoutMs: deadlineMs });
+    database = new DATABASES[backend]({ url, name, timeoutMs: deadlineMs, poolSize });
   } catch (error) {
     if (error instanceof MeshstoreError) throw error;
     throw invalid('url', `is not accepted by the driver: ${reasonOf(error, secrets)}`);

@@ -2,10 +2,13 @@
 // the empty key.
 //
 // Each method is a single statement. So it is atomic, and a process that hangs cannot leave a transaction open.
+//
+// Statements time out on the server. A backend that waits for a lock does not notice that its client has disconnected, so with only
+// a timeout in the client, each retry would leave another connection behind.
 
 import type * as pg from 'pg';
 
-import type { MeshstoreError } from '../../errors.js';
+import { Unavailable, type MeshstoreError } from '../../errors.js';
 import {
   EMPTY_HEAD,
   foreignData,
@@ -13,12 +16,20 @@ import {
   type Changes,
   type Commit,
   type Database,
+  type Properties,
   type Range,
   type Reading,
 } from '../layered/database.js';
+import { ConnectionLost } from '../layered/failures.js';
 import { loadDriver, refusalOf, type Reason, type ServerSettings } from './server.js';
 
+/** How much longer than the server the client waits for a statement, so that the server's timeout comes first. */
+const RESPONSE_GRACE_MS = 1_000;
+
 const UNDEFINED_TABLE = '42P01';
+/** No unique index matches `ON CONFLICT`. */
+const INVALID_COLUMN_REFERENCE = '42P10';
+const QUERY_CANCELED = '57014';
 const SERIALIZATION_FAILURE = '40001';
 /** No such column, no such operator, or the name is that of an index or a type. */
 const OTHER_SHAPE = /^(42703|42883|42809)$/;
@@ -36,26 +47,21 @@ const REASONS: Record<string, Reason> = {
 export class PostgreSql implements Database {
   readonly name = 'postgresql';
   readonly #driver = loadDriver<typeof pg>(this.name, 'pg');
-  readonly #pool: pg.Pool;
+  readonly #settings: ServerSettings;
   readonly #table: string;
+  #pool: pg.Pool;
+  #isOpen = false;
 
-  constructor({ url, name, timeoutMs }: ServerSettings) {
-    this.#table = `"${name}"`;
+  constructor(settings: ServerSettings) {
+    this.#settings = settings;
+    this.#table = `"${settings.name}"`;
     // The pool would read the URL only when it connects, and a mistake in it would look like a lost connection.
-    void new this.#driver.Client(url);
-    this.#pool = new this.#driver.Pool({
-      connectionString: url,
-      fallback_application_name: 'meshstore',
-      connectionTimeoutMillis: timeoutMs,
-      query_timeout: timeoutMs,
-      keepAlive: true,
-      allowExitOnIdle: true,
-    });
-    // The pool drops an idle connection that breaks. Without a listener the event would end the process.
-    this.#pool.on('error', () => undefined);
+    void new this.#driver.Client(settings.url);
+    this.#pool = this.#newPool({ statement_timeout: settings.timeoutMs });
   }
 
-  async open(): Promise<{ isDurable: boolean }> {
+  async open(): Promise<Properties> {
+    await this.#connect();
     try {
       await this.get([]);
     } catch (error) {
@@ -63,25 +69,26 @@ export class PostgreSql implements Database {
       if (this.#codeOf(error) !== UNDEFINED_TABLE) throw error;
       await this.#createTable();
     }
-    const { rowCount } = await this.#pool.query("SELECT WHERE current_setting('synchronous_commit') <> 'off'");
+    this.#isOpen = true;
+    const { rowCount } = await this.#query("SELECT WHERE current_setting('synchronous_commit') <> 'off'");
     return { isDurable: rowCount === 1 };
   }
 
   async get(keys: string[]): Promise<Reading> {
-    const { rows } = await this.#pool.query<{ key: Buffer; value: Buffer; now: string }>(
+    const { rows } = await this.#query<{ key: Buffer; value: Buffer; now: string }>(
       `SELECT key, value, floor(extract(epoch FROM now()) * 1000)::bigint::text AS now
        FROM ${this.#table} WHERE key = ANY($1::bytea[])`,
       [['', ...keys].map((key) => Buffer.from(key))],
     );
     const found = new Map(rows.map((row) => [row.key.toString(), row]));
     const head = found.get('');
-    if (!head) throw foreignData(`the table ${this.#table}`);
+    if (!head) throw await this.#missingHead();
     const values = keys.map((key) => found.get(key)?.value);
     return { values, head: head.value.toString(), isExact: true, nowMs: BigInt(head.now) };
   }
 
   async keys({ from, to }: Range, limit: number): Promise<string[]> {
-    const { rows } = await this.#pool.query<{ key: Buffer }>(
+    const { rows } = await this.#query<{ key: Buffer }>(
       `SELECT key FROM ${this.#table} WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3`,
       [Buffer.from(from), Buffer.from(to), limit],
     );
@@ -109,6 +116,16 @@ export class PostgreSql implements Database {
     if (code === '') return String(error).includes('SASL') ? refusalOf(this.name, 'credentials') : undefined;
     // A server that panics may have written the commit to its log.
     if (TRANSIENT.test(code) || (error as pg.DatabaseError).severity === 'PANIC') return undefined;
+    if (code === UNDEFINED_TABLE) {
+      return new Unavailable(
+        `unavailable: the table ${this.#table} was dropped or renamed; restore it, or open the store again to start with an empty one`,
+      );
+    }
+    if (code === INVALID_COLUMN_REFERENCE) {
+      return new Unavailable(
+        `unavailable: the primary key of the table ${this.#table} was dropped; run ALTER TABLE ${this.#table} ADD PRIMARY KEY (key)`,
+      );
+    }
     return refusalOf(this.name, REASONS[code] ?? 'other');
   }
 
@@ -116,10 +133,61 @@ export class PostgreSql implements Database {
     return this.#pool.end();
   }
 
+  #newPool(parameters: Pick<pg.PoolConfig, 'statement_timeout'>): pg.Pool {
+    const { url, timeoutMs, poolSize } = this.#settings;
+    const pool = new this.#driver.Pool({
+      ...parameters,
+      connectionString: url,
+      fallback_application_name: 'meshstore',
+      max: poolSize,
+      connectionTimeoutMillis: timeoutMs,
+      query_timeout: timeoutMs + RESPONSE_GRACE_MS,
+      keepAlive: true,
+      allowExitOnIdle: true,
+    });
+    // The pool drops an idle connection that breaks. Without a listener the event would end the process.
+    return pool.on('error', () => undefined);
+  }
+
+  /**
+   * A pooler such as PgBouncer refuses `statement_timeout` as a startup parameter, so the store does without it there. `SET` is no
+   * substitute: it would change a session that other clients of the pooler share.
+   */
+  async #connect(): Promise<void> {
+    try {
+      (await this.#pool.connect()).release();
+    } catch (error) {
+      if (!String(error).includes('statement_timeout')) throw error;
+      await this.#pool.end();
+      this.#pool = this.#newPool({});
+    }
+  }
+
+  async #query<Row extends pg.QueryResultRow>(text: string, parameters?: unknown[]): Promise<pg.QueryResult<Row>> {
+    try {
+      return await this.#pool.query<Row>(text, parameters);
+    } catch (error) {
+      if (this.#codeOf(error) !== QUERY_CANCELED) throw error;
+      throw new ConnectionLost(
+        `unavailable: postgresql has cancelled a statement on the table ${this.#table}, which may be locked: ${(error as Error).message}`,
+      );
+    }
+  }
+
+  async #missingHead(): Promise<Unavailable> {
+    const table = `the table ${this.#table}`;
+    const isEmpty = (await this.#query(`SELECT FROM ${this.#table} LIMIT 1`)).rowCount === 0;
+    if (!isEmpty && !this.#isOpen) return foreignData(table);
+    const cause = isEmpty ? 'was emptied by TRUNCATE or DELETE' : 'has lost rows to TRUNCATE or DELETE';
+    return new Unavailable(
+      `unavailable: ${table} ${cause}; restore it from a backup, or drop it and open the store again to start with an empty one`,
+    );
+  }
+
   /** Makes changes if the statement `guard` returns a row. Its parameters begin with `$4`. */
   async #changeIf(guard: string, parameters: Buffer[], changes: Changes): Promise<boolean> {
     const { puts, deletions } = splitChanges(changes);
-    const { rowCount } = await this.#pool.query(
+    const { rowCount } = await this.#query(
       `WITH guard AS (${guard}),
        deleted AS (DELETE FROM ${this.#table} WHERE key = ANY($1::bytea[]) AND EXISTS (SELECT FROM guard)),
        written AS (
@@ -140,7 +208,7 @@ export class PostgreSql implements Database {
   async #createTable(): Promise<void> {
     try {
       // The statements of one request are one transaction.
-      await this.#pool.query(
+      await this.#query(
         `CREATE TABLE ${this.#table} (key bytea PRIMARY KEY, value bytea NOT NULL);
          INSERT INTO ${this.#table} VALUES ('', '${EMPTY_HEAD}')`,
       );

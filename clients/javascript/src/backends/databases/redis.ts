@@ -1,25 +1,39 @@
 // A store in two keys of Redis: a hash with the records, and a sorted set with their keys in order. The head is the record with
 // the empty key. Scripts make reads and commits atomic.
+//
+// Redis evicts whole keys, so an eviction takes half of the store or all of it. Half a store is refused. A store that is gone
+// altogether cannot be told from a new one, so it continues empty, as after `FLUSHALL`, with a warning.
 
 import type * as redis from 'redis';
 
 import { Unavailable, type MeshstoreError } from '../../errors.js';
+import { warn } from '../../warn.js';
 import {
   EMPTY_HEAD,
+  foreignData,
+  revisionOf,
   splitChanges,
   type Changes,
   type Commit,
   type Database,
+  type Head,
+  type Properties,
   type Range,
   type Reading,
 } from '../layered/database.js';
 import { loadDriver, refusalOf, type Reason, type ServerSettings } from './server.js';
 
-/** Begins each script. Redis may evict one of the two keys, and half a store must not be mistaken for a whole one. */
+/** The undo log may take this fraction of `maxmemory`. */
+const LOG_SHARE = 8n;
+
+/** Begins each script. If one key is missing and the other has the head, the error names the missing one. */
 const READ_HEAD = `
   local records, order = KEYS[1], KEYS[2]
   local head, size = redis.call('HGET', records, ''), redis.call('HLEN', records)
-  if size ~= redis.call('ZCARD', order) or (size > 0 and not head) then
+  local ordered = redis.call('ZCARD', order)
+  if size ~= ordered or (size > 0 and not head) then
+    if size == 0 and redis.call('ZSCORE', order, '') then return redis.error_reply('MISSING records') end
+    if ordered == 0 and head then return redis.error_reply('MISSING order') end
     return redis.error_reply('WRONGTYPE the two keys do not fit together')
   end
   head = head or '${EMPTY_HEAD}'`;
@@ -63,6 +77,17 @@ const BULK_STRING = 36;
 
 type Client = redis.RedisClientType<{}, {}, {}, 2>;
 
+/** What `INFO` reports. */
+interface ServerInfo {
+  isAppendOnly: boolean;
+  /** 0: no limit. */
+  maxMemory: bigint;
+  /** The `maxmemory-policy`, if it can evict the store. The `volatile-` policies cannot, since the store's keys have no TTL. */
+  evictingPolicy: string | undefined;
+  /** Whether any key was evicted since the server started. */
+  hasEvicted: boolean;
+}
+
 export class Redis implements Database {
   readonly name = 'redis';
   readonly #driver = loadDriver<typeof redis>(this.name, 'redis');
@@ -71,6 +96,8 @@ export class Redis implements Database {
   readonly #order: string;
   #client: Client;
   #connecting: Promise<unknown> | undefined;
+  /** The revision of the last response. There is one connection, so it decreases only if data is lost. */
+  #revision = 0n;
 
   constructor(settings: ServerSettings) {
     this.#settings = settings;
@@ -83,17 +110,25 @@ export class Redis implements Database {
     }
   }
 
-  async open(): Promise<{ isDurable: boolean }> {
+  async open(): Promise<Properties> {
     await this.get([]);
-    // If the user may not run INFO, durability is not assumed.
-    const info = await this.#send<Buffer>(['INFO']).then(String, () => '');
-    const mayEvict = /^maxmemory_policy:allkeys/m.test(info) && !/^maxmemory:0\b/m.test(info);
-    return { isDurable: /^aof_enabled:1/m.test(info) && !mayEvict };
+    const { isAppendOnly, maxMemory, evictingPolicy } = await this.#info();
+    if (evictingPolicy) {
+      warn(
+        `Redis has maxmemory-policy ${evictingPolicy}, so it may evict the whole store ${this.#settings.name} when it is full; ` +
+          'set maxmemory-policy to noeviction or a volatile-* policy',
+      );
+    }
+    return {
+      isDurable: isAppendOnly && !evictingPolicy,
+      maxLogBytes: maxMemory > 0n ? maxMemory / LOG_SHARE : undefined,
+    };
   }
 
   async get(keys: string[]): Promise<Reading> {
     type Reply = [head: Buffer, time: [Buffer, Buffer], values: (Buffer | null)[]];
     const [head, [seconds, microseconds], values] = await this.#run<Reply>(GET, keys);
+    this.#noteHead(String(head));
     const nowMs = BigInt(String(seconds)) * 1_000n + BigInt(String(microseconds)) / 1_000n;
     return { values: values.map((value) => value ?? undefined), head: String(head), isExact: true, nowMs };
   }
@@ -107,7 +142,9 @@ export class Redis implements Database {
     const { puts, deletions } = splitChanges(changes);
     const pairs = puts.flatMap(({ key, value }) => [key, Buffer.from(value)]);
     const parameters = [parent, head, String(makesRoom), String(deletions.length), ...deletions, ...pairs];
-    return (await this.#run<number>(CHANGE, parameters)) === 1;
+    const isMade = (await this.#run<number>(CHANGE, parameters)) === 1;
+    if (isMade && head) this.#noteHead(head);
+    return isMade;
   }
 
   async write(changes: Changes): Promise<void> {
@@ -118,18 +155,61 @@ export class Redis implements Database {
   refusal(error: unknown): MeshstoreError | undefined {
     if (!(error instanceof this.#driver.ErrorReply) || TRANSIENT.test(error.message)) return undefined;
     const [code = ''] = error.message.split(' ');
-    if (code !== 'WRONGTYPE') return refusalOf(this.name, REASONS[code] ?? 'other');
-    return new Unavailable(
-      `unavailable: ${this.#records} or ${this.#order} belongs to another program, or was evicted; choose another name`,
-    );
+    if (code === 'WRONGTYPE') return foreignData(`${this.#records} or ${this.#order}`);
+    return refusalOf(this.name, REASONS[code] ?? 'other');
   }
 
   async close(): Promise<void> {
     disconnect(this.#client);
   }
 
-  #run<Reply>(script: string, parameters: (string | Buffer)[]): Promise<Reply> {
-    return this.#send(['EVAL', script, '2', this.#records, this.#order, ...parameters]);
+  async #run<Reply>(script: string, parameters: (string | Buffer)[]): Promise<Reply> {
+    try {
+      return await this.#send(['EVAL', script, '2', this.#records, this.#order, ...parameters]);
+    } catch (error) {
+      const isMissing = error instanceof this.#driver.ErrorReply && error.message.startsWith('MISSING');
+      throw isMissing ? await this.#missingKey(error.message.includes('order')) : error;
+    }
+  }
+
+  async #missingKey(hasRecords: boolean): Promise<Unavailable> {
+    const remedy = hasRecords
+      ? `the values in ${this.#records} are intact, so rebuild it as the guide to backends describes`
+      : `the values are lost, so restore both keys from a backup, or delete ${this.#order} to start with an empty store`;
+    const missing = hasRecords ? this.#order : this.#records;
+    return new Unavailable(`unavailable: the Redis key ${missing} is missing: ${await this.#causeOfLoss()}; ${remedy}`);
+  }
+
+  /** Warns if the store has gone back in time. */
+  #noteHead(head: Head): void {
+    const [before, revision] = [this.#revision, revisionOf(head)];
+    this.#revision = revision;
+    if (revision >= before) return;
+    const loss = `Redis has lost data: the store ${this.#settings.name} went back from revision ${before} to ${revision}`;
+    void this.#causeOfLoss('it was flushed, or the server restarted or failed over').then((cause) =>
+      warn(`${loss}: ${cause}`),
+    );
+  }
+
+  /** Redis does not record which keys it has evicted, so this is the likely cause. */
+  async #causeOfLoss(otherCause = 'it was evicted or deleted'): Promise<string> {
+    const { evictingPolicy, hasEvicted } = await this.#info();
+    if (!evictingPolicy || !hasEvicted) return otherCause;
+    return `Redis ran out of memory and evicted keys under maxmemory-policy ${evictingPolicy}, which should be noeviction`;
+  }
+
+  /** If the user may not run `INFO`, neither durability nor a memory limit is assumed. */
+  async #info(): Promise<ServerInfo> {
+    const info = await this.#send<Buffer>(['INFO']).then(String, () => '');
+    const field = (name: string): string => new RegExp(`^${name}:([\\w-]+)`, 'm').exec(info)?.[1] ?? '';
+    const maxMemory = BigInt(parseInt(field('maxmemory')) || 0);
+    const policy = field('maxmemory_policy');
+    return {
+      isAppendOnly: field('aof_enabled') === '1',
+      maxMemory,
+      evictingPolicy: maxMemory > 0n && policy.startsWith('allkeys') ? policy : undefined,
+      hasEvicted: Number(field('evicted_keys')) > 0,
+    };
   }
 
   async #send<Reply>(command: (string | Buffer)[]): Promise<Reply> {

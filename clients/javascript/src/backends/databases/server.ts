@@ -9,6 +9,8 @@ export interface ServerSettings {
   name: string;
   /** A connection that does not respond within this time is dropped. */
   timeoutMs: number;
+  /** The maximum number of connections to PostgreSQL. */
+  poolSize: number;
 }
 
 export type Reason = 'credentials' | 'permission' | 'full' | 'other';

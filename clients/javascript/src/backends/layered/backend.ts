@@ -23,7 +23,7 @@ import * as v1 from '../../generated/meshstore/v1/storage_pb.js';
 import { batched } from './batching.js';
 import { callOf, type Call } from './calls/call.js';
 import type { Bounds } from './calls/handlers.js';
-import { revisionOf, type Database } from './database.js';
+import { revisionOf, type Database, type Properties } from './database.js';
 import { Deadline } from './deadline.js';
 import { withOwnErrors } from './failures.js';
 import { Snapshots, type Workspace } from './records/snapshot.js';
@@ -49,7 +49,7 @@ export class LayeredBackend implements Backend {
   readonly #transactions: Transactions;
   readonly #sweeper: Sweeper;
 
-  private constructor(database: Database, settings: Settings & { isDurable: boolean }) {
+  private constructor(database: Database, settings: Settings & Properties) {
     this.name = database.name;
     this.abilities = {
       transactions: true,
@@ -65,7 +65,7 @@ export class LayeredBackend implements Backend {
     this.#database = database;
     this.#settings = settings;
     this.#snapshots = new Snapshots(database);
-    this.#writer = new Writer(database, this.#snapshots);
+    this.#writer = new Writer(database, this.#snapshots, settings.maxLogBytes);
     this.#transactions = new Transactions(this.#snapshots, this.#writer);
     this.#sweeper = new Sweeper(database, this.#writer, settings.deadlineMs);
   }
@@ -74,10 +74,10 @@ export class LayeredBackend implements Backend {
     const translated = withOwnErrors(given, settings.secrets);
     const database = { ...translated, get: batched((keys) => translated.get(keys)) };
     try {
-      const { isDurable } = await database.open();
+      const properties = await database.open();
       // Refuses a format that is not known, before the sweeper touches it.
       revisionOf((await database.get([])).head);
-      return new LayeredBackend(database, { ...settings, isDurable });
+      return new LayeredBackend(database, { ...settings, ...properties });
     } catch (error) {
       await database.close().catch(() => undefined);
       throw error;

@@ -37,6 +37,13 @@ export interface Commit {
   makesRoom: boolean;
 }
 
+/** What `open` learns about the database. */
+export interface Properties {
+  isDurable: boolean;
+  /** The maximum size of the undo log. Without one, only its age is limited. */
+  maxLogBytes?: bigint;
+}
+
 /**
  * Reads need no isolation. They show every commit up to the last head that `get` has returned, and may show anything for the keys
  * that later commits change. Methods throw the errors of their driver, never retry, and connect again when they are next called.
@@ -45,7 +52,7 @@ export interface Database {
   readonly name: string;
 
   /** Connects, and creates an empty store if there is none. */
-  open(): Promise<{ isDurable: boolean }>;
+  open(): Promise<Properties>;
 
   get(keys: string[]): Promise<Reading>;
 

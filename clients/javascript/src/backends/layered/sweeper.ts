@@ -3,14 +3,14 @@
 
 import type { Database, Range } from './database.js';
 import { Deadline } from './deadline.js';
-import { below, EXPIRIES, GARBAGE, HOLDS, LOG, numberIn, PAST, RETIRED, textIn, withPrefix } from './records/layout.js';
-import { RETENTION_MS } from './records/log.js';
+import { below, EXPIRIES, GARBAGE, textIn, withPrefix } from './records/layout.js';
+import { removeKeys, removeRange, trimByAge } from './records/trim.js';
 import { scanDatabase } from './records/view.js';
 import type { Tables } from './tables.js';
 import type { Writer } from './writer.js';
 
 const INTERVAL_MS = 5_000;
-/** How long `stop` lets a sweep continue, so that short-lived processes clean up, too. */
+/** How long `stop` lets a sweep or a trim continue, so that short-lived processes clean up, too. */
 const GRACE_MS = 1_000;
 
 export class Sweeper {
@@ -35,14 +35,14 @@ export class Sweeper {
     for await (const key of this.#keys(withPrefix(GARBAGE))) {
       // Only after this read is the commit that wrote the marker guaranteed to be fully visible.
       await this.#database.get([]);
-      await this.#removeRange(withPrefix(textIn(key, GARBAGE, 0)));
-      await this.#remove([key]);
+      await removeRange(this.#database, withPrefix(textIn(key, GARBAGE, 0)));
+      await removeKeys(this.#database, [key]);
     }
   }
 
   async stop(): Promise<void> {
     clearInterval(this.#timer);
-    await Deadline.run(GRACE_MS, async () => this.#sweeping).catch(() => undefined);
+    await Deadline.run(GRACE_MS, () => Promise.all([this.#sweeping, this.#writer.trimmed()])).catch(() => undefined);
   }
 
   #start(): void {
@@ -55,7 +55,7 @@ export class Sweeper {
   async #sweep(): Promise<void> {
     const { nowMs } = await this.#database.get([]);
     await this.removeGarbage();
-    await this.#trimLog(nowMs);
+    await trimByAge(this.#database, nowMs);
     for await (const key of this.#keys(below(EXPIRIES, nowMs + 1n))) {
       await this.#removeExpired(textIn(key, EXPIRIES, 1));
     }
@@ -70,47 +70,7 @@ export class Sweeper {
     }
   }
 
-  async #trimLog(nowMs: bigint): Promise<void> {
-    const held = await this.#oldestHold(nowMs);
-    for await (const keys of scanDatabase(this.#database, held === undefined ? withPrefix(LOG) : below(LOG, held))) {
-      const firstRecent = keys.findIndex((key) => numberIn(key, LOG, 1) + RETENTION_MS > nowMs);
-      const old = firstRecent < 0 ? keys : keys.slice(0, firstRecent);
-      const last = old.at(-1);
-      if (last !== undefined) await this.#removeUndoData(numberIn(last, LOG, 0));
-      await this.#remove(old);
-      if (firstRecent >= 0) return;
-    }
-  }
-
-  /** Removes what only snapshots up to this revision need. */
-  async #removeUndoData(revision: bigint): Promise<void> {
-    await this.#removeRange(below(PAST, revision + 1n));
-    for await (const keys of scanDatabase(this.#database, below(RETIRED, revision + 1n))) {
-      await this.#remove(keys.map((key) => textIn(key, RETIRED, 1)));
-      await this.#remove(keys);
-    }
-  }
-
-  /** The oldest revision that somebody still reads. Removes the holds that have ended on the way. */
-  async #oldestHold(nowMs: bigint): Promise<bigint | undefined> {
-    const hasEnded = (key: string): boolean => numberIn(key, HOLDS, 1) <= nowMs;
-    for await (const keys of scanDatabase(this.#database, withPrefix(HOLDS))) {
-      await this.#remove(keys.filter(hasEnded));
-      const oldest = keys.find((key) => !hasEnded(key));
-      if (oldest !== undefined) return numberIn(oldest, HOLDS, 0);
-    }
-    return undefined;
-  }
-
   async *#keys(range: Range): AsyncGenerator<string, void> {
     for await (const keys of scanDatabase(this.#database, range)) yield* keys;
-  }
-
-  async #removeRange(range: Range): Promise<void> {
-    for await (const keys of scanDatabase(this.#database, range)) await this.#remove(keys);
-  }
-
-  async #remove(keys: string[]): Promise<void> {
-    if (keys.length > 0) await this.#database.write(new Map(keys.map((key) => [key, undefined])));
   }
 }

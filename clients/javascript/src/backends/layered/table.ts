@@ -131,7 +131,7 @@ export class Table {
   remove({ entry, contentKey, bytes, expiresAtMs }: StoredValue): void {
     const { draft, snapshot } = this.#context;
     draft.set(this.recordKey(entry.key), undefined);
-    if (contentKey) draft.set(keyOf(layout.RETIRED, snapshot.revision, contentKey), MARK);
+    if (contentKey) draft.retire(contentKey, snapshot.revision, bytes);
     if (expiresAtMs > 0n) draft.set(keyOf(this.#expiries, expiresAtMs, bytes, entry.key), undefined);
     this.#count(-1n, -bytes);
   }

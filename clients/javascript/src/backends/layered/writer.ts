@@ -7,9 +7,10 @@ import { QuotaExceeded, ViewTooOld } from '../../errors.js';
 import { revisionOf, type Commit, type Database } from './database.js';
 import { outcomeUnknown, pauseUpTo, RECONNECT_MS, type Deadline } from './deadline.js';
 import { ConnectionLost } from './failures.js';
-import { TURN } from './records/layout.js';
+import { LOG_OFFSET, TURN } from './records/layout.js';
 import { commitAfter, commitOf } from './records/log.js';
 import type { Snapshots, Workspace } from './records/snapshot.js';
+import { trimToOffset } from './records/trim.js';
 import { Turn } from './records/turn.js';
 import { namespaceKeys, Tables, type Footprint, type Work } from './tables.js';
 
@@ -49,12 +50,16 @@ interface Group {
 export class Writer {
   readonly #database: Database;
   readonly #snapshots: Snapshots;
+  readonly #maxLogBytes: bigint | undefined;
   readonly #queue = new Set<Job>();
   #isRunning = false;
+  /** The trim of the undo log that the last commit has started. */
+  #trimming: Promise<void> | undefined;
 
-  constructor(database: Database, snapshots: Snapshots) {
+  constructor(database: Database, snapshots: Snapshots, maxLogBytes: bigint | undefined) {
     this.#database = database;
     this.#snapshots = snapshots;
+    this.#maxLogBytes = maxLogBytes;
   }
 
   /** Never settles if the deadline of the write passes first. */
@@ -63,6 +68,11 @@ export class Writer {
       this.#queue.add({ ...write, resolve, reject } as Job);
       if (!this.#isRunning) void this.#run();
     });
+  }
+
+  /** Resolves when the undo log is no longer being trimmed. */
+  async trimmed(): Promise<void> {
+    await this.#trimming;
   }
 
   async #run(): Promise<void> {
@@ -96,7 +106,10 @@ export class Writer {
 
   /** Returns whether any jobs were completed. */
   async #attempt(jobs: Job[], turn: Turn): Promise<boolean> {
-    const workspace = await this.#snapshots.newest([TURN, ...namespaceKeys(jobs.flatMap((job) => job.footprints))]);
+    // Writes must not outrun the trim.
+    await this.#trimming;
+    const namespaces = namespaceKeys(jobs.flatMap((job) => job.footprints));
+    const workspace = await this.#snapshots.newest([TURN, LOG_OFFSET, ...namespaces]);
     if (!(await turn.admits(workspace))) {
       await pauseUpTo(TURN_PAUSE_MS);
       return false;
@@ -115,7 +128,8 @@ export class Writer {
   async #commit({ snapshot, draft, nowMs }: Workspace, jobs: Job[], turn: Turn): Promise<boolean> {
     const revision = snapshot.revision + BigInt(jobs.length);
     const makesRoom = jobs.every((job) => job.makesRoom);
-    const commit = await commitOf(draft, { parent: snapshot.head, revision, nowMs, makesRoom });
+    const maxLogBytes = this.#maxLogBytes;
+    const commit = await commitOf(draft, { parent: snapshot.head, revision, nowMs, makesRoom, maxLogBytes });
     // A caller whose deadline has passed was told that nothing was written.
     if (snapshot.isOutdated || jobs.some(({ deadline }) => deadline.isOver)) return false;
     for (const { deadline } of jobs) deadline.mayHaveApplied = true;
@@ -129,6 +143,10 @@ export class Writer {
       return false;
     });
     for (const { deadline } of jobs) deadline.mayHaveApplied = isMade;
+    if (isMade && commit.trimOffset !== undefined) {
+      // If it fails, the next one catches up.
+      this.#trimming = trimToOffset(this.#database, commit.trimOffset).catch(() => undefined);
+    }
     return isMade;
   }
 

@@ -1,7 +1,7 @@
 // Changes that are not committed yet, on top of a snapshot or of another draft.
 
 import type { Range } from '../database.js';
-import { dataPrefixOf } from './layout.js';
+import { dataPrefixOf, keyOf, MARK, RETIRED } from './layout.js';
 import { overridden, type Slice, type View } from './view.js';
 
 type Values = Map<string, Uint8Array | undefined>;
@@ -10,6 +10,8 @@ export class Draft implements View {
   readonly changes: Values = new Map();
   /** About the size of the changed keys and their values. */
   bytes = 0;
+  /** About the size of the contents that only the undo log needs from now on. */
+  retiredBytes = 0;
   readonly #base: View;
   readonly #cache: Values;
   readonly #unusedPrefixes = new Set<string>();
@@ -52,6 +54,12 @@ export class Draft implements View {
     this.changes.set(key, value);
   }
 
+  /** Marks the content of a large value as garbage once `revision`, the last that has it, cannot be read. */
+  retire(contentKey: string, revision: bigint, bytes: bigint): void {
+    this.set(keyOf(RETIRED, revision, contentKey), MARK);
+    this.retiredBytes += Number(bytes);
+  }
+
   /** Notes that the base has no records with this prefix of a namespace, so that it need not be asked. */
   markUnused(prefix: string): void {
     this.#unusedPrefixes.add(prefix);
@@ -61,5 +69,6 @@ export class Draft implements View {
   absorb(upper: Draft): void {
     for (const [key, value] of upper.changes) this.set(key, value);
     for (const prefix of upper.#unusedPrefixes) this.markUnused(prefix);
+    this.retiredBytes += upper.retiredBytes;
   }
 }

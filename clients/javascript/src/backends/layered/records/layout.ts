@@ -8,9 +8,11 @@
 //   g/PREFIX                   the namespace was cleared or deleted: all records with this prefix are garbage
 //   r/REVISION/CONTENT_KEY     no later revision has this content: it is garbage once this revision cannot be read
 //   l/REVISION/TIME            the undo log: the commit that followed this revision
+//   l/REVISION/TIME/OFFSET     the same, written by a process that limits the log's size: the entry ends at this offset
 //   p/REVISION/POSITION        a value which that commit has replaced
 //   h/REVISION/TIME            a hold: somebody wants to read this revision until that time
 //   t                          the turn to commit
+//   o                          the last OFFSET: the size of all entries that ever had one
 //
 // Numbers have 16 hexadecimal digits, so that they sort like texts.
 
@@ -27,6 +29,7 @@ export const LOG = 'l/';
 export const PAST = 'p/';
 export const HOLDS = 'h/';
 export const TURN = 't';
+export const LOG_OFFSET = 'o';
 
 /** The value of a record whose key holds all its information. */
 export const MARK = new Uint8Array(1);

@@ -1,34 +1,76 @@
 // The undo log. Each commit stores which records it changes and what they held, so that others can keep reading the revision
 // before it, and so that a process which has lost the response can learn whether its commit was applied.
+//
+// The log is kept for a minute. In a database with a memory limit it also has a maximum size. For that, each entry has an offset,
+// like a position in a file. All processes count on from the same record, so the maximum holds however many of them write.
 
 import { create, fromBinary, toBinary } from '@bufbuild/protobuf';
 
-import { CommitRecordSchema, type CommitRecord } from '../../../generated/layered/records_pb.js';
+import { CommitRecordSchema, LogOffsetRecordSchema, type CommitRecord } from '../../../generated/layered/records_pb.js';
 import { newHead, revisionOf, type Commit, type Database, type Head } from '../database.js';
 import type { Draft } from './draft.js';
-import { keyOf, LOG, PAST } from './layout.js';
+import { keyOf, LOG, LOG_OFFSET, PAST } from './layout.js';
 import { scanDatabase } from './view.js';
 
 /** How long an entry is kept without a hold. */
 export const RETENTION_MS = 60_000n;
+
+/** About the memory that a record takes in Redis, besides its value and two copies of its key. */
+const RECORD_OVERHEAD_BYTES = 160;
+/** A log with a maximum size is trimmed whenever it has grown by this fraction of it. */
+const TRIMS_PER_LOG = 8n;
 
 interface CommitOptions {
   parent: Head;
   revision: bigint;
   nowMs: bigint;
   makesRoom: boolean;
+  maxLogBytes?: bigint;
+}
+
+export interface LoggedCommit extends Commit {
+  /** If the commit is made, the log must be trimmed to this offset. */
+  trimOffset?: bigint;
 }
 
 /** The commit of a draft, with its entry in the log. */
-export async function commitOf(draft: Draft, { parent, revision, nowMs, makesRoom }: CommitOptions): Promise<Commit> {
+export async function commitOf(draft: Draft, options: CommitOptions): Promise<LoggedCommit> {
+  const { parent, revision, nowMs, makesRoom, maxLogBytes } = options;
   const entry = create(CommitRecordSchema, { parent, head: newHead(revision), timeMs: nowMs });
   const changes = new Map(draft.changes);
+  let undoBytes = draft.retiredBytes;
   for (const [key, original] of await draft.originals([...changes.keys()])) {
-    if (original) changes.set(pastKey(entry, entry.replacedKeys.length), original);
+    if (original) {
+      const past = pastKey(entry, entry.replacedKeys.length);
+      changes.set(past, original);
+      undoBytes += recordBytes(past, original);
+    }
     (original ? entry.replacedKeys : entry.createdKeys).push(key);
   }
-  changes.set(keyOf(LOG, revisionOf(parent), nowMs), toBinary(CommitRecordSchema, entry));
-  return { parent, head: entry.head, changes, makesRoom };
+  const entryKey = keyOf(LOG, revisionOf(parent), nowMs);
+  const entryValue = toBinary(CommitRecordSchema, entry);
+  const commit = { parent, head: entry.head, changes, makesRoom };
+  if (maxLogBytes === undefined) {
+    changes.set(entryKey, entryValue);
+    return commit;
+  }
+
+  const [stored] = await draft.get([LOG_OFFSET]);
+  const start = fromBinary(LogOffsetRecordSchema, stored ?? new Uint8Array()).offset;
+  const end = start + BigInt(undoBytes + recordBytes(entryKey, entryValue));
+  changes.set(keyOf(LOG, revisionOf(parent), nowMs, end), entryValue);
+  changes.set(LOG_OFFSET, toBinary(LogOffsetRecordSchema, create(LogOffsetRecordSchema, { offset: end })));
+  return { ...commit, trimOffset: trimOffsetAfter(start, end, maxLogBytes) };
+}
+
+/** Of the commits of all processes, the one whose entry crosses a multiple of the step trims. It leaves room for the next step. */
+function trimOffsetAfter(start: bigint, end: bigint, maxLogBytes: bigint): bigint | undefined {
+  const step = maxLogBytes / TRIMS_PER_LOG + 1n;
+  return start / step === end / step ? undefined : end + step - maxLogBytes;
+}
+
+function recordBytes(key: string, value: Uint8Array): number {
+  return 2 * key.length + value.length + RECORD_OVERHEAD_BYTES;
 }
 
 /** Where the former value of `entry.replacedKeys[position]` is. */

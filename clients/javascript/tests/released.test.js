@@ -1,10 +1,39 @@
 // The stores that release a2701bd wrote in SQLite and IndexedDB. The other backends are in `databases/released.test.js`.
 
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
 import { expect, onTestFinished, test } from 'vitest';
 
+import { openForTest } from './support/backends.js';
 import { executablePath, launch, restoreIndexedDb, serve } from './support/chromium.js';
+import { scratch } from './support/cluster.js';
 import { fixture, recordedContent } from './support/fixtures.js';
-import { AFTER_WRITING } from './support/released.js';
+import { AFTER_WRITING, contentOf, continueWriting } from './support/released.js';
+
+test('a released store in SQLite is read and written', async () => {
+  const home = scratch();
+  onTestFinished(() => home.remove());
+  const options = { backend: 'sqlite', path: join(home.path, 'store.db') };
+  writeFileSync(options.path, fixture('sqlite.db'));
+  const storage = await openForTest(options);
+  expect(await contentOf(storage)).toMatchObject(recordedContent('sqlite'));
+  expect(await continueWriting(storage)).toEqual(AFTER_WRITING);
+
+  const users = storage.namespace('users');
+  expect(await users.explain({ field: 'age', operator: 'gt', value: 36 })).toMatchObject({
+    explanation: { access: 'index' },
+  });
+  expect((await users.history('ada')).map(({ value }) => value.age).toSorted()).toEqual([35, 36, 37]);
+  const orders = storage.collection('orders');
+  await expect(orders.insert({ number: 1 })).rejects.toMatchObject({ name: 'AlreadyExists' });
+  await orders.insert({ number: 3 });
+  expect(await orders.count({ number: { $gte: 2 } })).toBe(2);
+
+  const written = await contentOf(storage);
+  await storage.close();
+  expect(await contentOf(await openForTest(options))).toEqual(written);
+});
 
 test.skipIf(!executablePath)('a released store in IndexedDB is read and written', async () => {
   const [site, browser] = [await serve(), await launch()];
@@ -14,8 +43,8 @@ test.skipIf(!executablePath)('a released store in IndexedDB is read and written'
   await tab.evaluate(restoreIndexedDb, String(fixture('indexeddb.dump')));
   const { content, written } = await tab.evaluate(async () => {
     const storage = await window.meshstore.open({ backend: 'indexeddb', name: 'released' });
-    const { contentOf, continueWriting } = window.released;
-    return { content: await contentOf(storage), written: await continueWriting(storage) };
+    const { released } = window;
+    return { content: await released.contentOf(storage), written: await released.continueWriting(storage) };
   });
   expect(content).toMatchObject(recordedContent('indexeddb'));
   expect(written).toEqual(AFTER_WRITING);

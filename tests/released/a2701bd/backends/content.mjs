@@ -35,15 +35,16 @@ export async function fill(storage, { JsonText }) {
   await storage.namespaces().delete('dropped', { recursive: true });
 
   if (storage.supportsCollections) {
-    const orders = storage.collection('shop.orders');
+    const orders = storage.collection('orders');
     await orders.declare({ indexes: [{ fields: { number: 1 }, unique: true }] });
     await orders.insertMany([1, 2].map((number) => ({ _id: `order-${number}`, number, at: new Date(number) })));
   }
 
-  // A long transaction leaves a hold, and the second value has expired without being removed.
+  // A long transaction leaves a hold.
   await storage.transactions.begin({ timeoutMs: 61_000 });
   await storage.namespace('cache').set('lasting', 1, { ttlMs: TEN_YEARS_MS });
-  await storage.namespace('cache').set('expired', 1, { ttlMs: 200 });
+  // It expires without being removed. In SQLite it would not: its clock of TTLs stops while the store is closed.
+  if (storage._config.backend !== 'sqlite') await storage.namespace('cache').set('expired', 1, { ttlMs: 200 });
 }
 
 /** Everything in a store, as plain JSON. */
@@ -60,7 +61,7 @@ export async function contentOf(storage) {
     content.namespaces.push({ ...namespace, values: entries });
   }
   if (storage.supportsCollections) {
-    const orders = storage.collection('shop.orders', { raw: true });
+    const orders = storage.collection('orders', { raw: true });
     content.orders = { indexes: (await orders.show()).indexes, documents: await orders.find({}).toArray() };
   }
   return JSON.parse(JSON.stringify(content, (_, value) => plain(value)));

@@ -1,12 +1,13 @@
 //! Throughput and latency as clients see them: three nodes with files on this disk, and clients over real sockets. Measures
 //! lists, queries over 100,000 values with and without an index, 1,000 watchers of one namespace, 10,000 leases that are kept
-//! alive, documents with and without an audit trail and constraints, and searches among 10,000 data contracts.
+//! alive, documents with and without an audit trail and constraints, transactions beside inserts, and searches among
+//! 10,000 data contracts.
 //!
 //! Nodes and clients share one process and its cores, so the ratios tell more than the rates: each row is compared with the same
 //! calls without the watchers, the leases, the index and so on, from the same run.
 //!
 //! `cargo bench --bench surfaces` measures all; `-- queries`, `-- watch`, `-- leases`, `-- audit`, `-- constraints`,
-//! `-- registry` and `-- documents` a part.
+//! `-- transactions`, `-- registry` and `-- documents` a part.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -26,8 +27,10 @@ use std::{
 };
 
 use meshstore::{
-    Client,
-    client::{Declaration, Event, Filter, IndexSpec, KeyFilter, Keys, Kv, Operator, Set, SortField, Target, Value},
+    Client, Error,
+    client::{
+        Declaration, Event, Filter, IndexSpec, Isolation, KeyFilter, Keys, Kv, Operator, Set, SortField, Target, Value,
+    },
     registry::{ContractFilter, Push, Registry, StorageBackend},
 };
 use meshstore_test_support::nodes::Nodes;
@@ -44,6 +47,7 @@ const WATCHERS: usize = 1_000;
 const WATCHES_OF_CLIENT: usize = 50;
 const LEASES: usize = 10_000;
 const WRITERS: usize = 16;
+const TRANSACTIONS: usize = 64;
 const AUDITED: usize = 64;
 const CONTRACTS: usize = 10_000;
 /// Duration of each measurement.
@@ -353,6 +357,46 @@ async fn constraints(client: &Client) {
     }
 }
 
+/// Transactions that each find another user by a unique address and change that user, while others sign up.
+async fn transactions(client: &Client) {
+    let users = client.broker("bench").collection("users");
+    users.declare_built(Declaration::new().index(IndexSpec::ascending("email").unique())).await.unwrap();
+    let email = |n: u64| json!({"email": format!("{}@example.com", n * 61_803 % VALUES)});
+    for first in (0..VALUES).step_by(500) {
+        users.insert_many((first..first + 500).map(email)).await.unwrap();
+    }
+    let aborts = Arc::new(AtomicU64::new(0));
+    let upgrade = {
+        let client = client.clone();
+        let aborts = aborts.clone();
+        move |n: u64| {
+            let client = client.clone();
+            let aborts = aborts.clone();
+            async move {
+                let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
+                let users = open.broker("bench").collection("users");
+                let user = users.find(&email(n)).unwrap().all().await.unwrap().remove(0);
+                users.update(&json!({"_id": user.id}), &json!({"$inc": {"logins": 1}})).await.unwrap();
+                match open.commit().await {
+                    Err(Error::TransactionAborted(_)) => drop(aborts.fetch_add(1, Relaxed)),
+                    committed => drop(committed.unwrap()),
+                }
+            }
+        }
+    };
+    let sign_up = move |n: u64| {
+        let users = users.clone();
+        let user = json!({"email": format!("{}@example.org", n * 61_803 % (10 * VALUES))});
+        async move { drop(users.insert(&user).await.unwrap()) }
+    };
+    let (upgrades, sign_ups) = tokio::join!(loops(TRANSACTIONS, upgrade), loops(1, sign_up));
+    let aborted = aborts.load(Relaxed) as f64 / upgrades.sorted.len() as f64;
+    head(&format!("among {VALUES} users"));
+    upgrades.row(&format!("{TRANSACTIONS} transactions at once"), &format!("{:.2} % aborted", 100.0 * aborted));
+    sign_ups.row("inserts beside them, one caller", "");
+    assert!(aborted < 0.01, "transactions on different rows must not conflict");
+}
+
 fn contract(n: usize) -> String {
     let field =
         |name: &str| json!({"name": name, "logicalType": "string", "description": format!("the {name} of a customer")});
@@ -476,6 +520,9 @@ async fn main() {
     }
     if wanted("constraints") {
         constraints(&client).await;
+    }
+    if wanted("transactions") {
+        transactions(&client).await;
     }
     if wanted("registry") {
         registry(&client).await;

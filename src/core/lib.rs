@@ -27,6 +27,7 @@ pub mod constants;
 mod derived;
 pub mod epoch;
 pub mod history;
+pub mod index_range;
 pub mod integrity;
 pub mod key_index;
 pub mod large_commit;

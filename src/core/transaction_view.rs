@@ -1,13 +1,14 @@
 //! The view of an interactive transaction: committed state, overlaid with its own writes, and its read set, which the commit
 //! validates (optimistic concurrency control).
 //!
-//! Reads are kept as compares that hold while nothing has changed: for a record the revision of its last write, for a range the
-//! number of records and that none was written since, for derived data the last change of its scope. They are noted below all
-//! layers, where the bytes are read. So whatever a layer does to serve a call, if the compares hold at the commit, the
-//! transaction would read the same then. That makes it serializable: no lost updates, no phantoms.
+//! Reads are kept as compares that hold while nothing has changed: for a record the revision of its last write, and for a range,
+//! of records or [of an index](crate::index_range), their number and that none was written since. Where a range is too long for
+//! that, its whole scope must be unchanged. They are noted below all layers, where the bytes are read. So whatever a layer does to
+//! serve a call, if the compares hold at the commit, the transaction would read the same then. That makes it serializable: no lost
+//! updates, no phantoms.
 //!
-//! Marks of indexes, and how far an index is built, are not noted. They only influence the query plan, on which no result
-//! depends; noted, they would make any two writers of a collection conflict.
+//! How far an index is built is not noted, nor are the marks that it has. They only make the query plan more cautious, which is
+//! right whatever happens later. That an index has *no* marks is noted, since a plan then reads narrower ranges.
 //!
 //! A record that the transaction has written itself is not read from below. But its version and creation time depend on the
 //! record that it replaces, so reading it counts as reading that one, too. A write alone counts as no read. That is why a write
@@ -28,6 +29,7 @@ use meshstore_api::{
 use crate::{
     apply::overlay::{is_record_keyspace, merge_range},
     constants::UNCHANGED_KEYS,
+    index_range,
     pending::Pending,
     stored,
     view::Source,
@@ -54,15 +56,24 @@ pub type SharedReads = Arc<Mutex<Reads>>;
 pub struct Reads {
     /// For each record the revision of its last write; 0 if there was none.
     records: BTreeMap<Key, u64>,
-    /// For each range its start and number of records, by the key at its end.
-    ranges: BTreeMap<Bytes, (Key, u64)>,
+    record_ranges: Ranges,
+    index_ranges: Ranges,
     /// Scopes that must not have changed at all.
     scopes: BTreeSet<ScopeId>,
-    /// The total number of records in the ranges of each scope. The commit has to look at each of them again.
+    /// Approximate size of the compares for records and scopes, in bytes.
+    bytes: usize,
+    limits: ReadLimits,
+}
+
+/// Ranges that were read.
+#[derive(Clone, Debug, Default)]
+struct Ranges {
+    /// For each range its start and number of pairs, by the key at its end.
+    by_end: BTreeMap<Bytes, (Key, u64)>,
+    /// The total number of pairs in the ranges of each scope. The commit has to look at each of them again.
     counts: BTreeMap<ScopeId, u64>,
     /// Approximate size of the resulting compares, in bytes.
     bytes: usize,
-    limits: ReadLimits,
 }
 
 /// Limits for noted reads.
@@ -76,6 +87,8 @@ pub struct ReadLimits {
 
 /// Max bytes of a compare beyond its keys.
 const COMPARE_BYTES: usize = 32;
+/// Beyond this many bytes of ranges of indexes, further reads guard their whole index.
+const INDEX_RANGE_BYTES: usize = 128 << 10;
 
 impl Reads {
     /// No reads yet, with limits.
@@ -85,7 +98,7 @@ impl Reads {
 
     /// Approximate size of the resulting compares, in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.record_ranges.bytes + self.index_ranges.bytes
     }
 
     /// Notes the revision of a record's last write; 0 if there is no record.
@@ -101,15 +114,13 @@ impl Reads {
             return;
         }
         self.bytes += COMPARE_BYTES;
-        let in_scope = self.ranges.iter().filter(|(_, (start, _))| start.scope() == scope);
-        let ends: Vec<Bytes> = in_scope.map(|(end, _)| end.clone()).collect();
-        ends.iter().for_each(|end| self.forget_range(end));
-        self.counts.remove(&scope);
+        self.record_ranges.remove_scope(scope);
+        self.index_ranges.remove_scope(scope);
     }
 
-    /// The number of resulting compares.
+    /// The number of resulting compares, if the ranges of indexes are [widened](index_range::widen).
     pub fn len(&self) -> usize {
-        self.records.len() + self.ranges.len() + self.scopes.len()
+        self.records.len() + self.record_ranges.by_end.len() + self.index_ranges.counts.len() + self.scopes.len()
     }
 
     /// Whether nothing was read.
@@ -127,11 +138,11 @@ impl Reads {
         for (key, revision) in std::mem::take(&mut other.records) {
             self.note_record(key, revision);
         }
-        other.counts.clear();
         for scope in std::mem::take(&mut other.scopes) {
             self.note_scope(scope);
         }
-        for (end, (start, count)) in std::mem::take(&mut other.ranges) {
+        let ranges = [&mut other.record_ranges, &mut other.index_ranges].map(std::mem::take);
+        for (end, (start, count)) in ranges.into_iter().flat_map(|ranges| ranges.by_end) {
             self.note_range(start, end, count);
         }
     }
@@ -148,7 +159,8 @@ impl Reads {
 
     /// The ranges and scopes that were read, as compares that hold while they have not changed since a revision.
     pub fn others(&self, since: u64) -> impl Iterator<Item = Compare> {
-        let ranges = self.ranges.iter().map(move |(end, (start, count))| Compare::Unchanged {
+        let ranges = self.record_ranges.by_end.iter().chain(&self.index_ranges.by_end);
+        let ranges = ranges.map(move |(end, (start, count))| Compare::Unchanged {
             start: start.clone(),
             end: end.clone(),
             count: *count,
@@ -157,34 +169,62 @@ impl Reads {
         ranges.chain(self.scopes.iter().map(move |scope| Compare::unchanged_since(*scope, since)))
     }
 
-    fn note_range(&mut self, mut start: Key, end: Bytes, mut count: u64) {
+    fn note_range(&mut self, start: Key, end: Bytes, count: u64) {
         let scope = start.scope();
-        if self.scopes.contains(&scope) || self.ranges.get(&end).is_some_and(|(wider, _)| *wider <= start) {
+        if self.scopes.contains(&scope) {
             return;
         }
-        // The commit may check only so many records one by one. Beyond that, the whole scope must be unchanged.
+        let is_noted = match is_record_keyspace(scope.keyspace) {
+            true => self.record_ranges.insert(start, end, count),
+            false => {
+                index_range::has_ranges(scope)
+                    && self.index_ranges.bytes < INDEX_RANGE_BYTES
+                    && self.index_ranges.insert(start, end, count)
+            }
+        };
+        if !is_noted {
+            self.note_scope(scope);
+        }
+    }
+}
+
+impl Ranges {
+    /// Adds a range. Returns false if its scope would have more pairs than a commit may check one by one.
+    fn insert(&mut self, mut start: Key, end: Bytes, mut count: u64) -> bool {
+        let scope = start.scope();
+        if self.by_end.get(&end).is_some_and(|(wider, _)| *wider <= start) {
+            return true;
+        }
         let in_scope = self.counts.entry(scope).or_default();
         *in_scope += count;
         if *in_scope > UNCHANGED_KEYS {
-            return self.note_scope(scope);
+            return false;
         }
         // A list is read in consecutive parts, which are joined into one range.
-        if let Some((before, more)) = self.ranges.get(start.as_bytes()).cloned()
+        if let Some((before, more)) = self.by_end.get(start.as_bytes()).cloned()
             && before.scope() == scope
         {
-            self.forget_range(start.as_bytes());
+            self.remove(start.as_bytes());
             start = before;
             count += more;
         }
-        self.forget_range(&end);
+        self.remove(&end);
         self.bytes += range_bytes(&start, &end);
-        self.ranges.insert(end, (start, count));
+        self.by_end.insert(end, (start, count));
+        true
     }
 
-    fn forget_range(&mut self, end: &[u8]) {
-        if let Some((end, (start, _))) = self.ranges.remove_entry(end) {
+    fn remove(&mut self, end: &[u8]) {
+        if let Some((end, (start, _))) = self.by_end.remove_entry(end) {
             self.bytes -= range_bytes(&start, &end);
         }
+    }
+
+    fn remove_scope(&mut self, scope: ScopeId) {
+        for (end, (start, _)) in self.by_end.extract_if(.., |_, (start, _)| start.scope() == scope) {
+            self.bytes -= range_bytes(&start, &end);
+        }
+        self.counts.remove(&scope);
     }
 }
 
@@ -207,26 +247,17 @@ impl TransactionView {
             let record = record.map_err(|fault| self.fault(fault))?;
             reads.note_record(key, record.map_or(0, |record| record.mod_revision));
         } else {
-            reads.note_scope(key.scope());
+            reads.note_range(key, key::successor(pair_key).into(), found.is_some().into());
         }
         check_limits(&mut reads)
     }
 
     /// Notes the read of a range that had `count` pairs.
     fn note_range(&self, start: &[u8], end: Bytes, count: usize) -> Result<()> {
-        let Some(mut reads) = self.reads().filter(|_| !is_index_progress(start) && !is_index_mark_range(start, &end))
-        else {
-            return Ok(());
-        };
+        let Some(mut reads) = self.reads().filter(|_| !is_index_progress(start)) else { return Ok(()) };
         let start = Key::from_bytes(Bytes::copy_from_slice(start));
         let start = start.ok_or_else(|| self.fault(Fault::bug("a range without a scope was read")))?;
-        let scope = start.scope();
-        let count = count as u64;
-        if is_record_keyspace(scope.keyspace) && count <= UNCHANGED_KEYS {
-            reads.note_range(start, end, count);
-        } else {
-            reads.note_scope(scope);
-        }
+        reads.note_range(start, end, count as u64);
         check_limits(&mut reads)
     }
 }
@@ -239,19 +270,9 @@ fn is_index_progress(pair_key: &[u8]) -> bool {
     key::scope_of(pair_key).is_some_and(progress)
 }
 
-/// Whether a range holds only marks of an index, which tell how the index may be used. They change no result either.
-fn is_index_mark_range(start: &[u8], end: &[u8]) -> bool {
-    let is_layer_index =
-        |scope: &ScopeId| scope.keyspace == keyspace::ENTRIES && scope.scope >= keyspace::FIRST_DYNAMIC_SCOPE;
-    let Some(scope) = key::scope_of(start).filter(is_layer_index) else { return false };
-    let first = scope.key(&[keyspace::INDEX_MARK]);
-    let marks_end = scope.key(&[keyspace::INDEX_MARK + 1]);
-    first.as_bytes().as_ref() <= start && end <= marks_end.as_bytes().as_ref()
-}
-
 /// Errors: `Refused` if the limits are exceeded.
 fn check_limits(reads: &mut Reads) -> Result<()> {
-    if reads.len() <= reads.limits.compares && reads.bytes <= reads.limits.bytes {
+    if reads.len() <= reads.limits.compares && reads.bytes() <= reads.limits.bytes {
         return Ok(());
     }
     // The call fails, so it shows nothing that would have to be checked.
@@ -294,7 +315,9 @@ impl Source for TransactionView {
         let end = read_end.or_else(|| end.map(Bytes::copy_from_slice)).or_else(|| end_of_scope(start));
         let end = end.ok_or_else(|| self.fault(Fault::bug("a range without an end was read")))?;
         let count = committed_keys.iter().filter(|key| **key < end).count();
-        self.note_range(start, end, count)?;
+        if found.is_empty() || !index_range::holds_only_marks(start, &end) {
+            self.note_range(start, end, count)?;
+        }
         Ok(found)
     }
 

@@ -54,6 +54,8 @@ pub enum Bug {
     LogTimeNotHeld,
     /// Cached settings are used although they have been changed.
     SettingsNotRefreshed,
+    /// A transaction guards a range of an index only up to the last entry that it has read.
+    RangeTooNarrow,
 }
 
 impl Bug {
@@ -83,6 +85,7 @@ impl Bug {
             Self::UrgencyIgnored => "urgency-ignored",
             Self::LogTimeNotHeld => "log-time-not-held",
             Self::SettingsNotRefreshed => "settings-not-refreshed",
+            Self::RangeTooNarrow => "range-too-narrow",
         }
     }
 

@@ -1,6 +1,6 @@
-//! Transactions that read lists and append to them. There are two workloads: one uses transactions that the client keeps until it
-//! commits, the other transactions that the leader holds open. The lists are stored as state (or values of a namespace),
-//! configuration and routes. Half of the first kind are read by listing keys, which also tests the guards on ranges.
+//! Transactions that read lists and append to them. There are three workloads, one for each [`Kind`] of transaction. The lists are
+//! stored as state (or values of a namespace), configuration and routes, of which some are read by listing keys, which also tests
+//! the guards on ranges. Or each element is a document, so that every append is a phantom for the readers of its list.
 
 use std::sync::{
     Arc,
@@ -9,8 +9,12 @@ use std::sync::{
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{Error, Result};
-use meshstore_client::{Client, InteractiveTransaction, Isolation, KeyFilter, OpenTransaction, Set, Value};
+use meshstore_client::{
+    Broker, Client, Declaration, Document, Documents, IndexSpec, InteractiveTransaction, Isolation, KeyFilter,
+    OpenTransaction, Set, SortField, Value,
+};
 use rand::Rng;
+use serde_json::{Value as Json, json};
 
 use super::{Seat, Workload};
 use crate::{
@@ -26,10 +30,20 @@ const LIVE: u64 = 3;
 /// Transactions on them until new lists replace them, which keeps the checker's work small.
 const TRANSACTIONS: u64 = 150;
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// The client keeps the transaction until it commits.
+    #[default]
+    Buffered,
+    /// The leader holds it open.
+    Interactive,
+    /// The leader holds it open, and it finds the elements of a list in a range of an index.
+    Indexed,
+}
+
 #[derive(Default)]
 pub(super) struct Append {
-    /// Whether the leader holds the transactions open.
-    interactive: bool,
+    kind: Kind,
     recorder: Recorder<Call, Reply>,
     begun: AtomicU64,
     elements: AtomicU64,
@@ -41,11 +55,14 @@ fn name(key: u64) -> String {
 
 /// Namespace for the lists of interactive transactions. The client's own transactions cannot read namespaces.
 const NAMESPACE: &str = "append";
+/// Owns the documents of the indexed lists.
+const SERVICE: &str = "phantoms";
 
 /// An open transaction: buffered in the client, or held by the leader.
 enum Open {
     Buffered(OpenTransaction),
     Interactive(InteractiveTransaction),
+    Indexed(InteractiveTransaction),
 }
 
 impl Open {
@@ -56,6 +73,7 @@ impl Open {
                 Err(Error::NotFound { .. }) => Ok(Vec::new()),
                 found => found,
             },
+            Self::Indexed(open) => find_elements(open, key).await,
         }
     }
 
@@ -63,18 +81,38 @@ impl Open {
         match self {
             Self::Buffered(open) => put(open, key, list),
             Self::Interactive(open) => put_interactive(open, key, list).await,
+            Self::Indexed(open) => {
+                let document = json!({"list": key, "position": list.len(), "element": list.last()});
+                elements(open.broker(SERVICE)).insert(&document).await.map(drop)
+            }
         }
     }
 
     async fn commit(self) -> Result<()> {
         match self {
             Self::Buffered(open) => open.commit().await.map(drop),
-            Self::Interactive(open) => open.commit().await.map(drop),
+            Self::Interactive(open) | Self::Indexed(open) => open.commit().await.map(drop),
         }
     }
 }
 
-/// The two workloads use different keys, so that they do not disturb each other.
+fn elements(broker: Broker) -> Documents {
+    broker.collection("elements")
+}
+
+async fn find_elements(open: &InteractiveTransaction, key: u64) -> Result<Vec<u64>> {
+    let filter = match key % LIVE {
+        0 => json!({"list": key}),
+        1 => json!({"list": {"$gte": key, "$lt": key + 1}}),
+        _ => json!({"list": key, "position": {"$gt": 0}}),
+    };
+    let order = vec![SortField::ascending("position")];
+    let found = elements(open.broker(SERVICE)).find(&filter)?.sort(order).all().await?;
+    let element = |document: &Document| Ok(document.parse::<Json>()?["element"].as_u64().expect("a number"));
+    found.iter().map(element).collect()
+}
+
+/// The workloads use different keys, so that they do not disturb each other.
 fn interactive_name(key: u64) -> String {
     format!("held/{key:08}")
 }
@@ -126,11 +164,12 @@ fn put(open: &OpenTransaction, key: u64, list: &[u64]) -> Result<()> {
 }
 
 /// Runs one transaction. `None`: it was aborted because of a conflict.
-async fn perform(client: &Client, interactive: bool, actions: &[Action]) -> Result<Option<Reply>> {
+async fn perform(client: &Client, kind: Kind, actions: &[Action]) -> Result<Option<Reply>> {
     let run = async {
-        let open = match interactive {
-            true => Open::Interactive(client.begin_interactive(Isolation::Serializable).await?),
-            false => Open::Buffered(client.begin()),
+        let open = match kind {
+            Kind::Buffered => Open::Buffered(client.begin()),
+            Kind::Interactive => Open::Interactive(client.begin_interactive(Isolation::Serializable).await?),
+            Kind::Indexed => Open::Indexed(client.begin_interactive(Isolation::Serializable).await?),
         };
         let mut reply = Vec::new();
         for action in actions {
@@ -155,14 +194,13 @@ async fn perform(client: &Client, interactive: bool, actions: &[Action]) -> Resu
 }
 
 impl Append {
-    /// The workload with transactions that the leader holds open.
-    pub(super) fn interactive() -> Self {
-        Self { interactive: true, ..Self::default() }
+    pub(super) fn new(kind: Kind) -> Self {
+        Self { kind, ..Self::default() }
     }
 
     async fn transact(&self, seat: &Seat, actions: Call) -> Option<Reply> {
         let client = seat.client.clone();
-        let run = perform(&client, self.interactive, &actions);
+        let run = perform(&client, self.kind, &actions);
         seat.record(&self.recorder, actions.clone(), run).await
     }
 
@@ -173,7 +211,21 @@ impl Append {
 
 impl Workload for Append {
     fn name(&self) -> &'static str {
-        if self.interactive { "held" } else { "append" }
+        match self.kind {
+            Kind::Buffered => "append",
+            Kind::Interactive => "held",
+            Kind::Indexed => "phantoms",
+        }
+    }
+
+    fn prepare(self: Arc<Self>, client: Client) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            if self.kind == Kind::Indexed {
+                let index = IndexSpec::of([SortField::ascending("list"), SortField::ascending("position")]);
+                elements(client.broker(SERVICE)).declare(Declaration::new().index(index)).await?;
+            }
+            Ok(())
+        })
     }
 
     fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {

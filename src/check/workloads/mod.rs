@@ -208,7 +208,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::<register::Register>::default(),
         Arc::<set::Set>::default(),
         Arc::<append::Append>::default(),
-        Arc::new(append::Append::interactive()),
+        Arc::new(append::Append::new(append::Kind::Interactive)),
         Arc::<bank::Bank>::default(),
         Arc::<counter::Counter>::default(),
         Arc::<messages::Messages>::default(),
@@ -229,6 +229,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::<mailbox::Mailboxes>::default(),
         Arc::<past::Past>::default(),
         Arc::<topics::Topics>::default(),
+        Arc::new(append::Append::new(append::Kind::Indexed)),
     ]
 }
 

@@ -9,10 +9,11 @@ use meshstore_api::{
     },
 };
 
-use super::overlay::Overlay;
+use super::{operation::ends_in_scope, overlay::Overlay};
 use crate::{
     base::Base,
     constants::UNCHANGED_KEYS,
+    index_range,
     queue::{self, QueueLengths},
     stored,
 };
@@ -76,6 +77,9 @@ impl<B: Base> Overlay<'_, B> {
 
     /// Whether a range still has `count` records, none of them written after revision `since`. This detects phantoms.
     fn is_unchanged(&self, start: &Key, end: &Bytes, count: u64, since: u64) -> Result<bool, Fault> {
+        if index_range::has_ranges(start.scope()) {
+            return self.is_index_range_unchanged(start, end, count, since);
+        }
         if self.check_single_scope(start, end).is_err() {
             return Ok(false);
         }
@@ -89,6 +93,28 @@ impl<B: Base> Overlay<'_, B> {
         self.scan(start.as_bytes(), end, limit, |key, value| {
             found += 1;
             all_older &= stored::decode(&key, &value)?.mod_revision <= since;
+            Ok::<_, Fault>(all_older)
+        })?;
+        Ok(all_older && found == count)
+    }
+
+    /// Whether a range of an index still has `count` pairs, and none of their records was written after revision `since`.
+    fn is_index_range_unchanged(&self, start: &Key, end: &Bytes, count: u64, since: u64) -> Result<bool, Fault> {
+        if !ends_in_scope(start, end) {
+            return Ok(false);
+        }
+        let Some(scope) = self.scope(start.scope()) else { return Ok(count == 0) };
+        if scope.account.last_revision <= since || count > UNCHANGED_KEYS {
+            return Ok(scope.account.last_revision <= since);
+        }
+        let limit = usize::try_from(count).unwrap_or(usize::MAX).saturating_add(1);
+        let mut found = 0;
+        let mut all_older = true;
+        self.scan(start.as_bytes(), end, limit, |key, value| {
+            found += 1;
+            // A referrer may outlive its record. Then it is unknown when that was written.
+            let owner = index_range::owner(&key, &value).map_or(Ok(None), |owner| self.record(&owner))?;
+            all_older &= owner.is_some_and(|owner| owner.mod_revision <= since);
             Ok::<_, Fault>(all_older)
         })?;
         Ok(all_older && found == count)

@@ -276,14 +276,18 @@ impl<B: Base> Overlay<'_, B> {
 
     /// Refuses a range that is not within a single scope of records.
     pub(crate) fn check_single_scope(&self, start: &Key, end: &Bytes) -> Result<(), Refusal> {
-        let scope = start.scope();
-        let ends_inside = key::scope_of(end) == Some(scope) || key::prefix_end(&scope.prefix()).as_ref() == Some(end);
-        if start.is_well_formed() && is_record_keyspace(scope.keyspace) && ends_inside {
+        if start.is_well_formed() && is_record_keyspace(start.scope().keyspace) && ends_in_scope(start, end) {
             Ok(())
         } else {
             Err(Refusal::MalformedRange(start.clone()))
         }
     }
+}
+
+/// Whether a range ends in the scope in which it starts, or at the end of that scope.
+pub(super) fn ends_in_scope(start: &Key, end: &Bytes) -> bool {
+    let scope = start.scope();
+    key::scope_of(end) == Some(scope) || key::prefix_end(&scope.prefix()).as_ref() == Some(end)
 }
 
 /// Whether transactions may create and drop scopes in a keyspace.

@@ -9,10 +9,19 @@ use bytes::Bytes;
 use meshstore_api::{
     Result,
     error::{Error, Fault},
-    model::{Entry, Key, Record, Reference, ReferenceMode, ScopeId, key, keyspace, transaction::Operation},
+    model::{
+        Entry, Key, Record, Reference, ReferenceMode, ScopeId, key, keyspace,
+        transaction::{Compare, Operation},
+    },
 };
 
-use crate::{apply::overlay::merge_range, base::Base, constants::DELETES, derived, scope, stored, view::Source};
+use crate::{
+    apply::overlay::merge_range,
+    base::Base,
+    constants::{DELETES, UNCHANGED_KEYS},
+    derived, index_range, scope, stored,
+    view::Source,
+};
 
 /// The scopes that the core will need to execute these operations, except for permanent ones.
 pub(super) fn affected_scopes(base: &PendingBase<'_>, operations: &[Operation]) -> Result<BTreeSet<ScopeId>, Fault> {
@@ -55,6 +64,20 @@ pub(super) fn affected_scopes(base: &PendingBase<'_>, operations: &[Operation]) 
         }
     }
     found.retain(|scope| !scope::is_permanent(*scope));
+    Ok(found)
+}
+
+/// The scopes that the core will need to evaluate a compare.
+pub(super) fn compared_scopes(base: &PendingBase<'_>, compare: &Compare) -> Result<Vec<ScopeId>, Fault> {
+    let mut found = vec![compare.scope()];
+    if let Compare::Unchanged { start, end, count, .. } = compare
+        && index_range::is_guard(compare)
+        && start.as_bytes() < end
+    {
+        let limit = usize::try_from(UNCHANGED_KEYS.min(*count)).unwrap_or_default() + 1;
+        let pairs = base.range(start.as_bytes(), Some(end), limit)?;
+        found.extend(pairs.iter().filter_map(|(key, value)| Some(index_range::owner(key, value)?.scope())));
+    }
     Ok(found)
 }
 

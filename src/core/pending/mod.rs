@@ -33,7 +33,7 @@ use meshstore_api::{
 };
 use meshstore_store::codec;
 
-use self::base::{PendingBase, affected_scopes};
+use self::base::{PendingBase, affected_scopes, compared_scopes};
 use crate::{
     apply::overlay::{Abort, Overlay},
     constants::{DELETES, REPLACED_BYTES},
@@ -233,7 +233,11 @@ impl Pending {
         if !operations.iter().all(can_stage) {
             return Err(Error::Refused("a change of this kind cannot be part of an open transaction".into()));
         }
-        let compared = guards.iter().chain(compares).map(Compare::scope).collect();
+        let base = PendingBase::new(committed.source, &self.pairs);
+        let mut compared = BTreeSet::new();
+        for compare in guards.iter().chain(compares) {
+            compared.extend(compared_scopes(&base, compare).map_err(|fault| base.error(fault))?);
+        }
         let loaded_scopes = self.load_scopes(committed, operations, compared)?;
         let outcome = self.try_stage(committed, guards, compares, operations, limits);
         if !matches!(outcome, Ok(StageOutcome::Taken(..))) {

@@ -16,14 +16,14 @@ use meshstore_api::{
     },
 };
 use meshstore_core::{
-    Pending, View,
+    Pending, View, index_range,
     pending::{CommittedState, StageOutcome, WriteLimits},
     stored,
     transaction_view::{ReadLimits, Reads, SharedReads, TransactionView},
     view::Source,
 };
 use meshstore_test_support::state_machine::{
-    STATE, Store, cascade, delete, entry, key as state, put, put_entries, restrict, unique,
+    STATE, Store, cascade, delete, entry, key as state, put, put_entries, put_references, restrict, set_scope, unique,
 };
 use proptest::prelude::*;
 
@@ -227,7 +227,7 @@ proptest! {
 
 type Look<'a> = &'a dyn Fn(&View);
 
-/// The guards on reads: a list is guarded as far as it was read, a record by its last write, and an index by its scope.
+/// The guards on reads: a list is guarded as far as it was read, a record by its last write, and an index of mail by its scope.
 #[test]
 fn what_was_looked_at_must_be_as_it_was() {
     let names = |view: &View, limit| -> Vec<Key> {
@@ -259,6 +259,78 @@ fn what_was_looked_at_must_be_as_it_was() {
             store.done(vec![change.clone()]);
             assert_eq!(reads_hold(&mut store, &reads, since), !conflict, "{how}, {what}");
         }
+    }
+}
+
+/// A range of an index, a unique entry and the referrers of a record are guarded as far as they were read. Widened, the guards
+/// fail at least as often.
+#[test]
+fn a_range_of_an_index_conflicts_only_with_changes_in_it() {
+    type Change = fn(&Indexed) -> Vec<Operation>;
+    type IndexLook = fn(&Indexed, &View);
+    let changes: [(&str, Change, [bool; 5]); 10] = [
+        ("another key", |at| vec![at.put("z", "9")], [false; 5]),
+        ("before the range", |at| vec![at.put("z", "1")], [false; 5]),
+        ("before the first", |at| vec![at.put("z", "2")], [true, true, false, false, false]),
+        ("after the last", |at| vec![at.put("z", "6")], [true, false, false, true, false]),
+        ("at the end, which is outside", |at| vec![at.put("z", "7")], [false; 5]),
+        ("moved out", |at| vec![at.put("b", "9")], [true, false, true, false, false]),
+        ("deleted", |at| vec![delete(&at.key("a"))], [true, true, false, false, false]),
+        ("exchanged", |at| vec![delete(&at.key("b")), at.put("z", "5")], [true, false, true, false, false]),
+        (
+            "a referrer",
+            |at| vec![put_references(&at.key("z"), vec![cascade(&at.key("a"))])],
+            [false, false, false, false, true],
+        ),
+        ("another's referrer", |at| vec![put_references(&at.key("z"), vec![cascade(&at.key("b"))])], [false; 5]),
+    ];
+    let looks: [(&str, IndexLook); 5] = [
+        ("range", |at, view| assert_eq!(view.entries(at.index, b"2", Some(b"7"), 10).unwrap().len(), 2)),
+        ("first", |at, view| assert_eq!(view.entries(at.index, b"2", Some(b"7"), 1).unwrap().len(), 1)),
+        ("taken", |at, view| assert!(view.owner(at.unique, b"5").unwrap().is_some())),
+        ("free", |at, view| assert!(view.owner(at.unique, b"6").unwrap().is_none())),
+        ("referrers", |at, view| assert_eq!(view.referrers(&at.key("a"), 10).unwrap(), [])),
+    ];
+    for (what, change, conflicts) in changes {
+        for ((how, look), conflict) in looks.into_iter().zip(conflicts) {
+            let mut store = Store::new();
+            let indexed = Indexed::create(&mut store);
+            store.done(vec![indexed.put("a", "3"), indexed.put("b", "5")]);
+            let (view, reads) = view_with(&store, &Pending::default());
+            look(&indexed, &view);
+            let since = store.revision();
+            store.done(change(&indexed));
+            assert_eq!(reads_hold(&mut store, &reads, since), !conflict, "{how}, {what}");
+            let mut widened: Vec<_> = reads.lock().unwrap().others(since).collect();
+            index_range::widen(&mut widened);
+            assert!(matches!(widened[..], [Compare::Scope { .. }]), "{how}: {widened:?}");
+            assert!(!(conflict && store.holds(widened)), "{how}, {what}");
+        }
+    }
+}
+
+/// Records with an index and a unique index on the same field.
+struct Indexed {
+    records: ScopeId,
+    index: u32,
+    unique: u32,
+}
+
+impl Indexed {
+    fn create(store: &mut Store) -> Self {
+        let records = store.new_scope(ScopeSettings::default());
+        let indexed = Self { records, index: records.scope + 1, unique: records.scope + 2 };
+        let scopes = [ScopeId::new(keyspace::ENTRIES, indexed.index), ScopeId::new(keyspace::UNIQUE, indexed.unique)];
+        store.done(scopes.map(|scope| set_scope(scope, ScopeSettings::default())).into());
+        indexed
+    }
+
+    fn key(&self, name: &str) -> Key {
+        self.records.key(name.as_bytes())
+    }
+
+    fn put(&self, name: &str, field: &str) -> Operation {
+        put_entries(&self.key(name), vec![entry(self.index, field, ""), unique(self.unique, field)])
     }
 }
 

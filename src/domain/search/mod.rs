@@ -27,6 +27,7 @@ mod count;
 mod entry_filter;
 mod execute;
 mod index_scan;
+mod phantoms;
 mod plan;
 
 use meshstore_api::{
@@ -39,6 +40,7 @@ pub(super) use self::{
     count::count,
     entry_filter::IndexedFields,
     execute::{BYTES_PER_CHECK, Executor},
+    phantoms::phantom_guards,
     plan::{Candidates, ENTRIES, Plan, Span, plan, plan_count},
 };
 use super::{
@@ -46,9 +48,8 @@ use super::{
     query::{Field, order::By},
 };
 
-/// The prefix of marks. They sort before all other entries, which begin at [`FIRST_ENTRY`]. A transaction that reads marks does not
-/// depend on them at its commit: they influence the plan and never the result. Otherwise any two writers of a collection would
-/// conflict.
+/// The prefix of marks. They sort before all other entries, which begin at [`FIRST_ENTRY`]. A transaction that finds marks does not
+/// depend on them at its commit: they only make its plans more cautious.
 pub(super) const MARK_PREFIX: &[u8] = &[keyspace::INDEX_MARK];
 /// The mark of a record with a cut field. An index that contains it cannot be used for sorting.
 pub(super) const TRUNCATED_MARK: &[u8] = &[keyspace::INDEX_MARK];

@@ -13,14 +13,14 @@ use meshstore_api::{
         transaction::{Compare, ScopeField},
     },
 };
-use meshstore_core::{Pending, View, pending::CommittedState};
+use meshstore_core::{Pending, View, index_range, pending::CommittedState};
 
 use crate::{
     Meaning,
     documents::{
         access,
         collection::Collection,
-        index::duplicate_error,
+        index::{duplicate_error, index_name},
         write::{HIDDEN_DOCUMENT, document_id},
     },
     kv::namespace::Namespace,
@@ -119,6 +119,7 @@ impl Names {
             Compare::QueueLength { queue, .. } => {
                 format!("the free capacity of the mailbox {}", String::from_utf8_lossy(queue))
             }
+            Compare::Unchanged { start, .. } if index_range::is_guard(guard) => self.describe_index(start.scope()),
             Compare::Unchanged { start, end, since, .. } => match first_written_since(view, start, end, *since)? {
                 Some(key) => self.describe_key(&key),
                 None => format!("the list of {}", self.describe_scope(start.scope())),
@@ -142,6 +143,20 @@ impl Names {
                 format!("the collection {name}")
             }
             _ => plain,
+        }
+    }
+
+    /// Describes a range that was read of an index, a unique index, or the referrers of a document.
+    fn describe_index(&self, scope: ScopeId) -> String {
+        let named = self.collections.values().find_map(|collection| {
+            Some(format!("the index {} of {}", index_name(collection, scope)?, collection.name()))
+        });
+        match named {
+            Some(index) => format!("a range that it read of {index}"),
+            None if scope.keyspace == keyspace::REFERRERS => {
+                "the list of references to a document that it deletes".into()
+            }
+            None => "a range that it read of an index".into(),
         }
     }
 

@@ -39,6 +39,7 @@ use meshstore_api::{
 use meshstore_core::{
     Pending, View,
     constants::SESSION_OUTCOMES,
+    index_range,
     pending::{CommittedState, StageOutcome, WriteLimits},
     results::CallResult,
     stored,
@@ -369,7 +370,10 @@ impl Transaction {
         let written = records.iter().map(|(key, mod_revision)| (key, *mod_revision)).chain(read);
         let exists = exists.iter().map(|(key, exists)| Compare::Exists { key: key.clone(), exists: *exists });
         let guards = written.map(|(key, mod_revision)| Compare::written_at(key.clone(), mod_revision)).chain(exists);
-        let guards = guards.chain(others.iter().cloned()).chain(self.reads.others(self.revision)).collect();
+        let mut guards: Vec<_> = guards.chain(others.iter().cloned()).chain(self.reads.others(self.revision)).collect();
+        if guards.len() > limits::COMPARES {
+            index_range::widen(&mut guards);
+        }
         (guards, core::Transaction::blind(self.pending.operations()))
     }
 
@@ -381,7 +385,7 @@ impl Transaction {
                 Some(Compare::written_at(key.clone(), committed_revision(committed, key)?))
             }
             Compare::Exists { key, .. } | Compare::Value { key, .. } if self.pending.writes(key) => None,
-            unchanged if self.guards_own_scope(unchanged) => Some(unchanged.clone()),
+            unchanged if self.is_on_committed_state(unchanged) => Some(unchanged.clone()),
             Compare::Scope { scope, .. } if self.pending.writes_in(*scope) => return Err(unsupported_range_guard()),
             Compare::Unchanged { start, .. } if self.pending.writes_in(start.scope()) => {
                 return Err(unsupported_range_guard());

@@ -13,7 +13,7 @@ use meshstore_api::{
         transaction::{Compare, Operation, Relation, ScopeField},
     },
 };
-use meshstore_core::{Pending, pending::CommittedState};
+use meshstore_core::{Pending, index_range, pending::CommittedState};
 
 use super::{Transaction, committed_revision};
 use crate::list::successor;
@@ -94,11 +94,11 @@ impl Transaction {
         committed: &CommittedState<'_>,
         guards: &'g [Compare],
     ) -> Result<Option<Cow<'g, [Compare]>>> {
-        if !guards.iter().any(|guard| self.guards_own_scope(guard)) {
+        if !guards.iter().any(|guard| self.is_on_committed_state(guard)) {
             return Ok(Some(Cow::Borrowed(guards)));
         }
         let (on_committed, remaining): (Vec<_>, Vec<_>) =
-            guards.iter().cloned().partition(|guard| self.guards_own_scope(guard));
+            guards.iter().cloned().partition(|guard| self.is_on_committed_state(guard));
         for guard in &on_committed {
             if !Pending::holds(committed, guard)? {
                 return Ok(None);
@@ -107,12 +107,13 @@ impl Transaction {
         Ok(Some(Cow::Owned(remaining)))
     }
 
-    /// Whether a compare requires a scope to be unchanged to which this transaction has written.
-    pub(super) fn guards_own_scope(&self, compare: &Compare) -> bool {
-        matches!(
-            compare,
-            Compare::Scope { scope, field: ScopeField::LastRevision, relation: Relation::LessOrEqual, .. }
-                if self.pending.writes_in(*scope)
-        )
+    /// Whether a compare requires a range of an index to be unchanged, or a scope to which this transaction has written.
+    pub(super) fn is_on_committed_state(&self, compare: &Compare) -> bool {
+        index_range::is_guard(compare)
+            || matches!(
+                compare,
+                Compare::Scope { scope, field: ScopeField::LastRevision, relation: Relation::LessOrEqual, .. }
+                    if self.pending.writes_in(*scope)
+            )
     }
 }

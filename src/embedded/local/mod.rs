@@ -371,6 +371,10 @@ impl Core for Local {
 
     /// Feature levels concern the members of a cluster. Here only this binary reads the data, and a file that a newer version
     /// wrote is refused when it is opened.
+    async fn checks_index_ranges(&self, _deadline: Instant) -> bool {
+        true
+    }
+
     async fn require(&self, _level: u32, _deadline: Instant) -> Result<()> {
         Ok(())
     }

@@ -85,6 +85,10 @@ impl<C: Core, I: Interceptor> Core for Intercepted<C, I> {
         self.core.propose_with_result(term, request, result, deadline).await
     }
 
+    async fn checks_index_ranges(&self, deadline: Instant) -> bool {
+        self.core.checks_index_ranges(deadline).await
+    }
+
     async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
         self.core.refuse(principal, attempt, reason, deadline).await
     }

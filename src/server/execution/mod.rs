@@ -33,12 +33,12 @@ use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
     model::{
-        Outcome, ReadMode, ReadStamp, ScopeId, document::Permission, lease::Fence, proposal::Guards, session::Attempt,
-        transaction::Transaction,
+        Outcome, ReadMode, ReadStamp, ScopeId, document::Permission, features, lease::Fence, proposal::Guards,
+        session::Attempt, transaction::Transaction,
     },
 };
 use meshstore_core::{
-    View,
+    View, index_range,
     results::{CallResult, detach},
     scope::Account,
 };
@@ -110,6 +110,11 @@ pub trait Core: Send + Sync {
         _deadline: Instant,
     ) -> impl Future<Output = Result<Outcome>> + Send {
         async { Err(Error::Unexpected("this store does not keep the results of writes".into())) }
+    }
+    /// Whether proposals may have guards on ranges of indexes.
+    #[doc(hidden)]
+    fn checks_index_ranges(&self, _deadline: Instant) -> impl Future<Output = bool> + Send {
+        async { false }
     }
     /// Closes a call of a session with a refusal, so that no late attempt can execute it. If it was executed already, returns its
     /// outcome. Errors: those of a write.
@@ -198,6 +203,10 @@ impl Core for Node {
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome>> + Send {
         Self::propose_with_result(self, term, request, result, deadline)
+    }
+
+    fn checks_index_ranges(&self, deadline: Instant) -> impl Future<Output = bool> + Send {
+        self.reach_unless_upgraded(features::INDEX_RANGES, deadline)
     }
 
     fn refuse(
@@ -470,7 +479,10 @@ impl<'c, C: Core> Change<'c, C> {
         };
         let principal = self.caller.principal.clone();
         match decision {
-            Ok(Some(Write { transaction, guards: compares, meaning, .. })) => {
+            Ok(Some(Write { transaction, guards: mut compares, meaning, .. })) => {
+                if compares.iter().any(index_range::is_guard) && !Box::pin(core.checks_index_ranges(deadline)).await {
+                    index_range::widen(&mut compares);
+                }
                 let guards = Guards { compares, ..Guards::default() };
                 let permit = permissions::proposal_permit(self.caller.permit.as_ref());
                 let request = Request { principal, attempt, guards, transaction, permit };

@@ -37,6 +37,7 @@ pub const LEVELS: &[(u32, &str)] = &[
     (BOUNDED_APPLY, "large deletions in bounded memory"),
     (MAIL, "envelopes, subjects and node names per mesh"),
     (SERVICES, "running engines, routed mail, requests and services"),
+    (INDEX_RANGES, "conflicts by index range"),
 ];
 /// Messages with large content, and retention rules for messages.
 pub const LARGE_MESSAGES: u32 = 2;
@@ -91,8 +92,10 @@ pub const BOUNDED_APPLY: u32 = 23;
 pub const MAIL: u32 = 24;
 /// Services, requests, parked mail, damped links, and the record of why a node is absent.
 pub const SERVICES: u32 = 25;
+/// Guards on ranges of indexes.
+pub const INDEX_RANGES: u32 = 26;
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = SERVICES;
+pub const LEVEL: u32 = INDEX_RANGES;
 
 /// A short description of what a level introduced.
 pub fn describe_level(level: u32) -> &'static str {

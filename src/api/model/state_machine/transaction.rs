@@ -69,6 +69,7 @@ pub enum Compare {
     },
     /// Checks that the records in `start..end` have not changed since `count` of them were read at revision `since`: there are
     /// still as many, and none was written later. If there are more than 1,000, the whole scope must be unchanged.
+    /// From feature level 26 on it can be a range of an index: then its entries are counted, and their records must be unchanged.
     Unchanged {
         /// The first key of the range.
         start: Key,

@@ -390,6 +390,12 @@ impl Index {
     }
 }
 
+/// The name of the index of a collection that has this scope.
+pub(crate) fn index_name(collection: &Collection, scope: ScopeId) -> Option<&str> {
+    let index = collection.all_indexes().find(|index| index.scopes().any(|own| own == scope))?;
+    Some(&index.definition.name)
+}
+
 /// The text index of a collection, if it has one.
 pub(super) fn text_index(collection: &Collection) -> Option<&Index> {
     collection.indexes.iter().find(|index| index.text.is_some() && !index.definition.failed)

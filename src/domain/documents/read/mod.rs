@@ -20,6 +20,7 @@ use meshstore_api::{
         keyspace, kind,
         query::{Explanation, SortField},
         schema::{Misfit, TypedField},
+        transaction::Compare,
     },
 };
 use meshstore_core::View;
@@ -350,6 +351,15 @@ impl<'s> Documents<'s> {
             }
             Ok(Some(page.explanation))
         })
+    }
+
+    /// Guards that fail if others make a document match.
+    pub(super) fn phantom_guards(&self, view: &View) -> Result<Vec<Compare>> {
+        let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
+        let conjuncts: Vec<_> = conjuncts.iter().collect();
+        let indexes = index::usable_indexes(view, self.collection, self.matcher, &conjuncts, &[])?.ready;
+        let whole_collection = || vec![Compare::unchanged_since(self.collection.documents(), view.revision())];
+        Ok(search::phantom_guards(view, indexes, &conjuncts)?.unwrap_or_else(whole_collection))
     }
 
     /// The number of documents that match.

@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use meshstore_api::{
     Error, Result,
-    model::{Outcome, ReadMode, Refusal, ScopeId, lease::Fence, proposal::Guards, transaction::Compare},
+    model::{Outcome, ReadMode, Refusal, ScopeId, key, lease::Fence, proposal::Guards, transaction::Compare},
 };
-use meshstore_core::{pending::CommittedState, view::Source};
+use meshstore_core::{index_range, pending::CommittedState, view::Source};
 use meshstore_domain::{Meaning, lock as fencing, transaction};
 use meshstore_node::Request;
+use meshstore_platform::sabotage::Bug;
 
 use super::{CallId, Ending, Home, Lookup, OpenTransaction, Phase, Transactions, ended_error, lock};
 use crate::execution::{Caller, permissions::proposal_permit};
@@ -99,6 +100,12 @@ impl Transactions {
         let Caller { principal, attempt, deadline, fence, .. } = caller.clone();
         let (mut guards, transaction) = lock(&slot.transaction).commit();
         guards.extend(fence.as_ref().map(fencing::guard));
+        if guards.iter().any(index_range::is_guard) && !store.checks_index_ranges(deadline).await {
+            index_range::widen(&mut guards);
+        }
+        if Bug::RangeTooNarrow.is_on() {
+            end_ranges_at_last_entry(&mut guards, slot);
+        }
         for _ in 0..MAX_PROPOSALS {
             let compares = Guards { compares: guards.clone(), ..Guards::default() };
             let principal = principal.clone();
@@ -234,6 +241,18 @@ impl Transactions {
                 Lookup::Ended(Ending::RolledBack) => Ok(()),
                 found => Err(found.error(id)),
             },
+        }
+    }
+}
+
+/// A deliberate bug: the gap after the last entry that was read is not guarded.
+fn end_ranges_at_last_entry(guards: &mut [Compare], slot: &OpenTransaction) {
+    for guard in guards.iter_mut().filter(|guard| index_range::is_guard(guard)) {
+        let (Compare::Unchanged { start, end, .. }, Some(snapshot)) = (guard, &slot.snapshot) else { continue };
+        if let Ok(entries) = snapshot.range(start.as_bytes(), Some(end), usize::MAX)
+            && let Some((last, _)) = entries.last()
+        {
+            *end = key::successor(last).into();
         }
     }
 }

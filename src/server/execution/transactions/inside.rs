@@ -302,6 +302,11 @@ impl<H: Home> Core for Inside<'_, H> {
         self.stage(&request, Some(result))
     }
 
+    /// Always true: the commit widens the guards if it must.
+    async fn checks_index_ranges(&self, _deadline: Instant) -> bool {
+        true
+    }
+
     async fn refuse(
         &self,
         _principal: String,

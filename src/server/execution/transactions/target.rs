@@ -109,6 +109,13 @@ impl<H: Home> Core for Target<'_, H> {
         }
     }
 
+    async fn checks_index_ranges(&self, deadline: Instant) -> bool {
+        match self {
+            Self::Store(store) => store.checks_index_ranges(deadline).await,
+            Self::Inside(inside) => inside.checks_index_ranges(deadline).await,
+        }
+    }
+
     async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
         match self {
             Self::Store(store) => Box::pin(store.refuse(principal, attempt, reason, deadline)).await,

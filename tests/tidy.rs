@@ -88,10 +88,10 @@ const DOMAIN_MODULES: &[&str] = &[
     "watch",
     // Layers.
     "registry",
-    "documents",
     "lock",
     "lease_keys",
     "kv",
+    "documents",
     "presence",
     "mesh",
     "topology",

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
 import mongosh from '../../src/notation/mongosh/examples.json';
+import filters from '../../tests/notations/filters.json';
 import { DAY_MS, growsForEver, growth } from '../src/pages/data/analysis';
 import { closeBrackets } from '../src/pages/data/completion';
 import { Cluster, HOSTILE, expectSound, open, picture } from './support/browser.js';
@@ -255,7 +256,23 @@ test('in a new namespace, filters mean what they mean in MongoDB', async () => {
   await find("{at: {$gte: ISODate('2026-01-31'), $lte: ISODate('2026-01-31')}}");
   await eventually(() => column(1)).toEqual(['dated', 'precise']);
   await find('{at: /2026/}');
-  await see('values have no regular expressions');
+  await eventually(() => column(1)).toEqual(['dated', 'precise']);
+});
+
+test('a filter means the same in namespaces and collections', async () => {
+  const values = Object.entries(filters.values);
+  await fill(
+    'shop.filters',
+    values.map(([_id, value]) => ({ _id, ...value })),
+  );
+  for (const [key, value] of values) await meshstore('kv', 'set', key, JSON.stringify(value), '-n', 'filters');
+  for (const place of ['namespaces/filters', 'collections/shop.filters']) {
+    await visit(place);
+    for (const { filter: typed, matches } of filters.cases) {
+      await find(JSON.stringify(typed));
+      await eventually(() => column(1)).toEqual(matches);
+    }
+  }
 });
 
 test('a table is previewed with the types of the schema, and imported once nothing is ambiguous', async () => {
@@ -446,8 +463,8 @@ test('values of a namespace are filtered, sorted, and edited with their layout a
   expect([JSON.parse(edited.value.json).name, edited.metadata.attributesJson]).toEqual(['Hopper', '{"by":"eve"}']);
   const { values } = await call('Storage/GetTimeToLive', { namespace, keys: ['user:3'] });
   expect(Number(values[0].remainingMs)).toBeGreaterThan(0);
-  await find('{"born": {"$regex": "1"}}');
-  await see('$regex is not an operator');
+  await find('{"born": {"$like": "1"}}');
+  await see('is not an operator');
   await visit(`namespaces/${encodeURIComponent(namespace)}?view=json`);
   await click('Show all 900,002 characters');
   await see('Show less');

@@ -18,6 +18,7 @@ const ADDED: &[&str] = &[
     "DeadLetter.envelope",
     "Delivery.envelope",
     "ExplainPolicyResponse.by_groups",
+    "FilterOperator.FILTER_OPERATOR_MATCHES",
     "MailboxStatus.blocked",
     "MailboxStatus.discarded",
     "MailboxTotals.discarded",
@@ -30,6 +31,7 @@ const ADDED: &[&str] = &[
     "StatusResponse.erasure",
     "StatusResponse.old_key_ids",
     "TransactRequest.keep_leases",
+    "UpdateRequest.replacement_json",
     "WhoAmIResponse.groups_omitted",
 ];
 

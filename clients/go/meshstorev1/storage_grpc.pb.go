@@ -25,7 +25,7 @@ type StorageClient interface {
 	Delete(ctx context.Context, in *StorageDeleteRequest, opts ...grpc.CallOption) (*StorageDeleteResponse, error)
 	// Tells whether a value exists.
 	Has(ctx context.Context, in *StorageHasRequest, opts ...grpc.CallOption) (*StorageHasResponse, error)
-	// Adds to a number, exactly, and returns the sum. A missing value counts as 0. The value keeps its attributes, its lease and
+	// Adds to a number, as `$inc` does, and returns the sum. A missing value counts as 0. The value keeps its attributes, its lease and
 	// the time at which it expires. FAILED_PRECONDITION if it is not a number.
 	Increment(ctx context.Context, in *StorageIncrementRequest, opts ...grpc.CallOption) (*StorageIncrementResponse, error)
 	// Tells how long values with a time to live still have.
@@ -415,7 +415,7 @@ type StorageServer interface {
 	Delete(context.Context, *StorageDeleteRequest) (*StorageDeleteResponse, error)
 	// Tells whether a value exists.
 	Has(context.Context, *StorageHasRequest) (*StorageHasResponse, error)
-	// Adds to a number, exactly, and returns the sum. A missing value counts as 0. The value keeps its attributes, its lease and
+	// Adds to a number, as `$inc` does, and returns the sum. A missing value counts as 0. The value keeps its attributes, its lease and
 	// the time at which it expires. FAILED_PRECONDITION if it is not a number.
 	Increment(context.Context, *StorageIncrementRequest) (*StorageIncrementResponse, error)
 	// Tells how long values with a time to live still have.

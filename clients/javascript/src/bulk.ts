@@ -3,9 +3,9 @@
 import type { DocumentFilter, Update } from './documents.js';
 import { expected, invalid, withContext } from './errors.js';
 import { Broker } from './generated/meshstore/v1/broker_pb.js';
-import { flag, isPlainObject, members, required, unchecked, type Check } from './input.js';
+import { flag, members, required, unchecked, type Check } from './input.js';
 import { filterJson, jsonObject, type JsonText } from './json.js';
-import { equalities, modification, type CollectionName } from './requests.js';
+import { modification, type CollectionName } from './requests.js';
 import type { Scope } from './scope.js';
 
 const { method } = Broker;
@@ -44,48 +44,25 @@ type Step = (scope: Scope, collection: CollectionName) => Promise<StepOutcome>;
 
 const insertOne: Check<Step> = (given, argument) => {
   const json = required(members(given, { document: jsonObject }, argument).document, `${argument}.document`);
-  return async (scope, collection) => ({ insertedId: await insert(scope, collection, json) });
+  return async (scope, collection) => {
+    const { results } = await scope.call(method.insert, { ...collection, documentsJson: [json] });
+    return { insertedId: expected(results[0]).id };
+  };
 };
 
 const replaceOne: Check<Step> = (given, argument) => {
   const checks = { filter: unchecked, replacement: jsonObject, upsert: flag };
   const { filter, replacement, upsert } = members(given, checks, argument);
-  const search = { filterJson: filterJson(filter, `${argument}.filter`), projection: { include: ['_id'] }, limit: 1 };
-  const documentJson = required(replacement, `${argument}.replacement`);
-  const id = wantedId(filter);
+  const request = {
+    filterJson: filterJson(filter, `${argument}.filter`),
+    replacementJson: required(replacement, `${argument}.replacement`),
+    upsert,
+  };
   return async (scope, collection) => {
-    const [found] = (await scope.call(method.find, { ...collection, ...search })).documents;
-    if (found) {
-      await scope.call(method.replace, { ...collection, id: found.id, documentJson });
-      return { matched: 1n, modified: 1n };
-    }
-    if (!upsert) return {};
-    // An insert, not an upsert: a document that has the id but does not match must not be overwritten.
-    return { upsertedId: await insert(scope, collection, withId(documentJson, id, `${argument}.replacement`)) };
+    const { matched, upsertedId } = await scope.call(method.update, { ...collection, ...request });
+    return { matched, modified: matched, upsertedId };
   };
 };
-
-async function insert(scope: Scope, collection: CollectionName, json: string): Promise<string> {
-  return expected((await scope.call(method.insert, { ...collection, documentsJson: [json] })).results[0]).id;
-}
-
-/** The id that a filter compares for equality. */
-function wantedId(filter: unknown): string | undefined {
-  const wanted = isPlainObject(filter) ? equalities(filter) : [];
-  const [, id] = wanted.find(([path, value]) => path === '_id' && value !== undefined) ?? [];
-  return typeof id === 'string' || typeof id === 'number' ? String(id) : undefined;
-}
-
-/** Edits the JSON text directly, to preserve the representation of its numbers and dates. */
-function withId(json: string, id: string | undefined, argument: string): string {
-  if (id === undefined) return json;
-  const document = JSON.parse(json) as { _id?: unknown };
-  if (document._id === undefined) {
-    return json.replace('{', () => `{"_id":${JSON.stringify(id)}${Object.keys(document).length > 0 ? ',' : ''}`);
-  }
-  if (String(document._id) !== id) throw invalid(`${argument}._id`, 'must be the id in the filter, or be left out');
-  return json;
-}
 
 function updating(limit?: bigint): Check<Step> {
   return (given, argument) => {

@@ -184,7 +184,7 @@ export class Namespace<T = unknown> {
   }
 
   /** The matching values of all pages, at one revision. */
-  async query(filter: t.Filter, options: t.QueryOptions = {}): Promise<t.Entry<T>[]> {
+  async query(filter: t.Filter | t.ValueFilter, options: t.QueryOptions = {}): Promise<t.Entry<T>[]> {
     const { scope, limit, offset, ...rest } = this.#scope.forCall(options, QUERY);
     const request = { namespace: this.name, filter: requests.filter(filter, 'filter'), ...rest };
     const read = async (page: PageRequest): Promise<t.Page<t.Entry<T>>> => {
@@ -195,14 +195,17 @@ export class Namespace<T = unknown> {
   }
 
   /** One page of `query`. */
-  async queryPage(filter: t.Filter, options: t.QueryOptions & t.Cursor = {}): Promise<t.Page<t.Entry<T>>> {
+  async queryPage(
+    filter: t.Filter | t.ValueFilter,
+    options: t.QueryOptions & t.Cursor = {},
+  ): Promise<t.Page<t.Entry<T>>> {
     const answer = await this.#query(filter, options, { explain: false });
     return this.#scope.result(results.page(this.#entries(answer), answer));
   }
 
   /** One page of `query`, with its query plan. */
   async explain(
-    filter: t.Filter,
+    filter: t.Filter | t.ValueFilter,
     options: t.QueryOptions & t.Cursor = {},
   ): Promise<Omit<t.Page<t.Entry<T>>, 'revision'> & { explanation: t.Explanation }> {
     this.#scope.connection.need('indexes');
@@ -212,7 +215,7 @@ export class Namespace<T = unknown> {
   }
 
   /** Counts all values, or those that match. */
-  async count(filter?: t.Filter, options: t.AbortableOrIndex = {}): Promise<number> {
+  async count(filter?: t.Filter | t.ValueFilter, options: t.AbortableOrIndex = {}): Promise<number> {
     const checked = filter === undefined ? undefined : requests.filter(filter, 'filter');
     return Number(
       (await this.#scope.until(options).call(method.count, { namespace: this.name, filter: checked })).count,
@@ -314,7 +317,11 @@ export class Namespace<T = unknown> {
     return { namespace: this.name, key: text(key, 'key') };
   }
 
-  #query(filter: t.Filter, options: object, { explain }: { explain: boolean }): Promise<StorageQueryResponse> {
+  #query(
+    filter: t.Filter | t.ValueFilter,
+    options: object,
+    { explain }: { explain: boolean },
+  ): Promise<StorageQueryResponse> {
     const { scope, ...rest } = this.#scope.forCall(options, { ...QUERY, cursor: text });
     return scope.call(method.query, {
       namespace: this.name,

@@ -2,7 +2,6 @@
 
 import { create } from '@bufbuild/protobuf';
 
-import { isDate } from './dates.js';
 import { invalid } from './errors.js';
 import * as v1 from './generated/meshstore/v1/storage_pb.js';
 import {
@@ -25,6 +24,8 @@ import { filterJson, json, jsonObject, updateJson, JsonText } from './json.js';
 
 /** The store refuses filters that are half as deep. This bound only stops cyclic ones. */
 const FILTER_DEPTH = 32;
+/** A filter with one of these members is a tree of conditions. */
+const TREE_MEMBERS = ['field', 'operator', 'and', 'or', 'not'];
 
 /** For a read on which a write depends, whatever the client's read mode is. */
 export const LINEARIZABLE = { mode: { case: 'linearizable', value: true } } as const;
@@ -68,7 +69,12 @@ export const condition: Check<v1.WriteCondition> = (given, argument) => {
   return create(v1.WriteConditionSchema, { condition: only });
 };
 
-export const filter: Check<v1.Filter> = (given, argument) => nestedFilter(given, argument, 0);
+/** A tree of conditions, or a filter in MongoDB's notation. */
+export const filter: Check<v1.Filter> = (given, argument) => {
+  if (!isPlainObject(given) || TREE_MEMBERS.some((name) => name in given)) return nestedFilter(given, argument, 0);
+  const matches = { operator: v1.FilterOperator.MATCHES, valueJson: filterJson(given, argument) };
+  return create(v1.FilterSchema, { filter: { case: 'field', value: matches } });
+};
 
 function nestedFilter(given: unknown, argument: string, depth: number): v1.Filter {
   if (depth === FILTER_DEPTH) throw invalid('filter', 'is nested too deeply');
@@ -156,39 +162,9 @@ export function modification(
   given: { filter?: unknown; update?: unknown; upsert?: boolean },
   prefix = '',
 ): { filterJson: string; updateJson: string; upsert?: boolean } {
-  const { upsert } = given;
-  const checked = {
+  return {
     filterJson: filterJson(given.filter, `${prefix}filter`),
     updateJson: updateJson(given.update, `${prefix}update`),
-    upsert,
+    upsert: given.upsert,
   };
-  const completed = upsert && withDatesOfFilter(given.update, given.filter);
-  return completed ? { ...checked, updateJson: updateJson(completed, `${prefix}update`) } : checked;
-}
-
-/** An upsert that sets the dates of its filter itself, if there are any. The store would copy them as plain strings. */
-function withDatesOfFilter(update: unknown, conditions: unknown): object | undefined {
-  if (!isPlainObject(update) || !isPlainObject(conditions)) return undefined;
-  const operators = Object.keys(update).some((name) => name.startsWith('$')) ? update : { $set: update };
-  const assignments = Object.values(operators).flatMap((fields) => Object.entries(fields ?? {}));
-  const written = assignments.filter(([, operand]) => operand !== undefined).map(([path]) => path);
-  const taken = ['_id', ...written, ...Object.values(operators['$rename'] ?? {})];
-  const isFree = (path: string): boolean =>
-    !taken.some((other) => `${path}.`.startsWith(`${other}.`) || `${other}.`.startsWith(`${path}.`));
-  const dates = equalities(conditions).filter(([path, wanted]) => isDate(wanted) && isFree(path));
-  if (dates.length === 0) return undefined;
-  return {
-    ...operators,
-    $setOnInsert: { ...object(operators['$setOnInsert'] ?? {}, 'update.$setOnInsert'), ...Object.fromEntries(dates) },
-  };
-}
-
-/** The paths of a filter, each with the one value that it must have. That is `undefined` for any other condition. */
-export function equalities(conditions: object): [string, unknown][] {
-  return Object.entries(conditions).flatMap(([path, operand]): [string, unknown][] => {
-    if (path === '$and' && Array.isArray(operand)) return operand.filter(isPlainObject).flatMap(equalities);
-    if (!isPlainObject(operand)) return [[path, operand]];
-    const listed = operand['$in'];
-    return [[path, Array.isArray(listed) && listed.length === 1 ? listed[0] : operand['$eq']]];
-  });
 }

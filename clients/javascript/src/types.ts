@@ -52,6 +52,9 @@ export type Filter =
   | { or: readonly Filter[] }
   | { not: Filter };
 
+/** A filter on values in MongoDB's notation, as for documents. It can also name `$key`, `$value` and `$metadata`. */
+export type ValueFilter = Record<string, unknown> & Partial<Record<'field' | 'operator' | 'and' | 'or' | 'not', never>>;
+
 export interface SortField {
   field: string;
   /** Default: `asc`. */

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Generic, Literal, TypeVar, Union
 
-from . import _json
 from ._arguments import Seconds, as_list
 from ._link import Fields, Link
 from ._requests import Filter, document_json, filter_json, update_fields
@@ -18,7 +16,6 @@ from .errors import Error, UnsupportedType, invalid, wrong_type
 T = TypeVar("T")
 
 _INSERTS_PER_CALL = 1024
-_ID_WRAPPERS = ("$eq", "$oid", "$uuid", "$numberInt", "$numberLong")
 
 
 @dataclass(frozen=True)
@@ -98,7 +95,7 @@ class BulkWriteResult:
 class _Step:
     """An encoded request, or several inserts in a row."""
 
-    kind: Literal["insert", "update", "replace", "delete"]
+    kind: Literal["insert", "update", "delete"]
     index: int
     fields: Fields
     count: int = 1
@@ -143,8 +140,9 @@ def _step(model: type | None, index: int, request: object) -> _Step:
     if isinstance(request, ReplaceOne):
         if not isinstance(request.upsert, bool):
             raise wrong_type("upsert", "a bool", request.upsert)
-        fields = {"filter": filter_json(request.filter), "replacement": document_json(model, request.replacement)}
-        return _Step("replace", index, {**fields, "upsert": request.upsert})
+        replacement = document_json(model, request.replacement)
+        fields = {"filter_json": filter_json(request.filter), "replacement_json": replacement}
+        return _Step("update", index, {**fields, "upsert": request.upsert})
     kinds = "InsertOne, UpdateOne, UpdateMany, ReplaceOne, DeleteOne or DeleteMany"
     raise invalid("requests", f"each must be an {kinds} that is imported from meshstore", UnsupportedType)
 
@@ -175,8 +173,6 @@ class _Execution:
                     self._result.inserted_ids.update(enumerate(await self._insert(**step.fields), step.index))
                 elif step.kind == "update":
                     await self._update(step.index, step.fields)
-                elif step.kind == "replace":
-                    await self._replace(step.index, **step.fields)
                 else:
                     self._result.deleted_count += (await self._call("DeleteDocuments", **step.fields))["deleted"]
         return self._result
@@ -191,41 +187,5 @@ class _Execution:
         if response["upserted_id"]:
             self._result.upserted_ids[index] = response["upserted_id"]
 
-    async def _replace(self, index: int, *, filter: str, replacement: str, upsert: bool) -> None:
-        if found := (await self._call("Find", filter_json=filter, limit=1))["documents"]:
-            [before] = found
-            await self._call("Replace", id=before["id"], document_json=replacement)
-            # Only the node knows the final document, with its id and the defaults of the schema.
-            after = (await self._call("GetDocument", id=before["id"]))["document"]
-            self._result.matched_count += 1
-            self._result.modified_count += after["json"] != before["json"]
-        elif upsert:
-            [self._result.upserted_ids[index]] = await self._insert([_with_id_of_filter(replacement, filter)])
-
     async def _call(self, method: str, **request: object) -> Fields:
         return await self._link.call(f"Broker/{method}", {**self._target, **request})
-
-
-def _with_id_of_filter(replacement: str, filter: str) -> str:
-    """The document that an upsert inserts: the replacement, with the id that the filter has looked for."""
-    id = _id_in(json.loads(filter))
-    if id is None:
-        return replacement
-    if _plain_id(json.loads(replacement).get("_id", id)) != id:
-        raise invalid("replacement._id", "must be the `_id` of the filter")
-    return _json.dumps("document", {"_id": id, **_json.loads(replacement)})
-
-
-def _id_in(filter: Filter) -> object:
-    """The one id that a valid filter asks for, if it does."""
-    ids = [_plain_id(filter.get("_id")), *map(_id_in, filter.get("$and", []))]
-    return next((id for id in ids if id is not None), None)
-
-
-def _plain_id(id: object) -> object:
-    """An id as the node stores it; None for a condition other than equality."""
-    if isinstance(id, dict):
-        if len(id.get("$in", [])) == 1:
-            return _plain_id(id["$in"][0])
-        return next((_plain_id(id[name]) for name in _ID_WRAPPERS if name in id), None)
-    return str(id) if type(id) is int else id

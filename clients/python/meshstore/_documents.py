@@ -172,7 +172,7 @@ class Collection(Handle[M], Generic[M, T]):
 
     def aggregate(self, pipeline: Iterable[Mapping[str, Any]]) -> Pages[M, dict[str, Any]]:
         """The results of an aggregation pipeline, which a node runs at one revision. They are always dicts."""
-        request = {**self._target, "pipeline_json": _json.dumps("pipeline", as_list("pipeline", pipeline))}
+        request = {**self._target, "pipeline_json": _json.dumps_pipeline(as_list("pipeline", pipeline))}
         decoder: Decoder[dict[str, Any]] = Decoder(None, self._link.dates)
         return Pages(
             self._link,

@@ -29,6 +29,7 @@ _HYPHEN = r"\u002d"
 _HYPHEN_OF_JAVASCRIPT = r"\u002D"
 _EXPONENT = "E-0"
 _MAX_DIGITS = 1000
+_PATTERN_OPTIONS = {re.IGNORECASE: "i", re.MULTILINE: "m", re.DOTALL: "s", re.VERBOSE: "x"}
 _STORABLE = (
     "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal, UUID, Enum, a dataclass or a model"
 )
@@ -61,6 +62,40 @@ def dumps_object(name: str, value: object) -> str:
     if not isinstance(value, Mapping) and not _models.is_model(type(value)):
         raise wrong_type(name, "a dict", value)
     return dumps(name, value)
+
+
+def dumps_query(name: str, query: object) -> str:
+    """Like `dumps_object`, for a filter or an update, which may hold compiled patterns."""
+    return dumps_object(name, _without_patterns(name, query))
+
+
+def dumps_pipeline(stages: list[object]) -> str:
+    return dumps("pipeline", _without_patterns("pipeline", stages))
+
+
+def _without_patterns(name: str, query: object) -> object:
+    try:
+        return _with_extended_patterns(name, query)
+    except RecursionError:
+        raise invalid(name, "is nested too deeply, or contains itself") from None
+
+
+def _with_extended_patterns(name: str, value: object) -> object:
+    """Replaces each compiled pattern by its Extended JSON."""
+    if isinstance(value, Mapping):
+        # Of the operators of an update, only `$pull` holds filters.
+        return {
+            key: member if name == "update" and key != "$pull" else _with_extended_patterns(f"{name}.{key}", member)
+            for key, member in value.items()
+        }
+    if isinstance(value, (list, tuple)):
+        return [_with_extended_patterns(name, item) for item in value]
+    if not isinstance(value, re.Pattern):
+        return value
+    if not isinstance(value.pattern, str) or value.flags & re.ASCII:
+        raise invalid(name, "a pattern must be a str, without the flag re.ASCII: the store always matches Unicode")
+    options = "".join(option for flag, option in _PATTERN_OPTIONS.items() if value.flags & flag)
+    return {"$regularExpression": {"pattern": value.pattern, "options": options}}
 
 
 def _write(value: Any) -> str:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import date
-from decimal import Decimal
 from enum import Enum
 from typing import Any, Union
 from uuid import UUID
@@ -34,7 +32,7 @@ def document_json(model: type | None, document: object) -> str:
 
 
 def filter_json(filter: Filter) -> str:
-    return _json.dumps_object("filter", filter)
+    return _json.dumps_query("filter", filter)
 
 
 def projection(fields: Projection | None) -> Fields | None:
@@ -52,29 +50,4 @@ def projection(fields: Projection | None) -> Fields | None:
 
 
 def update_fields(filter: Filter, update: Mapping[str, Any], *, upsert: bool) -> Fields:
-    selection = filter_json(filter)
-    change = _json.dumps_object("update", update)
-    if upsert:
-        change = _preserve_filter_types(selection, change)
-    return {"filter_json": selection, "update_json": change, "upsert": upsert}
-
-
-def _preserve_filter_types(filter_json: str, update_json: str) -> str:
-    """Makes an upsert set the typed values of its filter itself. The node would copy them without their type marks."""
-    filter = _json.loads(filter_json)
-    update = _json.loads(update_json)
-    operators = update if any(name.startswith("$") for name in update) else {"$set": update}
-    if not all(isinstance(fields, dict) for fields in operators.values()):
-        return update_json  # The node refuses it, and says why.
-    changed = [*(path for fields in operators.values() for path in fields), *operators.get("$rename", {}).values()]
-    typed = {
-        path: value
-        for path, value in filter.items()
-        if isinstance(value, (date, Decimal, UUID))
-        and not any(
-            f"{path}.".startswith(f"{other}.") or f"{other}.".startswith(f"{path}.") for other in ["_id", *changed]
-        )
-    }
-    if not typed:
-        return update_json
-    return _json.dumps("update", {**operators, "$setOnInsert": {**operators.get("$setOnInsert", {}), **typed}})
+    return {"filter_json": filter_json(filter), "update_json": _json.dumps_query("update", update), "upsert": upsert}

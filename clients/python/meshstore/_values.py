@@ -11,17 +11,11 @@ from ._arguments import Seconds, Sort, as_list, positive_milliseconds, sort_fiel
 from ._link import Fields, Handle, Link
 from ._locks import Lease, lease_id
 from ._modes import M, operation
+from ._requests import filter_json
 from ._results import Entry, Pages, entry_of
 from ._watch import Watch, watch_keys
 from ._writes import write_operation
-from .errors import invalid, wrong_type
-
-_OPERATORS = {
-    **{f"${name}": name.upper() for name in ("eq", "ne", "gt", "gte", "lt", "lte", "in", "nin", "contains")},
-    "$startsWith": "STARTS_WITH",
-    "$endsWith": "ENDS_WITH",
-}
-_FILTER_DEPTH = 16
+from .errors import wrong_type
 
 
 class Namespace(Handle[M]):
@@ -135,7 +129,7 @@ class Namespace(Handle[M]):
     def find(
         self, filter: Mapping[str, Any], *, sort: Sort | None = None, limit: int | None = None
     ) -> Pages[M, Entry[Any]]:
-        """The entries whose values match, such as `{"age": {"$gte": 18}}`. `{}` matches all; `$key` is the key."""
+        """The entries whose values match a filter as of documents. `{}` matches all; `$key` is the key."""
         request = {"namespace": self.name, "filter": _filter(filter), "sort": sort_fields(sort)}
         return Pages(
             self._link, "Storage/Query", request, items="entries", read=_entry, limit=limit, flat=True, optional=True
@@ -144,7 +138,7 @@ class Namespace(Handle[M]):
     @operation
     async def count(self, filter: Mapping[str, Any]) -> int:
         """How many values match. `{}` counts all."""
-        request = {"namespace": self.name, "filter": None if filter == {} else _filter(filter)}
+        request = {"namespace": self.name, "filter": _filter(filter)}
         response = await self._link.call_if_found("Storage/Count", request)
         return 0 if response is None else int(response["count"])
 
@@ -183,42 +177,5 @@ def _condition(revision: int | None) -> Fields | None:
     return None if revision is None else {"mod_revision": revision}
 
 
-def _filter(filter: Mapping[str, Any], depth: int = 0) -> Fields:
-    """Translates the notation of document filters into the tree of conditions that namespaces take."""
-    if not isinstance(filter, Mapping):
-        raise wrong_type("filter", "a dict", filter)
-    if depth > _FILTER_DEPTH:
-        raise invalid("filter", "is nested too deeply, or contains itself")
-    parts: list[Fields] = []
-    for name, condition in filter.items():
-        if name in ("$and", "$or", "$nor"):
-            filters = [_filter(part, depth + 1) for part in as_list(f"filter.{name}", condition)]
-            combined = {"all" if name == "$and" else "any": {"filters": filters}}
-            parts.append({"not": combined} if name == "$nor" else combined)
-        elif name == "$not":
-            parts.append({"not": _filter(condition, depth + 1)})
-        elif _has_operators(condition):
-            parts.extend(_comparison(name, operator, value, depth) for operator, value in condition.items())
-        else:
-            parts.append(_comparison(name, "$eq", condition, depth))
-    return parts[0] if len(parts) == 1 else {"all": {"filters": parts}}
-
-
-def _has_operators(condition: object) -> bool:
-    return isinstance(condition, Mapping) and any(str(name).startswith("$") for name in condition)
-
-
-def _comparison(field: str, operator: str, value: object, depth: int) -> Fields:
-    if operator == "$not":
-        if not _has_operators(value):
-            raise invalid(f"filter.{field}", '$not takes operators, such as {"$gt": 1}; for a value use $ne')
-        return {"not": _filter({field: value}, depth + 1)}
-    if operator not in _OPERATORS:
-        raise invalid(f"filter.{field}", f"{operator} is not one of {', '.join(_OPERATORS)}, $not")
-    condition = {
-        "field": field,
-        "operator": f"FILTER_OPERATOR_{_OPERATORS[operator]}",
-        "value_json": _json.dumps(f"filter.{field}", value),
-        "like_mongodb": True,
-    }
-    return {"field": condition}
+def _filter(filter: Mapping[str, Any]) -> Fields:
+    return {"field": {"operator": "FILTER_OPERATOR_MATCHES", "value_json": filter_json(filter)}}

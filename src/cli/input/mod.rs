@@ -16,7 +16,6 @@ pub(crate) mod projection;
 pub(crate) mod sort_order;
 pub(crate) mod table_options;
 pub(crate) mod trailing_options;
-pub(crate) mod value_filter;
 
 use std::{
     fmt::Display,

@@ -349,7 +349,8 @@ impl Documents {
     /// demand.
     pub async fn modify(&self, modification: Modification) -> Result<Modified> {
         let (service, collection) = self.names();
-        let response = self.client().execute(v1::UpdateRequest::new(service, collection, modification)).await?;
+        let request = latest::UpdateRequest::from(v1::UpdateRequest::new(service, collection, modification));
+        let response = self.client().execute(request).await?;
         let v1::UpdateResponse { matched, modified, upserted_id, .. } = response;
         Ok(Modified { matched, modified, upserted_id })
     }

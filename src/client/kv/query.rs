@@ -7,13 +7,19 @@ use meshstore_api::{
         kv::Entry,
         query::{Found, Index, Query, SortField},
     },
-    proto::{query::fields, v1},
+    proto::{
+        query::{fields, with_notation},
+        v1,
+    },
 };
 
 use super::Kv;
 use crate::{
     Page, PageRequest, Written, pages,
-    storage::{CountOptions, QueryOptions, Storage, transport::Transport},
+    storage::{
+        CountOptions, Storage,
+        transport::{Transport, explain, query_full_page},
+    },
 };
 
 /// The pages of a query; see [`KvQuery::pages`].
@@ -41,6 +47,8 @@ impl QueryPages {
 pub struct KvQuery {
     kv: Kv,
     query: Query,
+    /// A filter in MongoDB's notation; empty if there is none.
+    filter_json: String,
 }
 
 impl Kv {
@@ -59,7 +67,11 @@ impl Kv {
     /// # }
     /// ```
     pub fn query(&self, filter: Filter) -> KvQuery {
-        KvQuery { kv: self.clone(), query: Query { filter, attributes: true, ..Query::default() } }
+        KvQuery {
+            kv: self.clone(),
+            query: Query { filter, attributes: true, ..Query::default() },
+            filter_json: String::new(),
+        }
     }
 
     /// Counts the values that match a filter. If no index can be used, all values are read.
@@ -98,6 +110,12 @@ impl Kv {
 }
 
 impl KvQuery {
+    /// Selects only the values that also match a filter in MongoDB's notation, such as `{"age": {"$gte": 18}}`. It means the same
+    /// as a filter of documents, and can also name `$key`, `$value` and `$metadata`.
+    pub fn matching(self, filter_json: impl Into<String>) -> Self {
+        Self { filter_json: filter_json.into(), ..self }
+    }
+
     /// Sorts by a field, in ascending order. Further fields decide between values that are equal in the earlier ones.
     pub fn sort_by(self, field: impl Into<String>) -> Self {
         self.sort(vec![SortField::ascending(field)])
@@ -139,8 +157,22 @@ impl KvQuery {
     /// invalid; `Refused` if the values to be sorted need too much memory; `ViewTooOld` if the revision of an earlier page can
     /// no longer be read.
     pub async fn page(self) -> Result<Page<Entry>> {
-        let (filter, options) = split(self.kv.namespace, self.query);
-        self.kv.storage.query(filter, options).await
+        query_full_page(&self.kv.storage, None, self.request()?).await?.try_into()
+    }
+
+    /// Counts all values that the query selects, whatever its limit and offset.
+    ///
+    /// Errors: `InvalidArgument` if a filter is invalid.
+    pub async fn count(self) -> Result<u64> {
+        let v1::StorageQueryRequest { namespace, filter, .. } = self.request()?;
+        Ok(self.kv.storage.call(None, v1::StorageCountRequest { read: None, namespace, filter }).await?.count)
+    }
+
+    fn request(&self) -> Result<v1::StorageQueryRequest> {
+        // Checked before the conversion, which recurses as deep as the filter is nested.
+        self.query.filter.check()?;
+        let request = v1::StorageQueryRequest::of(self.kv.name(), self.query.clone(), false);
+        Ok(v1::StorageQueryRequest { filter: with_notation(request.filter, &self.filter_json), ..request })
     }
 
     /// The query for one request of a page.
@@ -153,10 +185,7 @@ impl KvQuery {
 
     /// Makes one request, whose response may hold fewer values than the limit.
     async fn fetch(self) -> Result<Page<Entry>> {
-        let Self { kv, query } = self;
-        query.filter.check()?;
-        let response = kv.storage.call(None, v1::StorageQueryRequest::of(kv.name(), query, false)).await?;
-        response.try_into()
+        self.kv.storage.call(None, self.request()?).await?.try_into()
     }
 
     /// Returns the results page by page, all at one revision, for results that do not fit into memory. A page may have fewer
@@ -189,13 +218,6 @@ impl KvQuery {
     ///
     /// Errors: as for [`page`](Self::page).
     pub async fn explain(self) -> Result<Found> {
-        let (filter, options) = split(self.kv.namespace, self.query);
-        self.kv.storage.explain(filter, options).await
+        explain(&self.kv.storage, None, self.request()?).await
     }
-}
-
-/// Splits a query into the arguments of [`Storage::query`].
-fn split(namespace: String, query: Query) -> (Filter, QueryOptions) {
-    let Query { filter, sort, limit, offset, cursor, attributes: include_metadata } = query;
-    (filter, QueryOptions { namespace, sort, limit, offset, cursor, include_metadata, transaction: None })
 }

@@ -161,11 +161,7 @@ impl<T: Transport> Storage for T {
 
     async fn explain(&self, filter: Filter, mut options: QueryOptions) -> Result<Found> {
         let transaction = options.transaction.take();
-        let request = v1::StorageQueryRequest { explain: true, ..query_request(filter, options)? };
-        let mut response = self.call(transaction.as_deref(), request).await?;
-        let explanation = expected("explanation", response.explanation.take())?.try_into()?;
-        let Page { items: entries, next_cursor, .. } = response.try_into()?;
-        Ok(Found { entries, next_cursor, explanation })
+        explain(self, transaction.as_deref(), query_request(filter, options)?).await
     }
 
     async fn create_index(&self, namespace: &str, name: &str, sort_fields: Vec<SortField>) -> Result<u64> {
@@ -311,6 +307,18 @@ pub async fn query_full_page(
         page.next_cursor = response.next_cursor;
     }
     Ok(page)
+}
+
+/// Runs a query, and returns a page and the query plan.
+pub(crate) async fn explain(
+    transport: &impl Transport,
+    transaction: Option<&str>,
+    request: v1::StorageQueryRequest,
+) -> Result<Found> {
+    let mut response = transport.call(transaction, v1::StorageQueryRequest { explain: true, ..request }).await?;
+    let explanation = expected("explanation", response.explanation.take())?.try_into()?;
+    let Page { items: entries, next_cursor, .. } = response.try_into()?;
+    Ok(Found { entries, next_cursor, explanation })
 }
 
 fn query_request(filter: Filter, options: QueryOptions) -> Result<v1::StorageQueryRequest> {

@@ -56,6 +56,7 @@ use meshstore_api::{
 use meshstore_store::codec::{self, DecodeError, Kind};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::filter::ValueFilter;
 pub use self::schema::generated::has_application_rules;
 use self::{
     json::path::{Document, Metadata},

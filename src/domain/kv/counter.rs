@@ -63,7 +63,7 @@ pub fn increment(view: &View, principal: &str, request: &Increment<'_>) -> Resul
         }
         None => (by.zero(), ttl_ms.map_or(Expiry::Never, Expiry::AfterCommit)),
     };
-    let sum = before.plus(&by).and_then(|sum| sum.to_json(Spelling::LikeOperands));
+    let sum = before.plus(&by).and_then(|sum| sum.rounded_like([&before, &by]).to_json(Spelling::LikeOperands));
     let sum = Value::Json(
         sum.filter(|sum| sum.len() <= MAX_SUM_BYTES).ok_or_else(|| refused("the sum would have too many digits"))?,
     );

@@ -6,6 +6,9 @@
 //! * It has at least as many decimal places as either of them: 10.10 + 0.2 = 10.30.
 //! * It is a decimal if one of them is.
 //! * Otherwise an integer stays one as long as the result is whole, however long it is.
+//!
+//! Arithmetic is exact. But a float that is stored with more digits than a client's float has is read as another number, which then
+//! matches nothing. So before such a result is stored it is [rounded](Number::rounded_like), if it was computed from clients' floats.
 
 use crate::query::decimal::Decimal;
 
@@ -21,6 +24,8 @@ pub(crate) struct Number {
     kind: Kind,
     /// The number of digits after the point.
     places: usize,
+    /// Whether it is known to be a decimal, although it is not spelled as one.
+    is_exact: bool,
 }
 
 /// The type that a reader gives to a number.
@@ -53,7 +58,32 @@ impl Number {
         let fraction = digits.split_once('.').map_or("", |(_, fraction)| fraction);
         // The digits before an exponent do not give the scale.
         let places = if fraction.contains(['e', 'E']) { 0 } else { fraction.len() };
-        Some(Self { value, kind, places })
+        Some(Self { value, kind, places, is_exact: false })
+    }
+
+    /// The same number, as one whose results are never rounded.
+    pub(crate) fn exact(&self) -> Self {
+        Self { is_exact: true, ..self.clone() }
+    }
+
+    /// This result as the nearest float, unless it is no float, or one of its operands has digits that no float has.
+    pub(crate) fn rounded_like(self, operands: [&Self; 2]) -> Self {
+        let may_round = |operand: &Self| {
+            let is_float = || operand.nearest_float().is_some_and(|float| float == operand.value);
+            !operand.is_exact && (operand.kind == Kind::Integer || is_float())
+        };
+        if self.kind != Kind::Float || !operands.into_iter().all(may_round) {
+            return self;
+        }
+        match self.nearest_float() {
+            Some(value) if value != self.value => Self { value, places: 0, ..self },
+            _ => self,
+        }
+    }
+
+    /// The nearest float, with the fewest digits that identify it; `None` if the number is too large.
+    fn nearest_float(&self) -> Option<Decimal> {
+        Decimal::parse(&serde_json::Number::from_f64(self.value.to_json().parse().ok()?)?.to_string())
     }
 
     /// Zero, spelled like this number. It stands in for a field that is missing.
@@ -88,7 +118,7 @@ impl Number {
             (Kind::Integer, _) if value.is_whole() => Kind::Integer,
             _ => Kind::Float,
         };
-        Self { value, kind, places: self.places.max(operand.places) }
+        Self { value, kind, places: self.places.max(operand.places), is_exact: self.is_exact || operand.is_exact }
     }
 
     /// The number as JSON; `None` if it has too many digits.

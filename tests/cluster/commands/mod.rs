@@ -4,6 +4,7 @@ mod connection_errors;
 mod doctor;
 mod edits;
 mod file_encodings;
+mod filters;
 mod first_steps;
 mod long_running;
 mod mailboxes;

@@ -4,7 +4,7 @@
 import type { MessageInitShape } from '@bufbuild/protobuf';
 
 import { FilterOperator, type FilterSchema } from '../../generated/meshstore/v1/storage_pb';
-import { members, objectOf, typeOf, unquote } from './json';
+import { members, typeOf, unquote } from './json';
 import { toJson } from './notation';
 import { refuse } from './refuse';
 
@@ -33,35 +33,21 @@ const TEXT: [string, string] = ['"', '"'];
 const OBJECT: [string, string] = ['{', '}'];
 const FILTERS: [string, string] = ['[{', '}]'];
 
-const COMMON: (Operator & { code: FilterOperator })[] = [
-  { name: '$eq', meaning: 'equal to', code: FilterOperator.EQ },
-  { name: '$ne', meaning: 'not equal to', code: FilterOperator.NE },
-  { name: '$gt', meaning: 'greater than', code: FilterOperator.GT },
-  { name: '$gte', meaning: 'at least', code: FilterOperator.GTE },
-  { name: '$lt', meaning: 'less than', code: FilterOperator.LT },
-  { name: '$lte', meaning: 'at most', code: FilterOperator.LTE },
-  { name: '$in', meaning: 'one of', around: LIST, code: FilterOperator.IN },
-  { name: '$nin', meaning: 'none of', around: LIST, code: FilterOperator.NIN },
-  { name: '$startsWith', meaning: 'begins with', around: TEXT, code: FilterOperator.STARTS_WITH },
-  { name: '$contains', meaning: 'has this text or element', code: FilterOperator.CONTAINS },
-];
-const ON_VALUES = [
-  ...COMMON,
-  { name: '$endsWith', meaning: 'ends with', around: TEXT, code: FilterOperator.ENDS_WITH },
-];
 const NOT: Operator = { name: '$not', meaning: 'the opposite of', around: OBJECT };
-const COMBINING: Operator[] = [
-  { name: '$or', meaning: 'any of these filters', around: FILTERS },
-  { name: '$and', meaning: 'all of these filters', around: FILTERS },
-  { name: '$nor', meaning: 'none of these filters', around: FILTERS },
-  NOT,
-];
 
-export const VALUE_DIALECT: Dialect = { onFields: ON_VALUES, combining: COMBINING };
-
-export const DOCUMENT_DIALECT: Dialect = {
+export const VALUE_DIALECT: Dialect = {
   onFields: [
-    ...COMMON,
+    { name: '$eq', meaning: 'equal to' },
+    { name: '$ne', meaning: 'not equal to' },
+    { name: '$gt', meaning: 'greater than' },
+    { name: '$gte', meaning: 'at least' },
+    { name: '$lt', meaning: 'less than' },
+    { name: '$lte', meaning: 'at most' },
+    { name: '$in', meaning: 'one of', around: LIST },
+    { name: '$nin', meaning: 'none of', around: LIST },
+    { name: '$startsWith', meaning: 'begins with', around: TEXT },
+    { name: '$endsWith', meaning: 'ends with', around: TEXT },
+    { name: '$contains', meaning: 'has this text or element' },
     { name: '$regex', meaning: 'matches a regular expression', around: TEXT },
     { name: '$options', meaning: 'for $regex: i, m, s, x', around: TEXT },
     { name: '$exists', meaning: 'the field is there: true or false' },
@@ -72,7 +58,20 @@ export const DOCUMENT_DIALECT: Dialect = {
     { name: '$mod', meaning: 'divisor and remainder', around: LIST },
     NOT,
   ],
-  combining: [...COMBINING, { name: '$text', meaning: 'search the text index', around: ['{"$search": "', '"}'] }],
+  combining: [
+    { name: '$or', meaning: 'any of these filters', around: FILTERS },
+    { name: '$and', meaning: 'all of these filters', around: FILTERS },
+    { name: '$nor', meaning: 'none of these filters', around: FILTERS },
+    NOT,
+  ],
+};
+
+export const DOCUMENT_DIALECT: Dialect = {
+  ...VALUE_DIALECT,
+  combining: [
+    ...VALUE_DIALECT.combining,
+    { name: '$text', meaning: 'search the text index', around: ['{"$search": "', '"}'] },
+  ],
 };
 
 /** Parses a sort order such as `item, -at` or `{item: 1, at: -1}`. */
@@ -113,66 +112,9 @@ export function formatOrder(order: Order[]): string {
   return order.map(({ field, descending }) => (descending ? `-${field}` : field)).join(',');
 }
 
-function refuseFilter(why: string): never {
-  return refuse(`invalid filter: ${why}`);
-}
-
-/** Replaces each date by a string in UTC, in which `suffix` follows the milliseconds. */
-function timesAsText(json: string, suffix: string): string {
-  const parts = members(json);
-  const date = parts.get('$date');
-  if (date) {
-    const text: string | null = new Date(JSON.parse(date) as string | number).toJSON();
-    return JSON.stringify(text?.replace('Z', suffix) ?? refuseFilter(`${date} is not a date`));
-  }
-  if (parts.has('$regularExpression')) {
-    refuseFilter('values have no regular expressions; use $contains, $startsWith or $endsWith');
-  }
-  if (typeOf(json) === 'list') return `[${[...parts.values()].map((value) => timesAsText(value, suffix)).join(',')}]`;
-  return parts.size > 0 ? objectOf(Array.from(parts, ([name, value]) => [name, timesAsText(value, suffix)])) : json;
-}
-
-/**
- * Values have no types, so a time is compared as text. The clients write it with microseconds, and most other programs with
- * milliseconds. For the same instant, the text with microseconds sorts first.
- */
-function comparison(field: string, name: string, operand: string): Filter {
-  const inMicroseconds = timesAsText(operand, '000Z');
-  const inMilliseconds = timesAsText(operand, 'Z');
-  const operator = ON_VALUES.find((known) => known.name === name)?.code;
-  if (!operator) refuseFilter(`${name} is not an operator; values have ${ON_VALUES.map((one) => one.name).join(', ')}`);
-  const compare = (valueJson: string): Filter => ({
-    filter: { case: 'field', value: { field, operator, valueJson, likeMongodb: true } },
-  });
-  if (inMicroseconds === inMilliseconds || ['$gte', '$lt'].includes(name)) return compare(inMicroseconds);
-  if (['$gt', '$lte'].includes(name)) return compare(inMilliseconds);
-  const filters = [inMicroseconds, inMilliseconds].map(compare);
-  return { filter: { case: ['$ne', '$nin'].includes(name) ? 'all' : 'any', value: { filters } } };
-}
-
-function onField(field: string, json: string): Filter[] {
-  const conditions = [...members(json)];
-  const hasOperators = conditions.some(
-    ([name]) => name.startsWith('$') && !['$date', '$regularExpression'].includes(name),
-  );
-  if (!hasOperators) return [comparison(field, '$eq', json)];
-  return conditions.map(([name, operand]) => comparison(field, name, operand));
-}
-
-function translateFilter(json: string): Filter {
-  if (typeOf(json) !== 'object') refuseFilter('it must be an object, such as {"age": {"$gte": 18}}');
-  const filters = [...members(json)].flatMap(([name, value]): Filter[] => {
-    if (name === '$not') return [{ filter: { case: 'not', value: translateFilter(value) } }];
-    if (!['$and', '$or', '$nor'].includes(name)) return onField(name, value);
-    if (typeOf(value) !== 'list') refuseFilter(`${name} takes a list of filters`);
-    const list = { filters: [...members(value).values()].map(translateFilter) };
-    const joined: Filter = { filter: { case: name === '$and' ? 'all' : 'any', value: list } };
-    return [name === '$nor' ? { filter: { case: 'not', value: joined } } : joined];
-  });
-  return filters.length === 1 && filters[0] ? filters[0] : { filter: { case: 'all', value: { filters } } };
-}
-
 /** The filter of the service Storage for a typed one. Throws `InvalidArgument`. */
 export async function valueFilter(text: string): Promise<Filter | undefined> {
-  return text ? translateFilter(await toJson('filter', text)) : undefined;
+  if (!text) return undefined;
+  const matches = { operator: FilterOperator.MATCHES, valueJson: await toJson('filter', text) };
+  return { filter: { case: 'field', value: matches } };
 }

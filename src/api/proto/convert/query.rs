@@ -12,6 +12,7 @@ use crate::{
         mesh::Page,
         query::{Access, Explanation, Found, Index, Query, SortField},
     },
+    proto::latest,
 };
 
 convert_enum!(Operator <=> FilterOperator { Eq, Ne, Gt, Gte, Lt, Lte, Contains, StartsWith, EndsWith, In, Nin });
@@ -39,6 +40,45 @@ pub fn filter(wire: Option<v1::Filter>) -> Result<Filter> {
     wire.map_or_else(|| Ok(Filter::default()), |wire| decode_filter(wire, "filter"))
 }
 
+/// Adds a filter in MongoDB's notation to the filter of a request, unless it is empty.
+pub fn with_notation(wire: Option<v1::Filter>, filter_json: &str) -> Option<v1::Filter> {
+    if filter_json.is_empty() {
+        return wire;
+    }
+    let operator = latest::FilterOperator::Matches.into();
+    let condition = v1::FieldCondition { operator, value_json: filter_json.into(), ..v1::FieldCondition::default() };
+    let mut filters = vec![v1::Filter { filter: Some(filter::Filter::Field(condition)) }];
+    match wire {
+        Some(v1::Filter { filter: Some(filter::Filter::All(list)) }) => filters.extend(list.filters),
+        other => filters.extend(other),
+    }
+    Some(v1::Filter { filter: Some(filter::Filter::All(v1::FilterList { filters })) })
+}
+
+/// Takes the filter in MongoDB's notation out of the filter of a request; it is empty if there is none. Errors: `InvalidArgument`.
+pub fn take_notation(wire: &mut Option<v1::Filter>) -> Result<String> {
+    let is_notation =
+        |wire: &mut v1::Filter| matches!(&wire.filter, Some(filter::Filter::Field(condition)) if is_matches(condition));
+    let taken = match wire {
+        Some(v1::Filter { filter: Some(filter::Filter::All(list)) }) => list.filters.extract_if(.., is_notation).next(),
+        _ => wire.take_if(is_notation),
+    };
+    match taken.and_then(|taken| taken.filter) {
+        Some(filter::Filter::Field(v1::FieldCondition { field, .. })) if !field.is_empty() => {
+            Err(Error::invalid("filter.field", field, "must be empty for the operator MATCHES"))
+        }
+        Some(filter::Filter::Field(condition)) if condition.value_json.trim().is_empty() => {
+            Err(Error::invalid("filter.value", "", "must be a filter for the operator MATCHES; {} matches all values"))
+        }
+        Some(filter::Filter::Field(condition)) => Ok(condition.value_json),
+        _ => Ok(String::new()),
+    }
+}
+
+fn is_matches(condition: &v1::FieldCondition) -> bool {
+    condition.operator == i32::from(latest::FilterOperator::Matches)
+}
+
 fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {
     let list = |name: &str, list: v1::FilterList| {
         let filters = list.filters.into_iter().enumerate();
@@ -49,6 +89,10 @@ fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {
         filter::Filter::All(filters) => Filter::All(list("and", filters)?),
         filter::Filter::Any(filters) => Filter::Any(list("or", filters)?),
         filter::Filter::Not(filter) => Filter::Not(Box::new(decode_filter(*filter, &format!("{path}.not"))?)),
+        filter::Filter::Field(condition) if is_matches(&condition) => {
+            let rule = "can be used only once, as the whole filter or directly in its `all`; combine filters with $and, $or and $nor";
+            return Err(Error::invalid(format!("{path}.operator"), "MATCHES", rule));
+        }
         filter::Filter::Field(v1::FieldCondition { field, operator: wire, value_json: operand, like_mongodb }) => {
             let unknown = || {
                 Error::invalid(

@@ -399,8 +399,7 @@ impl Command {
             }
             Self::Count { filter_args, target, at } => {
                 let kv = target.reader_at(session, at).await?;
-                let filter = filter_args.filter()?;
-                let count = if filter.is_empty() { kv.count().await? } else { kv.count_where(filter).await? };
+                let count = filter_args.query(&kv)?.count().await?;
                 out.answer(&json!({ "count": count }), || count.to_string())
             }
             Self::Metadata { key, target } => {

@@ -1,7 +1,10 @@
 //! `meshstore kv query`: finds values by their content.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use meshstore_client::{Filter, KvQuery};
+use meshstore_client::{Filter, Kv, KvQuery};
+use serde::de::IgnoredAny;
 
 use super::{NamespaceArg, render};
 use crate::{
@@ -11,7 +14,7 @@ use crate::{
         at::At,
         condition,
         paging::{Listing, fetch_listing},
-        sort_order, value_filter,
+        sort_order,
     },
     output::{List, explain},
     session::Session,
@@ -42,13 +45,16 @@ pub(crate) struct FilterArgs {
 }
 
 impl FilterArgs {
-    pub(super) fn filter(&self) -> Result<Filter, Failure> {
-        let mut all = match &self.filter {
-            None => Vec::new(),
-            Some(argument) => match value_filter::parse(&input::mongosh("filter", argument)?)? {
-                Filter::All(all) => all,
-                one => vec![one],
-            },
+    /// The query for the values that the arguments select.
+    pub(super) fn query(&self, kv: &Kv) -> Result<KvQuery, Failure> {
+        let json = self.filter.as_deref().map(|argument| input::mongosh("filter", argument)).transpose()?;
+        let (tree, notation) = match json {
+            Some(json) if is_notation(&json) => (Filter::default(), json),
+            json => (Filter::parse(&json.unwrap_or_default())?, String::new()),
+        };
+        let mut all = match tree {
+            Filter::All(all) => all,
+            one => vec![one],
         };
         for text in &self.conditions {
             match condition::parse(text).map_err(Failure::Usage)? {
@@ -56,8 +62,14 @@ impl FilterArgs {
                 one => all.push(one),
             }
         }
-        Ok(Filter::All(all))
+        Ok(kv.query(Filter::All(all)).matching(notation))
     }
+}
+
+/// Whether a filter is in MongoDB's notation, and not a tree of conditions.
+fn is_notation(json: &str) -> bool {
+    let is_tree_member = |name: &String| ["field", "operator", "and", "or", "not"].contains(&name.as_str());
+    serde_json::from_str::<BTreeMap<String, IgnoredAny>>(json).is_ok_and(|members| !members.keys().any(is_tree_member))
 }
 
 #[derive(Args, Debug)]
@@ -100,8 +112,7 @@ pub(crate) struct Query {
 impl Query {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let Self { filter_args, target, sort, limit, offset, cursor, all, explain, at } = self;
-        let query =
-            target.reader_at(session, at).await?.query(filter_args.filter()?).sort(sort_order::parse_fields(&sort)?);
+        let query = filter_args.query(&target.reader_at(session, at).await?)?.sort(sort_order::parse_fields(&sort)?);
         let page: KvQuery = query.clone().limit(limit).offset(offset).cursor(cursor.unwrap_or_default());
         if explain {
             let explanation = page.explain().await?.explanation;

@@ -1,6 +1,6 @@
 //! Conditions on a field, one for each operator, and how they are evaluated.
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, fmt};
 
 use meshstore_api::model::transaction::Relation;
 use regex::Regex;
@@ -32,6 +32,7 @@ pub(super) enum Condition {
     /// A text contains this, or a list has this element.
     Contains(Check),
     StartsWith(Vec<u8>),
+    EndsWith(Vec<u8>),
     Matches(Pattern),
     /// The value has one of these types.
     HasType(Vec<ValueType>),
@@ -54,9 +55,31 @@ pub(super) struct Operand {
     pub(super) value: Value<'static>,
     /// Its normal spelling, if it is a datetime.
     pub(super) datetime: Option<Value<'static>>,
-    /// Whether it was written as `{"$date": ...}`. It then matches only datetimes, whether or not the schema declares the
-    /// field.
-    pub(super) is_explicit_date: bool,
+    /// How it says that it is a date. It is then compared by time, whether or not the schema declares the field.
+    pub(super) date_type: Option<DateType>,
+    pub(super) json: AsWritten,
+    /// Whether objects with the same members in another order are equal to it.
+    pub(super) ignores_member_order: bool,
+}
+
+/// How a filter says that an operand is a date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DateType {
+    /// `{"$date": ...}`. It matches only datetimes.
+    Extended,
+    /// A string with a [type mark](datetime::has_type_mark). It is also compared with days and local times, as a string.
+    Marked,
+}
+
+/// The JSON of an operand, with the type marks of its client.
+#[derive(Clone)]
+pub(super) struct AsWritten(pub(super) String);
+
+/// Shows nothing, so that filters which differ only in spelling [imply](Matcher::implies) each other.
+impl fmt::Debug for AsWritten {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("_")
+    }
 }
 
 /// A condition on an element of a list.
@@ -115,17 +138,22 @@ const DOUBLE_DIGITS: usize = 17;
 impl Operand {
     /// How a value compares to the operand; `None`: it has another type. `is_datetime`: the field holds datetimes.
     fn compare(&self, found: &Value<'_>, is_datetime: bool) -> Option<Ordering> {
-        let normalized = if is_datetime || self.is_explicit_date { datetime::try_normalize(found) } else { None };
-        let (found, operand) = match &normalized {
-            Some(datetime) => (datetime, self.datetime.as_ref().unwrap_or(&self.value)),
-            None if self.is_explicit_date => return None,
-            None if is_datetime => (found, self.datetime.as_ref().unwrap_or(&self.value)),
-            None => (found, &self.value),
+        let normalized = if is_datetime || self.date_type.is_some() { datetime::try_normalize(found) } else { None };
+        let as_datetime = self.datetime.as_ref().unwrap_or(&self.value);
+        let (found, operand) = match (&normalized, self.date_type) {
+            (Some(datetime), _) => (datetime, as_datetime),
+            (None, Some(DateType::Extended)) => return None,
+            (None, Some(DateType::Marked)) if !datetime::begins_with_day(found) => return None,
+            (None, _) if is_datetime => (found, as_datetime),
+            (None, _) => (found, &self.value),
         };
         compare::same_type(found, operand).then(|| compare::order(found, operand))
     }
 
     fn equals(&self, found: &Value<'_>, is_datetime: bool) -> bool {
+        if self.ignores_member_order && !self.value.is_scalar() {
+            return found.equals(&self.value);
+        }
         self.compare(found, is_datetime).is_some_and(Ordering::is_eq)
     }
 
@@ -164,6 +192,7 @@ impl Condition {
             }),
             Self::Contains(check) => any_unexpanded(&|value| check.holds(value)),
             Self::StartsWith(prefix) => any(&|value| matches!(value, Value::Text(text) if text.starts_with(prefix))),
+            Self::EndsWith(suffix) => any(&|value| matches!(value, Value::Text(text) if text.ends_with(suffix))),
             Self::Matches(pattern) => any(&|value| match value {
                 Value::Text(text) => std::str::from_utf8(text).is_ok_and(|text| pattern.matches(text)),
                 _ => false,
@@ -211,10 +240,10 @@ impl Condition {
     }
 
     /// The value to which it requires a field to be equal, if it does.
-    pub(super) fn equality_operand(&self) -> Option<&Value<'static>> {
+    pub(super) fn equality_operand(&self) -> Option<&Operand> {
         match self {
-            Self::Equal(operand) => Some(&operand.value),
-            Self::In(operands) if operands.len() == 1 => operands.first().map(|only| &only.value),
+            Self::Equal(operand) => Some(operand),
+            Self::In(operands) if operands.len() == 1 => operands.first(),
             Self::All(conditions) => match conditions.as_slice() {
                 [one] => one.equality_operand(),
                 _ => None,

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     documents::json::{
-        datetime,
+        compare, datetime,
         path::{self, Path},
     },
     query::{
@@ -56,7 +56,7 @@ fn is_legacy_compatible(node: &Node, negated: bool) -> bool {
 }
 
 fn condition_is_legacy_compatible(condition: &Condition, path: &[Segment], negated: bool) -> bool {
-    let is_simple = |operand: &Operand| operand.value.is_scalar() && !operand.is_explicit_date;
+    let is_simple = |operand: &Operand| operand.value.is_scalar() && operand.date_type.is_none();
     match condition {
         Condition::Not(conditions) => {
             conditions.iter().all(|condition| condition_is_legacy_compatible(condition, path, !negated))
@@ -135,13 +135,13 @@ impl ConditionCollector<'_> {
         let mut push = |path: Vec<Segment>, check: Option<Check>| {
             self.conjuncts.extend(check.map(|check| Test { field: Field::Value(path), check }));
         };
-        let is_explicit_date = match condition {
-            Condition::Equal(operand) | Condition::Relates(_, operand) => operand.is_explicit_date,
-            Condition::In(operands) => operands.iter().any(|operand| operand.is_explicit_date),
+        let is_date = match condition {
+            Condition::Equal(operand) | Condition::Relates(_, operand) => operand.date_type.is_some(),
+            Condition::In(operands) => operands.iter().any(|operand| operand.date_type.is_some()),
             _ => false,
         };
         let holds_datetimes = self.datetimes.iter().any(|field| field == path);
-        if !holds_datetimes && !is_explicit_date {
+        if !holds_datetimes && !is_date {
             return push(path.to_vec(), index_check(condition, |operand| Some(operand.value.clone())));
         }
         if holds_datetimes && !matches!(condition, Condition::StartsWith(_)) {
@@ -159,6 +159,14 @@ impl ConditionCollector<'_> {
                 if !matches!(relation, Relation::Greater | Relation::GreaterOrEqual) {
                     push(path.to_vec(), Some(Check::Relates(Relation::Less, high)));
                 }
+            }
+            Condition::In(operands) if is_date && operands.iter().all(|operand| operand.datetime.is_some()) => {
+                let times = || operands.iter().filter_map(|operand| operand.datetime.as_ref());
+                let order = |one: &&Value<'_>, other: &&Value<'_>| compare::order(one, other);
+                let low = times().min_by(order).and_then(datetime::string_bounds).map(|(low, _)| low);
+                let high = times().max_by(order).and_then(datetime::string_bounds).map(|(_, high)| high);
+                push(path.to_vec(), low.map(|low| Check::Relates(Relation::GreaterOrEqual, low)));
+                push(path.to_vec(), high.map(|high| Check::Relates(Relation::Less, high)));
             }
             // Values other than strings have one spelling only.
             condition => {

@@ -10,8 +10,8 @@
 //!   the opposite condition, so they match documents without the field, too.
 //! * **Types are not converted**: a number is neither equal to a text, nor less or greater. Numbers are compared exactly, and
 //!   objects with their members in order ([`compare`](super::json::compare)).
-//! * **Datetimes** are compared by time, in fields that hold them, and wherever the filter says `{"$date": ...}`
-//!   ([`datetime`](super::json::datetime)).
+//! * **Datetimes** are compared by time, in fields that hold them, and wherever the filter says `{"$date": ...}`, or has a
+//!   client's own date type ([`datetime`](super::json::datetime)).
 //! * **`$text`**, at the top level only, searches the text index of the collection ([`text`](super::text)).
 //! * **Regular expressions** run in linear time. Look-around and back-references, which cannot, are refused.
 
@@ -24,6 +24,7 @@ mod parse;
 mod positional;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,11 @@ use meshstore_api::{Error, Result, limits, model::json::describe_error_in};
 use serde_json::value::RawValue;
 
 pub(super) use self::condition::ElementMatcher;
-use self::{condition::Condition, parse::Parser};
+pub(crate) use self::values::ValueFilter;
+use self::{
+    condition::{Condition, Operand},
+    parse::{Parser, Subject},
+};
 use super::{
     json::path::{Document, Path},
     text::TextQuery,
@@ -47,6 +52,14 @@ pub(super) struct Matcher {
     root: Node,
     /// The search for `$text`, which the collection's text index serves.
     text: Option<TextQuery>,
+}
+
+/// A field that a filter requires to be equal to a value.
+pub(super) struct Equality<'m> {
+    pub(super) path: &'m Path,
+    pub(super) value: &'m Value<'static>,
+    /// The value as it was written, which keeps its type.
+    pub(super) json: &'m str,
 }
 
 /// A node of a filter's expression tree.
@@ -69,17 +82,17 @@ pub(super) fn members<'a>(location: &str, text: &'a str) -> Result<BTreeMap<Stri
 impl Matcher {
     /// Parses a filter from JSON; an empty text matches everything. Errors: `InvalidArgument` naming the location.
     pub(super) fn parse(text: &str) -> Result<Self> {
-        Self::parse_stored(text)?.with_ids_as_text()
+        Self::parse_by(Parser::new(Subject::Documents), text)?.with_ids_as_text()
     }
 
     /// Parses the filter of an index, a check or a migration. Its meaning must never change, so its ids are taken as they are.
     pub(super) fn parse_stored(text: &str) -> Result<Self> {
-        Self::parse_by(Parser::new(true), text)
+        Self::parse_by(Parser::stored(Subject::Documents), text)
     }
 
     /// Parses a filter for objects that have no built-in fields.
     pub(super) fn parse_for_objects(text: &str) -> Result<Self> {
-        Self::parse_by(Parser::new(true).without_builtin_fields(), text)
+        Self::parse_by(Parser::new(Subject::Objects), text)
     }
 
     fn parse_by(mut parser: Parser, text: &str) -> Result<Self> {
@@ -139,7 +152,7 @@ impl Matcher {
 
     /// The fields that the filter requires to be equal to a value, with these values. An upsert builds the new document from
     /// them.
-    pub(super) fn equalities(&self) -> Vec<(&Path, &Value<'static>)> {
+    pub(super) fn equalities(&self) -> Vec<Equality<'_>> {
         let mut found = Vec::new();
         self.root.equalities(&mut found);
         found
@@ -184,15 +197,20 @@ impl Node {
     }
 
     fn matches(&self, document: &Document<'_>) -> bool {
+        self.holds(&|path, conditions| {
+            let found = path.filter_values(document);
+            let is_datetime = path.is_datetime(document.metadata.datetimes);
+            conditions.iter().all(|condition| condition.matches(&found, is_datetime))
+        })
+    }
+
+    /// Whether it holds if `test` decides the conditions on each field.
+    fn holds(&self, test: &impl Fn(&Path, &[Condition]) -> bool) -> bool {
         match self {
-            Self::All(nodes) => nodes.iter().all(|node| node.matches(document)),
-            Self::Any(nodes) => nodes.iter().any(|node| node.matches(document)),
-            Self::Not(node) => !node.matches(document),
-            Self::Field(path, conditions) => {
-                let found = path.filter_values(document);
-                let is_datetime = path.is_datetime(document.metadata.datetimes);
-                conditions.iter().all(|condition| condition.matches(&found, is_datetime))
-            }
+            Self::All(nodes) => nodes.iter().all(|node| node.holds(test)),
+            Self::Any(nodes) => nodes.iter().any(|node| node.holds(test)),
+            Self::Not(node) => !node.holds(test),
+            Self::Field(path, conditions) => test(path, conditions),
         }
     }
 
@@ -211,11 +229,12 @@ impl Node {
         })
     }
 
-    fn equalities<'a>(&'a self, into: &mut Vec<(&'a Path, &'a Value<'static>)>) {
+    fn equalities<'a>(&'a self, into: &mut Vec<Equality<'a>>) {
         match self {
             Self::All(nodes) => nodes.iter().for_each(|node| node.equalities(into)),
             Self::Field(path, conditions) => {
-                into.extend(conditions.iter().filter_map(Condition::equality_operand).map(|value| (path, value)));
+                let equality = |operand: &'a Operand| Equality { path, value: &operand.value, json: &operand.json.0 };
+                into.extend(conditions.iter().filter_map(Condition::equality_operand).map(equality));
             }
             Self::Any(_) | Self::Not(_) => {}
         }

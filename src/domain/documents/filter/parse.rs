@@ -11,8 +11,8 @@ use serde_json::value::RawValue;
 
 use super::{
     Matcher, Node,
-    condition::{Condition, ElementMatcher, ElementTest, Operand, Pattern, ValueType},
-    members,
+    condition::{AsWritten, Condition, DateType, ElementMatcher, ElementTest, Operand, Pattern, ValueType},
+    members, values,
 };
 use crate::{
     documents::{
@@ -42,18 +42,30 @@ fn is_operators(members: &BTreeMap<String, &RawValue>) -> bool {
     members.keys().any(|name| name.starts_with('$'))
 }
 
-/// The state of parsing: how many conditions and regular expressions there are so far, and whether the filter is one for
-/// documents or for elements of lists.
+/// What a filter is applied to, which decides the fields that it can name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Subject {
+    /// Documents, which have built-in fields.
+    Documents,
+    /// Elements of lists, and the results of a pipeline's stages.
+    Objects,
+    /// The [values of a namespace](super::values).
+    Values,
+}
+
+/// The state of parsing: how many conditions and regular expressions there are so far.
 pub(super) struct Parser {
     conditions: usize,
     regexes: usize,
-    for_documents: bool,
+    subject: Subject,
+    /// Whether the filter may be stored. It must then mean the same to every release, so it has neither `$endsWith` nor type marks.
+    is_stored: bool,
     /// The search for `$text`.
     pub(super) text: Option<TextQuery>,
 }
 
 const OPERATORS: &str = "$eq, $ne, $gt, $gte, $lt, $lte, $in, $nin, $all, $regex (with $options), $exists, $type, $mod, $contains, \
-                         $startsWith, $elemMatch, $size, $not";
+                         $startsWith, $endsWith, $elemMatch, $size, $not";
 /// Operators of MongoDB that are not supported.
 const UNSUPPORTED_OPERATORS: [&str; 17] = [
     "$bitsAllClear",
@@ -90,7 +102,14 @@ fn operand(location: &str, text: &str) -> Result<Operand> {
     let value = Value::read(&plain).map(Value::into_owned);
     let value =
         value.ok_or_else(|| Error::invalid(location, text, "must not have numbers with exponents beyond 2^60"))?;
-    Ok(Operand { datetime: datetime::try_normalize(&value), is_explicit_date: extended::is_date(text), value })
+    let date_type = extended::is_date(text).then_some(DateType::Extended);
+    Ok(Operand {
+        datetime: datetime::try_normalize(&value),
+        date_type,
+        json: AsWritten(plain.into_owned()),
+        ignores_member_order: false,
+        value,
+    })
 }
 
 /// Splits a list operand into its items, and checks their number.
@@ -112,15 +131,19 @@ fn number(location: &str, text: &str) -> Result<Decimal> {
 }
 
 impl Parser {
-    /// A parser for a filter on documents, or else for one on list elements.
-    pub(super) fn new(for_documents: bool) -> Self {
-        // An update may have many filters of elements, so each gets one regular expression only.
-        let regexes = if for_documents { 0 } else { MAX_REGEXES - 1 };
-        Self { conditions: 0, regexes, for_documents, text: None }
+    pub(super) fn new(subject: Subject) -> Self {
+        Self { conditions: 0, regexes: 0, subject, is_stored: false, text: None }
     }
 
-    pub(super) fn without_builtin_fields(self) -> Self {
-        Self { for_documents: false, ..self }
+    /// A parser for a filter that is stored.
+    pub(super) fn stored(subject: Subject) -> Self {
+        Self { is_stored: true, ..Self::new(subject) }
+    }
+
+    fn operand(&self, location: &str, text: &str) -> Result<Operand> {
+        let operand = Operand { ignores_member_order: self.subject == Subject::Values, ..operand(location, text)? };
+        let is_marked = !self.is_stored && operand.datetime.is_some() && datetime::has_type_mark(text);
+        Ok(if is_marked { Operand { date_type: Some(DateType::Marked), ..operand } } else { operand })
     }
 
     fn count_condition(&mut self, location: &str) -> Result<()> {
@@ -147,7 +170,7 @@ impl Parser {
                 "$or" => Node::Any(self.list(raw, &location)?),
                 "$nor" => Node::Not(Box::new(Node::Any(self.list(raw, &location)?))),
                 "$not" => Node::Not(Box::new(self.filter(raw.get(), &location)?)),
-                name if name.starts_with('$') => {
+                name if name.starts_with('$') && !(self.subject == Subject::Values && values::is_field(name)) => {
                     return Err(unsupported_operator(
                         &location,
                         name,
@@ -161,7 +184,11 @@ impl Parser {
     }
 
     fn path(&self, location: &str, name: &str) -> Result<Path> {
-        if self.for_documents { path::parse(location, name) } else { path::segments(location, name).map(Path::Member) }
+        match self.subject {
+            Subject::Documents => path::parse(location, name),
+            Subject::Objects => path::segments(location, name).map(Path::Member),
+            Subject::Values => values::parse_path(location, name),
+        }
     }
 
     fn list(&mut self, raw: &RawValue, location: &str) -> Result<Vec<Node>> {
@@ -186,7 +213,7 @@ impl Parser {
                 return self.operators(operators, location);
             }
         }
-        Ok(vec![Condition::Equal(operand(location, raw.get())?)])
+        Ok(vec![Condition::Equal(self.operand(location, raw.get())?)])
     }
 
     fn operators(&mut self, operators: BTreeMap<String, &RawValue>, location: &str) -> Result<Vec<Condition>> {
@@ -217,11 +244,11 @@ impl Parser {
         location: &str,
     ) -> Result<Condition> {
         let text = raw.get();
-        let relates = |relation| operand(location, text).map(|operand| Condition::Relates(relation, operand));
+        let relates = |relation| self.operand(location, text).map(|operand| Condition::Relates(relation, operand));
         let check = |operator| query::filter::check(operator, text, location);
         match name {
-            "$eq" => operand(location, text).map(Condition::Equal),
-            "$ne" => operand(location, text).map(|operand| Condition::Not(vec![Condition::Equal(operand)])),
+            "$eq" => self.operand(location, text).map(Condition::Equal),
+            "$ne" => self.operand(location, text).map(|operand| Condition::Not(vec![Condition::Equal(operand)])),
             "$gt" => relates(Relation::Greater),
             "$gte" => relates(Relation::GreaterOrEqual),
             "$lt" => relates(Relation::Less),
@@ -231,6 +258,13 @@ impl Parser {
             "$all" => self.all(text, location),
             "$startsWith" => match check(Operator::StartsWith)? {
                 Check::StartsWith(prefix) => Ok(Condition::StartsWith(prefix)),
+                other => Ok(Condition::Contains(other)),
+            },
+            "$endsWith" if self.is_stored => {
+                Err(Error::invalid(location, text, "can only be used in queries; use $regex or $contains here"))
+            }
+            "$endsWith" => match check(Operator::EndsWith)? {
+                Check::EndsWith(suffix) => Ok(Condition::EndsWith(suffix)),
                 other => Ok(Condition::Contains(other)),
             },
             "$contains" => check(Operator::Contains).map(Condition::Contains),
@@ -291,7 +325,7 @@ impl Parser {
         for item in items(location, text)?.into_iter().map(RawValue::get) {
             match regex_literal(item) {
                 Some(literal) => mismatches.push(Condition::Not(vec![self.regex_literal(literal, None, location)?])),
-                None => operands.push(operand(location, item)?),
+                None => operands.push(self.operand(location, item)?),
             }
         }
         if mismatches.is_empty() {
@@ -318,7 +352,7 @@ impl Parser {
                 }
                 None => match regex_literal(item.get()) {
                     Some(literal) => self.regex_literal(literal, None, &location)?,
-                    None => Condition::Equal(operand(&location, item.get())?),
+                    None => Condition::Equal(self.operand(&location, item.get())?),
                 },
             });
         }
@@ -334,9 +368,9 @@ impl Parser {
             let conditions = self.operators(operators, location)?;
             return Ok(ElementMatcher { kind: ElementTest::Value(conditions), for_pull: false });
         }
-        let for_documents = std::mem::replace(&mut self.for_documents, false);
+        let subject = std::mem::replace(&mut self.subject, Subject::Objects);
         let root = self.filter(text, location);
-        self.for_documents = for_documents;
+        self.subject = subject;
         Ok(ElementMatcher { kind: ElementTest::Members(Matcher { root: root?, text: None }), for_pull: false })
     }
 }
@@ -346,7 +380,9 @@ impl ElementMatcher {
     /// are equal to a value. Errors: `InvalidArgument` naming `location`.
     pub(in crate::documents) fn parse(text: &str, location: &str) -> Result<Self> {
         if text.trim_start().starts_with('{') {
-            return Ok(Self { for_pull: true, ..Parser::new(false).element(text, location)? });
+            // An update may have many filters of elements, so each gets one regular expression only.
+            let mut parser = Parser { regexes: MAX_REGEXES - 1, ..Parser::stored(Subject::Objects) };
+            return Ok(Self { for_pull: true, ..parser.element(text, location)? });
         }
         Self::equal_to(text, location)
     }

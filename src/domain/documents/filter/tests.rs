@@ -224,3 +224,22 @@ fn conditions_for_legacy_indexes_miss_no_document() {
         assert!(!is_compatible(filter), "{filter}");
     }
 }
+
+#[test]
+fn a_date_with_a_type_mark_is_compared_by_time_unless_the_filter_is_stored() {
+    let filter = r#"{"at":{"$gte":"2026\u002d01-01T00:00:00.000001Z"}}"#;
+    for (at, in_query, when_stored) in [
+        ("2026-01-01T00:00:00Z", false, true),
+        ("2025-12-31T23:00:00.000001-01:00", true, false),
+        ("2026-01-02", true, true),
+        ("2025-12-31 23:00", false, false),
+        ("tomorrow", false, true),
+    ] {
+        let text = format!(r#"{{"at":"{at}"}}"#);
+        let document = Document { id: "d", text: &text, metadata: Metadata::default() };
+        assert_eq!(Matcher::parse(filter).unwrap().matches(&document), in_query, "{at}");
+        assert_eq!(Matcher::parse_stored(filter).unwrap().matches(&document), when_stored, "{at}");
+    }
+    assert!(!Matcher::parse(filter).unwrap().implies(&Matcher::parse_stored(filter).unwrap()));
+    assert!(Matcher::parse_stored(r#"{"a":{"$endsWith":"x"}}"#).is_err());
+}

@@ -95,6 +95,18 @@ pub(crate) fn try_normalize(value: &Value<'_>) -> Option<Value<'static>> {
     Some(Value::Text(Cow::Owned(format_utc(instant, 9).into_bytes())))
 }
 
+/// Whether a JSON text is a string as the clients write a `datetime` of Python or a `Date` of JavaScript: with its first hyphen
+/// escaped, which no other encoder does.
+pub(crate) fn has_type_mark(json: &str) -> bool {
+    json.starts_with('"') && json.get(5..11).is_some_and(|hyphen| hyphen.eq_ignore_ascii_case(r"\u002d"))
+}
+
+/// Whether a value is a string that begins with a day, as `2026-01-31` and `2026-01-31 08:15` do.
+pub(crate) fn begins_with_day(value: &Value<'_>) -> bool {
+    let Value::Text(text) = value else { return false };
+    text.get(.."2026-01-31".len()).and_then(|day| std::str::from_utf8(day).ok()).is_some_and(is_bound)
+}
+
 /// The value, in its normal spelling if it is a datetime.
 pub(crate) fn normalized(value: Value<'_>) -> Value<'_> {
     try_normalize(&value).unwrap_or(value)

@@ -210,7 +210,8 @@ impl Schema {
         })
     }
 
-    /// Adds the default values to a new document. `generated_id` tells it from the other documents of its call. Errors:
+    /// Adds the default values to a new document. A null stays, unless its field must have a value.
+    /// `generated_id` tells it from the other documents of its call. Errors:
     /// `InvalidArgument` if the primary key has no usable value.
     pub(super) fn apply_defaults(
         &self,
@@ -227,9 +228,9 @@ impl Schema {
         let mut tree = Tree::text(text);
         let mut default_key = None;
         for ((name, rules), field) in fields.iter().zip(&self.fields) {
-            let Some(default) = rules.default.as_ref().filter(|_| rules::find(&document, name).is_none()) else {
-                continue;
-            };
+            let may_be_null = !rules.required && name != primary_key;
+            let has_value = rules::find(&document, name).is_some() || may_be_null && rules::is_null(&document, name);
+            let Some(default) = rules.default.as_ref().filter(|_| !has_value) else { continue };
             let json = match rules.generated_default() {
                 Some(GeneratedDefault::Now) => Stamp::required(stamp)?.now(rules.kind).to_string(),
                 Some(GeneratedDefault::Random) => {

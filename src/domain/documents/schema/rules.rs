@@ -44,6 +44,12 @@ pub(super) fn find<'v>(document: &'v Value, name: &str) -> Option<&'v Value> {
     name.split('.').try_fold(document, |value, name| value.get(name)).filter(|value| !value.is_null())
 }
 
+/// Whether a field, or an object on its path, is given as null.
+pub(super) fn is_null(document: &Value, name: &str) -> bool {
+    let member = |value, name| if Value::is_null(value) { Some(value) } else { Value::get(value, name) };
+    name.split('.').try_fold(document, member).is_some_and(Value::is_null)
+}
+
 /// The JSON Schema for the rules of a field, without those that [`NumberRules`] checks.
 fn json_schema(rules: &FieldRules) -> Value {
     let FieldRules { kind, values, pattern, items, .. } = rules;

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Both forms are changes to fields that must not overlap. They are made in the order of the fields, as in MongoDB, which
-//! also decides the order of new members. [`operators`] has the operators. Sums and products are exact, and keep their
+//! also decides the order of new members. [`operators`] has the operators. Sums and products keep their
 //! type ([`number`]). In a path, `$` is the element that matched the filter, and `$[]` is every element. If a change cannot be
 //! made to a document (adding a number to a text, for instance) the whole call is refused, and the error names the document's id.
 
@@ -16,7 +16,10 @@ mod parse;
 #[cfg(test)]
 mod tests;
 
-use meshstore_api::{Error, Result};
+use meshstore_api::{
+    Error, Result,
+    model::schema::{FieldType, TypedField},
+};
 
 use self::operators::{Action, ApplyError};
 use super::{
@@ -85,6 +88,22 @@ impl Update {
     /// applied whenever a stored document is read, and its index entries were made from the result.
     pub(super) fn into_step(self) -> Self {
         Self { spelling: Spelling::Shortest, ..self }
+    }
+
+    /// Keeps the arithmetic exact in the fields that a schema declares as decimals.
+    pub(super) fn with_decimal_fields(mut self, fields: &[TypedField]) -> Self {
+        for Change { path, action, .. } in &mut self.changes {
+            let names = || path.iter().filter(|segment| !is_positional(segment) && segment.element().is_none());
+            let is_declared = |field: &TypedField| {
+                field.kind == FieldType::Decimal && names().map(Segment::name).eq(field.path.iter().map(String::as_str))
+            };
+            if let Action::Add(operand) | Action::Multiply(operand) = action
+                && fields.iter().any(is_declared)
+            {
+                *operand = operand.exact();
+            }
+        }
+        self
     }
 
     /// Resolves `$currentDate` to this time, in milliseconds since 1970.

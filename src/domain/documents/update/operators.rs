@@ -142,7 +142,11 @@ fn calculate(
         None => operand.zero(),
         Some(text) => Number::parse(text).ok_or(ApplyError::Value("must be a number in the document, but is not"))?,
     };
-    let after = operation(&before, operand).and_then(|after| after.to_json(spelling));
+    let after = operation(&before, operand).and_then(|after| match spelling {
+        Spelling::LikeOperands => after.rounded_like([&before, operand]).to_json(spelling),
+        // The results of migration steps must never change.
+        Spelling::Shortest => after.to_json(spelling),
+    });
     let after = after.ok_or(ApplyError::Value("would become a number of more than 1,000 digits"))?;
     // A number that was already out of range may stay so.
     if overflows_f64(&after) && !text.as_deref().is_some_and(overflows_f64) {

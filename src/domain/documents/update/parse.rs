@@ -43,8 +43,7 @@ impl Update {
     pub(super) fn parse_maybe_empty(text: &str) -> Result<Self> {
         json::check("update", text)?;
         json::check_readable("update", text)?;
-        let plain = extended::to_plain_json("update", text)?;
-        let all = members("update", &plain)?;
+        let all = members("update", text)?;
         let mut update = Self { changes: Vec::new(), fields: Vec::new(), spelling: Spelling::LikeOperands };
         if all.keys().any(|name| name.starts_with('$')) {
             for (operator, raw) in all {
@@ -60,7 +59,9 @@ impl Update {
             }
         } else {
             for (name, raw) in all {
-                update.add(&format!("update.{name}"), &name, Action::Set(raw.get().into()), false)?;
+                let location = format!("update.{name}");
+                let value = extended::to_plain_json(&location, raw.get())?;
+                update.add(&location, &name, Action::Set(value.into_owned()), false)?;
             }
         }
         update.check_no_overlap()?;
@@ -145,8 +146,13 @@ fn parse_target(location: &str, name: &str) -> Result<Vec<Segment>> {
 }
 
 /// The change that an operator makes with an operand.
-fn parse_action(operator: &str, text: &str, location: &str) -> Result<Action> {
-    let number = || Number::parse(text).ok_or_else(|| Error::invalid(location, text, "must be a number"));
+fn parse_action(operator: &str, operand: &str, location: &str) -> Result<Action> {
+    let text = &*extended::to_plain_json(location, operand)?;
+    let number = || {
+        let number = Number::parse(text).ok_or_else(|| Error::invalid(location, text, "must be a number"))?;
+        let is_decimal = extended::only_member(operand).is_some_and(|(name, _)| name == "$numberDecimal");
+        Ok::<_, Error>(if is_decimal { number.exact() } else { number })
+    };
     Ok(match operator {
         "$set" | "$setOnInsert" => Action::Set(text.into()),
         "$unset" => Action::Unset,

@@ -64,6 +64,13 @@ fn arithmetic_keeps_the_digits_and_the_type() {
         ("1.5e-9", "$mul", "2", "3e-9"),
         ("10", "$mul", "1.5", "15"),
         ("10", "$inc", "0.50", "10.50"),
+        ("100.0", "$inc", "0.3333333333333333", "100.33333333333333"),
+        ("100.33333333333333", "$inc", "1000000", "1000100.3333333334"),
+        ("0.1", "$inc", "0.2", "0.3"),
+        ("1e-200", "$mul", "1e-200", "0.0"),
+        ("100.0E-0", "$inc", "0.3333333333333333", "100.3333333333333333E-0"),
+        ("100.0", "$inc", r#"{"$numberDecimal":"0.3333333333333333"}"#, "100.3333333333333333"),
+        ("12345678901234567890.5", "$inc", "0.1", "12345678901234567890.6"),
         (&format!("{long}0"), "$inc", "1", &format!("{long}1")),
     ] {
         let update = format!(r#"{{"{operator}":{{"n":{operand}}}}}"#);
@@ -78,6 +85,9 @@ fn steps_of_migrations_write_the_shortest_number() {
     let document = Document { id: "d", text: r#"{"n":1.50E-0}"#, metadata: Metadata::default() };
     let step = Update::parse(r#"{"$inc":{"n":0.5}}"#).unwrap().into_step();
     assert_eq!(step.apply(&document, &Matcher::parse("{}").unwrap()).unwrap(), r#"{"n":2}"#);
+    let step = Update::parse(r#"{"$inc":{"n":1e-20}}"#).unwrap().into_step();
+    let document = Document { text: r#"{"n":1.5}"#, ..document };
+    assert_eq!(step.apply(&document, &Matcher::parse("{}").unwrap()).unwrap(), r#"{"n":1.50000000000000000001}"#);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! The documents that a filter matches are found on the view, and each is guarded. If one has changed when the transaction is
 //! applied, the call is retried. Documents that begin to match meanwhile (phantoms) are missed, as with every update that
 //! goes through documents one by one. An upsert that inserts because nothing matched is guarded by the new document's id if
-//! the filter names it, and else by the last change of the whole collection.
+//! the filter names it, and else by the range of an index in which a match would be, or by the whole collection.
 //!
 //! Deduplication: the retry of a call that was already applied is served from what its session has kept. The filter cannot
 //! tell, since the first attempt has changed what it matches.
@@ -23,7 +23,7 @@ use meshstore_api::{
         Key, OperationResult, Outcome, Record,
         document::{self, FindAndUpdate, Inserted, Modification, Modified, NewDocument},
         keyspace,
-        transaction::{Compare, Operation},
+        transaction::Operation,
     },
 };
 use meshstore_core::View;
@@ -40,7 +40,7 @@ use super::{
     access::Actor,
     collection::Collection,
     decode_document,
-    filter::Matcher,
+    filter::{Equality, Matcher},
     json::{
         extended,
         path::{self, Document, ID, Metadata, Path},
@@ -263,34 +263,40 @@ fn insert_for_upsert(
     new_id: &str,
 ) -> Result<String> {
     let mut tree = Tree::text("{}");
-    let mut id = None;
-    for (path, value) in matcher.equalities() {
-        match path {
-            Path::Id => {
-                let text = path::to_json(value);
-                id = Some(
-                    serde_json::from_str::<String>(&text).map_err(|_| Error::invalid(ID, text, "must be a string"))?,
-                );
-            }
-            Path::Builtin(_) => {}
-            Path::Member(path) => {
-                let invalid =
-                    |why| Error::invalid("filter", path::to_dotted(path), format!("cannot be created: {why}"));
-                *tree.get_or_create(path).map_err(invalid)? = Tree::text(path::to_json(value));
-            }
+    for Equality { path, json, .. } in matcher.equalities() {
+        if let Path::Member(path) = path {
+            let invalid = |why| Error::invalid("filter", path::to_dotted(path), format!("cannot be created: {why}"));
+            *tree.get_or_create(path).map_err(invalid)? = Tree::text(json);
         }
     }
-    let has_explicit_id = id.is_some();
-    let seed_id = id.as_deref().unwrap_or(new_id);
+    let id = id_in(matcher)?;
     let seed = tree.to_text();
     let metadata = Metadata { datetimes: target.collection.datetimes(), ..Metadata::default() };
-    let text = update.apply_to_new(&Document { id: seed_id, text: &seed, metadata })?;
+    let text = update.apply_to_new(&Document { id: id.as_deref().unwrap_or(new_id), text: &seed, metadata })?;
     json::check_readable("filter", &text)?;
-    let id = target.insert(view, id.as_deref(), new_id, &text)?;
-    if !has_explicit_id {
-        target.guards.push(Compare::unchanged_since(target.collection.documents(), view.revision()));
+    if id.is_none() {
+        guard_against_matches(view, target, matcher)?;
     }
-    Ok(id)
+    target.insert(view, id.as_deref(), new_id, &text)
+}
+
+/// The id that a filter compares for equality. Errors: `InvalidArgument` if that is no id.
+fn id_in(matcher: &Matcher) -> Result<Option<String>> {
+    let id = |Equality { value, .. }| {
+        let text = path::to_json(value);
+        serde_json::from_str(&text).map_err(|_| Error::invalid(ID, text, "must be a string"))
+    };
+    matcher.equalities().into_iter().rfind(|equality| *equality.path == Path::Id).map(id).transpose()
+}
+
+/// Makes a write depend on no document beginning to match.
+fn guard_against_matches(view: &View, target: &mut Target, matcher: &Matcher) -> Result<()> {
+    let restricted = target.restrict(matcher);
+    let order = Order::default();
+    let projection = Projection::default();
+    let guards = Documents::new(&target.collection, &restricted, &order, &projection).phantom_guards(view)?;
+    target.guards.extend(guards);
+    Ok(())
 }
 
 /// Changes the documents that a filter matches.
@@ -308,6 +314,7 @@ pub fn update(
     let matcher = parse_required_filter(filter)?;
     let update = Update::parse_request(update, new_id)?;
     let mut target = Target::open(view, actor, name)?;
+    let update = update.with_decimal_fields(target.collection.typed_fields());
     let found = find_matches(view, &target, &matcher, *limit)?;
     let mut modified = Modified { matched: found.len() as u64, ..Modified::default() };
     for (key, record) in &found {
@@ -414,6 +421,51 @@ pub fn replace_document(view: &View, actor: &Actor, name: &str, replacement: &Re
     target.write().ok_or_else(|| Error::Unexpected("a replacement that writes nothing".into()))
 }
 
+/// Replaces the first document that a filter matches by `document`, which takes the place of the modification's update.
+///
+/// Errors: see [`update`].
+pub fn replace_first(
+    view: &View,
+    actor: &Actor,
+    name: &str,
+    modification: &Modification,
+    document: &str,
+) -> Result<(Option<Write>, Modified)> {
+    let Modification { filter, update, upsert, new_id, limit, if_revision } = modification;
+    if !update.is_empty() {
+        return Err(Error::invalid("update", "", "must be empty if there is a replacement"));
+    }
+    if *limit > 1 {
+        return Err(Error::invalid("limit", limit.to_string(), "must be 0 or 1: a replacement changes one document"));
+    }
+    let matcher = parse_required_filter(filter)?;
+    let (own_id, text) = split_id(document)?;
+    let check_own_id = |id: &str| match own_id.as_ref().filter(|own_id| *own_id != id) {
+        Some(own_id) => Err(Error::invalid("replacement._id", own_id, format!("must be {id}, or be left out"))),
+        None => Ok(()),
+    };
+    let mut target = Target::open(view, actor, name)?;
+    let mut modified = Modified::default();
+    if let Some((key, record)) = find_matches(view, &target, &matcher, 1)?.first() {
+        check_revision(view, &target, key, record, *if_revision)?;
+        let before = target.collection.decode(view, key, record)?;
+        check_own_id(&before.id)?;
+        target.put(view, &before.id, &text, record, &before.owner)?;
+        target.guard(key, Some(record))?;
+        modified.matched = 1;
+        modified.modified = u64::from(!json::is_same(&text, before.text()));
+    } else if *upsert {
+        check_revision_if_absent(&target, *if_revision)?;
+        let id = id_in(&matcher)?;
+        match &id {
+            Some(id) => check_own_id(id)?,
+            None => guard_against_matches(view, &mut target, &matcher)?,
+        }
+        modified.upserted_id = target.insert(view, id.as_deref().or(own_id.as_deref()), new_id, &text)?;
+    }
+    Ok((target.write(), modified))
+}
+
 /// Changes the first document that a filter matches, and returns it as it was before, or as it is after the change.
 ///
 /// Errors: see [`update`].
@@ -429,6 +481,7 @@ pub fn find_and_update(
     let update = Update::parse_request(update, new_id)?;
     let order = Order::parse(sort)?;
     let mut target = Target::open(view, actor, name)?;
+    let update = update.with_decimal_fields(target.collection.typed_fields());
     let projection = Projection::default();
     let paging = Paging::new(Some(1), 0, "", 0, !order.is_empty())?;
     let restricted = target.restrict(&matcher);

@@ -252,10 +252,11 @@ impl Target {
         Ok(id.into())
     }
 
-    /// Checks that the documents to which a document refers exist. If one is deleted before this is applied, the core refuses
+    /// Checks that the documents to which a document refers exist; it may refer to itself. If one is deleted before this is applied, the core refuses
     /// the write.
     fn check_references(&self, view: &View, id: &str, links: &[Link]) -> Result<()> {
-        for Link { reference, field, collection } in links {
+        let own_key = self.collection.key(id);
+        for Link { reference, field, collection } in links.iter().filter(|link| link.reference.key != own_key) {
             if !self.written_keys.contains(&reference.key) && view.record(&reference.key)?.is_none() {
                 let missing = String::from_utf8_lossy(&reference.key.user_bytes()).into_owned();
                 let name = self.collection.name();

@@ -34,6 +34,7 @@ use super::{
 };
 use crate::{
     check,
+    documents::ValueFilter,
     list::fingerprint,
     query::{
         Document, Field,
@@ -49,6 +50,8 @@ use crate::{
 pub struct Search {
     namespace: String,
     matcher: Matcher,
+    /// A filter in MongoDB's notation that must match, too.
+    notation: ValueFilter,
     sort: Vec<By>,
     paging: Paging,
     /// Whether the results include attributes.
@@ -58,14 +61,20 @@ pub struct Search {
 /// Requests a page of a query. Errors: `InvalidArgument` for a filter, sort field, limit or cursor that is malformed or belongs
 /// to another query.
 pub fn search(namespace: &str, query: &Query) -> Result<Search> {
+    search_matching(namespace, query, "")
+}
+
+/// Like [`search`], for the values that also match a filter in MongoDB's notation.
+pub fn search_matching(namespace: &str, query: &Query, filter_json: &str) -> Result<Search> {
     let Query { filter, sort, limit, offset, cursor, attributes } = query;
     let namespace = check_name(namespace)?.to_owned();
     let (matcher, filter_text) = compile_filter(filter)?;
+    let notation = ValueFilter::parse(filter_json)?;
     let fields: Vec<(&str, bool)> = sort.iter().map(|by| (by.field.as_str(), by.descending)).collect();
-    let fingerprint = fingerprint(keyspace::VALUES, &(&namespace, "query", filter_text, fields));
+    let fingerprint = fingerprint(keyspace::VALUES, &(&namespace, "query", filter_text + filter_json, fields));
     let sort = parse_sort(sort)?;
     let paging = Paging::new(*limit, *offset, cursor, fingerprint, !sort.is_empty())?;
-    Ok(Search { namespace, matcher, sort, paging, attributes: *attributes })
+    Ok(Search { namespace, matcher, notation, sort, paging, attributes: *attributes })
 }
 
 /// Checks a filter. Also returns its text.
@@ -100,6 +109,10 @@ impl Search {
         self.paging.revision()
     }
 
+    fn matches(&self, document: &Document<'_>) -> bool {
+        self.matcher.matches(document) && self.notation.matches(document)
+    }
+
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make;
     /// `Refused` if sorting would take too much memory.
     pub fn read(&self, view: &View) -> Result<Found> {
@@ -107,7 +120,7 @@ impl Search {
         let Some(namespace) = namespace else { return Ok(empty_page(Explanation::default())) };
         self.paging.check(view)?;
         let index::SearchIndexes { ready: indexes, building } = index::for_search(view, &namespace)?;
-        let conjuncts = conjuncts(view, &self.matcher, &indexes)?;
+        let conjuncts = conjuncts(view, self, &indexes)?;
         let conjuncts: Vec<&Test> = conjuncts.iter().map(AsRef::as_ref).collect();
         let (plan, keys_examined) = plan(view, &indexes, &conjuncts, Some(&self.sort))?;
         let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
@@ -124,12 +137,19 @@ impl Search {
 
 /// Counts the values that match a filter. Errors: `InvalidArgument`.
 pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
+    count_matching(view, namespace, filter, "")
+}
+
+/// Like [`count`], for the values that also match a filter in MongoDB's notation.
+pub fn count_matching(view: &View, namespace: &str, filter: &Filter, filter_json: &str) -> Result<u64> {
     let (matcher, _) = compile_filter(filter)?;
-    let search = Search { namespace: String::new(), matcher, sort: vec![], paging: Paging::all(), attributes: false };
+    let notation = ValueFilter::parse(filter_json)?;
+    let search =
+        Search { namespace: String::new(), matcher, notation, sort: vec![], paging: Paging::all(), attributes: false };
     let Some(namespace) = Namespace::find(view, namespace)? else { return Ok(0) };
     let indexes = index::for_search(view, &namespace)?.ready;
     let values = Values::new(&search, &namespace);
-    let conjuncts = conjuncts(view, &search.matcher, &indexes)?;
+    let conjuncts = conjuncts(view, &search, &indexes)?;
     let conjuncts: Vec<&Test> = conjuncts.iter().map(AsRef::as_ref).collect();
     if let Some(count) = search::count(&values, view, &indexes, &conjuncts, |_| ())? {
         return Ok(count);
@@ -140,11 +160,20 @@ pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
 
 /// The conditions by which indexes may narrow a search. An index has one entry for all lists, and none for their elements. So a
 /// condition that compares like MongoDB counts only if there are no lists, or if their entry is read as well.
-fn conjuncts<'m>(view: &View, matcher: &'m Matcher, indexes: &[SearchIndex]) -> Result<Vec<Cow<'m, Test>>> {
+fn conjuncts<'m>(view: &View, search: &'m Search, indexes: &[SearchIndex]) -> Result<Vec<Cow<'m, Test>>> {
+    let Search { matcher, notation, .. } = search;
     const ANY_LIST: Value<'static> = Value::List(Cow::Borrowed("[]"));
     let mut conjuncts: Vec<_> = matcher.conjuncts().into_iter().map(Cow::Borrowed).collect();
-    for test in matcher.conjuncts_without_lists() {
-        let Field::Value(path) = &test.field else { continue };
+    let without_lists = matcher.conjuncts_without_lists().into_iter().map(Cow::Borrowed);
+    for test in without_lists.chain(notation.conjuncts_without_lists().into_iter().map(Cow::Owned)) {
+        let path = match &test.field {
+            Field::Value(path) => path,
+            Field::Attributes(_) => continue,
+            Field::Key => {
+                conjuncts.push(test);
+                continue;
+            }
+        };
         let is_nested = path.len() > 1;
         let may_have = |value: Option<&Value<'_>>| {
             let found =
@@ -158,7 +187,7 @@ fn conjuncts<'m>(view: &View, matcher: &'m Matcher, indexes: &[SearchIndex]) -> 
         }
         let values = match &test.check {
             _ if !may_have(Some(&ANY_LIST))? => {
-                conjuncts.push(Cow::Borrowed(test));
+                conjuncts.push(test);
                 continue;
             }
             Check::Equal(value) => vec![value.clone(), ANY_LIST],
@@ -227,7 +256,8 @@ struct Values<'s> {
 impl<'s> Values<'s> {
     fn new(search: &'s Search, namespace: &'s Namespace) -> Self {
         let by_attributes = search.sort.iter().any(|by| matches!(by.field, Field::Attributes(_)));
-        Self { search, namespace, attributes: by_attributes || search.matcher.asks_for_attributes() }
+        let filters_by_attributes = search.matcher.asks_for_attributes() || search.notation.asks_for_attributes();
+        Self { search, namespace, attributes: by_attributes || filters_by_attributes }
     }
 
     /// Calls `visit` with a value in the form that filters take.
@@ -264,13 +294,13 @@ impl Searchable for Values<'_> {
     }
 
     fn filter_cost(&self) -> usize {
-        self.search.matcher.cost()
+        self.search.matcher.cost() + self.search.notation.cost()
     }
 
     fn fields_for_filter<'i>(&'i self, _: &View, index: &'i SearchIndex) -> Option<Vec<&'i Field>> {
         let fields = self.search.matcher.fields();
         let is_covered = |field: &&Field| **field == Field::Key || index.by.iter().any(|by| by.field == **field);
-        fields.iter().all(is_covered).then_some(fields)
+        (self.search.notation.is_empty() && fields.iter().all(is_covered)).then_some(fields)
     }
 
     fn matches_fields(&self, fields: &IndexedFields<'_>) -> Option<bool> {
@@ -291,13 +321,12 @@ impl Searchable for Values<'_> {
     }
 
     fn matches(&self, view: &View, key: &Key, record: &Record) -> Result<bool> {
-        self.with_document(view, key, record, |document| self.search.matcher.matches(document))
+        self.with_document(view, key, record, |document| self.search.matches(document))
     }
 
     fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
-        let Search { matcher, sort, .. } = self.search;
         self.with_document(view, key, record, |document| {
-            matcher.matches(document).then(|| order::key(document, sort, None).0)
+            self.search.matches(document).then(|| order::key(document, &self.search.sort, None).0)
         })
     }
 

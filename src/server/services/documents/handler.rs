@@ -256,15 +256,18 @@ impl<'a, H: Home> Handler<'a, H> {
         })
     }
 
-    pub(super) async fn update(mut self, mut request: v1::UpdateRequest) -> Result<v1::UpdateResponse> {
+    pub(super) async fn update(mut self, mut request: latest::UpdateRequest) -> Result<v1::UpdateResponse> {
         self.record(&request.filter_json, vec![]);
         let attempt = request.attempt.take();
         let collection = request.collection.clone();
         let store = self.begin_change().await?;
-        let modification = request.modification(self.new_id());
+        let replacement = Some(std::mem::take(&mut request.replacement_json)).filter(|json| !json.is_empty());
+        let modification = v1::UpdateRequest::from(request).modification(self.new_id());
         let actor = operations::stamp(self.store, self.actor);
+        let caller = self.call.caller(attempt)?;
         let (revision, modified) =
-            operations::update(&store, self.call.caller(attempt)?, &actor, &collection, &modification).await?;
+            operations::update_or_replace(&store, caller, &actor, &collection, &modification, replacement.as_deref())
+                .await?;
         Ok(v1::UpdateResponse {
             revision,
             leader_id: self.store.id(),

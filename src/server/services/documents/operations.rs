@@ -232,9 +232,24 @@ pub async fn update<C: Core>(
     name: &str,
     modification: &Modification,
 ) -> Result<(u64, Modified)> {
+    update_or_replace(core, caller, actor, name, modification, None).await
+}
+
+/// Like [`update`]. With a `replacement`, that becomes the content of the first document that matches.
+pub(super) async fn update_or_replace<C: Core>(
+    core: &C,
+    caller: Caller,
+    actor: &Actor,
+    name: &str,
+    modification: &Modification,
+    replacement: Option<&str>,
+) -> Result<(u64, Modified)> {
     core.counts_reads();
     let executed = change_with_result(core, caller, DependsOn::View, Keep::Found, |view| {
-        let (write, found) = blocking(|| write::update(view, actor, name, modification))?;
+        let (write, found) = blocking(|| match replacement {
+            Some(document) => write::replace_first(view, actor, name, modification, document),
+            None => write::update(view, actor, name, modification),
+        })?;
         Ok(Decision { write: within_quota(core, view, actor, name, write)?, found })
     })
     .await?;

@@ -17,7 +17,7 @@ use meshstore_api::{
         ReadResponse,
         convert::{read_header, required},
         kv::{condition, isolation},
-        query::{fields, filter},
+        query::{fields, filter, take_notation},
         storage_service::StorageService,
         v1,
     },
@@ -162,18 +162,20 @@ impl<H: Home> StorageService for Handler<'_, H> {
         Ok(ReadResponse::with_header(header, page))
     }
 
-    async fn count(self, request: v1::StorageCountRequest) -> Result<v1::StorageCountResponse> {
+    async fn count(self, mut request: v1::StorageCountRequest) -> Result<v1::StorageCountResponse> {
+        let notation = take_notation(&mut request.filter)?;
         let v1::StorageCountRequest { read, namespace, .. } = request;
         let filter = filter(request.filter)?;
         let target = self.call.enter(self.store).await?;
         // The totals do not include what a transaction has written, so in one the values are counted one by one.
-        let (count, stamp) = if filter.is_empty() && target.accounts_are_shown() {
+        let (count, stamp) = if filter.is_empty() && matches!(notation.trim(), "" | "{}") && target.accounts_are_shown()
+        {
             let total = operations::count(&target, &namespace, self.freshness(read)).await?;
             self.call.check_permit()?;
             total
         } else {
             let (view, stamp) = self.call.view(&target, read, None).await?;
-            (self.search(view, move |view| query::count(view, &namespace, &filter)).await?, stamp)
+            (self.search(view, move |view| query::count_matching(view, &namespace, &filter, &notation)).await?, stamp)
         };
         Ok(v1::StorageCountResponse { header: Some(self.header(stamp)), count })
     }
@@ -181,7 +183,8 @@ impl<H: Home> StorageService for Handler<'_, H> {
     async fn query(self, mut request: v1::StorageQueryRequest) -> Result<v1::StorageQueryResponse> {
         let v1::StorageQueryRequest { read, limit, explain, .. } = request;
         let namespace = mem::take(&mut request.namespace);
-        let search = query::search(&namespace, &request.open()?)?;
+        let notation = take_notation(&mut request.filter)?;
+        let search = query::search_matching(&namespace, &request.open()?, &notation)?;
         let target = self.call.enter(self.store).await?;
         let (view, stamp) = self.call.view(&target, read, search.revision()).await?;
         let found = self.search(view.clone(), move |view| search.read(view)).await?;

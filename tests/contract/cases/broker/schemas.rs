@@ -104,7 +104,7 @@ async fn what_does_not_fit_is_refused_with_its_field(client: &Client) {
 async fn defaults_and_primary_keys_make_new_documents_whole(client: &Client) {
     let schema = json!({"primaryKey": "name", "fields": {"name": {"type": "string"}, "role": {"default": "user"}, "a.b": {"default": 1}}});
     let users = declared(client, &service(), "users", schema).await;
-    assert_eq!(users.insert(&json!({"name": "ada", "role": null})).await.unwrap(), "ada");
+    assert_eq!(users.insert(&json!({"name": "ada"})).await.unwrap(), "ada");
     assert_eq!(
         users.get("ada").await.unwrap().parse::<Json>().unwrap(),
         json!({"_id": "ada", "name": "ada", "role": "user", "a": {"b": 1}})
@@ -115,12 +115,12 @@ async fn defaults_and_primary_keys_make_new_documents_whole(client: &Client) {
     assert_eq!(field(users.update(&json!({"_id": "ada"}), &json!({"$set": {"name": "eve"}})).await), "document.name");
 }
 
-async fn null_is_nothing(client: &Client) {
-    let schema = json!({"fields": {"a.b": {"default": 1}}, "checks": [{"that": "from <= to"}]});
+async fn null_stays_and_passes_checks(client: &Client) {
+    let schema = json!({"fields": {"a.b": {"default": 1}, "to": {"default": 9}}, "checks": [{"that": "from <= to"}]});
     let times = declared(client, &service(), "times", schema).await;
     times.insert(&json!({"_id": "open", "a": null, "from": 2, "to": null})).await.unwrap();
     let found = times.get("open").await.unwrap().parse::<Json>().unwrap();
-    assert_eq!(found, json!({"_id": "open", "a": {"b": 1}, "from": 2, "to": null}));
+    assert_eq!(found, json!({"_id": "open", "a": null, "from": 2, "to": null}));
     assert!(times.insert(&json!({"from": 2, "to": 1})).await.is_err());
 }
 
@@ -354,7 +354,7 @@ cases! {
     real_time:
     what_does_not_fit_is_refused_with_its_field,
     defaults_and_primary_keys_make_new_documents_whole,
-    null_is_nothing,
+    null_stays_and_passes_checks,
     an_optional_unique_field_may_have_any_name,
     the_limit_of_a_cascade_does_not_count_the_documents_that_the_filter_selects,
     what_refers_to_others_holds_them_goes_with_them_or_lets_go,

@@ -438,8 +438,48 @@ async fn conditions_like_mongodb_see_missing_fields_and_lists(client: &Client) {
     }
 }
 
+async fn filters_in_the_notation_of_documents_name_the_parts_of_an_entry(client: &Client) {
+    let kv = client.kv(unique("notation"));
+    let values = [("number", "7"), ("list", r#"[{"a":1}]"#), ("object", r#"{"a":1,"o":{"x":1,"y":2},"$x":3,"_id":4}"#)];
+    kv.set_many(values.map(|(key, value)| Set::new(key, json(value))).into()).await.unwrap();
+    kv.set(Set::new("bytes", Value::Bytes("7".into())).attributes(r#"{"by":"ada"}"#)).await.unwrap();
+    kv.create_index("a", vec![SortField::ascending("a")]).await.unwrap();
+    ready(&kv).await;
+    let query = |filter: &str| kv.query(Filter::default()).matching(filter);
+    for (filter, keys) in [
+        (r#"{"$key":{"$regex":"^[bl]"}}"#, "bytes list"),
+        (r#"{"$key":{"$gte":"n"},"$value":{"$gt":5}}"#, "number"),
+        (r#"{"$value":null}"#, ""),
+        (r#"{"$value":{"$elemMatch":{"a":1}}}"#, "list"),
+        (r#"{"$value.$x":3,"_id":{"$gt":3}}"#, "object"),
+        (r#"{"$metadata.by":"ada"}"#, "bytes"),
+        (r#"{"o":{"y":2,"x":1}}"#, "object"),
+    ] {
+        let found = query(filter).all().await.unwrap();
+        assert_eq!(Vec::from_iter(found.into_iter().map(|entry| entry.key)).join(" "), keys, "{filter}");
+        assert_eq!(query(filter).count().await.unwrap(), keys.split_whitespace().count() as u64, "{filter}");
+    }
+    let by_index = query(r#"{"a":1}"#).explain().await.unwrap().explanation.access;
+    assert!(matches!(by_index, Access::Index { .. }), "{by_index:?}");
+    let both = kv.query(Filter::of("$key", Operator::Ne, "list").unwrap()).matching(r#"{"a":null}"#);
+    assert_eq!(both.count().await.unwrap(), 2);
+
+    let cursor = query("{}").limit(1).page().await.unwrap().next_cursor;
+    assert_eq!(invalid_field(query(r#"{"a":null}"#).cursor(cursor).page().await), "cursor");
+    for (filter, field) in [
+        ("[]", "filter"),
+        (r#"{"$keys":1}"#, "filter.$keys"),
+        (r#"{"$key.a":1}"#, "filter.$key.a"),
+        (r#"{"$text":{"$search":"a"}}"#, "filter.$text"),
+        (r#"{"a":{"$near":1}}"#, "filter.a.$near"),
+    ] {
+        assert_eq!(invalid_field(query(filter).count().await), field);
+    }
+}
+
 cases! {
     real_time:
+    filters_in_the_notation_of_documents_name_the_parts_of_an_entry,
     conditions_like_mongodb_see_missing_fields_and_lists,
     values_are_found_by_what_is_in_them,
     numbers_are_compared_exactly,

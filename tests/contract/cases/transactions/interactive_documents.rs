@@ -298,8 +298,77 @@ async fn what_a_refusal_has_shown_must_still_be_so(client: &Client) {
     }
 }
 
+/// A search by an index conflicts with a document that begins or ceases to match, and with no other.
+async fn a_search_conflicts_only_within_its_index_range(client: &Client) {
+    let between = json!({"age": {"$gt": 20, "$lt": 30}});
+    for (filter, other, conflicts) in [
+        (json!({"email": "ada"}), json!({"email": "bob"}), false),
+        (json!({"email": "new"}), json!({"email": "newer"}), false),
+        (json!({"email": "new"}), json!({"email": "new"}), true),
+        (json!({"email": {"$in": ["ada", "cy"]}}), json!({"email": "bob"}), false),
+        (json!({"email": {"$in": ["ada", "cy"]}}), json!({"email": "cy"}), true),
+        (between.clone(), json!({"age": 31}), false),
+        (between.clone(), json!({"age": 29}), true),
+        // It matches, since each bound is met by one element, but has no entry between the bounds.
+        (between, json!({"age": [10, 40]}), true),
+    ] {
+        let service = service();
+        let (users, _) = Accounts::of(client, &service);
+        let declaration = Declaration::new().index(IndexSpec::ascending("email").unique());
+        users.declare_built(declaration.index(IndexSpec::ascending("age"))).await.unwrap();
+        users.insert(&json!({"_id": "a", "email": "ada", "age": 25})).await.unwrap();
+        let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
+        let (inside, _) = Accounts::of(open.client(), &service);
+        ids(&inside, &filter).await;
+        inside.update(&json!({"_id": "a"}), &json!({"plan": "paid"})).await.unwrap();
+        users.insert(&other).await.unwrap();
+        match open.commit().await {
+            Err(Error::TransactionAborted(why)) => {
+                assert!(conflicts && why.contains("of the index"), "{filter}: {why}")
+            }
+            committed => assert!(!conflicts && committed.is_ok(), "{filter} beside {other}: {committed:?}"),
+        }
+    }
+}
+
+/// Neither an upsert, a refused insert nor a deletion conflicts with the sign-up of another user.
+async fn writes_conflict_only_with_those_of_the_same_rows(client: &Client) {
+    for level in LEVELS {
+        let accounts = Accounts::new(client).await;
+        accounts.users.insert_many(["ada", "bob"].map(|name| json!({"_id": name, "email": name}))).await.unwrap();
+        let paid = json!({"plan": "paid"});
+        for (other, conflicts) in [("cy", false), ("dot", true)] {
+            let open = client.begin_interactive(level).await.unwrap();
+            let (users, _) = accounts.inside(&open);
+            users.upsert(&json!({"email": if conflicts { "dot" } else { "eve" }}), &paid).await.unwrap();
+            users.upsert(&json!({"email": format!("second {other}")}), &paid).await.unwrap();
+            assert!(users.insert(&json!({"email": "ada"})).await.is_err());
+            users.delete(&json!({"email": "bob"})).await.unwrap();
+            accounts.users.insert(&json!({"_id": other, "email": other})).await.unwrap();
+            accounts.profiles.insert(&json!({"user": other})).await.unwrap();
+            match open.commit().await {
+                Err(Error::TransactionAborted(why)) => assert!(conflicts, "{level:?}: {why}"),
+                committed => assert!(!conflicts && committed.is_ok(), "{level:?}: {committed:?}"),
+            }
+        }
+    }
+}
+
+/// Of concurrent upserts with one filter only the first inserts, although the index is not unique.
+async fn concurrent_upserts_insert_once(client: &Client) {
+    let (visits, _) = Accounts::of(client, &service());
+    visits.declare_built(Declaration::new().index(IndexSpec::ascending("page"))).await.unwrap();
+    let visit = async |number| visits.upsert(&json!({"page": number % 4}), &json!({"$inc": {"visits": 1}})).await;
+    futures_util::future::try_join_all((0..32).map(visit)).await.unwrap();
+    assert_eq!(visits.count(&json!({})).await.unwrap(), 4);
+    assert_eq!(visits.count(&json!({"visits": 8})).await.unwrap(), 4);
+}
+
 cases! {
     real_time:
+    a_search_conflicts_only_within_its_index_range,
+    writes_conflict_only_with_those_of_the_same_rows,
+    concurrent_upserts_insert_once,
     documents_of_several_collections_are_written_together,
     a_document_is_changed_and_shown_in_a_transaction,
     a_rollback_leaves_no_document,

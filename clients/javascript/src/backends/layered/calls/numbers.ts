@@ -1,5 +1,8 @@
-// Exact sums of JSON numbers. As on a node, a sum is spelled like its operands, since readers in other languages choose a type by
-// the spelling: 10.10 + 0.2 = 10.30, and an integer stays one as long as the sum is whole.
+// Sums of JSON numbers. As on a node, a sum is spelled like its operands, since readers in other languages choose a type by
+// the spelling: 10.10 + 0.2 = 10.30, and an integer stays one as long as the sum is whole. A sum of floats is rounded to a float;
+// any other is exact.
+
+import Big from 'big.js';
 
 import { refused } from '../../../errors.js';
 
@@ -43,5 +46,16 @@ export function addNumbers(present: JsonNumber | undefined, by: JsonNumber): str
 
   const places = Math.max(before.places, by.places);
   if (before.kind === 'decimal' || by.kind === 'decimal') return withPlaces(places) + DECIMAL_MARK;
-  return before.kind === 'integer' && !fraction ? whole : withPlaces(Math.max(places, 1));
+  if (before.kind === 'integer' && !fraction) return whole;
+  const sum = withPlaces(Math.max(places, 1));
+  const fromFloats = [before, by].every((operand) => operand.kind === 'integer' || isFloat(operand));
+  if (!fromFloats || isFloat({ units, scale }) || !Number.isFinite(Number(sum))) return sum;
+  const rounded = new Big(String(Number(sum))).toFixed();
+  return rounded.includes('.') ? rounded : `${rounded}.0`;
+}
+
+/** Whether a float has exactly these digits. */
+function isFloat({ units, scale }: Pick<JsonNumber, 'units' | 'scale'>): boolean {
+  const text = `${units}e${-scale}`;
+  return Number.isFinite(Number(text)) && new Big(text).eq(String(Number(text)));
 }

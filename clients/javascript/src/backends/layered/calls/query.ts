@@ -58,7 +58,7 @@ export function compileFilter(given: Filter | undefined, argument = 'filter'): P
       return (row) => !test(row);
     }
     case 'field': {
-      if (filter.value.likeMongodb)
+      if (filter.value.likeMongodb || filter.value.operator === Operator.MATCHES)
         throw refused("this backend has no filters in MongoDB's notation; use field, operator and value");
       const read = readerOf(filter.value.field, `${argument}.field`);
       const test = conditionOf(filter.value, `${argument}.value`);

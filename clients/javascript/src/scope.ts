@@ -8,6 +8,7 @@ import { flag, headerValue, members, oneOf, signal, type Check, type Checked } f
 import type { Options } from './options.js';
 import { parser, type Parse } from './results.js';
 import { serializable } from './serializable.js';
+import type { Snapshot } from './snapshot.js';
 import { callStrictly } from './strict-namespaces.js';
 import type { Abortable, AbortableOrIndex, Dates, ScopeOptions } from './types.js';
 import type { Signals } from './waiting.js';
@@ -16,7 +17,9 @@ export const transactionId = headerValue;
 
 const dates = oneOf<Dates>({ written: 'written', declared: 'declared', none: 'none' });
 
-type Settings = CallContext & Pick<ScopeOptions, 'raw' | 'dates'> & Pick<Options, 'strictNamespaces' | 'plainResults'>;
+type Settings = CallContext &
+  Pick<ScopeOptions, 'raw' | 'dates'> &
+  Pick<Options, 'strictNamespaces' | 'plainResults'> & { snapshot?: Snapshot };
 
 export class Scope {
   readonly connection: Connection;
@@ -66,6 +69,7 @@ export class Scope {
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
   ): Promise<MessageShape<O>> {
+    if (this.settings.snapshot) return this.settings.snapshot.read(this.connection, method, request, this.settings);
     if (this.settings.strictNamespaces) return callStrictly(this.connection, method, request, this.settings);
     return this.connection.call(method, request, this.settings);
   }

@@ -18,6 +18,7 @@ import { Namespace } from './namespace.js';
 import { Namespaces } from './namespaces.js';
 import { publicConfig, type Config, type Options } from './options.js';
 import { Scope } from './scope.js';
+import { Snapshot } from './snapshot.js';
 import { Transactions } from './transactions.js';
 import type * as t from './types.js';
 
@@ -100,6 +101,11 @@ export class Storage {
   /** Lists collections, and declares those of a manifest. */
   collections(): Collections {
     return new Collections(this.#scope, this.#service);
+  }
+
+  /** @internal A handle for reads, which all show the revision of the first. */
+  atOneRevision(): Storage {
+    return new Storage(this.#scope.connection.backend, this.#options, this.#scope.with({ snapshot: new Snapshot() }));
   }
 
   /** A handle on this store that uses another service's collections. Closing either closes both. */
@@ -240,7 +246,7 @@ export class Storage {
   }
 
   query<T = unknown>(
-    filter: t.Filter,
+    filter: t.Filter | t.ValueFilter,
     options: CallOptions & t.QueryOptions = {},
   ): Promise<Answer<{ results: t.Entry<T>[] }, { results: t.Entry<T>[] }>> {
     const read = async (): Promise<{ results: t.Entry<T>[] }> => {
@@ -250,9 +256,11 @@ export class Storage {
     return answer(this.#scope, read, { results: [] as t.Entry<T>[] }, options);
   }
 
-  count(options: CallOptions & { filter?: t.Filter } = {}): Promise<Answer<{ count: number }, { count: number }>> {
+  count(
+    options: CallOptions & { filter?: t.Filter | t.ValueFilter } = {},
+  ): Promise<Answer<{ count: number }, { count: number }>> {
     const read = async (): Promise<{ count: number }> => {
-      const [values, rest] = this.#splitOptions<unknown, { filter?: t.Filter }>(options);
+      const [values, rest] = this.#splitOptions<unknown, { filter?: t.Filter | t.ValueFilter }>(options);
       members(rest, { filter: unchecked });
       return { count: await values.count(rest.filter) };
     };

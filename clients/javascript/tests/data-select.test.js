@@ -198,6 +198,23 @@ describe.each(['memory', 'cluster'])('%s', (backend) => {
     expect(await byOwner.groupBy(owners.id).having(eq(d.count(pets.id), 0))).toEqual([{ name: 'Cy' }]);
   });
 
+  test('a page in any order of enums and nullable columns is a part of the whole result', async () => {
+    const db = await filled();
+    const keys = [pets.size, pets.age, pets.name, pets.ownerId].flatMap((column) => [column, desc(column)]);
+    for (const order of keys.flatMap((first) =>
+      keys.map((second) => [first, second, pets.id]).concat([[first, pets.id]]),
+    )) {
+      const select = () =>
+        db
+          .select({ id: pets.id })
+          .from(pets)
+          .orderBy(...order);
+      const all = await select();
+      for (const offset of [0, 1, 3])
+        expect(await select().limit(3).offset(offset)).toEqual(all.slice(offset, offset + 3));
+    }
+  });
+
   test('mistakes and missing features are named', async () => {
     const { db } = await create({ pets, owners });
     const select = () => db.select().from(pets);

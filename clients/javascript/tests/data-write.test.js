@@ -25,6 +25,49 @@ const brief = { login: accounts.login, credit: accounts.credit };
 describe.each(['memory', 'cluster'])('%s', (backend) => {
   const create = databases(backend);
 
+  test('an explicit null is no default, also to a unique constraint', async () => {
+    const columns = { id: d.integer().primaryKey(), user: d.integer(), main: d.boolean().default(true) };
+    const addresses = pgTable('addresses', columns, (t) => [d.unique().on(t.user, t.main)]);
+    const { db } = await create({ addresses });
+    await db.insert(addresses).values({ id: 1, user: 1 });
+    await db.insert(addresses).values({ id: 2, user: 1, main: null }).onConflictDoNothing();
+    expect(await db.select({ main: addresses.main }).from(addresses)).toEqual([{ main: true }, { main: null }]);
+  });
+
+  test('an upsert names a partial unique index by its condition', async () => {
+    const columns = { id: d.integer().primaryKey(), login: d.text(), plan: d.text(), gone: d.boolean() };
+    const users = pgTable('users', columns, (t) => [d.uniqueIndex('live').on(t.login).where(d.isNull(t.gone))]);
+    const { db } = await create({ users });
+    await db.insert(users).values([
+      { id: 1, login: 'a', gone: true },
+      { id: 2, login: 'a' },
+    ]);
+    const live = d.isNull(users.gone);
+    const conflict = { target: users.login, targetWhere: live, set: { plan: 'paid' } };
+    const insert = (row) => db.insert(users).values({ login: 'a', ...row });
+    expect(await insert({ id: 3 }).onConflictDoUpdate(conflict).returning()).toMatchObject([{ id: 2, plan: 'paid' }]);
+    expect(await insert({ id: 3 }).onConflictDoNothing({ target: users.login, where: live })).toEqual({ rowCount: 0 });
+    expect(await insert({ id: 3, gone: true }).onConflictDoUpdate(conflict).returning()).toMatchObject([{ id: 3 }]);
+    await expect(insert({ id: 1, gone: true }).onConflictDoUpdate(conflict)).rejects.toThrow(AlreadyExists);
+    for (const targetWhere of [undefined, d.isNotNull(users.gone)]) {
+      expect(() => insert({ id: 4 }).onConflictDoUpdate({ ...conflict, targetWhere })).toThrow('partial index');
+    }
+  });
+
+  test.each(['restrict', 'cascade', 'set null'])('a row can refer to itself, with %s', async (onDelete) => {
+    const staff = pgTable('staff', {
+      id: d.integer().primaryKey(),
+      boss: d.integer().references(() => staff.id, { onDelete }),
+    });
+    const { db } = await create({ staff });
+    await db.insert(staff).values({ id: 1, boss: 1 });
+    await db.transaction((tx) => tx.insert(staff).values({ id: 2, boss: 2 }));
+    await expect(db.insert(staff).values({ id: 3, boss: 4 })).rejects.toThrow(InvalidArgument);
+    expect(await db.delete(staff).where(eq(staff.id, 1))).toEqual({ rowCount: 1 });
+    expect(await db.delete(staff).returning()).toEqual([{ id: 2, boss: 2 }]);
+    expect(await db.$count(staff)).toBe(0);
+  });
+
   test('a row with a bigint can be written as JSON, and other rows stay plain', async () => {
     const big = d.bigint({ mode: 'bigint' });
     const table = pgTable('sizes', { one: big, many: big.array() });

@@ -68,6 +68,7 @@ const HANDLES = {
     },
     others: [
       '_scope',
+      'atOneRevision',
       'namespace',
       'namespaces',
       'collection',

@@ -4,7 +4,8 @@ import { invalid } from '../../errors.js';
 import { members, required, unchecked, type Check } from '../../input.js';
 import { ofKind } from '../kind.js';
 import type { Target, Written } from '../run/change.js';
-import { insertRows, type OnConflict } from '../run/insert.js';
+import { contentFilter } from '../run/filter.js';
+import { insertRows, type OnConflict, type UniqueKey } from '../run/insert.js';
 import type { Session } from '../run/session.js';
 import type { Values } from '../run/table-rows.js';
 import type { Column } from '../schema/column.js';
@@ -14,12 +15,13 @@ import type { Unsupported, USE_TWO_QUERIES } from '../unsupported.js';
 import { changeOf, type ConflictAssignments } from './assignments.js';
 import { writePredicate } from './change.js';
 import { allOf, type Condition } from './conditions.js';
+import { conjunctsOf } from './predicate.js';
 import type { Selection } from './selection.js';
 import { Write, type Returned, type WriteResult } from './write.js';
 
 type ColumnOf<T extends Table> = Column<unknown, boolean, NameOf<T>>;
 /** The columns of the primary key, or of a unique constraint. */
-type UniqueKey<T extends Table> = ColumnOf<T> | readonly ColumnOf<T>[];
+type KeyColumns<T extends Table> = ColumnOf<T> | readonly ColumnOf<T>[];
 
 export interface InsertValues<T extends Table> {
   /** Inserts all rows or none. A column that is absent or `undefined` gets its default. */
@@ -37,23 +39,30 @@ export class Insert<T extends Table, Result = WriteResult> extends Write<Result>
     this.#rows = Array.isArray(rows) ? [...rows] : [rows];
   }
 
-  /** Skips rows that conflict on `target`, or by default on any unique key. */
-  onConflictDoNothing(options: { target?: UniqueKey<T> } = {}): this {
-    this.#onConflict = { key: members(options, { target: uniqueKeyOf(this.table) }).target };
+  /** Skips rows that conflict on `target`, or by default on any unique key. `where` is the condition of a partial index. */
+  onConflictDoNothing(options: { target?: KeyColumns<T>; where?: Condition<NameOf<T>> } = {}): this {
+    const { target, where } = members(options, { target: columnsOfKey, where: condition });
+    if (where && !target) throw invalid('where', 'must be given together with target');
+    this.#onConflict = { key: target && uniqueKeyOf(this.table, target, where) };
     return this;
   }
 
-  /** Updates the existing row that conflicts on `target`, if it satisfies `setWhere`. */
+  /**
+   * Updates the existing row that conflicts on `target`, if it satisfies `setWhere`. `targetWhere` is the condition of a partial
+   * index.
+   */
   onConflictDoUpdate(options: {
-    target: UniqueKey<T>;
+    target: KeyColumns<T>;
+    targetWhere?: Condition<NameOf<T>>;
     set: ConflictAssignments<T>;
     setWhere?: Condition<NameOf<T>>;
   }): this {
     const { table } = this;
-    const { target, set } = members(options, { target: uniqueKeyOf(table), set: unchecked, setWhere: unchecked });
+    const checks = { target: columnsOfKey, targetWhere: condition, set: unchecked, setWhere: unchecked };
+    const { target, targetWhere, set } = members(options, checks);
     const where = writePredicate('setWhere' in options ? allOf(options.setWhere) : allOf(), table);
     this.#onConflict = {
-      key: required(target, 'target'),
+      key: uniqueKeyOf(table, required(target, 'target'), targetWhere),
       update: { changeFor: (proposed) => changeOf(table, set, proposed), where },
     };
     return this;
@@ -88,13 +97,30 @@ function valuesOf(table: TableDefinition, row: unknown): Values {
   return values;
 }
 
-function uniqueKeyOf(table: TableDefinition): Check<Column[]> {
-  return (given, argument) => {
-    const columns = [given].flat().map((column) => ofKind(column, 'column', argument));
-    const key = table.uniqueKeys.find(
-      (one) => one.length === columns.length && one.every((part) => columns.includes(part)),
+const condition: Check<Condition> = (given, argument) => ofKind(given, 'condition', argument);
+const columnsOfKey: Check<Column[]> = (given, argument) =>
+  [given].flat().map((column) => ofKind(column, 'column', argument));
+
+/** The unique index on these columns. As in PostgreSQL, a partial one counts only if `targetWhere` includes its condition. */
+function uniqueKeyOf(table: TableDefinition, columns: Column[], targetWhere: Condition | undefined): UniqueKey {
+  const partsOf = (one: Condition | undefined): string[] =>
+    conjunctsOf(writePredicate(one ?? allOf(), table)).map((part) => JSON.stringify(contentFilter(part)));
+  const onColumns = table.indexes.filter(
+    ({ role, keys }) =>
+      role !== 'index' && keys.length === columns.length && keys.every(({ column }) => columns.includes(column)),
+  );
+  if (onColumns.length === 0) {
+    throw invalid('target', `must be the primary key of ${table.name}, or one of its unique constraints`);
+  }
+  const given = partsOf(targetWhere);
+  const index =
+    onColumns.find((one) => !one.condition) ??
+    onColumns.find((one) => partsOf(one.condition).every((part) => given.includes(part)));
+  if (!index) {
+    throw invalid(
+      'target',
+      'names a partial index, so targetWhere (where in onConflictDoNothing) must repeat its condition',
     );
-    if (!key) throw invalid(argument, `must be the primary key of ${table.name}, or one of its unique constraints`);
-    return key;
-  };
+  }
+  return { columns, where: writePredicate(index.condition ?? allOf(), table) };
 }

@@ -30,7 +30,8 @@ export function pushDown(predicate: Predicate, table: TableDefinition): Pushdown
   return { filter: matchAll(filters), residual };
 }
 
-export function matchAll(filters: readonly Filter[]): Filter {
+export function matchAll(given: readonly Filter[]): Filter {
+  const filters = given.filter((filter) => Object.keys(filter).length > 0);
   return filters.length > 1 ? { $and: filters } : (filters[0] ?? {});
 }
 
@@ -59,7 +60,7 @@ export function contentFilter(predicate: Predicate): Filter | undefined {
   return isScalar(type) ? { [name]: { $ne: null } } : { $nor: [filter] };
 }
 
-/** A search by `_id` needs no index, so in a transaction it does not conflict with the insertion of other rows. */
+/** A search by `_id` needs no index. */
 function idFilter(predicate: Predicate): Filter | undefined {
   if (predicate.test !== 'in' || predicate.isNegated) return undefined;
   const { subject, values } = predicate;

@@ -8,11 +8,17 @@ import { matchingIds, writtenRows, type Target, type Written } from './change.js
 import { MAX_ITEMS } from './chunks.js';
 import { matcherOf } from './evaluate.js';
 import type { Session } from './session.js';
-import { idFilters, type Change, type TableRows, type Values } from './table-rows.js';
+import type { Change, TableRows, Values } from './table-rows.js';
+
+/** The columns of a unique index, and the condition of its rows. */
+export interface UniqueKey {
+  columns: readonly Column[];
+  where: Predicate;
+}
 
 export interface OnConflict {
   /** The unique key whose conflicts are handled. Default: all. */
-  key?: readonly Column[];
+  key?: UniqueKey;
   /** What is done to the existing row, if it meets `where`. Default: nothing. */
   update?: { changeFor: (proposed: Values) => Change; where: Predicate };
 }
@@ -26,27 +32,11 @@ export function insertRows(
   const { table, returning } = target;
   const write = async (writer: Session): Promise<Written> => {
     const rows = writer.rowsOf(table);
-    const ids = await (onConflict ? upsertAll(rows, table, proposed, onConflict) : insertAll(rows, proposed));
+    const ids = await (onConflict ? upsertAll(rows, table, proposed, onConflict) : rows.insert(proposed));
     return writtenRows(rows, ids, target);
   };
-  const isOneCall =
-    !returning && !onConflict && proposed.length <= MAX_ITEMS && overriddenDefaults(proposed).length === 0;
+  const isOneCall = !returning && !onConflict && proposed.length <= MAX_ITEMS;
   return isOneCall ? write(session) : session.atomically(write);
-}
-
-async function insertAll(rows: TableRows, proposed: readonly Values[]): Promise<string[]> {
-  const ids = await rows.insert(proposed);
-  for (const column of overriddenDefaults(proposed)) {
-    const concerned = ids.filter((_, at) => proposed[at]?.get(column) === null);
-    for (const some of idFilters(concerned)) await rows.update(some, { set: new Map([[column, null]]) });
-  }
-  return ids;
-}
-
-/** The columns with a default in which a row has an explicit null. SQL keeps it, but the store inserts the default. */
-function overriddenDefaults(proposed: readonly Values[]): Column[] {
-  const nulls = proposed.flatMap((values) => [...values.keys()].filter((column) => values.get(column) === null));
-  return [...new Set(nulls)].filter(({ settings }) => settings.storeDefault !== undefined);
 }
 
 /** Returns the ids of the rows that are inserted or updated. */
@@ -59,12 +49,15 @@ async function upsertAll(
   const ids: string[] = [];
   for (const values of proposed) {
     try {
-      ids.push(...(await insertAll(rows, [values])));
+      ids.push(...(await rows.insert([values])));
     } catch (error) {
       if (!(error instanceof AlreadyExists)) throw error;
       if (!key) continue;
-      const sameKey = key.map((column) => membership(column, [column.insertedValue(values) ?? null]));
-      const [id] = await matchingIds(rows, table, junction('and', sameKey));
+      // A row outside of a partial index conflicts with no row in it.
+      const row = new Map(table.columns.map((column) => [column.label, column.insertedValue(values) ?? null]));
+      if (!matcherOf(key.where)(row)) throw error;
+      const sameKey = key.columns.map((column) => membership(column, [row.get(column.label) ?? null]));
+      const [id] = await matchingIds(rows, table, junction('and', [...sameKey, key.where]));
       if (id === undefined) throw error;
       if (!update) continue;
       if (ids.includes(id)) throw refused(`two of the values are the same row of ${table.name}; give each key once`);

@@ -1,5 +1,5 @@
 // Runs a select. The store does what it can; the rest is done here, on a stream of rows that ends as soon as the result is known.
-// A query that needs several searches makes them in one transaction, so that it shows one revision.
+// A query that needs several searches makes them all at one revision.
 
 import { belongsTo, columnsOf, type Expression, type Row } from '../query/expression.js';
 import { compareRows, type Ordering } from '../query/ordering.js';
@@ -11,7 +11,7 @@ import { matcherOf } from './evaluate.js';
 import { pushDown, type Filter } from './filter.js';
 import { groupedByStore, groupsOf, singleRows, storeCanCompute, type Grouping } from './group.js';
 import { joined, type Join } from './join.js';
-import { scan, searchesInOrder, sortablePrefix } from './scan.js';
+import { canSkip, scan, sortablePrefix, takesOneSearch, type ColumnOrdering } from './scan.js';
 import type { Session } from './session.js';
 import type { Search } from './table-rows.js';
 
@@ -49,19 +49,18 @@ export async function read(session: Session, query: Query): Promise<Row[]> {
 async function readRows(session: Session, plan: Plan): Promise<Row[]> {
   const { table, joins, residual, order, offset, limit } = plan;
   const end = offset + limit;
-  const prefix = sortablePrefix(order, table);
+  // Without an index the store sorts again for each page, so it is faster to sort a whole result here.
+  const prefix = limit === Infinity ? [] : sortablePrefix(order, table);
   const isSorted = prefix.length === order.length;
   const keepsEveryRow = residual.length === 0 && joins.every(({ kind }) => kind === 'left');
-  const searches = searchesInOrder(searchOf(plan), prefix);
-  const isOneSearch = searches.length === 1 && joins.length === 0;
-  const skip = isOneSearch && isSorted && keepsEveryRow ? offset : 0;
+  const isOneSearch = takesOneSearch(prefix) && joins.length === 0;
+  const skip = joins.length === 0 && canSkip(prefix) && isSorted && keepsEveryRow ? offset : 0;
   const wanted = end - skip;
   const range = { skip, limit: isSorted && keepsEveryRow && wanted <= MAX_LIMIT ? wanted : undefined };
-  const bounded = searches.map((search) => ({ ...search, ...range }));
 
   const collect = async (reader: Session): Promise<Row[]> => {
     const rows: Row[] = [];
-    for await (const row of matchingRows(reader, plan, bounded)) {
+    for await (const row of matchingRows(reader, plan, { ...searchOf(plan), ...range }, prefix)) {
       // Rows that tie with the last wanted row in the store's order may still sort before it.
       const last = rows[wanted - 1];
       if (last && compareRows(prefix, last, row) !== 0) break;
@@ -70,22 +69,27 @@ async function readRows(session: Session, plan: Plan): Promise<Row[]> {
     }
     return rows;
   };
-  const rows = await (isOneSearch ? collect(session) : session.atomically(collect));
+  const rows = await (isOneSearch ? collect(session) : session.atOneRevision(collect));
   return (isSorted ? rows : sorted(rows, order)).slice(offset - skip, wanted);
 }
 
 function readGroups(session: Session, plan: Plan, grouping: Grouping): Promise<Row[]> {
   const { table, joins, filter, residual, outputs } = plan;
   const groupHere = (reader: Session): Promise<Row[]> =>
-    groupsOf(singleRows(matchingRows(reader, plan, [searchOf(plan)]), grouping), grouping);
-  if (joins.length > 0) return session.atomically(groupHere);
+    groupsOf(singleRows(matchingRows(reader, plan, searchOf(plan), []), grouping), grouping);
+  if (joins.length > 0) return session.atOneRevision(groupHere);
   const computed = [...grouping.keys, ...grouping.aggregates.filter(storeCanCompute)].map(({ label }) => label);
   if (residual.length > 0 || !outputs.every(({ label }) => computed.includes(label))) return groupHere(session);
   return groupsOf(groupedByStore(session.rowsOf(table), filter, grouping), grouping);
 }
 
-async function* matchingRows(session: Session, plan: Plan, searches: readonly Search[]): AsyncGenerator<Row, void> {
-  let rows = scan(session.rowsOf(plan.table), searches);
+async function* matchingRows(
+  session: Session,
+  plan: Plan,
+  search: Search,
+  order: readonly ColumnOrdering[],
+): AsyncGenerator<Row, void> {
+  let rows = scan(session.rowsOf(plan.table), search, order);
   for (const join of plan.joins) {
     // A condition on an inner table alone may as well be a part of its join, where the store tests it.
     const own = plan.residual.filter((part) => expressionsOf(part).every((side) => belongsTo(side, join.table)));

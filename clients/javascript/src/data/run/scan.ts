@@ -1,49 +1,104 @@
 // Reads the first table of a query, in as much of the query's order as the store can give.
 //
-// The store sorts null first, PostgreSQL last. So if the first key is nullable, the rows with and without a value are read
-// separately. A later nullable key, an enum, or a column of another table ends the part of the order that the store sorts by.
+// The store sorts null first and PostgreSQL last, and it sorts the values of an enum by their names. So the rows are split into
+// partitions that the store sorts correctly: by whether a key is null, and by the value of an enum. Each is a search. The
+// partitions of the first key follow each other, and those of later keys are merged.
 
 import { belongsTo, type Row } from '../query/expression.js';
-import type { Ordering } from '../query/ordering.js';
+import { compareRows, type Ordering } from '../query/ordering.js';
 import type { Column } from '../schema/column.js';
 import type { TableDefinition } from '../schema/table.js';
-import { matchAll } from './filter.js';
+import { matchAll, type Filter } from './filter.js';
 import type { Search, TableRows } from './table-rows.js';
 
 /** The maximum number of fields that the store sorts by. */
 const MAX_SORT_FIELDS = 8;
+/** Each partition may take a scan of the table. */
+const MAX_PARTITIONS = 64;
 
 export type ColumnOrdering = Ordering & { expression: Column };
 
+/** The part of an order that `scan` can give. */
 export function sortablePrefix(order: readonly Ordering[], table: TableDefinition): ColumnOrdering[] {
   const prefix: ColumnOrdering[] = [];
+  let partitions = 1;
   for (const ordering of order.slice(0, MAX_SORT_FIELDS)) {
     const { expression } = ordering;
-    if (!belongsTo(expression, table) || expression.type.hasOwnOrder) break;
-    if (prefix.length > 0 && !expression.notNull) break;
+    if (!belongsTo(expression, table)) break;
     if (prefix.some((earlier) => earlier.expression.name === expression.name)) break;
+    partitions *= partitionsOf({ ...ordering, expression }).length;
+    if (partitions > MAX_PARTITIONS) break;
     prefix.push({ ...ordering, expression });
   }
   return prefix;
 }
 
-/** The searches whose concatenated results are in this order. */
-export function searchesInOrder(search: Search, order: readonly ColumnOrdering[]): Search[] {
-  const [first] = order;
-  if (!first) return [search];
-  const sort: Search['sort'] = order.map(({ expression, isDescending }) => ({
-    field: expression.name,
-    order: isDescending ? 'desc' : 'asc',
-  }));
-  if (first.expression.notNull) return [{ ...search, sort }];
-  const tests = first.isDescending ? [null, { $ne: null }] : [{ $ne: null }, null];
-  return tests.map((test) => ({
-    ...search,
-    sort,
-    filter: matchAll([search.filter, { [first.expression.name]: test }]),
-  }));
+/** Whether `scan` makes only one search for this order. */
+export function takesOneSearch(order: readonly ColumnOrdering[]): boolean {
+  return order.every((ordering) => partitionsOf(ordering).length === 1);
 }
 
-export async function* scan(rows: TableRows, searches: readonly Search[]): AsyncGenerator<Row, void> {
-  for (const search of searches) yield* rows.find(search);
+/** Whether `scan` can have the store skip rows in this order. */
+export function canSkip(order: readonly ColumnOrdering[]): boolean {
+  return takesOneSearch(order.slice(1));
+}
+
+/** The rows of a search in this order. Its limit applies to each partition. */
+export async function* scan(
+  rows: TableRows,
+  search: Search,
+  order: readonly ColumnOrdering[],
+): AsyncGenerator<Row, void> {
+  const [first = [{}], ...later] = order.map(partitionsOf);
+  const sort: Search['sort'] = order
+    .filter(({ expression }) => !expression.type.hasOwnOrder)
+    .map(({ expression, isDescending }) => ({ field: expression.name, order: isDescending ? 'desc' : 'asc' }));
+  let { skip = 0 } = search;
+  for (const partition of first) {
+    if (skip > 0 && partition !== first.at(-1)) {
+      const size = await rows.count(matchAll([search.filter, partition]));
+      if (size <= skip) {
+        skip -= size;
+        continue;
+      }
+    }
+    const filters = later.reduce<Filter[]>(
+      (all, next) => all.flatMap((one) => next.map((other) => ({ ...one, ...other }))),
+      [partition],
+    );
+    const streams = filters.map((filter) =>
+      rows.find({ ...search, sort, skip, filter: matchAll([search.filter, filter]) }),
+    );
+    yield* merged(streams, order);
+    skip = 0;
+  }
+}
+
+/** The filters of the partitions by one key, in its order. */
+function partitionsOf({ expression: { name, type, notNull }, isDescending }: ColumnOrdering): Filter[] {
+  if (notNull && !type.hasOwnOrder) return [{}];
+  const values: unknown[] = type.hasOwnOrder ? (type.rules['enum'] as string[]) : [{ $ne: null }];
+  const filters = (notNull ? values : [...values, null]).map((test) => ({ [name]: test }));
+  return isDescending ? filters.toReversed() : filters;
+}
+
+/** Merges streams that are in this order. It reads from one at a time. */
+async function* merged(
+  streams: readonly AsyncGenerator<Row, void>[],
+  order: readonly Ordering[],
+): AsyncGenerator<Row, void> {
+  const heads = new Map<AsyncGenerator<Row, void>, Row>();
+  const advance = async (stream: AsyncGenerator<Row, void>): Promise<void> => {
+    const next = await stream.next();
+    if (next.done) heads.delete(stream);
+    else heads.set(stream, next.value);
+  };
+  for (const stream of streams) await advance(stream);
+  while (heads.size > 0) {
+    const [stream, row] = [...heads].reduce((least, head) =>
+      compareRows(order, head[1], least[1]) < 0 ? head : least,
+    );
+    yield row;
+    await advance(stream);
+  }
 }

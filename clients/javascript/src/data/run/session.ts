@@ -1,6 +1,6 @@
 // Where statements run: directly on the store, or in a transaction.
 
-import { AlreadyExists, refused, TransactionAborted } from '../../errors.js';
+import { AlreadyExists, refused, TransactionAborted, ViewTooOld } from '../../errors.js';
 import type { Storage } from '../../storage.js';
 import type { RunOptions } from '../../types.js';
 import type { TableDefinition } from '../schema/table.js';
@@ -8,6 +8,8 @@ import { TableRows } from './table-rows.js';
 
 /** How often a transaction may find at its commit that others have taken one of its unique values. */
 const MAX_LOST_RACES = 10;
+/** How often a read begins, if its revision is lost with a node or displaced by those of other readers. */
+const MAX_READ_ATTEMPTS = 5;
 
 type Body<R> = (session: Session) => Promise<R>;
 
@@ -45,6 +47,18 @@ export class Session {
     });
     this.#queue = result.catch((error: unknown) => this.fail(error));
     return result;
+  }
+
+  /** Runs `body`, which only reads, in this session's transaction, or else at one revision. */
+  async atOneRevision<R>(body: Body<R>): Promise<R> {
+    if (this.transactionId !== undefined) return body(this);
+    for (let attempts = 1; ; attempts += 1) {
+      try {
+        return await body(new Session(this.storage.atOneRevision(), { signal: this.#signal }));
+      } catch (error) {
+        if (!(error instanceof ViewTooOld) || attempts === MAX_READ_ATTEMPTS) throw error;
+      }
+    }
   }
 
   /** Runs `body` in this session's transaction, or else in a new one. */

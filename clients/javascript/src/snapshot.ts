@@ -1,0 +1,27 @@
+// Several reads at one revision. Unlike a transaction they have no read set, so there is no limit to what they read.
+
+import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
+
+import type { CallContext, Connection } from './backend.js';
+import { expected } from './errors.js';
+import type { ReadHeader } from './generated/meshstore/v1/common_pb.js';
+
+export class Snapshot {
+  #revision: bigint | undefined;
+
+  /**
+   * Makes a read. The first one chooses the revision, so it must end before another begins. Throws `ViewTooOld` if the store no
+   * longer keeps that revision.
+   */
+  async read<I extends DescMessage, O extends DescMessage>(
+    connection: Connection,
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    context: CallContext,
+  ): Promise<MessageShape<O>> {
+    const read = { revision: this.#revision, keep: true };
+    const response = await connection.call(method, { ...request, read }, context);
+    this.#revision ??= expected((response as { header?: ReadHeader }).header).revision;
+    return response;
+  }
+}

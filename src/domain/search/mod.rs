@@ -40,7 +40,7 @@ pub(super) use self::{
     count::count,
     entry_filter::IndexedFields,
     execute::{BYTES_PER_CHECK, Executor},
-    phantoms::phantom_guards,
+    phantoms::phantom_guard,
     plan::{Candidates, ENTRIES, Plan, Span, plan, plan_count},
 };
 use super::{

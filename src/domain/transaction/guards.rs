@@ -1,11 +1,12 @@
 //! The conditions on which the commit of a transaction depends because of its writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshstore_api::model::{
     Key,
     transaction::{Compare, NumberField, Relation},
 };
+use meshstore_core::index_range;
 use meshstore_store::codec;
 
 /// Upper bound on the encoded size of a compare without its key, in bytes.
@@ -24,8 +25,11 @@ pub(super) struct GuardSet {
 }
 
 impl GuardSet {
+    /// The number of compares, if the ranges of indexes are [widened](index_range::widen).
     pub(super) fn len(&self) -> usize {
-        self.records.len() + self.exists.len() + self.others.len()
+        let (ranges, others): (Vec<_>, Vec<_>) = self.others.iter().partition(|guard| index_range::is_guard(guard));
+        let indexes: BTreeSet<_> = ranges.into_iter().map(Compare::scope).collect();
+        self.records.len() + self.exists.len() + others.len() + indexes.len()
     }
 
     /// Checks that `other` can be added. Errors: a key for which the two expect different states.

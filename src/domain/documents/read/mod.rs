@@ -353,13 +353,13 @@ impl<'s> Documents<'s> {
         })
     }
 
-    /// Guards that fail if others make a document match.
-    pub(super) fn phantom_guards(&self, view: &View) -> Result<Vec<Compare>> {
+    /// A guard that fails if others make a document match.
+    pub(super) fn phantom_guard(&self, view: &View) -> Result<Compare> {
         let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
         let conjuncts: Vec<_> = conjuncts.iter().collect();
         let indexes = index::usable_indexes(view, self.collection, self.matcher, &conjuncts, &[])?.ready;
-        let whole_collection = || vec![Compare::unchanged_since(self.collection.documents(), view.revision())];
-        Ok(search::phantom_guards(view, indexes, &conjuncts)?.unwrap_or_else(whole_collection))
+        let whole_collection = || Compare::unchanged_since(self.collection.documents(), view.revision());
+        Ok(search::phantom_guard(view, indexes, &conjuncts)?.unwrap_or_else(whole_collection))
     }
 
     /// The number of documents that match.

@@ -354,6 +354,21 @@ async fn writes_conflict_only_with_those_of_the_same_rows(client: &Client) {
     }
 }
 
+/// A document that begins to match by a field outside of the index keeps an upsert from inserting another.
+async fn an_upsert_conflicts_with_a_document_that_begins_to_match(client: &Client) {
+    for level in LEVELS {
+        let service = service();
+        let (tickets, _) = Accounts::of(client, &service);
+        tickets.declare_built(Declaration::new().index(IndexSpec::ascending("email"))).await.unwrap();
+        tickets.insert(&json!({"email": "ada", "state": "closed"})).await.unwrap();
+        let open = client.begin_interactive(level).await.unwrap();
+        let (inside, _) = Accounts::of(open.client(), &service);
+        inside.upsert(&json!({"email": "ada", "state": "open"}), &json!({"seen": true})).await.unwrap();
+        tickets.update(&json!({}), &json!({"state": "open"})).await.unwrap();
+        aborted(open.commit().await);
+    }
+}
+
 /// Of concurrent upserts with one filter only the first inserts, although the index is not unique.
 async fn concurrent_upserts_insert_once(client: &Client) {
     let (visits, _) = Accounts::of(client, &service());
@@ -368,6 +383,7 @@ cases! {
     real_time:
     a_search_conflicts_only_within_its_index_range,
     writes_conflict_only_with_those_of_the_same_rows,
+    an_upsert_conflicts_with_a_document_that_begins_to_match,
     concurrent_upserts_insert_once,
     documents_of_several_collections_are_written_together,
     a_document_is_changed_and_shown_in_a_transaction,

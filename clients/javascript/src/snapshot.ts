@@ -7,7 +7,13 @@ import { expected } from './errors.js';
 import type { ReadHeader } from './generated/meshstore/v1/common_pb.js';
 
 export class Snapshot {
+  readonly #keep: boolean;
   #revision: bigint | undefined;
+
+  /** `keep`: whether the store keeps the revision beyond its next flush. That may displace the cursor of another client. */
+  constructor({ keep }: { keep: boolean }) {
+    this.#keep = keep;
+  }
 
   /**
    * Makes a read. The first one chooses the revision, so it must end before another begins. Throws `ViewTooOld` if the store no
@@ -19,7 +25,7 @@ export class Snapshot {
     request: MessageInitShape<I>,
     context: CallContext,
   ): Promise<MessageShape<O>> {
-    const read = { revision: this.#revision, keep: true };
+    const read = { revision: this.#revision, keep: this.#keep };
     const response = await connection.call(method, { ...request, read }, context);
     this.#revision ??= expected((response as { header?: ReadHeader }).header).revision;
     return response;

@@ -104,8 +104,12 @@ export class Storage {
   }
 
   /** @internal A handle for reads, which all show the revision of the first. */
-  atOneRevision(): Storage {
-    return new Storage(this.#scope.connection.backend, this.#options, this.#scope.with({ snapshot: new Snapshot() }));
+  atOneRevision(options: { keep: boolean }): Storage {
+    return new Storage(
+      this.#scope.connection.backend,
+      this.#options,
+      this.#scope.with({ snapshot: new Snapshot(options) }),
+    );
   }
 
   /** A handle on this store that uses another service's collections. Closing either closes both. */

@@ -77,7 +77,9 @@ export async function* scan(
 /** The filters of the partitions by one key, in its order. */
 function partitionsOf({ expression: { name, type, notNull }, isDescending }: ColumnOrdering): Filter[] {
   if (notNull && !type.hasOwnOrder) return [{}];
-  const values: unknown[] = type.hasOwnOrder ? (type.rules['enum'] as string[]) : [{ $ne: null }];
+  const names = type.hasOwnOrder ? (type.rules['enum'] as string[]) : undefined;
+  // A later version of the program may have added values to the enum. They sort first.
+  const values: unknown[] = names ? [{ $nin: [...names, null] }, ...names] : [{ $ne: null }];
   const filters = (notNull ? values : [...values, null]).map((test) => ({ [name]: test }));
   return isDescending ? filters.toReversed() : filters;
 }

@@ -54,7 +54,8 @@ export class Session {
     if (this.transactionId !== undefined) return body(this);
     for (let attempts = 1; ; attempts += 1) {
       try {
-        return await body(new Session(this.storage.atOneRevision(), { signal: this.#signal }));
+        // Most reads end before the next flush.
+        return await body(new Session(this.storage.atOneRevision({ keep: attempts > 1 }), { signal: this.#signal }));
       } catch (error) {
         if (!(error instanceof ViewTooOld) || attempts === MAX_READ_ATTEMPTS) throw error;
       }

@@ -23,7 +23,7 @@ import type {
 import { expected, unlessMissing } from './errors.js';
 import { Broker, CollectionSettingsSchema, type TypedField } from './generated/meshstore/v1/broker_pb.js';
 import { flag, listOf, nonEmptyText, positive, text, uint32, uint64 } from './input.js';
-import { filterJson, jsonObject, updateJson, type JsonText } from './json.js';
+import { expressionJson, filterJson, jsonObject, updateJson, type JsonText } from './json.js';
 import { pages, resultsOf, type PageRequest } from './pages.js';
 import { LINEARIZABLE, modification, projection, sort, type CollectionName } from './requests.js';
 import * as results from './results.js';
@@ -180,7 +180,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   aggregate<R = Record<string, unknown>>(pipeline: readonly (Stage | JsonText)[], options: Abortable = {}): Results<R> {
     return resultsOf(() => {
       const scope = this.#computing(options);
-      const pipelineJson = `[${listOf(filterJson)(pipeline, 'pipeline').join(',')}]`;
+      const pipelineJson = `[${listOf(expressionJson)(pipeline, 'pipeline').join(',')}]`;
       return pages(async ({ cursor }) => {
         const answer = await scope.call(method.aggregate, { ...this.#collection, pipelineJson, cursor });
         return {

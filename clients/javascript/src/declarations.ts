@@ -18,7 +18,7 @@ import {
   unchecked,
   type Check,
 } from './input.js';
-import { filterJson, jsonObject } from './json.js';
+import { expressionJson, jsonObject } from './json.js';
 import { sort } from './requests.js';
 import { date, type Parse } from './results.js';
 import type { Abortable, Sort } from './types.js';
@@ -81,7 +81,14 @@ export interface GrantOptions extends Abortable {
 export const permission = oneOf({ read: v1.Permission.READ, write: v1.Permission.WRITE, admin: v1.Permission.ADMIN });
 
 const index: Check<v1.DocumentIndex> = (given, argument) => {
-  const checks = { fields: unchecked, name: text, unique: flag, filter: filterJson, language: text, weights: object };
+  const checks = {
+    fields: unchecked,
+    name: text,
+    unique: flag,
+    filter: expressionJson,
+    language: text,
+    weights: object,
+  };
   const { fields, filter, language, weights, ...rest } = members(given, checks, argument);
   const common = { ...rest, filterJson: filter };
   const names = textFields(required(fields, `${argument}.fields`));

@@ -44,13 +44,17 @@ export const jsonObject: Check<string> = (value, argument) => json(anObject(valu
 /** A filter in MongoDB's notation. It may hold a `RegExp`, but no `undefined`: without that member it would select more. */
 export const filterJson: Check<string> = (value, argument) => {
   if (value === undefined) throw invalid(argument, 'must be given; {} selects all documents');
-  return encode(anObject(value, argument), argument, 'filter');
+  return encode(anObject(value, argument), argument, 'query');
 };
+
+/** Like `filterJson`, for the filter of an index or a stage of a pipeline. Outside of `$match` a `Date` is a plain value. */
+export const expressionJson: Check<string> = (value, argument) => encode(anObject(value, argument), argument, 'filter');
 
 /** An update in MongoDB's notation: data, except that `$pull` holds filters. */
 export const updateJson: Check<string> = (value, argument) => encode(anObject(value, argument), argument, 'update');
 
-type Notation = 'data' | 'filter' | 'update';
+/** A query is a filter whose dates are compared by time. */
+type Notation = 'data' | 'filter' | 'query' | 'update';
 
 /** The state of a walk through a value. */
 interface Walk {
@@ -72,9 +76,9 @@ function anObject(value: unknown, argument: string): object {
 function encode(value: unknown, argument: string, notation: Notation): string {
   if (value instanceof JsonText) return value.text;
   const walk: Walk = { parents: [], isPlain: true };
-  const violation = findViolation(value, notation, walk);
+  const violation = findViolation(value, notation === 'query' ? 'filter' : notation, walk);
   if (violation) throw invalid(argument + violation.path, violation.rule);
-  return walk.isPlain ? JSON.stringify(value) : stringify(value);
+  return walk.isPlain ? JSON.stringify(value) : stringify(value, notation);
 }
 
 function findViolation(value: unknown, notation: Notation, walk: Walk): Violation | undefined {
@@ -116,10 +120,10 @@ function brokenRule(value: unknown, notation: Notation): string | undefined {
 }
 
 /** Writes a value that has no violation. */
-function stringify(value: unknown): string {
+function stringify(value: unknown, notation: Notation): string {
   if (typeof value !== 'object' || value === null) return JSON.stringify(value);
-  if (Array.isArray(value)) return `[${value.map(stringify).join(',')}]`;
-  if (isDate(value)) return dateJson(value);
+  if (Array.isArray(value)) return `[${value.map((item) => stringify(item, notation)).join(',')}]`;
+  if (isDate(value)) return notation === 'query' ? `{"$date":${dateJson(value)}}` : dateJson(value);
   if (isRegExp(value)) {
     // The store always matches Unicode, and the other flags do not change whether a text matches.
     return JSON.stringify({
@@ -127,7 +131,12 @@ function stringify(value: unknown): string {
     });
   }
   const defined = Object.entries(value).filter(([, member]) => member !== undefined);
-  return `{${defined.map(([name, member]) => `${JSON.stringify(name)}:${stringify(member)}`).join(',')}}`;
+  return `{${defined.map(([name, member]) => `${JSON.stringify(name)}:${stringify(member, notationOf(name, notation))}`).join(',')}}`;
+}
+
+function notationOf(member: string, parent: Notation): Notation {
+  if (member === '$date') return 'data';
+  return parent === 'filter' && member === '$match' ? 'query' : parent;
 }
 
 function isRegExp(value: unknown): value is RegExp {

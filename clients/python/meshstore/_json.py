@@ -66,30 +66,34 @@ def dumps_object(name: str, value: object) -> str:
 
 def dumps_query(name: str, query: object) -> str:
     """Like `dumps_object`, for a filter or an update, which may hold compiled patterns."""
-    return dumps_object(name, _without_patterns(name, query))
+    return dumps_object(name, _extended(name, query))
 
 
 def dumps_pipeline(stages: list[object]) -> str:
-    return dumps("pipeline", _without_patterns("pipeline", stages))
+    return dumps("pipeline", _extended("pipeline", stages))
 
 
-def _without_patterns(name: str, query: object) -> object:
+def _extended(name: str, query: object) -> object:
     try:
-        return _with_extended_patterns(name, query)
+        return _with_extended_json(name, query, in_query=name == "filter")
     except RecursionError:
         raise invalid(name, "is nested too deeply, or contains itself") from None
 
 
-def _with_extended_patterns(name: str, value: object) -> object:
-    """Replaces each compiled pattern by its Extended JSON."""
+def _with_extended_json(name: str, value: object, *, in_query: bool) -> object:
+    """Writes each compiled pattern as Extended JSON, and in a query each datetime, so that the node compares it by time."""
     if isinstance(value, Mapping):
         # Of the operators of an update, only `$pull` holds filters.
         return {
-            key: member if name == "update" and key != "$pull" else _with_extended_patterns(f"{name}.{key}", member)
+            key: member
+            if key == "$date" or (name == "update" and key != "$pull")
+            else _with_extended_json(f"{name}.{key}", member, in_query=in_query or key == "$match")
             for key, member in value.items()
         }
     if isinstance(value, (list, tuple)):
-        return [_with_extended_patterns(name, item) for item in value]
+        return [_with_extended_json(name, item, in_query=in_query) for item in value]
+    if in_query and isinstance(value, datetime) and value.utcoffset() is not None:
+        return {"$date": value}
     if not isinstance(value, re.Pattern):
         return value
     if not isinstance(value.pattern, str) or value.flags & re.ASCII:

@@ -67,7 +67,8 @@ pub(super) struct Operand {
 pub(super) enum DateType {
     /// `{"$date": ...}`. It matches only datetimes.
     Extended,
-    /// A string with a [type mark](datetime::has_type_mark). It is also compared with days and local times, as a string.
+    /// The same around a string with a [type mark](datetime::has_type_mark). It keeps all its digits, and is also compared with
+    /// days and local times, as a string.
     Marked,
 }
 

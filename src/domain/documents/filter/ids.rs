@@ -4,7 +4,7 @@ use meshstore_api::{Error, Result};
 
 use super::{
     Matcher, Node,
-    condition::{Condition, Operand},
+    condition::{Condition, DateType, Operand},
 };
 use crate::{
     documents::json::path::{Path, id_text},
@@ -29,6 +29,8 @@ fn convert_node(node: &mut Node) -> Result<()> {
 
 fn convert_condition(condition: &mut Condition) -> Result<()> {
     let convert = |operand: &mut Operand| {
+        // The planner looks an id up by its text.
+        operand.date_type.take_if(|date_type| *date_type == DateType::Marked);
         if let Some(id) = id_text(&operand.value) {
             operand.value = Value::Text(id.into_bytes().into());
         }
@@ -43,6 +45,7 @@ fn convert_condition(condition: &mut Condition) -> Result<()> {
             let rule = "must be compared with a string: ids are strings, so \"10\" is less than \"9\"; keep the number in a field";
             return Err(Error::invalid("filter._id", number.to_json(), rule));
         }
+        Condition::Relates(_, operand) if operand.date_type == Some(DateType::Marked) => convert(operand),
         _ => {}
     }
     Ok(())

@@ -10,8 +10,8 @@
 //!   the opposite condition, so they match documents without the field, too.
 //! * **Types are not converted**: a number is neither equal to a text, nor less or greater. Numbers are compared exactly, and
 //!   objects with their members in order ([`compare`](super::json::compare)).
-//! * **Datetimes** are compared by time, in fields that hold them, and wherever the filter says `{"$date": ...}`, or has a
-//!   client's own date type ([`datetime`](super::json::datetime)).
+//! * **Datetimes** are compared by time, in fields that hold them, and wherever the filter says `{"$date": ...}`
+//!   ([`datetime`](super::json::datetime)).
 //! * **`$text`**, at the top level only, searches the text index of the collection ([`text`](super::text)).
 //! * **Regular expressions** run in linear time. Look-around and back-references, which cannot, are refused.
 

@@ -1,6 +1,6 @@
 //! Parses filters: their operators, and where these may be used.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use meshstore_api::{
     Error, Result, limits,
@@ -58,7 +58,8 @@ pub(super) struct Parser {
     conditions: usize,
     regexes: usize,
     subject: Subject,
-    /// Whether the filter may be stored. It must then mean the same to every release, so it has neither `$endsWith` nor type marks.
+    ignores_member_order: bool,
+    /// Whether the filter may be stored. It must then mean the same to every release, so it has neither `$endsWith` nor marked dates.
     is_stored: bool,
     /// The search for `$text`.
     pub(super) text: Option<TextQuery>,
@@ -132,7 +133,14 @@ fn number(location: &str, text: &str) -> Result<Decimal> {
 
 impl Parser {
     pub(super) fn new(subject: Subject) -> Self {
-        Self { conditions: 0, regexes: 0, subject, is_stored: false, text: None }
+        Self {
+            conditions: 0,
+            regexes: 0,
+            subject,
+            ignores_member_order: subject == Subject::Values,
+            is_stored: false,
+            text: None,
+        }
     }
 
     /// A parser for a filter that is stored.
@@ -141,9 +149,14 @@ impl Parser {
     }
 
     fn operand(&self, location: &str, text: &str) -> Result<Operand> {
-        let operand = Operand { ignores_member_order: self.subject == Subject::Values, ..operand(location, text)? };
-        let is_marked = !self.is_stored && operand.datetime.is_some() && datetime::has_type_mark(text);
-        Ok(if is_marked { Operand { date_type: Some(DateType::Marked), ..operand } } else { operand })
+        let operand = operand(location, &self.unwrap_marked_dates(location, text)?)?;
+        let is_marked = !self.is_stored && operand.datetime.is_some() && extended::marked_date(text).is_some();
+        let date_type = if is_marked { Some(DateType::Marked) } else { operand.date_type };
+        Ok(Operand { date_type, ignores_member_order: self.ignores_member_order, ..operand })
+    }
+
+    fn unwrap_marked_dates<'t>(&self, location: &str, text: &'t str) -> Result<Cow<'t, str>> {
+        if self.is_stored { Ok(text.into()) } else { extended::unwrap_marked_dates(location, text) }
     }
 
     fn count_condition(&mut self, location: &str) -> Result<()> {
@@ -245,7 +258,7 @@ impl Parser {
     ) -> Result<Condition> {
         let text = raw.get();
         let relates = |relation| self.operand(location, text).map(|operand| Condition::Relates(relation, operand));
-        let check = |operator| query::filter::check(operator, text, location);
+        let check = |operator| query::filter::check(operator, &self.unwrap_marked_dates(location, text)?, location);
         match name {
             "$eq" => self.operand(location, text).map(Condition::Equal),
             "$ne" => self.operand(location, text).map(|operand| Condition::Not(vec![Condition::Equal(operand)])),

@@ -226,9 +226,13 @@ fn conditions_for_legacy_indexes_miss_no_document() {
 }
 
 #[test]
-fn a_date_with_a_type_mark_is_compared_by_time_unless_the_filter_is_stored() {
-    let filter = r#"{"at":{"$gte":"2026\u002d01-01T00:00:00.000001Z"}}"#;
-    for (at, in_query, when_stored) in [
+fn a_date_with_a_type_mark_is_compared_by_time_only_inside_of_extended_json() {
+    let date = r#""2026\u002d01-01T00:00:00.000001Z""#;
+    let typed = format!(r#"{{"$date":{date}}}"#);
+    let holds = |filter: &str, text: &str| {
+        Matcher::parse(filter).unwrap().matches(&Document { id: "d", text, metadata: Metadata::default() })
+    };
+    for (at, by_time, as_string) in [
         ("2026-01-01T00:00:00Z", false, true),
         ("2025-12-31T23:00:00.000001-01:00", true, false),
         ("2026-01-02", true, true),
@@ -236,10 +240,10 @@ fn a_date_with_a_type_mark_is_compared_by_time_unless_the_filter_is_stored() {
         ("tomorrow", false, true),
     ] {
         let text = format!(r#"{{"at":"{at}"}}"#);
-        let document = Document { id: "d", text: &text, metadata: Metadata::default() };
-        assert_eq!(Matcher::parse(filter).unwrap().matches(&document), in_query, "{at}");
-        assert_eq!(Matcher::parse_stored(filter).unwrap().matches(&document), when_stored, "{at}");
+        assert_eq!(holds(&format!(r#"{{"at":{{"$gte":{typed}}}}}"#), &text), by_time, "{at}");
+        assert_eq!(holds(&format!(r#"{{"at":{{"$gte":{date}}}}}"#), &text), as_string, "{at}");
     }
-    assert!(!Matcher::parse(filter).unwrap().implies(&Matcher::parse_stored(filter).unwrap()));
+    let nested = format!(r#"{{"o":{{"at":{typed}}},"l":{{"$contains":{typed}}}}}"#);
+    assert!(holds(&nested, &format!(r#"{{"o":{{"at":{date}}},"l":[{date}]}}"#)));
     assert!(Matcher::parse_stored(r#"{"a":{"$endsWith":"x"}}"#).is_err());
 }

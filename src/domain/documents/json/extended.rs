@@ -115,6 +115,17 @@ pub(crate) fn to_plain_document(text: &str) -> Result<Cow<'_, str>> {
     })
 }
 
+/// The string in `{"$date": ...}`, if that has a [type mark](datetime::has_type_mark). It is how a client writes its own date type
+/// in a query.
+pub(crate) fn marked_date(text: &str) -> Option<&str> {
+    only_member(text).filter(|(name, inner)| name == DATE && datetime::has_type_mark(inner)).map(|(_, inner)| inner)
+}
+
+/// Replaces each [`marked_date`] in a text by its string, with its mark and all of its digits.
+pub(crate) fn unwrap_marked_dates<'t>(location: &str, text: &'t str) -> Result<Cow<'t, str>> {
+    replace_values(location, text, |_, text| Ok(marked_date(text).map(Into::into)))
+}
+
 /// Whether a value that cannot be converted is one that MongoDB has, and no mistake.
 fn is_beyond_json(text: &str) -> bool {
     only_member(text).is_some_and(|(name, inner)| match name.as_str() {

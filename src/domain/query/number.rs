@@ -7,8 +7,8 @@
 //! * It is a decimal if one of them is.
 //! * Otherwise an integer stays one as long as the result is whole, however long it is.
 //!
-//! Arithmetic is exact. But a float that is stored with more digits than a client's float has is read as another number, which then
-//! matches nothing. So before such a result is stored it is [rounded](Number::rounded_like), if it was computed from clients' floats.
+//! Arithmetic is exact, but a result that is computed from floats is [rounded](Number::rounded_like) before it is stored. Otherwise a
+//! client would read it with fewer digits, and a filter for that value would match nothing.
 
 use crate::query::decimal::Decimal;
 
@@ -66,7 +66,7 @@ impl Number {
         Self { is_exact: true, ..self.clone() }
     }
 
-    /// This result as the nearest float, unless it is no float, or one of its operands has digits that no float has.
+    /// Rounds a result to the nearest float. Integers and decimals stay exact, as does a result of an operand that no float can hold.
     pub(crate) fn rounded_like(self, operands: [&Self; 2]) -> Self {
         let may_round = |operand: &Self| {
             let is_float = || operand.nearest_float().is_some_and(|float| float == operand.value);

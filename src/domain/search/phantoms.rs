@@ -12,9 +12,10 @@ use super::{
 };
 use crate::query::filter::Test;
 
-/// A guard that fails if others make a record meet all `conjuncts`: that the range of the index which narrows them most stays empty.
-/// `None` if the committed state of the view has no such range. A record that is in the range already could begin to match without
-/// a change of its entry.
+/// A guard that fails if others make a record meet all `conjuncts`. It requires the range of the most selective index to stay empty.
+///
+/// `None` if no index gives a single range, or if that range has committed entries: their records could begin to match without a
+/// change of the index.
 pub(crate) fn phantom_guard(
     view: &View,
     mut indexes: Vec<SearchIndex>,

@@ -107,7 +107,8 @@ impl Transaction {
         Ok(Some(Cow::Owned(remaining)))
     }
 
-    /// Whether a compare requires a range of an index to be unchanged, or a scope to which this transaction has written.
+    /// Whether a compare must be evaluated without this transaction's writes: it guards a range of an index, or a scope that the
+    /// transaction has written to.
     pub(super) fn is_on_committed_state(&self, compare: &Compare) -> bool {
         index_range::is_guard(compare)
             || matches!(

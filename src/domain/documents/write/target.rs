@@ -252,8 +252,8 @@ impl Target {
         Ok(id.into())
     }
 
-    /// Checks that the documents to which a document refers exist; it may refer to itself. If one is deleted before this is applied, the core refuses
-    /// the write.
+    /// Checks that the documents to which a document refers exist. If one is deleted before this is applied, the core refuses
+    /// the write. A document may refer to itself.
     fn check_references(&self, view: &View, id: &str, links: &[Link]) -> Result<()> {
         let own_key = self.collection.key(id);
         for Link { reference, field, collection } in links.iter().filter(|link| link.reference.key != own_key) {

@@ -25,6 +25,7 @@ async function fillAndClose(options) {
   const storage = await meshstore.open(options);
   await fill(storage, meshstore);
   await storage.close();
+  // The dump must hold a value that has expired but was not swept, so no store may be open to ask.
   await sleep(EXPIRY_MS);
 }
 

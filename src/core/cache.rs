@@ -1,4 +1,4 @@
-//! A cache of what readers have computed from the pairs of a scope: decoded settings, and the matches of text searches.
+//! A cache of what readers have computed from the pairs of a scope: decoded settings, the matches of text searches, and sorted keys.
 //!
 //! Nothing has to be invalidated. A result is stored with the version of its scope, so a reader of other pairs does not find it. The
 //! cache belongs to one node and has no part in apply: it changes how fast a read is, never its result.
@@ -71,7 +71,7 @@ impl ScopeCache {
         self.get_by_key(&self.scope.key(name.as_bytes()))
     }
 
-    /// Keeps a result that takes `bytes` of memory, unless that is more than half of the cache. It must depend on nothing but its
+    /// Keeps a result that takes `bytes` of memory, unless that is more than half of the cache. It must be determined by its
     /// name and the pairs of the scope.
     pub fn put<T: Any + Send + Sync>(&self, name: String, result: Arc<T>, bytes: usize) {
         self.put_by_key(&self.scope.key(name.as_bytes()), result, bytes);

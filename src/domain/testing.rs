@@ -9,7 +9,12 @@ use meshstore_api::{
     error::Fault,
     model::{Entry, Key, Record, ScopeId, key, keyspace, transaction::Operation},
 };
-use meshstore_core::{View, stored, view::Source};
+use meshstore_core::{
+    View,
+    cache::{Cache, ScopeCache},
+    stored,
+    view::Source,
+};
 
 use crate::Write;
 
@@ -98,5 +103,33 @@ impl Source for Pairs {
 
     fn fault(&self, fault: Fault) -> Error {
         Error::Unavailable { reason: fault.to_string(), leader: None }
+    }
+}
+
+/// A view with the cache of a node. All its scopes count as unchanged, whatever its revision is.
+pub(crate) fn with_cache(view: &View, cache: &Cache) -> View {
+    View::new(view.revision(), Box::new(CachingSource { view: view.clone(), cache: cache.clone() }))
+}
+
+struct CachingSource {
+    view: View,
+    cache: Cache,
+}
+
+impl Source for CachingSource {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        Source::get(&self.view, key)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        Source::range(&self.view, start, end, limit)
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        panic!("{fault}")
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        Some(self.cache.of_version(scope, 0))
     }
 }

@@ -1,12 +1,9 @@
-//! The query executor: reads what the plan finds, filters it, sorts it, and fills the page.
-
-use std::{cmp::Ordering, collections::BinaryHeap};
+//! The query executor: reads what the plan finds, filters it, and fills the page.
 
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
     error::Fault,
-    limits,
     model::{Key, Record, query::Explanation},
     redact,
 };
@@ -33,8 +30,6 @@ pub(crate) const BYTES_PER_CHECK: usize = 8 << 10;
 const EXAMINE_OVERHEAD_BYTES: usize = 128;
 /// Length of the hash of the sort fields in a cursor.
 const CHECKSUM_BYTES: usize = 4;
-/// Memory for a key that is kept for sorting, beyond its bytes.
-const SORT_ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The page so far.
 struct Page<T> {
@@ -51,7 +46,7 @@ struct Page<T> {
 
 /// The last record of the previous page of a sorted search.
 pub(super) struct LastRecord {
-    sort_key: Vec<u8>,
+    pub(super) sort_key: Vec<u8>,
     /// Its key within the scope.
     pub(super) name: Bytes,
     pub(super) record: Record,
@@ -207,7 +202,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
         Ok(())
     }
 
-    fn begin_examining(&mut self, record: &Record) -> Result<()> {
+    pub(super) fn begin_examining(&mut self, record: &Record) -> Result<()> {
         self.explanation.values_examined += 1;
         self.charge(record.value.len())
     }
@@ -254,7 +249,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
     }
 
     /// Puts a matching record on the page, and reads it unless it is given. Returns whether to continue.
-    fn push(&mut self, key: Key, record: Option<Record>) -> Result<bool> {
+    pub(super) fn push(&mut self, key: Key, record: Option<Record>) -> Result<bool> {
         if self.page.items.len() >= self.paging.limit {
             self.page.has_more = true;
             return Ok(false);
@@ -282,7 +277,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
 
     /// Calls `visit` for each record that the plan finds, until it returns false. The records come in key order, unless the plan
     /// reads an index in its order. `from`: the first key to visit, if they come in key order.
-    fn for_each_candidate(
+    pub(super) fn for_each_candidate(
         &mut self,
         plan: &Plan<'_>,
         from: Option<Vec<u8>>,
@@ -379,48 +374,6 @@ impl<'r, S: Searchable> Executor<'r, S> {
         }
         Ok(())
     }
-
-    /// Top-k sort: reads everything that the plan finds, and keeps in a bounded heap the keys that may belong on the page.
-    fn fill_by_sorting(&mut self, plan: &Plan<'_>, after: Option<LastRecord>) -> Result<()> {
-        self.explanation.sorted = true;
-        let after = after.map(|last| (last.sort_key, last.name));
-        let max = self.paging.limit.saturating_add(self.paging.offset).saturating_add(1);
-        let mut heap = BinaryHeap::new();
-        let mut bytes = 0usize;
-        let size_of_entry = |(sort_key, key): &(Vec<u8>, Bytes)| sort_key.len() + key.len() + SORT_ENTRY_OVERHEAD_BYTES;
-        self.for_each_candidate(plan, None, |executor, key, record| {
-            executor.begin_examining(&record)?;
-            let Some(sort_key) = executor.source.sort_key_if_match(executor.view, &key, &record)? else {
-                return Ok(true);
-            };
-            // Most records sort after the page. Reject them before their keys are copied.
-            let sorts_after = |(last, name): &(Vec<u8>, Bytes)| match sort_key.cmp(last) {
-                Ordering::Equal => key.user_bytes() > *name,
-                ordering => ordering.is_gt(),
-            };
-            if heap.len() >= max && heap.peek().is_some_and(sorts_after) {
-                return Ok(true);
-            }
-            let entry = (sort_key, key.user_bytes());
-            if after.as_ref().is_some_and(|after| entry <= *after) {
-                return Ok(true);
-            }
-            bytes += size_of_entry(&entry);
-            heap.push(entry);
-            if heap.len() > max {
-                bytes -= heap.pop().as_ref().map_or(0, size_of_entry);
-            }
-            if bytes > limits::SORT_BYTES { Err(sort_limit_exceeded()) } else { Ok(true) }
-        })?;
-        let entries = heap.into_sorted_vec();
-        for (_, name) in entries.into_iter().skip(self.paging.offset) {
-            let key = self.source.records().key(&name);
-            if !self.push(key, None)? {
-                break;
-            }
-        }
-        Ok(())
-    }
 }
 
 fn cursor_record_changed() -> Error {
@@ -430,12 +383,4 @@ fn cursor_record_changed() -> Error {
 /// A short hash of a record's sort fields.
 fn sort_key_checksum(sort_key: &[u8]) -> [u8; CHECKSUM_BYTES] {
     crc32c::crc32c(sort_key).to_be_bytes()
-}
-
-fn sort_limit_exceeded() -> Error {
-    Error::Refused(format!(
-        "the query would have to keep more than {} MiB of keys to sort them; narrow its filter, ask for a smaller limit or \
-         offset (a cursor instead of it), or create an index with the fields that it sorts by",
-        limits::SORT_BYTES >> 20
-    ))
 }

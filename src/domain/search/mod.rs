@@ -12,9 +12,8 @@
 //!   The position of that record, in an index or among sorted records, is looked up at that revision. So cursors work on all
 //!   nodes and releases. Only inside a transaction can that record change between pages. An unsorted query then continues after
 //!   its key; a sorted query whose sort fields were changed has to begin again.
-//! * **Memory**: a page that must be sorted keeps only the keys and sort fields of records that may appear on it, and of those
-//!   that its offset skips. So the hundredth page of a hundred takes as much memory as the first. Above
-//!   [`limits::SORT_BYTES`] the search is refused with advice.
+//! * **Memory**: a page that must be sorted keeps only keys and sort fields ([`sort`]). If those of its own records, and of the
+//!   ones that its offset skips, exceed [`limits::SORT_BYTES`], the search is refused with advice.
 //! * **Time**: for every few kilobytes that its filter goes through, the search checks whether the caller still waits. So an
 //!   abandoned search ends soon, and a view can tell from the number of checks how much work was done.
 //!
@@ -29,6 +28,7 @@ mod execute;
 mod index_scan;
 mod phantoms;
 mod plan;
+mod sort;
 
 use meshstore_api::{
     Error, Result, limits,
@@ -40,7 +40,7 @@ pub(super) use self::{
     count::count,
     entry_filter::IndexedFields,
     execute::{BYTES_PER_CHECK, Executor},
-    phantoms::phantom_guard,
+    phantoms::phantom_guards,
     plan::{Candidates, ENTRIES, Plan, Span, plan, plan_count},
 };
 use super::{
@@ -88,6 +88,8 @@ pub(super) trait Searchable {
 
     /// The scope of its records.
     fn records(&self) -> ScopeId;
+    /// A text that identifies the filter and the order; `None` if other callers would get other results.
+    fn cache_name(&self) -> Option<&str>;
     /// About how many times the filter reads a record.
     fn filter_cost(&self) -> usize;
     /// The fields of an index on which the filter can be evaluated, and [`Field::Key`] if it needs the key; `None` if it needs more.

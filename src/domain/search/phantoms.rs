@@ -2,9 +2,12 @@
 
 use meshstore_api::{
     Result,
-    model::{ScopeId, keyspace, transaction::Compare},
+    model::{
+        ScopeId, keyspace,
+        transaction::{Compare, NumberField, Relation},
+    },
 };
-use meshstore_core::View;
+use meshstore_core::{View, constants::UNCHANGED_KEYS};
 
 use super::{
     SearchIndex,
@@ -12,25 +15,39 @@ use super::{
 };
 use crate::query::filter::Test;
 
-/// A guard that fails if others make a record meet all `conjuncts`. It requires the range of the most selective index to stay empty.
+/// The most entries of a range that apply examines.
+const MAX_ENTRIES: usize = UNCHANGED_KEYS as usize;
+
+/// Guards that fail if others make a record meet all `conjuncts`: the range of the most selective index must get no new entry, and
+/// the records in it must not change, since they could begin to match by a field that is not indexed.
 ///
-/// `None` if no index gives a single range, or if that range has committed entries: their records could begin to match without a
-/// change of the index.
-pub(crate) fn phantom_guard(
+/// `None` if no index gives a single range, or if that has too many committed entries. Inside a transaction one is too many, because
+/// all its calls share the limit on guards.
+pub(crate) fn phantom_guards(
     view: &View,
     mut indexes: Vec<SearchIndex>,
     conjuncts: &[&Test],
-) -> Result<Option<Compare>> {
+) -> Result<Option<Vec<Compare>>> {
     // The record that begins to match may be the first with a list in an indexed field.
     indexes.iter_mut().for_each(|index| index.multikey = true);
     let paths = indexes.iter().map(|index| IndexPath::new(index, conjuncts, None));
     let paths = paths.filter(|path| path.constrained_fields > 0 && path.spans.len() == 1);
     let Some(path) = paths.max_by_key(IndexPath::selectivity) else { return Ok(None) };
-    let Some(span @ Span { start, end: Some(end) }) = path.spans.first() else { return Ok(None) };
-    if span.has_entries(&view.committed(), path.index)? {
+    let Some(Span { start, end: Some(end) }) = path.spans.first() else { return Ok(None) };
+    let max_entries = if view.is_uncommitted() { 0 } else { MAX_ENTRIES };
+    let entries = view.committed().entries(path.index.scope, start, Some(end), max_entries + 1)?;
+    if entries.len() > max_entries {
         return Ok(None);
     }
     let scope = ScopeId::new(keyspace::ENTRIES, path.index.scope);
+    let since = view.revision();
     let end = scope.key(end).as_bytes().clone();
-    Ok(Some(Compare::Unchanged { start: scope.key(start), end, count: 0, since: view.revision() }))
+    let range = Compare::Unchanged { start: scope.key(start), end, count: entries.len() as u64, since };
+    let records = entries.into_iter().map(|entry| Compare::Number {
+        key: entry.record_key,
+        field: NumberField::ModRevision,
+        relation: Relation::LessOrEqual,
+        to: since,
+    });
+    Ok(Some(records.chain([range]).collect()))
 }

@@ -44,10 +44,20 @@ pub fn describe_conflict(
     for guard in definitions.into_iter().chain(others) {
         if !Pending::holds(committed, guard)? {
             let subject = Names::read(view, principal, guards)?.describe_guard(view, guard)?;
-            return Ok(Some(format!("{subject} was changed by others after revision {since}")));
+            let advice = match is_whole_scan(guard) {
+                true => " (a search without an index depends on all of them: add an index on the fields of its filter)",
+                false => "",
+            };
+            return Ok(Some(format!("{subject} was changed by others after revision {since}{advice}")));
         }
     }
     Ok(None)
+}
+
+/// Whether a guard fails after any write to a collection or namespace.
+pub fn is_whole_scan(guard: &Compare) -> bool {
+    matches!(guard, Compare::Scope { field: ScopeField::LastRevision, .. })
+        && matches!(guard.scope().keyspace, keyspace::DOCUMENTS | keyspace::VALUES)
 }
 
 /// The error for the client if the core refused the commit. Errors: those of the view.

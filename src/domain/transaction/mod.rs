@@ -25,7 +25,7 @@ mod operation_reads;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use conflict::{commit_error, describe_conflict};
+pub use conflict::{commit_error, describe_conflict, is_whole_scan};
 use meshstore_api::{
     Error, Result, limits,
     model::{

@@ -320,8 +320,10 @@ impl Source for NodeView {
     }
 
     fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
-        let since = if Bug::SettingsNotRefreshed.is_on() { 0 } else { self.view.unchanged_since(scope)? };
-        Some(self.node.upgrade()?.cache.of_version(scope, since.into()))
+        // The version is a revision at which the scope had the pairs of this view.
+        let version = self.view.unchanged_since(scope).unwrap_or_else(|| self.view.revision());
+        let version = if Bug::SettingsNotRefreshed.is_on() { 0 } else { version };
+        Some(self.node.upgrade()?.cache.of_version(scope, version.into()))
     }
 }
 

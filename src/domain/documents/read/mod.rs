@@ -64,6 +64,8 @@ pub struct Search {
     /// The relations whose documents are returned with each document.
     related: Vec<String>,
     paging: Paging,
+    /// See [`Searchable::cache_name`].
+    cache_name: Option<String>,
     /// The hits to fetch first if the filter has `$text`.
     window: Window,
 }
@@ -125,6 +127,7 @@ pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<
     let matcher = Matcher::parse(filter)?;
     let order = Order::parse(sort)?;
     let fields: Vec<(&str, bool)> = sort.iter().map(|by| (by.field.as_str(), by.descending)).collect();
+    let cache_name = (!cursor.is_empty()).then(|| format!("{fields:?} {filter}"));
     let fingerprint = fingerprint(keyspace::DOCUMENTS, &(&collection, filter.trim(), fields));
     let paging = Paging::new(*limit, *skip, cursor, fingerprint, !order.is_empty()).map_err(|error| match error {
         Error::InvalidArgument { field, value, rule } if field == "offset" => {
@@ -143,6 +146,7 @@ pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<
         projection,
         related: related.clone(),
         paging,
+        cache_name,
         window,
     })
 }
@@ -163,6 +167,7 @@ impl Search {
         let documents = Documents {
             related: related.as_ref(),
             window: self.window.clone(),
+            cache_name: self.cache_name.as_deref(),
             ..Documents::new(&collection, &restricted, &self.order, &self.projection)
         };
         let ResultPage { items, next_cursor, mut explanation } = documents.page(view, &self.paging)?;
@@ -209,6 +214,7 @@ pub(super) struct Documents<'s> {
     window: Window,
     /// The related documents that are returned with each document.
     related: Option<&'s Related<'s>>,
+    cache_name: Option<&'s str>,
 }
 
 impl<'s> Documents<'s> {
@@ -228,6 +234,7 @@ impl<'s> Documents<'s> {
             text,
             window: Window::default(),
             related: None,
+            cache_name: None,
         }
     }
 
@@ -353,13 +360,13 @@ impl<'s> Documents<'s> {
         })
     }
 
-    /// A guard that fails if others make a document match.
-    pub(super) fn phantom_guard(&self, view: &View) -> Result<Compare> {
+    /// Guards that fail if others make a document match.
+    pub(super) fn phantom_guards(&self, view: &View) -> Result<Vec<Compare>> {
         let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
         let conjuncts: Vec<_> = conjuncts.iter().collect();
         let indexes = index::usable_indexes(view, self.collection, self.matcher, &conjuncts, &[])?.ready;
-        let whole_collection = || Compare::unchanged_since(self.collection.documents(), view.revision());
-        Ok(search::phantom_guard(view, indexes, &conjuncts)?.unwrap_or_else(whole_collection))
+        let whole_collection = || vec![Compare::unchanged_since(self.collection.documents(), view.revision())];
+        Ok(search::phantom_guards(view, indexes, &conjuncts)?.unwrap_or_else(whole_collection))
     }
 
     /// The number of documents that match.
@@ -405,6 +412,10 @@ impl Searchable for Documents<'_> {
 
     fn records(&self) -> ScopeId {
         self.collection.documents()
+    }
+
+    fn cache_name(&self) -> Option<&str> {
+        self.cache_name.filter(|_| self.row_filter.is_none())
     }
 
     fn filter_cost(&self) -> usize {

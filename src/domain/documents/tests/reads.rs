@@ -7,14 +7,18 @@ use meshstore_api::{
         query::{Access, SortField},
     },
 };
+use meshstore_core::cache::Cache;
 use serde_json::{Value as Json, json};
 
 use super::{COLLECTION, Store, explain, naive, shop};
-use crate::documents::{
-    collection,
-    filter::Matcher,
-    json::path::{Document, Metadata},
-    read,
+use crate::{
+    documents::{
+        collection,
+        filter::Matcher,
+        json::path::{Document, Metadata},
+        read,
+    },
+    testing::with_cache,
 };
 
 fn cars() -> Store {
@@ -162,4 +166,42 @@ fn related_documents_count_towards_the_page_size() {
     let found = page(&store, "all", "").unwrap();
     assert_eq!(found.documents.iter().map(|document| document.id.as_str()).collect::<String>(), "0");
     assert_refused(page(&store, "all", &found.next_cursor));
+}
+
+#[test]
+fn an_unindexed_sort_scans_for_two_pages_and_shares_its_keys_with_no_other_query_or_revision() {
+    let mut store = Store::new(&[]);
+    let mut readers = Vec::new();
+    for revision in [9, 10] {
+        for number in 0..50 {
+            store.insert(&format!("{number}-{revision}"), &json!({"a": number * 7 % 10, "b": number % 3}));
+        }
+        for filter in ["{}", r#"{"b": {"$gt": 0}}"#] {
+            for sort in [SortField::ascending("a"), SortField::descending("a"), SortField::ascending("b")] {
+                let query = DocumentQuery {
+                    filter: filter.into(),
+                    sort: vec![sort],
+                    limit: Some(7),
+                    ..DocumentQuery::default()
+                };
+                readers.push((store.0.view(revision), query));
+            }
+        }
+    }
+    // The readers take turns, so that each finds the keys of all others in the cache.
+    let cache = Cache::new(1 << 20);
+    let mut pages = 0;
+    while !readers.is_empty() {
+        pages += 1;
+        readers.retain_mut(|(view, query)| {
+            let search = read::search(&shop(), COLLECTION, query).unwrap();
+            let expected = search.read(view).unwrap();
+            let page = search.read(&with_cache(view, &cache)).unwrap();
+            assert_eq!((&page.documents, &page.next_cursor), (&expected.documents, &expected.next_cursor));
+            assert_eq!(page.explanation.values_examined > 0, pages <= 2, "page {pages}");
+            query.cursor = page.next_cursor;
+            !query.cursor.is_empty()
+        });
+    }
+    assert_eq!(pages, 15);
 }

@@ -3,7 +3,7 @@
 //! The documents that a filter matches are found on the view, and each is guarded. If one has changed when the transaction is
 //! applied, the call is retried. Documents that begin to match meanwhile (phantoms) are missed, as with every update that
 //! goes through documents one by one. An upsert that inserts because nothing matched is guarded by the new document's id if
-//! the filter names it. Otherwise the guard is on the index range that a match would enter, or failing that on the whole collection.
+//! the filter names it. Otherwise the guards are on the index range that a match would be in, or failing that on the whole collection.
 //!
 //! Deduplication: the retry of a call that was already applied is served from what its session has kept. The filter cannot
 //! tell, since the first attempt has changed what it matches.
@@ -294,8 +294,8 @@ fn guard_against_matches(view: &View, target: &mut Target, matcher: &Matcher) ->
     let restricted = target.restrict(matcher);
     let order = Order::default();
     let projection = Projection::default();
-    let guard = Documents::new(&target.collection, &restricted, &order, &projection).phantom_guard(view)?;
-    target.guards.push(guard);
+    let guards = Documents::new(&target.collection, &restricted, &order, &projection).phantom_guards(view)?;
+    target.guards.extend(guards);
     Ok(())
 }
 

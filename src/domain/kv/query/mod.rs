@@ -54,6 +54,8 @@ pub struct Search {
     notation: ValueFilter,
     sort: Vec<By>,
     paging: Paging,
+    /// See [`Searchable::cache_name`].
+    cache_name: Option<String>,
     /// Whether the results include attributes.
     attributes: bool,
 }
@@ -71,10 +73,11 @@ pub fn search_matching(namespace: &str, query: &Query, filter_json: &str) -> Res
     let (matcher, filter_text) = compile_filter(filter)?;
     let notation = ValueFilter::parse(filter_json)?;
     let fields: Vec<(&str, bool)> = sort.iter().map(|by| (by.field.as_str(), by.descending)).collect();
+    let cache_name = (!cursor.is_empty()).then(|| format!("{fields:?} {filter_text} {filter_json}"));
     let fingerprint = fingerprint(keyspace::VALUES, &(&namespace, "query", filter_text + filter_json, fields));
     let sort = parse_sort(sort)?;
     let paging = Paging::new(*limit, *offset, cursor, fingerprint, !sort.is_empty())?;
-    Ok(Search { namespace, matcher, notation, sort, paging, attributes: *attributes })
+    Ok(Search { namespace, matcher, notation, sort, paging, cache_name, attributes: *attributes })
 }
 
 /// Checks a filter. Also returns its text.
@@ -144,8 +147,15 @@ pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
 pub fn count_matching(view: &View, namespace: &str, filter: &Filter, filter_json: &str) -> Result<u64> {
     let (matcher, _) = compile_filter(filter)?;
     let notation = ValueFilter::parse(filter_json)?;
-    let search =
-        Search { namespace: String::new(), matcher, notation, sort: vec![], paging: Paging::all(), attributes: false };
+    let search = Search {
+        namespace: String::new(),
+        matcher,
+        notation,
+        sort: vec![],
+        paging: Paging::all(),
+        cache_name: None,
+        attributes: false,
+    };
     let Some(namespace) = Namespace::find(view, namespace)? else { return Ok(0) };
     let indexes = index::for_search(view, &namespace)?.ready;
     let values = Values::new(&search, &namespace);
@@ -291,6 +301,10 @@ impl Searchable for Values<'_> {
 
     fn records(&self) -> ScopeId {
         self.namespace.values()
+    }
+
+    fn cache_name(&self) -> Option<&str> {
+        self.search.cache_name.as_deref()
     }
 
     fn filter_cost(&self) -> usize {

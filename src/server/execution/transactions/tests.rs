@@ -6,13 +6,18 @@ use bytes::Bytes;
 use meshstore_api::{
     error::Fault,
     model::{
-        Outcome, ReadStamp, Refusal,
+        Outcome, Principal, ReadStamp, Refusal,
+        document::{Declaration, IndexSpec, Modification},
         proposal::{Action, Batch, Guards, Proposal},
         session::Attempt,
     },
 };
 use meshstore_core::{Base, State, scope::Account, view::Source};
-use meshstore_domain::mesh::state as values;
+use meshstore_domain::{
+    Write,
+    documents::{self, access::Actor},
+    mesh::state as values,
+};
 use meshstore_node::Request;
 
 use super::{expiry::SWEEP_INTERVAL, *};
@@ -483,4 +488,44 @@ async fn a_later_attempt_that_cannot_be_decided_yet_ends_nothing() {
     let wrong = || Error::invalid("key", "", "wrong");
     assert_eq!(change(&home, caller(2, 2), |_| Err::<Decision<()>, _>(wrong())).await.err(), Some(wrong()));
     assert!(change(&home, caller(2, 3), |_| write()).await.is_err());
+}
+
+/// Whether an upsert that found no open ticket of Ada is still applied after another update.
+fn upsert_survives(filter: &str, update: &str) -> bool {
+    const TICKETS: &str = "tickets";
+    let node = SingleNode::new();
+    let actor = Actor::new(&Principal::Anonymous, "desk").unwrap();
+    let apply = |write: Option<Write>| {
+        let Write { guards, transaction, .. } = write.unwrap();
+        let guards = Guards { compares: guards, ..Guards::default() };
+        matches!(node.apply(proposal(None, guards, Action::Transact(transaction))), Outcome::Applied { .. })
+    };
+    let upsert = |filter: &str, update: &str, new_id: &str| {
+        let modification = Modification {
+            filter: filter.into(),
+            update: update.into(),
+            upsert: true,
+            new_id: new_id.into(),
+            ..Modification::default()
+        };
+        documents::write::update(&node.at_hand().unwrap(), &actor, TICKETS, &modification).unwrap().0
+    };
+    let declaration = Declaration { indexes: Some(vec![IndexSpec::ascending("by")]), ..Declaration::default() };
+    let view = node.at_hand().unwrap();
+    assert!(apply(documents::collection::declare_collection(&view, &actor, TICKETS, &declaration, true).unwrap().0));
+    assert!(apply(upsert(r#"{"by": "ada"}"#, r#"{"state": "closed"}"#, "first")));
+    assert!(apply(upsert(r#"{"by": "bob"}"#, r#"{"state": "open"}"#, "second")));
+
+    let decided = upsert(r#"{"by": "ada", "state": "open"}"#, r#"{"seen": true}"#, "ours");
+    assert!(apply(upsert(filter, update, "theirs")));
+    apply(decided)
+}
+
+#[test]
+fn an_upsert_races_only_with_writes_in_its_index_range() {
+    assert!(upsert_survives(r#"{"by": "bob"}"#, r#"{"state": "closed"}"#), "an update outside of the range");
+    assert!(upsert_survives(r#"{"by": "eve"}"#, r#"{"state": "open"}"#), "an insert outside of it");
+    assert!(!upsert_survives(r#"{"by": "ada"}"#, r#"{"state": "open"}"#), "a document in it begins to match");
+    assert!(!upsert_survives(r#"{"by": "bob"}"#, r#"{"by": "ada"}"#), "a document moves into it");
+    assert!(!upsert_survives(r#"{"by": "ada", "state": "open"}"#, r#"{"seen": true}"#), "a match is inserted");
 }

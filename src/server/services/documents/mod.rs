@@ -6,6 +6,7 @@ mod handler;
 pub mod in_process;
 pub mod operations;
 pub mod query_stats;
+mod upsert_retries;
 
 use std::sync::Arc;
 

@@ -37,6 +37,7 @@ use meshstore_domain::{
 };
 use tokio::time::{Instant, timeout};
 
+use super::upsert_retries::UpsertRetries;
 use crate::execution::{
     Caller, Core, Decision, DependsOn, Done, blocking, change, result_lost,
     results::{Executed, Keep, change_with_result},
@@ -245,11 +246,13 @@ pub(super) async fn update_or_replace<C: Core>(
     replacement: Option<&str>,
 ) -> Result<(u64, Modified)> {
     core.counts_reads();
+    let retries = UpsertRetries::new(caller.deadline);
     let executed = change_with_result(core, caller, DependsOn::View, Keep::Found, |view| {
         let (write, found) = blocking(|| match replacement {
             Some(document) => write::replace_first(view, actor, name, modification, document),
             None => write::update(view, actor, name, modification),
         })?;
+        retries.check(name, write.as_ref())?;
         Ok(Decision { write: within_quota(core, view, actor, name, write)?, found })
     })
     .await?;
@@ -271,8 +274,10 @@ pub async fn find_and_update<C: Core>(
     // Checks the projection before anything is changed.
     write::returned_document(&core.at_hand()?, actor, name, None, include, exclude)?;
     core.counts_reads();
+    let retries = UpsertRetries::new(caller.deadline);
     let executed = change_with_result(core, caller, DependsOn::View, Keep::FoundAndOperations, |view| {
         let (write, found) = blocking(|| write::find_and_update(view, actor, name, update))?;
+        retries.check(name, write.as_ref())?;
         Ok(Decision { write: within_quota(core, view, actor, name, write)?, found })
     })
     .await?;

@@ -13,25 +13,23 @@ use meshstore_api::{
     Error, Result,
     error::Fault,
     model::{
-        ScopeId,
         document::{DocumentQuery, FoundDocuments, IndexSpec, NewDocument, Permission},
         keyspace,
         query::SortField,
     },
 };
-use meshstore_core::{
-    View,
-    cache::{Cache, ScopeCache},
-    view::Source,
-};
+use meshstore_core::{View, cache::Cache, view::Source};
 use serde_json::{Value as Json, json};
 
 use super::{COLLECTION, Store, Term, WORDS, found, query, scored_pages, scores, shop};
-use crate::documents::{
-    access, index,
-    read::{self, search},
-    text::{HitRange, TextQuery},
-    write,
+use crate::{
+    documents::{
+        access, index,
+        read::{self, search},
+        text::{HitRange, TextQuery},
+        write,
+    },
+    testing::with_cache,
 };
 
 /// A store that counts what is read from it.
@@ -189,35 +187,10 @@ fn documents_that_a_caller_does_not_see_change_no_score() {
     }
 }
 
-/// A store that does not change, with the cache of a node.
-struct CachingSource {
-    store: View,
-    cache: Cache,
-}
-
-impl Source for CachingSource {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        Source::get(&self.store, key)
-    }
-
-    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        Source::range(&self.store, start, end, limit)
-    }
-
-    fn fault(&self, fault: Fault) -> Error {
-        panic!("{fault}")
-    }
-
-    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
-        Some(self.cache.of_version(scope, self.store.revision().into()))
-    }
-}
-
 #[test]
 fn cached_scores_reach_neither_another_search_nor_a_caller_who_sees_less() {
     let plain = Corpus::new().view;
-    let cached =
-        View::new(plain.revision(), Box::new(CachingSource { store: plain.clone(), cache: Cache::new(1 << 30) }));
+    let cached = with_cache(&plain, &Cache::new(1 << 30));
     let name = shop().full_name(COLLECTION).unwrap();
     let collection = access::open_for(&plain, &shop(), &name, Permission::Read).unwrap().0;
     let index = index::text_index(&collection).unwrap();

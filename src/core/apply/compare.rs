@@ -87,18 +87,11 @@ impl<B: Base> Overlay<'_, B> {
         if count > UNCHANGED_KEYS {
             return Ok(scope.account.last_revision <= since);
         }
-        let limit = usize::try_from(count).unwrap_or(usize::MAX).saturating_add(1);
-        let mut found = 0;
-        let mut all_older = true;
-        self.scan(start.as_bytes(), end, limit, |key, value| {
-            found += 1;
-            all_older &= stored::decode(&key, &value)?.mod_revision <= since;
-            Ok::<_, Fault>(all_older)
-        })?;
-        Ok(all_older && found == count)
+        self.has_exactly(start, end, count, |key, value| Ok(stored::decode(key, value)?.mod_revision <= since))
     }
 
-    /// Whether a range of an index still has `count` pairs, and none of their records was written after revision `since`.
+    /// Whether a range of an index still has `count` pairs, and none of their records was written after revision `since`. If the
+    /// whole index is unchanged, its records are not examined.
     fn is_index_range_unchanged(&self, start: &Key, end: &Bytes, count: u64, since: u64) -> Result<bool, Fault> {
         if !ends_in_scope(start, end) {
             return Ok(false);
@@ -107,16 +100,29 @@ impl<B: Base> Overlay<'_, B> {
         if scope.account.last_revision <= since || count > UNCHANGED_KEYS {
             return Ok(scope.account.last_revision <= since);
         }
+        self.has_exactly(start, end, count, |key, value| {
+            // A referrer may outlive its record. Then it is unknown when that was written.
+            let owner = index_range::owner(key, value).map_or(Ok(None), |owner| self.record(&owner))?;
+            Ok(owner.is_some_and(|owner| owner.mod_revision <= since))
+        })
+    }
+
+    /// Whether a range has `count` pairs, all of which are old.
+    fn has_exactly(
+        &self,
+        start: &Key,
+        end: &Bytes,
+        count: u64,
+        is_old: impl Fn(&Bytes, &Bytes) -> Result<bool, Fault>,
+    ) -> Result<bool, Fault> {
         let limit = usize::try_from(count).unwrap_or(usize::MAX).saturating_add(1);
         let mut found = 0;
-        let mut all_older = true;
+        let mut all_old = true;
         self.scan(start.as_bytes(), end, limit, |key, value| {
             found += 1;
-            // A referrer may outlive its record. Then it is unknown when that was written.
-            let owner = index_range::owner(&key, &value).map_or(Ok(None), |owner| self.record(&owner))?;
-            all_older &= owner.is_some_and(|owner| owner.mod_revision <= since);
-            Ok::<_, Fault>(all_older)
+            all_old &= is_old(&key, &value)?;
+            Ok::<_, Fault>(all_old)
         })?;
-        Ok(all_older && found == count)
+        Ok(all_old && found == count)
     }
 }

@@ -7,7 +7,7 @@ use meshstore_api::{
         query::{Access, SortField},
     },
 };
-use meshstore_core::cache::Cache;
+use meshstore_core::{View, cache::Cache};
 use serde_json::{Value as Json, json};
 
 use super::{COLLECTION, Store, explain, naive, shop};
@@ -168,40 +168,39 @@ fn related_documents_count_towards_the_page_size() {
     assert_refused(page(&store, "all", &found.next_cursor));
 }
 
+/// The ids on all pages of a sorted query, and how many pages have read the collection.
+fn sorted_pages(view: &View, filter: &str, sort: SortField) -> (Vec<String>, usize) {
+    let mut query =
+        DocumentQuery { filter: filter.into(), sort: vec![sort], limit: Some(7), ..DocumentQuery::default() };
+    let mut ids = Vec::new();
+    let mut scans = 0;
+    loop {
+        let page = read::search(&shop(), COLLECTION, &query).unwrap().read(view).unwrap();
+        ids.extend(page.documents.into_iter().map(|document| document.id));
+        scans += usize::from(page.explanation.values_examined > 0);
+        if page.next_cursor.is_empty() {
+            return (ids, scans);
+        }
+        query.cursor = page.next_cursor;
+    }
+}
+
 #[test]
 fn an_unindexed_sort_scans_for_two_pages_and_shares_its_keys_with_no_other_query_or_revision() {
     let mut store = Store::new(&[]);
-    let mut readers = Vec::new();
+    for number in 0..60 {
+        store.insert(&format!("d{number}"), &json!({"a": number * 7 % 10, "b": number % 3}));
+    }
+    let cache = Cache::new(1 << 20);
     for revision in [9, 10] {
-        for number in 0..50 {
-            store.insert(&format!("{number}-{revision}"), &json!({"a": number * 7 % 10, "b": number % 3}));
-        }
+        let plain = store.0.view(revision);
         for filter in ["{}", r#"{"b": {"$gt": 0}}"#] {
             for sort in [SortField::ascending("a"), SortField::descending("a"), SortField::ascending("b")] {
-                let query = DocumentQuery {
-                    filter: filter.into(),
-                    sort: vec![sort],
-                    limit: Some(7),
-                    ..DocumentQuery::default()
-                };
-                readers.push((store.0.view(revision), query));
+                let (expected, pages) = sorted_pages(&plain, filter, sort.clone());
+                assert!(pages > 4);
+                assert_eq!(sorted_pages(&with_cache(&plain, &cache), filter, sort), (expected, 2));
             }
         }
+        store.insert(&format!("later{revision}"), &json!({"a": 5, "b": 1}));
     }
-    // The readers take turns, so that each finds the keys of all others in the cache.
-    let cache = Cache::new(1 << 20);
-    let mut pages = 0;
-    while !readers.is_empty() {
-        pages += 1;
-        readers.retain_mut(|(view, query)| {
-            let search = read::search(&shop(), COLLECTION, query).unwrap();
-            let expected = search.read(view).unwrap();
-            let page = search.read(&with_cache(view, &cache)).unwrap();
-            assert_eq!((&page.documents, &page.next_cursor), (&expected.documents, &expected.next_cursor));
-            assert_eq!(page.explanation.values_examined > 0, pages <= 2, "page {pages}");
-            query.cursor = page.next_cursor;
-            !query.cursor.is_empty()
-        });
-    }
-    assert_eq!(pages, 15);
 }

@@ -255,8 +255,8 @@ impl Target {
     /// Checks that the documents to which a document refers exist. If one is deleted before this is applied, the core refuses
     /// the write. A document may refer to itself.
     fn check_references(&self, view: &View, id: &str, links: &[Link]) -> Result<()> {
-        let own_key = self.collection.key(id);
-        for Link { reference, field, collection } in links.iter().filter(|link| link.reference.key != own_key) {
+        let is_to_other = |link: &&Link| link.reference.key != self.collection.key(id);
+        for Link { reference, field, collection } in links.iter().filter(is_to_other) {
             if !self.written_keys.contains(&reference.key) && view.record(&reference.key)?.is_none() {
                 let missing = String::from_utf8_lossy(&reference.key.user_bytes()).into_owned();
                 let name = self.collection.name();

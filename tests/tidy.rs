@@ -75,7 +75,7 @@ const BANNED: &[(&str, &[&str], &str)] = &[
 ];
 
 /// The folders of the server. Each may import only those after it.
-const SERVER_FOLDERS: &[&str] = &["supervisor", "edges", "services", "door", "protocol", "backup", "execution"];
+const SERVER_FOLDERS: &[&str] = &["supervisor", "edges", "services", "middleware", "protocol", "backup", "execution"];
 
 /// The same for all modules of the domain.
 const DOMAIN_MODULES: &[&str] = &[

@@ -3,7 +3,7 @@
 //! (`repeatable`).
 //!
 //! * `methods.rs`, for `src/server/protocol/methods.rs`: a table of all calls.
-//! * `needs.rs`, for `src/server/door/required_permissions.rs`: the permissions that each request needs.
+//! * `needs.rs`, for `src/server/middleware/required_permissions.rs`: the permissions that each request needs.
 //! * `handlers.rs`, for `src/server/services/handlers.rs`: a trait for each service, and the registration of its handlers.
 //! * `released_handlers.rs`, for `src/server/compat.rs`: the exported form of those traits, with default methods.
 //! * `requests.rs`, for `src/client/transport/rpc.rs`: how a client makes each call.
@@ -182,7 +182,7 @@ fn write_method(call: &Call, code: &mut String) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The permissions that a request needs. Generates nothing if `src/server/door/required_permissions.rs` defines them.
+/// The permissions that a request needs. Generates nothing if `src/server/middleware/required_permissions.rs` defines them.
 fn write_permissions(call: &Call, code: &mut String) -> Result<(), Box<dyn Error>> {
     let request = call.method.input();
     let name = request.name();

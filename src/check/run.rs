@@ -17,7 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::{
     report::{History, Report},
-    workloads::{Seat, Stage, Workload},
+    workloads::{Stage, Worker, Workload},
 };
 
 /// Number of clients of each workload.
@@ -67,7 +67,7 @@ impl Run {
             for process in 0..CLIENTS {
                 let client = client_of_process(&stage.endpoints, process as usize)?.with_read(read);
                 let rng = StdRng::seed_from_u64(seed ^ (number * CLIENTS + process) << 32);
-                clients.spawn(Arc::clone(workload).work(Seat { client, process, rng, stage: Arc::clone(&stage) }));
+                clients.spawn(Arc::clone(workload).work(Worker { client, process, rng, stage: Arc::clone(&stage) }));
             }
         }
         Ok(Self { workloads, stage, seed, clients, begin_ns })
@@ -82,9 +82,9 @@ impl Run {
         for workload in &self.workloads {
             let client = client(&self.stage.endpoints, CALM_DEADLINE)?;
             let rng = StdRng::seed_from_u64(self.seed);
-            let seat = Seat { client, process: LAST_READER, rng, stage: Arc::clone(&self.stage) };
+            let worker = Worker { client, process: LAST_READER, rng, stage: Arc::clone(&self.stage) };
             let mut reader = JoinSet::new();
-            reader.spawn(Arc::clone(workload).conclude(seat));
+            reader.spawn(Arc::clone(workload).conclude(worker));
             let why = match timeout(LIMIT, reader.join_next()).await.ok().flatten() {
                 Some(Ok(Ok(()))) => continue,
                 Some(Ok(Err(error))) => error.to_string(),

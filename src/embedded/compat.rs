@@ -3,14 +3,14 @@
 use std::{ops::Deref, sync::Arc};
 
 use meshstore_api::model::Principal;
-use meshstore_server::execution::transactions::{Home, Transactions};
+use meshstore_server::execution::transactions::{TransactionHost, Transactions};
 
 use crate::storage::{self, Stamps, Store};
 
 /// A backend together with its transactions and its principal. Its successors are [`storage::Backend`] and [`Store`].
 pub trait Backend: Send + Sync + 'static {
     /// The node or local store that executes calls.
-    type Core: Home + Stamps;
+    type Core: TransactionHost + Stamps;
     /// An owned handle on the core.
     type Handle: Deref<Target = Self::Core> + Send + Sync + 'static;
 

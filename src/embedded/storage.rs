@@ -21,7 +21,7 @@ use meshstore_node::Node;
 use meshstore_server::{
     execution::{
         searches::Searches,
-        transactions::{Home, Transactions},
+        transactions::{TransactionHost, Transactions},
     },
     services::kv::Handler,
 };
@@ -48,7 +48,7 @@ impl Stamps for Node {
 /// Where the data of a [`Store`] is.
 pub trait Backend: Clone + Send + Sync + 'static {
     /// The node or local store that executes calls.
-    type Core: Home + Stamps;
+    type Core: TransactionHost + Stamps;
     /// An owned handle on the core, for tasks that continue after their caller has gone.
     type Handle: Deref<Target = Self::Core> + Send + Sync + 'static;
 

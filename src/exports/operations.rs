@@ -54,7 +54,9 @@ pub mod searches {
 }
 
 pub mod transactions {
-    pub use meshstore_server::operations::transactions::{Home, Inside, Options, Place, Transactions};
+    pub use meshstore_server::operations::transactions::{
+        Options, Place, TransactionCall as Inside, TransactionHost as Home, Transactions,
+    };
 }
 
 pub mod watch {

@@ -8,11 +8,11 @@ pub mod door {
     pub use meshstore_server::compat::layers::principal_of;
 
     pub mod authenticate {
-        pub use meshstore_server::door::authenticate::Authenticate;
+        pub use meshstore_server::middleware::authenticate::Authenticate;
     }
 
     pub mod authorise {
-        pub use meshstore_server::door::authorise::Authorise;
+        pub use meshstore_server::middleware::authorise::Authorise;
     }
 
     pub mod call {
@@ -21,12 +21,14 @@ pub mod door {
 
     pub mod call_metrics {
         pub use meshstore_server::compat::layers::{MetricsLayer, MetricsService};
-        pub use meshstore_server::door::call_metrics::CallMetrics;
+        pub use meshstore_server::middleware::call_metrics::CallMetrics;
     }
 
     pub mod forward {
         pub use meshstore_server::compat::layers::{Forward, ForwardLayer, ForwardService};
-        pub use meshstore_server::door::forward::{AcceptForwarded, AcceptService, Forwarded, LeaderView, Leadership};
+        pub use meshstore_server::middleware::forward::{
+            AcceptForwarded, AcceptService, Forwarded, LeaderView, Leadership,
+        };
     }
 
     pub mod gate {
@@ -35,7 +37,7 @@ pub mod door {
 
     pub mod load_limits {
         pub use meshstore_server::compat::layers::{LimitLayer, LimitService};
-        pub use meshstore_server::door::load_limits::LoadLimits;
+        pub use meshstore_server::middleware::load_limits::LoadLimits;
     }
 
     pub mod trace {
@@ -108,7 +110,9 @@ pub mod execution {
     }
 
     pub mod transactions {
-        pub use meshstore_server::execution::transactions::{Home, Inside, Options, Target, Transactions};
+        pub use meshstore_server::execution::transactions::{
+            Options, Target, TransactionCall as Inside, TransactionHost as Home, Transactions,
+        };
     }
 }
 

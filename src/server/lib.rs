@@ -1,7 +1,7 @@
 //! Assembles and runs a node: runtimes, listeners, signals, graceful shutdown.
 //!
-//! A call comes in through one of the [`edges`], passes the [`door`], and reaches one of the [`services`], which run it with
-//! [`execution`]. Imports run downwards only: `edges`, `services`, `door`, [`protocol`], [`backup`], `execution`.
+//! A call comes in through one of the [`edges`], passes the [`middleware`], and reaches one of the [`services`], which run it with
+//! [`execution`]. Imports run downwards only: `edges`, `services`, `middleware`, [`protocol`], [`backup`], `execution`.
 //!
 //! Raft and the connections between peers have a runtime of their own, so that heavy load from clients does not delay heartbeats.
 //! Everything else runs on the caller's runtime.
@@ -12,9 +12,9 @@
 pub mod backup;
 #[doc(hidden)]
 pub mod compat;
-pub mod door;
 pub mod edges;
 pub mod execution;
+pub mod middleware;
 #[doc(hidden)]
 pub mod operations;
 pub mod protocol;
@@ -67,17 +67,6 @@ use tower::Layer as _;
 pub use self::supervisor::WhenReady;
 use crate::{
     backup::{Archives, Backups, DocumentExpiry, Schedule, start_age_marks},
-    door::{
-        Door,
-        authenticate::Authenticate,
-        authorise::Authorise,
-        call_metrics::{CallMetrics, Recorder},
-        drop_answers::DropsAnswer,
-        forward::{self, Forwarder, LeaderView},
-        identity_audit::IdentityAudit,
-        load_limits::LoadLimits,
-        logins::Logins,
-    },
     edges::{
         Api,
         console::Console,
@@ -87,6 +76,17 @@ use crate::{
         web::{Origins, Web},
     },
     execution::{audit::Trail, permissions::Authority, searches::Searches, transactions::Transactions},
+    middleware::{
+        Middleware,
+        authenticate::Authenticate,
+        authorise::Authorise,
+        call_metrics::{CallMetrics, Recorder},
+        drop_answers::DropsAnswer,
+        forward::{self, Forwarder, LeaderView},
+        identity_audit::IdentityAudit,
+        load_limits::LoadLimits,
+        logins::Logins,
+    },
     protocol::methods::HEALTH_PREFIX,
     services::{documents::query_stats::QueryStats, insight::size_samples},
 };
@@ -449,7 +449,7 @@ async fn serve_clients(
         peers: Arc::clone(node.network()),
         status: status_from_error,
     };
-    let mut door = Door {
+    let mut middleware = Middleware {
         metrics: Some(Recorder { calls: Arc::clone(calls), clock: Arc::clone(&networks.clients.clock) }),
         authenticate: Some(authenticate.clone()),
         authorise: Authorise::new(Some(networks.authority(node))),
@@ -460,13 +460,13 @@ async fn serve_clients(
         handlers: services::handlers(&Arc::new(node.clone()), state.clone()),
     };
     // The services that follow cannot be called from within a multiplexed stream.
-    let inner_door = Arc::new(door.clone());
-    multiplex::register(&mut door.handlers, Arc::clone(&inner_door), drain.clone());
-    grpc::reflection::register(&mut door.handlers);
-    door.handlers.service(HEALTH_PREFIX, health);
-    let etcd = edges::etcd::Edge::new(node, state.etcd, inner_door, authenticate.clone(), drain.clone());
+    let inner_middleware = Arc::new(middleware.clone());
+    multiplex::register(&mut middleware.handlers, Arc::clone(&inner_middleware), drain.clone());
+    grpc::reflection::register(&mut middleware.handlers);
+    middleware.handlers.service(HEALTH_PREFIX, health);
+    let etcd = edges::etcd::Edge::new(node, state.etcd, inner_middleware, authenticate.clone(), drain.clone());
     let web = Web::new(Origins(config.origins.clone()), authenticate.clone(), Arc::clone(calls.load_limits()));
-    let mut api = Api::new(web.layer(Grpc(Arc::new(door))));
+    let mut api = Api::new(web.layer(Grpc(Arc::new(middleware))));
     if config.tls.as_ref().is_some_and(|tls| !tls.jwt.is_empty()) {
         api = fetching_missing_keys(api, authenticate);
     }

@@ -73,7 +73,9 @@ pub mod searches {
 
 pub mod transactions {
     #[doc(hidden)] // Released name.
-    pub use crate::execution::transactions::{Home, Inside, Options, Target as Place, Transactions};
+    pub use crate::execution::transactions::{
+        Options, Target as Place, TransactionCall, TransactionHost, Transactions,
+    };
 }
 
 pub mod watch {

@@ -1,4 +1,4 @@
-//! Released paths of items that are in [`crate::edges`], [`crate::door`], [`crate::services`] and [`crate::protocol`].
+//! Released paths of items that are in [`crate::edges`], [`crate::middleware`], [`crate::services`] and [`crate::protocol`].
 
 #[doc(hidden)] // Released name.
 pub use crate::compat::{
@@ -23,7 +23,7 @@ pub mod auth {
     #[doc(hidden)] // Released name.
     pub use crate::{
         compat::layers::{Gate, Gated},
-        door::{authenticate::Authenticate, authorise::Authorise},
+        middleware::{authenticate::Authenticate, authorise::Authorise},
     };
 }
 
@@ -36,7 +36,7 @@ pub mod call_metrics {
     #[doc(hidden)] // Released name.
     pub use crate::{
         compat::layers::{MetricsLayer as Count, MetricsService as Counted},
-        door::call_metrics::CallMetrics as Calls,
+        middleware::call_metrics::CallMetrics as Calls,
     };
 }
 
@@ -61,7 +61,7 @@ pub mod load_limits {
     #[doc(hidden)] // Released name.
     pub use crate::{
         compat::layers::{LimitLayer as Bound, LimitService as Bounded},
-        door::load_limits::LoadLimits as Pressure,
+        middleware::load_limits::LoadLimits as Pressure,
     };
 }
 

@@ -12,7 +12,7 @@
 //! | `monitoring` | health, metrics, traces, systemd |
 //! | `security` | TLS and tokens, invalid input from the network |
 //! | `encryption` | encryption at rest, rotation of keys, erasure |
-//! | `doors` | the limits of memory, time and credentials at every door |
+//! | `edges` | the limits of memory, time and credentials at every edge |
 //! | `memory` | much data and large revisions on a node with little memory |
 //! | `commands` | the command line: first steps, `doctor`, pipes, input files, the runbooks |
 //! | `dev` | `meshstore dev`: each fault, starts and stops, `dev check`, the fixture |
@@ -25,7 +25,7 @@ mod broker;
 mod commands;
 mod dev;
 mod disks;
-mod doors;
+mod edges;
 mod encryption;
 mod faults;
 mod lifecycle;

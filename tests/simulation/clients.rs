@@ -13,7 +13,7 @@ use meshstore::{
     Client,
     client::{MemberStatus, Status},
 };
-use meshstore_check::workloads::{Seat, Stage, Workload};
+use meshstore_check::workloads::{Stage, Worker, Workload};
 use meshstore_test_support::simulated;
 use rand::{SeedableRng, rngs::StdRng};
 use tonic::transport::{Channel, Endpoint};
@@ -72,9 +72,9 @@ impl Plan {
         }
     }
 
-    fn seat(&self, process: u64, seed: u64) -> meshstore::Result<Seat> {
+    fn worker(&self, process: u64, seed: u64) -> meshstore::Result<Worker> {
         let rng = StdRng::seed_from_u64(seed);
-        Ok(Seat { client: self.client(seed)?, process, rng, stage: self.stage.clone() })
+        Ok(Worker { client: self.client(seed)?, process, rng, stage: self.stage.clone() })
     }
 }
 
@@ -92,7 +92,7 @@ pub async fn work(plan: Plan, workload: usize, process: u64, seed: u64) -> Ended
     while plan.prepared.load(Ordering::SeqCst) < plan.workloads.len() {
         tokio::time::sleep(PAUSE).await;
     }
-    plan.workloads[workload].clone().work(plan.seat(process, seed)?).await;
+    plan.workloads[workload].clone().work(plan.worker(process, seed)?).await;
     plan.working.fetch_sub(1, Ordering::SeqCst);
     Ok(())
 }
@@ -116,7 +116,7 @@ pub async fn conclude(plan: Plan, seed: u64) -> Ended {
     let waits_for = |what: String| *plan.waiting_for.lock().unwrap() = what;
     for workload in &plan.workloads {
         waits_for(format!("the last reads of {}", workload.name()));
-        workload.clone().conclude(plan.seat(0, seed)?).await?;
+        workload.clone().conclude(plan.worker(0, seed)?).await?;
     }
     let client = plan.client(seed)?;
     let (statuses, members) = loop {

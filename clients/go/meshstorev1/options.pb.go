@@ -173,7 +173,7 @@ type CallOptions struct {
 
 	// The permission that the caller needs.
 	Needs CallOptions_Permission `protobuf:"varint,1,opt,name=needs,proto3,enum=meshstore.v1.CallOptions_Permission" json:"needs,omitempty"`
-	// The kind of things for which the caller needs it. NONE: that depends on the request; `src/server/door/required_permissions.rs` decides.
+	// The kind of things for which the caller needs it. NONE: that depends on the request; `src/server/middleware/required_permissions.rs` decides.
 	Of CallOptions_Surface `protobuf:"varint,2,opt,name=of,proto3,enum=meshstore.v1.CallOptions_Surface" json:"of,omitempty"`
 	// The field of the request with the name of the thing. If `name`, `prefix` and `owner` are all missing, the caller needs the
 	// permission for all things of the kind.
@@ -182,7 +182,7 @@ type CallOptions struct {
 	Prefix string `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// The field with the service that owns the collections.
 	Owner string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
-	// `src/server/door/required_permissions.rs` decides for which things of the kind the permission is needed.
+	// `src/server/middleware/required_permissions.rs` decides for which things of the kind the permission is needed.
 	Special bool `protobuf:"varint,6,opt,name=special,proto3" json:"special,omitempty"`
 	// Only the leader can serve the call. Other nodes forward it.
 	Leader bool `protobuf:"varint,7,opt,name=leader,proto3" json:"leader,omitempty"`

@@ -16,7 +16,7 @@ use meshstore_client::{
 use rand::Rng;
 use serde_json::{Value as Json, json};
 
-use super::{Seat, Workload};
+use super::{Worker, Workload};
 use crate::{
     export::{self, Export},
     history::{
@@ -198,10 +198,10 @@ impl Append {
         Self { kind, ..Self::default() }
     }
 
-    async fn transact(&self, seat: &Seat, actions: Call) -> Option<Reply> {
-        let client = seat.client.clone();
+    async fn transact(&self, worker: &Worker, actions: Call) -> Option<Reply> {
+        let client = worker.client.clone();
         let run = perform(&client, self.kind, &actions);
-        seat.record(&self.recorder, actions.clone(), run).await
+        worker.record(&self.recorder, actions.clone(), run).await
     }
 
     fn generation(&self) -> u64 {
@@ -228,31 +228,31 @@ impl Workload for Append {
         })
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
+            while worker.next().await {
                 let generation = self.generation();
                 self.begun.fetch_add(1, Ordering::SeqCst);
-                let actions = (0..seat.rng.random_range(1..=4))
+                let actions = (0..worker.rng.random_range(1..=4))
                     .map(|_| {
-                        let key = generation * LIVE + seat.rng.random_range(0..LIVE);
-                        match seat.rng.random_bool(0.5) {
+                        let key = generation * LIVE + worker.rng.random_range(0..LIVE);
+                        match worker.rng.random_bool(0.5) {
                             true => Action::Append { key, element: self.elements.fetch_add(1, Ordering::SeqCst) },
                             false => Action::Read { key },
                         }
                     })
                     .collect();
-                self.transact(&seat, actions).await;
+                self.transact(&worker, actions).await;
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             for generation in 0..=self.generation() {
                 let keys = generation * LIVE..(generation + 1) * LIVE;
                 let actions: Call = keys.map(|key| Action::Read { key }).collect();
-                while self.transact(&seat, actions.clone()).await.is_none() {}
+                while self.transact(&worker, actions.clone()).await.is_none() {}
             }
             Ok(())
         })

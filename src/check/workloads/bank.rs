@@ -7,7 +7,7 @@ use meshstore_api::Result;
 use meshstore_client::{Client, Condition, RecordId, Transaction};
 use rand::Rng;
 
-use super::{Seat, Workload, number};
+use super::{Worker, Workload, number};
 use crate::history::{
     Recorded, Recorder, Verdict,
     bank::{self, Call, Reply},
@@ -48,12 +48,12 @@ async fn transfer(client: &Client, from: u64, to: u64, amount: i64) -> Result<Op
 }
 
 impl Bank {
-    async fn read(&self, seat: &Seat) -> Option<Reply> {
+    async fn read(&self, worker: &Worker) -> Option<Reply> {
         let read = async {
-            let balances = read(&seat.client).await?;
+            let balances = read(&worker.client).await?;
             Ok(Some(Reply::Read(balances.into_iter().map(|(account, (balance, _))| (account, balance)).collect())))
         };
-        seat.record(&self.recorder, Call::Read, read).await
+        worker.record(&self.recorder, Call::Read, read).await
     }
 }
 
@@ -70,26 +70,26 @@ impl Workload for Bank {
         })
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                if seat.rng.random_bool(0.2) {
-                    self.read(&seat).await;
+            while worker.next().await {
+                if worker.rng.random_bool(0.2) {
+                    self.read(&worker).await;
                     continue;
                 }
-                let from = seat.rng.random_range(0..ACCOUNTS);
-                let to = (from + seat.rng.random_range(1..ACCOUNTS)) % ACCOUNTS;
-                let amount = seat.rng.random_range(1..=40);
-                let client = seat.client.clone();
+                let from = worker.rng.random_range(0..ACCOUNTS);
+                let to = (from + worker.rng.random_range(1..ACCOUNTS)) % ACCOUNTS;
+                let amount = worker.rng.random_range(1..=40);
+                let client = worker.client.clone();
                 let transfer = transfer(&client, from, to, amount);
-                seat.record(&self.recorder, Call::Transfer { from, to, amount }, transfer).await;
+                worker.record(&self.recorder, Call::Transfer { from, to, amount }, transfer).await;
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            while self.read(&seat).await.is_none() {}
+            while self.read(&worker).await.is_none() {}
             Ok(())
         })
     }

@@ -14,7 +14,7 @@ use meshstore_client::{Client, Declaration, Document, Documents};
 use rand::Rng;
 use serde_json::{Value as Json, json};
 
-use super::{Seat, Workload};
+use super::{Worker, Workload};
 use crate::history::{
     Recorded, Recorder, Verdict,
     constraints::{self, Call, Person, Reply},
@@ -67,10 +67,10 @@ fn done<T>(answer: Result<T>) -> Result<Option<Reply>> {
 }
 
 impl Constraints {
-    async fn step(&self, seat: &mut Seat) {
-        let client = seat.client.clone();
-        let team = seat.rng.random_range(0..TEAMS);
-        let (call, answer): (Call, BoxFuture<'_, Result<Option<Reply>>>) = match seat.rng.random_range(0..100) {
+    async fn step(&self, worker: &mut Worker) {
+        let client = worker.client.clone();
+        let team = worker.rng.random_range(0..TEAMS);
+        let (call, answer): (Call, BoxFuture<'_, Result<Option<Reply>>>) = match worker.rng.random_range(0..100) {
             0..20 => {
                 let found = async move { done(teams(&client).insert(&json!({"_id": id(team)})).await) };
                 (Call::Found(team), Box::pin(found))
@@ -80,21 +80,21 @@ impl Constraints {
                 (Call::Remove(team), Box::pin(remove))
             }
             30..70 => {
-                let guest_of = seat.rng.random_bool(0.7).then(|| seat.rng.random_range(0..TEAMS));
+                let guest_of = worker.rng.random_bool(0.7).then(|| worker.rng.random_range(0..TEAMS));
                 let person = self.people.fetch_add(1, Ordering::SeqCst);
-                let joins = Person { person, team, guest_of, seat: seat.rng.random_range(0..SEATS) };
+                let joins = Person { person, team, guest_of, seat: worker.rng.random_range(0..SEATS) };
                 let Person { seat, .. } = joins;
                 let document = json!({"person": person, "team": id(team), "guest_of": guest_of.map(id), "seat": seat});
                 (Call::Join(joins), Box::pin(async move { done(people(&client).insert(&document).await) }))
             }
-            _ => return drop(self.read(seat).await),
+            _ => return drop(self.read(worker).await),
         };
-        seat.record(&self.recorder, call, answer).await;
+        worker.record(&self.recorder, call, answer).await;
     }
 
-    async fn read(&self, seat: &Seat) -> Option<Reply> {
+    async fn read(&self, worker: &Worker) -> Option<Reply> {
         let read = async {
-            let all = people(&seat.client).find(&json!({}))?.with_related(["team", "guest_of"]).limit(1_000);
+            let all = people(&worker.client).find(&json!({}))?.with_related(["team", "guest_of"]).limit(1_000);
             let page = all.page().await?;
             assert!(page.next_cursor.is_empty(), "there are {SEATS} seats");
             let mut people = Vec::new();
@@ -106,7 +106,7 @@ impl Constraints {
             }
             Ok(Some(Reply::People { people, missing }))
         };
-        seat.record(&self.recorder, Call::Read, read).await
+        worker.record(&self.recorder, Call::Read, read).await
     }
 }
 
@@ -128,17 +128,17 @@ impl Workload for Constraints {
         })
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                self.step(&mut seat).await;
+            while worker.next().await {
+                self.step(&mut worker).await;
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            while self.read(&seat).await.is_none() {}
+            while self.read(&worker).await.is_none() {}
             Ok(())
         })
     }

@@ -7,7 +7,7 @@ use meshstore_api::{Error, Result};
 use meshstore_client::{Client, Condition, RecordId, Transaction};
 use rand::Rng;
 
-use super::{Seat, Workload, number};
+use super::{Worker, Workload, number};
 use crate::history::{
     Recorded, Recorder, Verdict,
     counter::{self, Call, Reply},
@@ -36,9 +36,9 @@ async fn add(client: &Client, amount: u64) -> Result<Option<Reply>> {
 }
 
 impl Counter {
-    async fn read(&self, seat: &Seat) -> Option<Reply> {
-        let read = async { read(&seat.client).await.map(|(value, _)| Some(Reply::Read(value))) };
-        seat.record(&self.recorder, Call::Read, read).await
+    async fn read(&self, worker: &Worker) -> Option<Reply> {
+        let read = async { read(&worker.client).await.map(|(value, _)| Some(Reply::Read(value))) };
+        worker.record(&self.recorder, Call::Read, read).await
     }
 }
 
@@ -47,23 +47,23 @@ impl Workload for Counter {
         "counter"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                if seat.rng.random_bool(0.2) {
-                    self.read(&seat).await;
+            while worker.next().await {
+                if worker.rng.random_bool(0.2) {
+                    self.read(&worker).await;
                     continue;
                 }
-                let client = seat.client.clone();
-                let amount = seat.rng.random_range(1..5);
-                seat.record(&self.recorder, Call::Add(amount), add(&client, amount)).await;
+                let client = worker.client.clone();
+                let amount = worker.rng.random_range(1..5);
+                worker.record(&self.recorder, Call::Add(amount), add(&client, amount)).await;
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            while self.read(&seat).await.is_none() {}
+            while self.read(&worker).await.is_none() {}
             Ok(())
         })
     }

@@ -19,7 +19,7 @@ use meshstore_client::{
 use rand::Rng;
 use serde_json::{Value as Json, json};
 
-use super::{Seat, Workload, query::changed};
+use super::{Worker, Workload, query::changed};
 use crate::history::{
     Recorded, Recorder, Verdict, jobs,
     query::{self, Call, Reply, Row},
@@ -72,15 +72,15 @@ fn found(page: Page<Document>) -> Result<Option<Reply>> {
 }
 
 impl Documents {
-    async fn step(&self, seat: &mut Seat) {
-        let things = things(&seat.client);
-        let id = format!("thing-{}", seat.rng.random_range(0..IDS));
-        let group = seat.rng.random_range(0..GROUPS);
-        let number = seat.rng.random_range(0..NUMBERS);
-        let written = if seat.rng.random_bool(0.5) { json!(number) } else { json!([number]) };
-        match seat.rng.random_range(0..1_000) {
-            0..300 => drop(self.query(seat).await),
-            300..400 => drop(self.scan(seat).await),
+    async fn step(&self, worker: &mut Worker) {
+        let things = things(&worker.client);
+        let id = format!("thing-{}", worker.rng.random_range(0..IDS));
+        let group = worker.rng.random_range(0..GROUPS);
+        let number = worker.rng.random_range(0..NUMBERS);
+        let written = if worker.rng.random_bool(0.5) { json!(number) } else { json!([number]) };
+        match worker.rng.random_range(0..1_000) {
+            0..300 => drop(self.query(worker).await),
+            300..400 => drop(self.scan(worker).await),
             400..550 => {
                 let upsert = Modification {
                     filter: json!({"_id": id}).to_string(),
@@ -88,51 +88,53 @@ impl Documents {
                     upsert: true,
                     ..Modification::default()
                 };
-                self.change(seat, "upsert", async { changed(things.modify(upsert).await) }).await;
+                self.change(worker, "upsert", async { changed(things.modify(upsert).await) }).await;
             }
             550..600 => {
                 let filter = json!({"group": group, "number": {"$lt": number}});
                 let update = json!({"number": number});
-                self.change(seat, "update", async { changed(things.update(&filter, &update).await) }).await;
+                self.change(worker, "update", async { changed(things.update(&filter, &update).await) }).await;
             }
-            600..650 => self.change(seat, "delete", async { changed(things.delete(&json!({"_id": id})).await) }).await,
+            600..650 => {
+                self.change(worker, "delete", async { changed(things.delete(&json!({"_id": id})).await) }).await
+            }
             650..690 => {
-                let wanted = indexes().into_iter().filter(|_| seat.rng.random_bool(0.5)).collect();
+                let wanted = indexes().into_iter().filter(|_| worker.rng.random_bool(0.5)).collect();
                 let declaration = Declaration { indexes: Some(wanted), ..Declaration::default() };
-                self.change(seat, "declare", async { changed(things.declare(declaration).await) }).await;
+                self.change(worker, "declare", async { changed(things.declare(declaration).await) }).await;
             }
-            690..693 => self.change(seat, "drop", async { changed(things.drop().await) }).await,
-            693..850 => self.add(seat).await,
-            850..970 => self.take(seat).await,
-            _ => drop(self.read(seat).await),
+            690..693 => self.change(worker, "drop", async { changed(things.drop().await) }).await,
+            693..850 => self.add(worker).await,
+            850..970 => self.take(worker).await,
+            _ => drop(self.read(worker).await),
         }
     }
 
-    async fn change(&self, seat: &Seat, what: &str, answer: impl Future<Output = Result<Option<Reply>>>) {
-        seat.record(&self.rows, Call::Change(what.into()), answer).await;
+    async fn change(&self, worker: &Worker, what: &str, answer: impl Future<Output = Result<Option<Reply>>>) {
+        worker.record(&self.rows, Call::Change(what.into()), answer).await;
     }
 
-    async fn query(&self, seat: &mut Seat) -> Option<Reply> {
-        let group = seat.rng.random_range(0..GROUPS);
-        let least = seat.rng.random_range(0..NUMBERS);
-        let things = things(&seat.client);
+    async fn query(&self, worker: &mut Worker) -> Option<Reply> {
+        let group = worker.rng.random_range(0..GROUPS);
+        let least = worker.rng.random_range(0..NUMBERS);
+        let things = things(&worker.client);
         let query = async {
             let filter = json!({"group": group, "number": {"$gte": least}});
             found(things.find(&filter)?.sort_by_descending("number").limit(1_000).page().await?)
         };
-        seat.record(&self.rows, Call::Query { group, least }, query).await
+        worker.record(&self.rows, Call::Query { group, least }, query).await
     }
 
-    async fn scan(&self, seat: &Seat) -> Option<Reply> {
-        let things = things(&seat.client);
+    async fn scan(&self, worker: &Worker) -> Option<Reply> {
+        let things = things(&worker.client);
         let scan = async { found(things.find(&json!({}))?.limit(1_000).page().await?) };
-        seat.record(&self.rows, Call::Scan, scan).await
+        worker.record(&self.rows, Call::Scan, scan).await
     }
 
-    async fn add(&self, seat: &mut Seat) {
-        let queue = queue(&seat.client);
+    async fn add(&self, worker: &mut Worker) {
+        let queue = queue(&worker.client);
         let next = self.next.fetch_add(1, Ordering::SeqCst);
-        let number = (next / 2).saturating_sub(seat.rng.random_range(0..3));
+        let number = (next / 2).saturating_sub(worker.rng.random_range(0..3));
         let add = async {
             match queue.insert(&json!({"number": number, "state": "new"})).await {
                 Ok(_) => Ok(Some(jobs::Reply::Added)),
@@ -140,11 +142,11 @@ impl Documents {
                 Err(error) => Err(error),
             }
         };
-        seat.record(&self.jobs, jobs::Call::Add(number), add).await;
+        worker.record(&self.jobs, jobs::Call::Add(number), add).await;
     }
 
-    async fn take(&self, seat: &Seat) {
-        let queue = queue(&seat.client);
+    async fn take(&self, worker: &Worker) {
+        let queue = queue(&worker.client);
         let taker = self.takers.fetch_add(1, Ordering::SeqCst);
         let modification = Modification {
             filter: json!({"state": "new"}).to_string(),
@@ -157,7 +159,7 @@ impl Documents {
             let number = job.map(|job| job.parse::<Json>()).transpose()?.and_then(|job| job["number"].as_u64());
             Ok(Some(jobs::Reply::Taken(number)))
         };
-        seat.record(&self.jobs, jobs::Call::Take(taker), take).await;
+        worker.record(&self.jobs, jobs::Call::Take(taker), take).await;
     }
 
     /// Verifies the audit trail, and compares it with the queue. No job is deleted, and each write changes one job. So the trail
@@ -197,8 +199,8 @@ impl Documents {
         Ok(())
     }
 
-    async fn read(&self, seat: &Seat) -> Option<jobs::Reply> {
-        let queue = queue(&seat.client);
+    async fn read(&self, worker: &Worker) -> Option<jobs::Reply> {
+        let queue = queue(&worker.client);
         let read = async {
             let all = queue.find(&json!({}))?.only(["number", "by"]).all().await?;
             let job = |document: Document| {
@@ -207,7 +209,7 @@ impl Documents {
             };
             Ok(Some(jobs::Reply::Jobs(all.into_iter().map(job).collect::<Result<_>>()?)))
         };
-        seat.record(&self.jobs, jobs::Call::Read, read).await
+        worker.record(&self.jobs, jobs::Call::Read, read).await
     }
 }
 
@@ -225,24 +227,24 @@ impl Workload for Documents {
         })
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                self.step(&mut seat).await;
+            while worker.next().await {
+                self.step(&mut worker).await;
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             for _ in 0..GROUPS * NUMBERS {
-                while self.scan(&seat).await.is_none() || self.query(&mut seat).await.is_none() {
+                while self.scan(&worker).await.is_none() || self.query(&mut worker).await.is_none() {
                     // The collection may have been dropped, even by a call that took effect late.
-                    things(&seat.client).declare(Declaration::new()).await?;
+                    things(&worker.client).declare(Declaration::new()).await?;
                 }
             }
-            while self.read(&seat).await.is_none() {}
-            self.audit(&seat.client).await
+            while self.read(&worker).await.is_none() {}
+            self.audit(&worker.client).await
         })
     }
 

@@ -10,7 +10,7 @@ use meshstore_api::{
 use rand::Rng;
 
 use super::{
-    Seat, Workload,
+    Worker, Workload,
     wire::{opened, request},
 };
 use crate::history::{
@@ -27,22 +27,22 @@ pub(super) struct Expiry {
 }
 
 impl Expiry {
-    fn client(seat: &mut Seat) -> SessionClient<tonic::transport::Channel> {
-        SessionClient::new((seat.stage.channel)(&seat.somewhere()))
+    fn client(worker: &mut Worker) -> SessionClient<tonic::transport::Channel> {
+        SessionClient::new((worker.stage.channel)(&worker.somewhere()))
     }
 
-    async fn open(&self, seat: &mut Seat) -> Option<Reply> {
-        let ttl_ms = seat.rng.random_range(TTL_MS);
-        let mut client = Self::client(seat);
+    async fn open(&self, worker: &mut Worker) -> Option<Reply> {
+        let ttl_ms = worker.rng.random_range(TTL_MS);
+        let mut client = Self::client(worker);
         let open = async {
             let opened = opened(client.open_session(request(OpenSessionRequest { ttl_ms }))).await?;
             Ok(Some(Reply::Opened { session: opened.session, ttl_ms: opened.ttl_ms }))
         };
-        seat.record(&self.recorder, Call::Open, open).await
+        worker.record(&self.recorder, Call::Open, open).await
     }
 
-    async fn keep(&self, seat: &mut Seat, session: u64) -> Option<Reply> {
-        let mut client = Self::client(seat);
+    async fn keep(&self, worker: &mut Worker, session: u64) -> Option<Reply> {
+        let mut client = Self::client(worker);
         let keep = async {
             match opened(client.keep_session(request(KeepSessionRequest { session }))).await {
                 Ok(_) => Ok(Some(Reply::Kept)),
@@ -50,7 +50,7 @@ impl Expiry {
                 Err(error) => Err(error),
             }
         };
-        seat.record(&self.recorder, Call::Keep { session }, keep).await
+        worker.record(&self.recorder, Call::Keep { session }, keep).await
     }
 }
 
@@ -59,15 +59,15 @@ impl Workload for Expiry {
         "expiry"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                let Some(Reply::Opened { session, ttl_ms }) = self.open(&mut seat).await else { continue };
-                while seat.next().await {
+            while worker.next().await {
+                let Some(Reply::Opened { session, ttl_ms }) = self.open(&mut worker).await else { continue };
+                while worker.next().await {
                     // Usually in time, sometimes a little too late.
-                    let wait_ms = seat.rng.random_range(0..ttl_ms * 5 / 4);
+                    let wait_ms = worker.rng.random_range(0..ttl_ms * 5 / 4);
                     tokio::time::sleep(Duration::from_millis(wait_ms)).await;
-                    if self.keep(&mut seat, session).await == Some(Reply::Expired) {
+                    if self.keep(&mut worker, session).await == Some(Reply::Expired) {
                         break;
                     }
                 }
@@ -76,7 +76,7 @@ impl Workload for Expiry {
     }
 
     /// Waits until every session has expired, which it must once it is left alone for long enough.
-    fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let opened = self.recorder.history().into_iter().filter_map(|operation| match operation.reply() {
                 Some(Reply::Opened { session, .. }) => Some(*session),
@@ -90,7 +90,7 @@ impl Workload for Expiry {
                 let mut left = Vec::new();
                 for session in alive {
                     let answer = loop {
-                        if let Some(answer) = self.keep(&mut seat, session).await {
+                        if let Some(answer) = self.keep(&mut worker, session).await {
                             break answer;
                         }
                     };

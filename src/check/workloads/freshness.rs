@@ -13,7 +13,7 @@ use meshstore_api::Result;
 use meshstore_client::{Client, PageRequest, ReadMode};
 use rand::Rng;
 
-use super::{Seat, Workload};
+use super::{Worker, Workload};
 use crate::history::{
     Recorded, Recorder, Verdict,
     freshness::{self, Call, Reply},
@@ -34,37 +34,37 @@ fn mode(call: &Call) -> ReadMode {
 }
 
 impl Freshness {
-    async fn write(&self, seat: &Seat) {
-        let state = seat.client.state();
+    async fn write(&self, worker: &Worker) {
+        let state = worker.client.state();
         let write = async {
-            let written = state.put(&format!("freshness/{}", seat.process), "x").await?;
+            let written = state.put(&format!("freshness/{}", worker.process), "x").await?;
             self.acknowledged.fetch_max(written.revision, Ordering::SeqCst);
             Ok(Some(Reply { revision: written.revision }))
         };
-        seat.record(&self.recorder, Call::Write, write).await;
+        worker.record(&self.recorder, Call::Write, write).await;
     }
 
     /// Reads at each node, until one does not respond.
-    async fn read_at_each_node(&self, seat: &mut Seat) {
-        for client in seat.each_node() {
-            let call = match seat.rng.random_range(0..4) {
+    async fn read_at_each_node(&self, worker: &mut Worker) {
+        for client in worker.each_node() {
+            let call = match worker.rng.random_range(0..4) {
                 0 => Call::AtLeast(self.acknowledged.load(Ordering::SeqCst)),
-                1 => Call::Stale { max_age_ms: seat.rng.random_range(10..2_000) },
+                1 => Call::Stale { max_age_ms: worker.rng.random_range(10..2_000) },
                 _ => Call::Linearizable,
             };
-            if self.read(seat, client, call).await.is_none() {
+            if self.read(worker, client, call).await.is_none() {
                 return;
             }
         }
     }
 
-    async fn read(&self, seat: &Seat, client: Client, call: Call) -> Option<Reply> {
+    async fn read(&self, worker: &Worker, client: Client, call: Call) -> Option<Reply> {
         let state = client.with_read(mode(&call)).state();
         let read = async {
             let page = state.list("freshness/", PageRequest { limit: 1, ..PageRequest::default() }).await?;
             Ok(Some(Reply { revision: page.revision }))
         };
-        seat.record(&self.recorder, call, read).await
+        worker.record(&self.recorder, call, read).await
     }
 }
 
@@ -73,21 +73,21 @@ impl Workload for Freshness {
         "freshness"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                if seat.rng.random_bool(0.4) {
-                    self.write(&seat).await;
+            while worker.next().await {
+                if worker.rng.random_bool(0.4) {
+                    self.write(&worker).await;
                 } else {
-                    self.read_at_each_node(&mut seat).await;
+                    self.read_at_each_node(&mut worker).await;
                 }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            while self.read(&seat, seat.client.clone(), Call::Linearizable).await.is_none() {}
+            while self.read(&worker, worker.client.clone(), Call::Linearizable).await.is_none() {}
             Ok(())
         })
     }

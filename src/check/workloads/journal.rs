@@ -7,7 +7,7 @@ use meshstore_api::Result;
 use meshstore_client::{Client, LogEntry, Message, MessageFilter, OpenTransaction, consensus_log::Indexes};
 use rand::Rng;
 
-use super::{Seat, Workload, number};
+use super::{Worker, Workload, number};
 use crate::history::{
     Recorded, Recorder, Verdict,
     journal::{self, Call, Items, Reply},
@@ -76,24 +76,24 @@ impl Workload for Journal {
         NAME
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let mut value = seat.process << 32;
-            while seat.next().await {
-                let client = seat.client.clone();
-                if seat.rng.random_bool(0.3) {
-                    seat.record(&self.recorder, Call::Read, read(&client)).await;
+            let mut value = worker.process << 32;
+            while worker.next().await {
+                let client = worker.client.clone();
+                if worker.rng.random_bool(0.3) {
+                    worker.record(&self.recorder, Call::Read, read(&client)).await;
                     continue;
                 }
                 value += 1;
-                seat.record(&self.recorder, Call::Append(value), append(&client, value)).await;
+                worker.record(&self.recorder, Call::Append(value), append(&client, value)).await;
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            while seat.record(&self.recorder, Call::Read, read(&seat.client)).await.is_none() {}
+            while worker.record(&self.recorder, Call::Read, read(&worker.client)).await.is_none() {}
             Ok(())
         })
     }

@@ -10,7 +10,7 @@ use meshstore_api::{Error, Result};
 use meshstore_client::{Change, PageRequest, ReadMode, Transaction};
 use rand::Rng;
 
-use super::{Seat, Workload};
+use super::{Worker, Workload};
 use crate::history::{
     Recorded, Recorder, Verdict,
     lease::{self, Call, KEYS, Reply},
@@ -41,54 +41,56 @@ fn or_gone<T>(answer: Result<T>, reply: Reply) -> Result<Option<Reply>> {
 }
 
 impl Leases {
-    async fn grant(&self, seat: &mut Seat) {
-        let ttl_ms = seat.rng.random_range(TTL_MS);
-        let client = seat.client.clone();
+    async fn grant(&self, worker: &mut Worker) {
+        let ttl_ms = worker.rng.random_range(TTL_MS);
+        let client = worker.client.clone();
         let grant = async {
             let lease = client.leases().grant_only(Duration::from_millis(ttl_ms), None).await?;
             Ok(Some(Reply::Granted { lease, ttl_ms }))
         };
-        let Some(Reply::Granted { lease, .. }) = seat.record(&self.recorder, Call::Grant, grant).await else { return };
+        let Some(Reply::Granted { lease, .. }) = worker.record(&self.recorder, Call::Grant, grant).await else {
+            return;
+        };
         let mut attach = Transaction::default();
         for key in 0..KEYS {
             let put = Change::PutState { key: format!("{}{key}", prefix(lease)), value: "1".into() };
             attach = attach.change(put.attached_to(lease));
         }
         let attach = async { or_gone(client.commit(attach).await, Reply::Attached) };
-        seat.record(&self.recorder, Call::Attach { lease }, attach).await;
+        worker.record(&self.recorder, Call::Attach { lease }, attach).await;
         self.granted.lock().unwrap().push(lease);
     }
 
-    fn some(&self, seat: &mut Seat) -> Option<u64> {
+    fn some(&self, worker: &mut Worker) -> Option<u64> {
         let granted = self.granted.lock().unwrap();
         let newest = &granted[granted.len().saturating_sub(NEWEST)..];
-        (!newest.is_empty()).then(|| newest[seat.rng.random_range(0..newest.len())])
+        (!newest.is_empty()).then(|| newest[worker.rng.random_range(0..newest.len())])
     }
 
-    async fn keep(&self, seat: &Seat, lease: u64) -> Option<Reply> {
-        let keep = async { or_gone(seat.client.leases().keep_alive(lease).await, Reply::Kept) };
-        seat.record(&self.recorder, Call::Keep { lease }, keep).await
+    async fn keep(&self, worker: &Worker, lease: u64) -> Option<Reply> {
+        let keep = async { or_gone(worker.client.leases().keep_alive(lease).await, Reply::Kept) };
+        worker.record(&self.recorder, Call::Keep { lease }, keep).await
     }
 
-    async fn look(&self, seat: &Seat, lease: u64) -> Option<Reply> {
-        let state = seat.client.state().with_read(ReadMode::Linearizable);
+    async fn look(&self, worker: &Worker, lease: u64) -> Option<Reply> {
+        let state = worker.client.state().with_read(ReadMode::Linearizable);
         let look = async {
             let page = state.list(&prefix(lease), PageRequest::default()).await?;
             Ok(Some(Reply::KeyCount { keys: page.items.len() as u64 }))
         };
-        seat.record(&self.recorder, Call::Look { lease }, look).await
+        worker.record(&self.recorder, Call::Look { lease }, look).await
     }
 
-    async fn step(&self, seat: &mut Seat) {
-        let Some(lease) = self.some(seat) else { return self.grant(seat).await };
-        match seat.rng.random_range(0..100) {
-            0..12 => self.grant(seat).await,
-            12..50 => drop(self.keep(seat, lease).await),
+    async fn step(&self, worker: &mut Worker) {
+        let Some(lease) = self.some(worker) else { return self.grant(worker).await };
+        match worker.rng.random_range(0..100) {
+            0..12 => self.grant(worker).await,
+            12..50 => drop(self.keep(worker, lease).await),
             50..55 => {
-                let revoke = async { or_gone(seat.client.leases().revoke(lease).await, Reply::Revoked) };
-                seat.record(&self.recorder, Call::Revoke { lease }, revoke).await;
+                let revoke = async { or_gone(worker.client.leases().revoke(lease).await, Reply::Revoked) };
+                worker.record(&self.recorder, Call::Revoke { lease }, revoke).await;
             }
-            _ => drop(self.look(seat, lease).await),
+            _ => drop(self.look(worker, lease).await),
         }
     }
 }
@@ -98,16 +100,16 @@ impl Workload for Leases {
         "lease"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                self.step(&mut seat).await;
+            while worker.next().await {
+                self.step(&mut worker).await;
             }
         })
     }
 
     /// Waits until the keys of every lease are gone, which must happen once the leases are left alone for long enough.
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let mut left = self.granted.lock().unwrap().clone();
             let mut wait = Duration::from_millis(TTL_MS.end);
@@ -117,7 +119,7 @@ impl Workload for Leases {
                 let mut stay = Vec::new();
                 for lease in left {
                     let seen = loop {
-                        if let Some(seen) = self.look(&seat, lease).await {
+                        if let Some(seen) = self.look(&worker, lease).await {
                             break seen;
                         }
                     };

@@ -13,7 +13,7 @@ use meshstore_api::{Error, Result};
 use meshstore_client::{Client, Fence, ReadMode};
 use rand::Rng;
 
-use super::{Seat, Workload};
+use super::{Worker, Workload};
 use crate::history::{
     Recorded, Recorder, Verdict,
     lock::{self, Call, Reply},
@@ -59,19 +59,19 @@ async fn read(client: &Client, lock: u64) -> Result<Option<Reply>> {
 }
 
 impl Locks {
-    async fn read(&self, seat: &Seat, lock: u64) -> Option<Reply> {
-        seat.record(&self.recorder, Call::Read { lock }, read(&seat.client, lock)).await
+    async fn read(&self, worker: &Worker, lock: u64) -> Option<Reply> {
+        worker.record(&self.recorder, Call::Read { lock }, read(&worker.client, lock)).await
     }
 
-    async fn write(&self, seat: &Seat, lock: u64, token: u64) -> Option<Reply> {
+    async fn write(&self, worker: &Worker, lock: u64, token: u64) -> Option<Reply> {
         let number = self.numbers.fetch_add(1, Ordering::SeqCst);
         let call = Call::Write { lock, token, number };
-        seat.record(&self.recorder, call, write(&seat.client, lock, token, number)).await
+        worker.record(&self.recorder, call, write(&worker.client, lock, token, number)).await
     }
 
     /// Acquires a lock and writes under its token. Some writes come after the lock is lost; the store must refuse those.
-    async fn hold(&self, seat: &mut Seat, lock: u64) {
-        let client = seat.client.clone();
+    async fn hold(&self, worker: &mut Worker, lock: u64) {
+        let client = worker.client.clone();
         let mut held = None;
         let acquire = async {
             let guard = client.lock(name(lock)).with_ttl(TTL).acquire(PATIENCE).await?;
@@ -79,26 +79,26 @@ impl Locks {
             held = Some(guard);
             Ok(Some(Reply::Acquired { token }))
         };
-        let acquired = seat.record(&self.recorder, Call::Acquire { lock }, acquire).await;
+        let acquired = worker.record(&self.recorder, Call::Acquire { lock }, acquire).await;
         let Some(Reply::Acquired { token }) = acquired else { return };
         // One in three releases the lock and continues writing, like a client that has not noticed that it lost its lock.
-        if seat.rng.random_range(0..3) == 0 {
+        if worker.rng.random_range(0..3) == 0 {
             drop(held.take());
         }
-        for _ in 0..seat.rng.random_range(1..6) {
-            self.write(seat, lock, token).await;
-            if !seat.next().await {
+        for _ in 0..worker.rng.random_range(1..6) {
+            self.write(worker, lock, token).await;
+            if !worker.next().await {
                 break;
             }
             if held.is_none() {
-                tokio::time::sleep(TTL.mul_f64(seat.rng.random_range(0.0..0.7))).await;
+                tokio::time::sleep(TTL.mul_f64(worker.rng.random_range(0.0..0.7))).await;
             }
         }
         if let Some(held) = held {
             // If no node responds, the lease expires.
             let _ = held.release().await;
             // A late write, like that of a client that has not noticed that it lost its lock.
-            self.write(seat, lock, token).await;
+            self.write(worker, lock, token).await;
         }
     }
 }
@@ -108,23 +108,23 @@ impl Workload for Locks {
         "lock"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                let lock = seat.rng.random_range(0..LOCKS);
-                if seat.rng.random_bool(0.3) {
-                    self.read(&seat, lock).await;
+            while worker.next().await {
+                let lock = worker.rng.random_range(0..LOCKS);
+                if worker.rng.random_bool(0.3) {
+                    self.read(&worker, lock).await;
                 } else {
-                    self.hold(&mut seat, lock).await;
+                    self.hold(&mut worker, lock).await;
                 }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             for lock in 0..LOCKS {
-                while self.read(&seat, lock).await.is_none() {}
+                while self.read(&worker, lock).await.is_none() {}
             }
             Ok(())
         })

@@ -14,7 +14,7 @@ use meshstore_api::Result;
 use meshstore_client::{Client, Delivery, Mailbox, Message, MessageFilter, ReadMode, Stored, mailbox::OutgoingMessage};
 use rand::Rng;
 
-use super::{Seat, Workload, number};
+use super::{Worker, Workload, number};
 use crate::history::{
     Recorded, Recorder, Verdict,
     mailbox::{self, Call, Delivered, Letter, Reply, Stage},
@@ -61,42 +61,42 @@ async fn list(client: &Client) -> Result<Option<Reply>> {
 
 impl Mailboxes {
     /// Every other packet is stored as a plain message, which needs no queues yet.
-    async fn send(&self, seat: &Seat) {
+    async fn send(&self, worker: &Worker) {
         let packet = self.packets.fetch_add(1, Ordering::SeqCst);
         let outgoing = OutgoingMessage::new(SENDER, name(Stage::First), packet.to_string());
         let send = async {
             let revision = match packet % 2 {
-                0 => seat.client.messages().store(outgoing.with_id(format!("hop/{packet}")).message).await?.revision,
-                _ => seat.client.mailboxes().send(vec![outgoing]).await?.revision,
+                0 => worker.client.messages().store(outgoing.with_id(format!("hop/{packet}")).message).await?.revision,
+                _ => worker.client.mailboxes().send(vec![outgoing]).await?.revision,
             };
             Ok(Some(Reply::Done { revision }))
         };
-        seat.record(&self.recorder, Call::Send { packet }, send).await;
+        worker.record(&self.recorder, Call::Send { packet }, send).await;
     }
 
-    async fn consume(&self, seat: &mut Seat, stage: Stage) {
-        let max_messages = seat.rng.random_range(1..4);
-        let wait = Duration::from_millis(seat.rng.random_range(0..100));
+    async fn consume(&self, worker: &mut Worker, stage: Stage) {
+        let max_messages = worker.rng.random_range(1..4);
+        let wait = Duration::from_millis(worker.rng.random_range(0..100));
         let mut deliveries = Vec::new();
         let receive = async {
-            deliveries = open(&seat.client, stage).receive(max_messages, wait).await?;
+            deliveries = open(&worker.client, stage).receive(max_messages, wait).await?;
             Ok(Some(Reply::Received(deliveries.iter().map(|delivery| delivered(stage, delivery)).collect())))
         };
-        seat.record(&self.recorder, Call::Receive(stage), receive).await;
+        worker.record(&self.recorder, Call::Receive(stage), receive).await;
         for delivery in deliveries {
-            match seat.rng.random_range(0..12) {
+            match worker.rng.random_range(0..12) {
                 0 => {}
-                1 => self.nack(seat, stage, &delivery).await,
+                1 => self.nack(worker, stage, &delivery).await,
                 2 => {
-                    tokio::time::sleep(CLAIM_TIME.mul_f64(seat.rng.random_range(0.8..2.0))).await;
-                    self.ack(seat, stage, &delivery).await;
+                    tokio::time::sleep(CLAIM_TIME.mul_f64(worker.rng.random_range(0.8..2.0))).await;
+                    self.ack(worker, stage, &delivery).await;
                 }
-                _ => self.ack(seat, stage, &delivery).await,
+                _ => self.ack(worker, stage, &delivery).await,
             }
         }
     }
 
-    async fn ack(&self, seat: &Seat, stage: Stage, delivery: &Delivery) {
+    async fn ack(&self, worker: &Worker, stage: Stage, delivery: &Delivery) {
         let ack = async {
             let sent = match stage {
                 Stage::First => delivery.forward(name(Stage::Last), delivery.message().content.clone()).await?,
@@ -104,13 +104,13 @@ impl Mailboxes {
             };
             Ok(Some(Reply::Done { revision: sent.revision }))
         };
-        seat.record(&self.recorder, Call::Ack(delivered(stage, delivery)), ack).await;
+        worker.record(&self.recorder, Call::Ack(delivered(stage, delivery)), ack).await;
     }
 
-    async fn nack(&self, seat: &mut Seat, stage: Stage, delivery: &Delivery) {
-        let delay = CLAIM_TIME * seat.rng.random_range(0..2);
+    async fn nack(&self, worker: &mut Worker, stage: Stage, delivery: &Delivery) {
+        let delay = CLAIM_TIME * worker.rng.random_range(0..2);
         let nack = async { Ok(Some(Reply::Done { revision: delivery.nack(delay).await?.revision })) };
-        seat.record(&self.recorder, Call::Nack(delivered(stage, delivery)), nack).await;
+        worker.record(&self.recorder, Call::Nack(delivered(stage, delivery)), nack).await;
     }
 }
 
@@ -119,21 +119,21 @@ impl Workload for Mailboxes {
         "mailbox"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                match seat.rng.random_range(0..10) {
-                    0..4 => self.send(&seat).await,
-                    4..7 => self.consume(&mut seat, Stage::First).await,
-                    _ => self.consume(&mut seat, Stage::Last).await,
+            while worker.next().await {
+                match worker.rng.random_range(0..10) {
+                    0..4 => self.send(&worker).await,
+                    4..7 => self.consume(&mut worker, Stage::First).await,
+                    _ => self.consume(&mut worker, Stage::Last).await,
                 }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            while seat.record(&self.recorder, Call::List, list(&seat.client)).await.is_none() {}
+            while worker.record(&self.recorder, Call::List, list(&worker.client)).await.is_none() {}
             Ok(())
         })
     }

@@ -11,7 +11,7 @@ use meshstore_api::{Error, Result};
 use meshstore_client::{self as client, MessageFilter, PageRequest, Stored};
 use rand::Rng;
 
-use super::{Seat, Workload, number};
+use super::{Worker, Workload, number};
 use crate::history::{
     Recorded, Recorder, Verdict,
     messages::{self, Call, Filter, Listed, Message, Reply, text},
@@ -61,12 +61,12 @@ fn listed(stored: &Stored<client::Message>) -> Listed {
 }
 
 impl Messages {
-    async fn store(&self, seat: &mut Seat) {
+    async fn store(&self, worker: &mut Worker) {
         let message = Message {
             id: self.next.fetch_add(1, Ordering::SeqCst),
-            from: seat.rng.random_range(0..NODES),
-            to: seat.rng.random_range(0..NODES),
-            timestamp: seat.rng.random_range(-50..50),
+            from: worker.rng.random_range(0..NODES),
+            to: worker.rng.random_range(0..NODES),
+            timestamp: worker.rng.random_range(-50..50),
         };
         let large = is_large(message.id);
         let stored = client::Message {
@@ -77,25 +77,25 @@ impl Messages {
             timestamp: message.timestamp,
             large: None,
         };
-        let messages = seat.client.messages();
+        let messages = worker.client.messages();
         let store = async {
             let written = if large { messages.store_large(stored).await } else { messages.store(stored).await };
             written.map(|written| Some(Reply::Stored { revision: written.revision }))
         };
-        seat.record(&self.recorder, Call::Store(message), store).await;
+        worker.record(&self.recorder, Call::Store(message), store).await;
     }
 
     /// Reads a message whose store has at least begun, if there is any; half of the time a large one.
-    async fn get(&self, seat: &mut Seat) {
+    async fn get(&self, worker: &mut Worker) {
         let begun = self.next.load(Ordering::SeqCst);
         if begun == 0 {
             return;
         }
-        let mut id = seat.rng.random_range(0..begun);
-        if seat.rng.random_bool(0.5) {
+        let mut id = worker.rng.random_range(0..begun);
+        if worker.rng.random_bool(0.5) {
             id = (id - id % LARGE_EVERY + LARGE_EVERY / 2).min(begun - 1);
         }
-        let messages = seat.client.messages();
+        let messages = worker.client.messages();
         let get = async {
             match messages.get_large(&name(id)).await {
                 Ok(stored) => Ok(Some(Reply::Got(Some(listed(&stored))))),
@@ -103,11 +103,11 @@ impl Messages {
                 Err(error) => Err(error),
             }
         };
-        seat.record(&self.recorder, Call::Get(id), get).await;
+        worker.record(&self.recorder, Call::Get(id), get).await;
     }
 
-    async fn list(&self, seat: &Seat, filter: Filter) -> Option<Reply> {
-        let messages = seat.client.messages();
+    async fn list(&self, worker: &Worker, filter: Filter) -> Option<Reply> {
+        let messages = worker.client.messages();
         let name = |node: Option<u64>| node.map(|node| format!("n{node}"));
         let of = MessageFilter { from: name(filter.from), to: name(filter.to), ..MessageFilter::default() };
         let list = async {
@@ -124,7 +124,7 @@ impl Messages {
                 page = PageRequest { limit: 1_000, cursor: next.next_cursor };
             }
         };
-        seat.record(&self.recorder, Call::List(filter), list).await
+        worker.record(&self.recorder, Call::List(filter), list).await
     }
 }
 
@@ -133,27 +133,27 @@ impl Workload for Messages {
         "messages"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                match seat.rng.random_range(0..20) {
-                    0..=16 => self.store(&mut seat).await,
-                    17 => self.get(&mut seat).await,
+            while worker.next().await {
+                match worker.rng.random_range(0..20) {
+                    0..=16 => self.store(&mut worker).await,
+                    17 => self.get(&mut worker).await,
                     _ => {
-                        let mut node = || seat.rng.random_bool(0.5).then(|| seat.rng.random_range(0..NODES));
+                        let mut node = || worker.rng.random_bool(0.5).then(|| worker.rng.random_range(0..NODES));
                         let filter = Filter { from: node(), to: node() };
-                        self.list(&seat, filter).await;
+                        self.list(&worker, filter).await;
                     }
                 }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let node = || (0..NODES).map(Some).chain([None]);
             for filter in node().flat_map(|from| node().map(move |to| Filter { from, to })) {
-                while self.list(&seat, filter).await.is_none() {}
+                while self.list(&worker, filter).await.is_none() {}
             }
             Ok(())
         })

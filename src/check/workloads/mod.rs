@@ -2,7 +2,7 @@
 //! ones.
 //!
 //! A [`Workload`] makes calls through the public client, records each in a history, and has the history checked. It does not know
-//! where the cluster runs, nor which faults happen: clock, randomness and connections come with its [`Seat`]. To add a workload,
+//! where the cluster runs, nor which faults happen: clock, randomness and connections come with its [`Worker`]. To add a workload,
 //! write a file with a type that implements the trait, its checker in `history`, and a line in [`all`].
 
 mod append;
@@ -111,14 +111,14 @@ impl Stage {
 }
 
 /// One client of a run.
-pub struct Seat {
+pub struct Worker {
     pub client: Client,
     pub process: u64,
     pub rng: StdRng,
     pub stage: Arc<Stage>,
 }
 
-impl Seat {
+impl Worker {
     /// Waits for a random pause and the rate limit. Returns whether to make another call.
     async fn next(&mut self) -> bool {
         let most_us = u64::try_from(self.stage.pause.as_micros()).unwrap().max(1);
@@ -174,9 +174,9 @@ pub trait Workload: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
     /// Makes one client's calls, until the stage closes.
-    fn work(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, ()>;
+    fn work(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, ()>;
     /// Makes the last reads, after all faults are over. Repeated until it succeeds.
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>>;
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>>;
     /// Checks the history.
     fn verdict(&self) -> Verdict;
     /// What it has recorded.

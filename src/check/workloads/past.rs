@@ -11,7 +11,7 @@ use meshstore_api::{Error, Result};
 use meshstore_client::{Changed, Client, Event, HistoryLimits, HistoryTarget, Keys, PageRequest, Target, Watched};
 use rand::Rng;
 
-use super::{Seat, Workload};
+use super::{Worker, Workload};
 use crate::history::{
     Recorded, Recorder, Verdict,
     past::{self, Call, Reply, Values},
@@ -70,10 +70,10 @@ async fn replay(client: Client, from: State, until: u64) -> Result<Reply> {
 }
 
 impl Past {
-    async fn write(&self, seat: &mut Seat) {
-        let key = format!("{PREFIX}{}", seat.rng.random_range(0..KEYS));
-        let value = seat.rng.random_bool(0.75).then(|| seat.rng.random::<u32>());
-        let routes = seat.client.routes();
+    async fn write(&self, worker: &mut Worker) {
+        let key = format!("{PREFIX}{}", worker.rng.random_range(0..KEYS));
+        let value = worker.rng.random_bool(0.75).then(|| worker.rng.random::<u32>());
+        let routes = worker.client.routes();
         let write = async {
             match value {
                 Some(value) => routes.save(&key, &value).await?,
@@ -81,36 +81,36 @@ impl Past {
             };
             Ok(Some(Reply::Done))
         };
-        seat.record(&self.recorder, Call::Write, write).await;
+        worker.record(&self.recorder, Call::Write, write).await;
     }
 
-    async fn note(&self, seat: &Seat) {
-        let reply = seat.record(&self.recorder, Call::ReadPresent, read(seat.client.clone())).await;
+    async fn note(&self, worker: &Worker) {
+        let reply = worker.record(&self.recorder, Call::ReadPresent, read(worker.client.clone())).await;
         if let Some(Reply::State { revision, values }) = reply {
             self.noted.lock().unwrap().push(State { revision, values });
         }
     }
 
-    async fn compact(&self, seat: &Seat) {
+    async fn compact(&self, worker: &Worker) {
         let oldest_quarter = |noted: &[State]| noted.get(noted.len() / 4).map(|state| state.revision);
         let Some(revision) = oldest_quarter(&self.noted.lock().unwrap()) else { return };
-        let history = seat.client.history(&HistoryTarget::Routes);
+        let history = worker.client.history(&HistoryTarget::Routes);
         let compact = async { history.compact(revision).await.map(|_| Some(Reply::Done)) };
-        seat.record(&self.recorder, Call::Compact(revision), compact).await;
+        worker.record(&self.recorder, Call::Compact(revision), compact).await;
     }
 
     /// A noted state, and a revision that was noted soon after it.
-    fn choose(&self, seat: &mut Seat) -> Option<(State, u64)> {
+    fn choose(&self, worker: &mut Worker) -> Option<(State, u64)> {
         let noted = self.noted.lock().unwrap();
-        let later = noted.get(seat.rng.random_range(0..noted.len().max(1))..)?;
+        let later = noted.get(worker.rng.random_range(0..noted.len().max(1))..)?;
         Some((later.first()?.clone(), later.iter().take(WATCHED_STATES).map(|state| state.revision).max()?))
     }
 
-    async fn recall(&self, seat: &mut Seat) {
-        let Some((from, until)) = self.choose(seat) else { return };
+    async fn recall(&self, worker: &mut Worker) {
+        let Some((from, until)) = self.choose(worker) else { return };
         let call = Call::Recall(from.revision);
-        for client in seat.each_node() {
-            if seat
+        for client in worker.each_node() {
+            if worker
                 .record(&self.recorder, call.clone(), read(client.clone().at_revision(from.revision)))
                 .await
                 .is_none()
@@ -123,7 +123,7 @@ impl Past {
                     replayed => replayed.ok().transpose(),
                 }
             };
-            seat.record(&self.recorder, call.clone(), watched).await;
+            worker.record(&self.recorder, call.clone(), watched).await;
         }
     }
 }
@@ -137,24 +137,24 @@ impl Workload for Past {
         Box::pin(async move { client.history(&HistoryTarget::Routes).keep(HistoryLimits::default()).await.map(drop) })
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                match seat.rng.random_range(0..100) {
-                    0..60 => self.write(&mut seat).await,
-                    60..85 => self.note(&seat).await,
-                    85..98 => self.recall(&mut seat).await,
-                    _ => self.compact(&seat).await,
+            while worker.next().await {
+                match worker.rng.random_range(0..100) {
+                    0..60 => self.write(&mut worker).await,
+                    60..85 => self.note(&worker).await,
+                    85..98 => self.recall(&mut worker).await,
+                    _ => self.compact(&worker).await,
                 }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            self.note(&seat).await;
+            self.note(&worker).await;
             for _ in 0..5 {
-                self.recall(&mut seat).await;
+                self.recall(&mut worker).await;
             }
             Ok(())
         })

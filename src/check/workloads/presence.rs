@@ -12,7 +12,7 @@ use meshstore_client::{
 };
 use rand::Rng;
 
-use super::{Seat, Workload};
+use super::{Worker, Workload};
 use crate::history::{
     Recorded, Recorder, Verdict,
     presence::{self, Call, Reply, low_bits},
@@ -57,53 +57,54 @@ fn observed(graph: &Graph, node: u64) -> Option<Reply> {
 }
 
 impl Presences {
-    async fn observe(&self, seat: &Seat, node: u64, copy: Option<&Paths>) -> Option<Reply> {
+    async fn observe(&self, worker: &Worker, node: u64, copy: Option<&Paths>) -> Option<Reply> {
         let observe = async {
             Ok(match copy {
                 Some(paths) => observed(&paths.graph(), node),
-                None => observed(&seat.client.topology().graph(MESH).await?, node),
+                None => observed(&worker.client.topology().graph(MESH).await?, node),
             })
         };
-        seat.record(&self.recorder, Call::Observe { node }, observe).await
+        worker.record(&self.recorder, Call::Observe { node }, observe).await
     }
 
-    async fn join(&self, seat: &Seat, node: u64) -> Option<Presence> {
+    async fn join(&self, worker: &Worker, node: u64) -> Option<Presence> {
         let mut joined = None;
         let join = async {
-            let presence = joined.insert(seat.client.presence(MESH, name(node)).ttl(TTL).state_json("0").join().await?);
+            let presence =
+                joined.insert(worker.client.presence(MESH, name(node)).ttl(TTL).state_json("0").join().await?);
             Ok(Some(Reply::Joined { token: presence.token() }))
         };
-        seat.record(&self.recorder, Call::Join { node }, join).await;
+        worker.record(&self.recorder, Call::Join { node }, join).await;
         joined
     }
 
     /// Joins as a node and acts as it for a while; then leaves, or lets the presence expire.
-    async fn attend(&self, seat: &mut Seat, node: u64) {
-        let Some(presence) = self.join(seat, node).await else { return };
+    async fn attend(&self, worker: &mut Worker, node: u64) {
+        let Some(presence) = self.join(worker, node).await else { return };
         let token = presence.token();
-        let leases = seat.client.leases();
+        let leases = worker.client.leases();
         // The first report of a presence is always stored. Its latency says whose it is.
         let link = Link { latency_us: Some(low_bits(token)), ..Link::up() };
         let report = async { written(presence.report_links([(name(node + 1), link)]).await.map(|done| done.revision)) };
-        seat.record(&self.recorder, Call::Write { node, token }, report).await;
-        for _ in 0..seat.rng.random_range(1..6) {
-            if !seat.next().await {
+        worker.record(&self.recorder, Call::Write { node, token }, report).await;
+        for _ in 0..worker.rng.random_range(1..6) {
+            if !worker.next().await {
                 return;
             }
-            if seat.rng.random_bool(0.5) {
+            if worker.rng.random_bool(0.5) {
                 let state = presence.client().state();
                 let write =
                     async { written(state.put(&name(node), token.to_string()).await.map(|done| done.revision)) };
-                seat.record(&self.recorder, Call::Write { node, token }, write).await;
+                worker.record(&self.recorder, Call::Write { node, token }, write).await;
             } else {
                 let renew = async { unless_gone(leases.keep_alive(presence.lease()).await.map(|_| Reply::Renewed)) };
-                seat.record(&self.recorder, Call::Renew { node, token }, renew).await;
+                worker.record(&self.recorder, Call::Renew { node, token }, renew).await;
             }
         }
-        if seat.rng.random_bool(0.5) {
+        if worker.rng.random_bool(0.5) {
             let revoke = leases.revoke(presence.lease());
             let leave = async { unless_gone(revoke.await.map(|done| Reply::Left { revision: done.revision })) };
-            seat.record(&self.recorder, Call::Leave { node, token }, leave).await;
+            worker.record(&self.recorder, Call::Leave { node, token }, leave).await;
         }
     }
 }
@@ -128,26 +129,26 @@ impl Workload for Presences {
         })
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut copy = None;
-            while seat.next().await {
-                let node = seat.rng.random_range(0..NODES);
-                match seat.rng.random_range(0..4) {
-                    0 => drop(self.observe(&seat, node, None).await),
-                    1 if copy.is_none() => copy = seat.client.topology().follow_paths(&name(node)).await.ok(),
-                    1 => drop(self.observe(&seat, node, copy.as_ref()).await),
-                    _ => self.attend(&mut seat, node).await,
+            while worker.next().await {
+                let node = worker.rng.random_range(0..NODES);
+                match worker.rng.random_range(0..4) {
+                    0 => drop(self.observe(&worker, node, None).await),
+                    1 if copy.is_none() => copy = worker.client.topology().follow_paths(&name(node)).await.ok(),
+                    1 => drop(self.observe(&worker, node, copy.as_ref()).await),
+                    _ => self.attend(&mut worker, node).await,
                 }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             // Nobody renews a lease any more, so every presence must end.
             for node in 0..NODES {
-                while !matches!(self.observe(&seat, node, None).await, Some(Reply::Observed { token: None, .. })) {
+                while !matches!(self.observe(&worker, node, None).await, Some(Reply::Observed { token: None, .. })) {
                     tokio::time::sleep(TTL / 4).await;
                 }
             }

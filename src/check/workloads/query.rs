@@ -12,7 +12,7 @@ use meshstore_client::{Client, Entry, Filter, Kv, Operator, Page, Set, SortField
 use rand::Rng;
 use serde::Deserialize;
 
-use super::{Seat, Workload};
+use super::{Worker, Workload};
 use crate::history::{
     Recorded, Recorder, Verdict,
     query::{self, Call, Reply, Row},
@@ -68,60 +68,60 @@ pub(super) fn changed<T>(answer: Result<T>) -> Result<Option<Reply>> {
 }
 
 impl Queries {
-    async fn step(&self, seat: &mut Seat) {
-        let kv = kv(&seat.client);
-        let key = format!("key/{}", seat.rng.random_range(0..KEYS));
-        match seat.rng.random_range(0..1_000) {
-            0..450 => drop(self.query(seat).await),
-            450..600 => drop(self.scan(seat).await),
+    async fn step(&self, worker: &mut Worker) {
+        let kv = kv(&worker.client);
+        let key = format!("key/{}", worker.rng.random_range(0..KEYS));
+        match worker.rng.random_range(0..1_000) {
+            0..450 => drop(self.query(worker).await),
+            450..600 => drop(self.scan(worker).await),
             600..850 => {
                 // Makes each value unique, so that the checker cannot confuse it with an earlier one.
                 let unique = self.written.fetch_add(1, Ordering::SeqCst);
-                let group = seat.rng.random_range(0..GROUPS);
-                let number = seat.rng.random_range(0..NUMBERS);
+                let group = worker.rng.random_range(0..GROUPS);
+                let number = worker.rng.random_range(0..NUMBERS);
                 let form = if unique.is_multiple_of(2) { "" } else { "e0" };
                 let text = format!(r#"{{"group":{group},"number":{number}{form},"unique":{unique}}}"#);
-                self.change(seat, "set", async { changed(kv.set(Set::new(key, Value::Json(text))).await) }).await;
+                self.change(worker, "set", async { changed(kv.set(Set::new(key, Value::Json(text))).await) }).await;
             }
-            850..930 => self.change(seat, "delete", async { changed(kv.delete(&key).await) }).await,
+            850..930 => self.change(worker, "delete", async { changed(kv.delete(&key).await) }).await,
             930..960 => {
-                let (name, fields) = INDEXES[seat.rng.random_range(0..INDEXES.len())];
+                let (name, fields) = INDEXES[worker.rng.random_range(0..INDEXES.len())];
                 let field =
                     |(field, descending): &(&str, bool)| SortField { field: (*field).into(), descending: *descending };
                 let fields = fields.iter().map(field).collect();
-                self.change(seat, "create index", async { changed(kv.create_index(name, fields).await) }).await;
+                self.change(worker, "create index", async { changed(kv.create_index(name, fields).await) }).await;
             }
             960..985 => {
-                let (name, _) = INDEXES[seat.rng.random_range(0..INDEXES.len())];
-                self.change(seat, "drop index", async { changed(kv.drop_index(name).await) }).await;
+                let (name, _) = INDEXES[worker.rng.random_range(0..INDEXES.len())];
+                self.change(worker, "drop index", async { changed(kv.drop_index(name).await) }).await;
             }
-            985..997 => self.change(seat, "clear", async { changed(kv.clear().await) }).await,
+            985..997 => self.change(worker, "clear", async { changed(kv.clear().await) }).await,
             _ => {
-                let namespaces = seat.client.namespaces();
-                self.change(seat, "delete all", async { changed(namespaces.delete("queries", true).await) }).await;
+                let namespaces = worker.client.namespaces();
+                self.change(worker, "delete all", async { changed(namespaces.delete("queries", true).await) }).await;
             }
         }
     }
 
-    async fn change(&self, seat: &Seat, what: &str, answer: impl Future<Output = Result<Option<Reply>>>) {
-        seat.record(&self.recorder, Call::Change(what.into()), answer).await;
+    async fn change(&self, worker: &Worker, what: &str, answer: impl Future<Output = Result<Option<Reply>>>) {
+        worker.record(&self.recorder, Call::Change(what.into()), answer).await;
     }
 
-    async fn query(&self, seat: &mut Seat) -> Option<Reply> {
-        let group = seat.rng.random_range(0..GROUPS);
-        let least = seat.rng.random_range(0..NUMBERS);
-        let kv = kv(&seat.client);
+    async fn query(&self, worker: &mut Worker) -> Option<Reply> {
+        let group = worker.rng.random_range(0..GROUPS);
+        let least = worker.rng.random_range(0..NUMBERS);
+        let kv = kv(&worker.client);
         let query = async {
             let filter = Filter::of("group", Operator::Eq, &group)?.and(Filter::of("number", Operator::Gte, &least)?);
             found(kv.query(filter).sort_by_descending("number").limit(1_000).page().await?)
         };
-        seat.record(&self.recorder, Call::Query { group, least }, query).await
+        worker.record(&self.recorder, Call::Query { group, least }, query).await
     }
 
-    async fn scan(&self, seat: &Seat) -> Option<Reply> {
-        let kv = kv(&seat.client);
+    async fn scan(&self, worker: &Worker) -> Option<Reply> {
+        let kv = kv(&worker.client);
         let scan = async { found(kv.query(Filter::default()).limit(1_000).page().await?) };
-        seat.record(&self.recorder, Call::Scan, scan).await
+        worker.record(&self.recorder, Call::Scan, scan).await
     }
 }
 
@@ -130,21 +130,21 @@ impl Workload for Queries {
         "query"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                self.step(&mut seat).await;
+            while worker.next().await {
+                self.step(&mut worker).await;
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             for _ in 0..GROUPS * NUMBERS {
-                while self.scan(&seat).await.is_none() || self.query(&mut seat).await.is_none() {
+                while self.scan(&worker).await.is_none() || self.query(&mut worker).await.is_none() {
                     // The namespace may have been deleted, even by a call that took effect late. Any value creates it again.
                     let value = Value::Json(r#"{"group":0,"number":0}"#.into());
-                    kv(&seat.client).set(Set::new("key/0", value)).await?;
+                    kv(&worker.client).set(Set::new("key/0", value)).await?;
                 }
             }
             Ok(())

@@ -13,7 +13,7 @@ use meshstore_api::{Error, Result};
 use meshstore_client::{Client, Condition, RecordId, Transaction};
 use rand::Rng;
 
-use super::{Seat, Workload, etcd, number};
+use super::{Worker, Workload, etcd, number};
 use crate::{
     export::{self, Export},
     history::{
@@ -39,8 +39,8 @@ fn name(key: u64) -> String {
     format!("register/{key}")
 }
 
-fn connected(seat: &mut Seat) -> tonic::transport::Channel {
-    (seat.stage.channel)(&seat.somewhere())
+fn connected(worker: &mut Worker) -> tonic::transport::Channel {
+    (worker.stage.channel)(&worker.somewhere())
 }
 
 async fn read(client: &Client, key: u64) -> Result<(Value, Condition)> {
@@ -56,34 +56,34 @@ impl Register {
         Self { through_etcd: true, ..Self::default() }
     }
 
-    async fn step(&self, seat: &mut Seat) {
+    async fn step(&self, worker: &mut Worker) {
         let live = self.begun.fetch_add(1, Ordering::SeqCst) / (LIVE * OPERATIONS) * LIVE;
-        let key = live + seat.rng.random_range(0..LIVE);
-        let client = seat.client.clone();
+        let key = live + worker.rng.random_range(0..LIVE);
+        let client = worker.client.clone();
         let to = self.written.fetch_add(1, Ordering::SeqCst) + 1;
-        match seat.rng.random_range(0..10) {
-            0..2 => drop(self.read(seat, &client, key).await),
-            2..4 => self.read_at_each_node(seat, key).await,
+        match worker.rng.random_range(0..10) {
+            0..2 => drop(self.read(worker, &client, key).await),
+            2..4 => self.read_at_each_node(worker, key).await,
             choice @ 4..8 if self.through_etcd => {
                 let to = (choice < 7).then_some(to);
-                let write = etcd::write(connected(seat), name(key), to).map_ok(|()| Some(Reply::Written));
-                seat.record(&self.recorder, Call { key, action: Action::Write(to) }, write).await;
+                let write = etcd::write(connected(worker), name(key), to).map_ok(|()| Some(Reply::Written));
+                worker.record(&self.recorder, Call { key, action: Action::Write(to) }, write).await;
             }
             _ if self.through_etcd => {
-                let Ok(from) = etcd::read(connected(seat), name(key)).await else { return };
-                let swap = etcd::swap(connected(seat), name(key), from, to).map_ok(|done| Some(Reply::Swapped(done)));
-                seat.record(&self.recorder, Call { key, action: Action::Swap { from, to: Some(to) } }, swap).await;
+                let Ok(from) = etcd::read(connected(worker), name(key)).await else { return };
+                let swap = etcd::swap(connected(worker), name(key), from, to).map_ok(|done| Some(Reply::Swapped(done)));
+                worker.record(&self.recorder, Call { key, action: Action::Swap { from, to: Some(to) } }, swap).await;
             }
             4..7 => {
                 let write =
                     async { client.state().put(&name(key), to.to_string()).await.map(|_| Some(Reply::Written)) };
                 let call = Call { key, action: Action::Write(Some(to)) };
-                seat.record(&self.recorder, call, write).await;
+                worker.record(&self.recorder, call, write).await;
             }
             7 => {
                 let delete = Transaction::default().delete(RecordId::State(name(key)));
                 let write = async { client.commit(delete).await.map(|_| Some(Reply::Written)) };
-                seat.record(&self.recorder, Call { key, action: Action::Write(None) }, write).await;
+                worker.record(&self.recorder, Call { key, action: Action::Write(None) }, write).await;
             }
             _ => {
                 let Ok((from, condition)) = read(&client, key).await else { return };
@@ -92,27 +92,28 @@ impl Register {
                     .put_state(name(key), to.to_string());
                 let swap = async { client.commit(swap).await.map(|done| Some(Reply::Swapped(done.succeeded))) };
                 let call = Call { key, action: Action::Swap { from, to: Some(to) } };
-                seat.record(&self.recorder, call, swap).await;
+                worker.record(&self.recorder, call, swap).await;
             }
         }
     }
 
     /// Reads as often as there are nodes, without a pause, until one does not respond.
-    async fn read_at_each_node(&self, seat: &mut Seat, key: u64) {
-        for client in seat.each_node() {
-            if self.read(seat, &client, key).await.is_none() {
+    async fn read_at_each_node(&self, worker: &mut Worker, key: u64) {
+        for client in worker.each_node() {
+            if self.read(worker, &client, key).await.is_none() {
                 return;
             }
         }
     }
 
     /// Through etcd's API each read goes to a random node, and `client` is not used.
-    async fn read(&self, seat: &mut Seat, client: &Client, key: u64) -> Option<Reply> {
+    async fn read(&self, worker: &mut Worker, client: &Client, key: u64) -> Option<Reply> {
         let read = match self.through_etcd {
-            true => etcd::read(connected(seat), name(key)).left_future(),
+            true => etcd::read(connected(worker), name(key)).left_future(),
             false => read(client, key).map_ok(|(value, _)| value).right_future(),
         };
-        seat.record(&self.recorder, Call { key, action: Action::Read }, read.map_ok(|value| Some(Reply::Read(value))))
+        worker
+            .record(&self.recorder, Call { key, action: Action::Read }, read.map_ok(|value| Some(Reply::Read(value))))
             .await
     }
 }
@@ -122,20 +123,20 @@ impl Workload for Register {
         if self.through_etcd { "etcd" } else { "register" }
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                self.step(&mut seat).await;
+            while worker.next().await {
+                self.step(&mut worker).await;
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let keys = self.begun.load(Ordering::SeqCst) / (LIVE * OPERATIONS) * LIVE + LIVE;
-            let client = seat.client.clone();
+            let client = worker.client.clone();
             for key in 0..keys {
-                while self.read(&mut seat, &client, key).await.is_none() {
+                while self.read(&mut worker, &client, key).await.is_none() {
                     // A call at a removed node fails at once, and simulated time passes only while somebody waits.
                     tokio::time::sleep(std::time::Duration::from_millis(10)).await;
                 }

@@ -14,7 +14,7 @@ use meshstore_api::{
 use rand::Rng;
 
 use super::{
-    Seat, Workload,
+    Worker, Workload,
     wire::{opened, request},
 };
 use crate::history::{
@@ -28,14 +28,14 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    async fn open(&self, seat: &mut Seat) -> Option<u64> {
-        let mut client = SessionClient::new((seat.stage.channel)(&seat.somewhere()));
+    async fn open(&self, worker: &mut Worker) -> Option<u64> {
+        let mut client = SessionClient::new((worker.stage.channel)(&worker.somewhere()));
         let open = request(OpenSessionRequest { ttl_ms: 86_400_000 });
         opened(client.open_session(open)).await.ok().map(|opened| opened.session)
     }
 
-    async fn attempt(&self, seat: &Seat, endpoint: &str, session: u64, sequence: u64, answered_below: u64) -> bool {
-        let mut client = MeshClient::new((seat.stage.channel)(endpoint));
+    async fn attempt(&self, worker: &Worker, endpoint: &str, session: u64, sequence: u64, answered_below: u64) -> bool {
+        let mut client = MeshClient::new((worker.stage.channel)(endpoint));
         let attempt = Some(Attempt { session, sequence, answered_below, attempt: 1 });
         let key = format!("session/{session}");
         let value = sequence.to_string().into();
@@ -45,38 +45,38 @@ impl Sessions {
                 .await
                 .map(|written| Some(Reply::Written { revision: written.revision }))
         };
-        seat.record(&self.recorder, Call::Attempt { session, sequence }, write).await.is_some()
+        worker.record(&self.recorder, Call::Attempt { session, sequence }, write).await.is_some()
     }
 
     /// Makes the writes of one session, repeating each until at least one attempt succeeds.
-    async fn session(&self, seat: &mut Seat, session: u64) {
-        for sequence in 1..=seat.rng.random_range(1..30u64) {
+    async fn session(&self, worker: &mut Worker, session: u64) {
+        for sequence in 1..=worker.rng.random_range(1..30u64) {
             // Keeps the results of the last few writes on the server, so that late attempts find them.
             let answered_below = sequence.saturating_sub(4).max(1);
             loop {
-                if !seat.next().await {
+                if !worker.next().await {
                     return;
                 }
-                let endpoints = seat.stage.endpoints.clone();
-                let chosen: Vec<_> = endpoints.iter().filter(|_| seat.rng.random_bool(0.6)).collect();
-                let place = &*seat;
+                let endpoints = worker.stage.endpoints.clone();
+                let chosen: Vec<_> = endpoints.iter().filter(|_| worker.rng.random_bool(0.6)).collect();
+                let place = &*worker;
                 let attempts =
                     chosen.iter().map(|endpoint| self.attempt(place, endpoint, session, sequence, answered_below));
                 if join_all(attempts).await.contains(&true) {
                     break;
                 }
             }
-            if sequence > 2 && seat.rng.random_bool(0.2) {
-                let late = sequence - seat.rng.random_range(0..3);
-                let endpoint = seat.somewhere();
-                self.attempt(seat, &endpoint, session, late, answered_below).await;
+            if sequence > 2 && worker.rng.random_bool(0.2) {
+                let late = sequence - worker.rng.random_range(0..3);
+                let endpoint = worker.somewhere();
+                self.attempt(worker, &endpoint, session, late, answered_below).await;
             }
         }
-        self.read(seat, session).await;
+        self.read(worker, session).await;
     }
 
-    async fn read(&self, seat: &mut Seat, session: u64) -> Option<Reply> {
-        let mut client = MeshClient::new((seat.stage.channel)(&seat.somewhere()));
+    async fn read(&self, worker: &mut Worker, session: u64) -> Option<Reply> {
+        let mut client = MeshClient::new((worker.stage.channel)(&worker.somewhere()));
         let get = GetStateRequest { read: None, key: format!("session/{session}") };
         let read = async {
             match opened(client.get_state(request(get))).await {
@@ -88,7 +88,7 @@ impl Sessions {
                 Err(error) => Err(error),
             }
         };
-        seat.record(&self.recorder, Call::Read { session }, read).await
+        worker.record(&self.recorder, Call::Read { session }, read).await
     }
 }
 
@@ -97,17 +97,17 @@ impl Workload for Sessions {
         "session"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                if let Some(session) = self.open(&mut seat).await {
-                    self.session(&mut seat, session).await;
+            while worker.next().await {
+                if let Some(session) = self.open(&mut worker).await {
+                    self.session(&mut worker, session).await;
                 }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let history = self.recorder.history();
             let sessions: std::collections::BTreeSet<u64> = history
@@ -117,7 +117,7 @@ impl Workload for Sessions {
                 })
                 .collect();
             for session in sessions {
-                while self.read(&mut seat, session).await.is_none() {}
+                while self.read(&mut worker, session).await.is_none() {}
             }
             Ok(())
         })

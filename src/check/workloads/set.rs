@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use meshstore_api::Result;
 use rand::Rng;
 
-use super::{Seat, Workload, number};
+use super::{Worker, Workload, number};
 use crate::history::{
     Recorded, Recorder, Verdict,
     set::{self, Call, Reply},
@@ -22,21 +22,21 @@ pub(super) struct Set {
 }
 
 impl Set {
-    async fn add(&self, seat: &Seat) {
+    async fn add(&self, worker: &Worker) {
         let element = self.next.fetch_add(1, Ordering::SeqCst);
-        let state = seat.client.state();
+        let state = worker.client.state();
         let add =
             async { state.put(&format!("set/{element:08}"), element.to_string()).await.map(|_| Some(Reply::Added)) };
-        seat.record(&self.recorder, Call::Add(element), add).await;
+        worker.record(&self.recorder, Call::Add(element), add).await;
     }
 
-    async fn read(&self, seat: &Seat) -> Option<Reply> {
-        let state = seat.client.state();
+    async fn read(&self, worker: &Worker) -> Option<Reply> {
+        let state = worker.client.state();
         let read = async {
             let all = state.list_all("set/").await?;
             Ok(Some(Reply::Read(all.iter().map(|(_, stored)| number(&stored.value)).collect())))
         };
-        seat.record(&self.recorder, Call::Read, read).await
+        worker.record(&self.recorder, Call::Read, read).await
     }
 }
 
@@ -45,20 +45,20 @@ impl Workload for Set {
         "set"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                match seat.rng.random_bool(0.9) {
-                    true => self.add(&seat).await,
-                    false => drop(self.read(&seat).await),
+            while worker.next().await {
+                match worker.rng.random_bool(0.9) {
+                    true => self.add(&worker).await,
+                    false => drop(self.read(&worker).await),
                 }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            while self.read(&seat).await.is_none() {}
+            while self.read(&worker).await.is_none() {}
             Ok(())
         })
     }

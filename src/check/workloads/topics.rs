@@ -15,7 +15,7 @@ use meshstore_client::{Client, Delivery, Mailbox, ReadMode, mailbox::Mail};
 use rand::Rng;
 use tokio::time::Instant;
 
-use super::{Seat, Workload, number};
+use super::{Worker, Workload, number};
 use crate::history::{
     Recorded, Recorder, Verdict,
     topics::{self, Call, Delivered, Reply},
@@ -64,35 +64,35 @@ fn ack_call(mailbox: u64, deliveries: &[Delivery]) -> Call {
 }
 
 impl Topics {
-    async fn publish(&self, seat: &mut Seat) {
+    async fn publish(&self, worker: &mut Worker) {
         let packet = self.packets.fetch_add(1, Ordering::SeqCst);
-        let key = seat.rng.random_range(0..KEYS).to_string();
-        let delay = if seat.rng.random_ratio(1, 10) { CLAIM_TIME } else { Duration::ZERO };
+        let key = worker.rng.random_range(0..KEYS).to_string();
+        let delay = if worker.rng.random_ratio(1, 10) { CLAIM_TIME } else { Duration::ZERO };
         let mail = Mail::publication("fan/sender", format!("fan.{key}"), packet.to_string());
         let mail = mail.with_ordering_key(key).with_delay(delay);
         let publish = async {
-            Ok(Some(Reply::Done { revision: seat.client.mailboxes().commit_mail(vec![mail]).await?.revision }))
+            Ok(Some(Reply::Done { revision: worker.client.mailboxes().commit_mail(vec![mail]).await?.revision }))
         };
-        seat.record(&self.recorder, Call::Publish { packet }, publish).await;
+        worker.record(&self.recorder, Call::Publish { packet }, publish).await;
     }
 
-    async fn change_subscriptions(&self, seat: &Seat) {
+    async fn change_subscriptions(&self, worker: &Worker) {
         let leaving = self.temporary.lock().unwrap().pop();
         if let Some(mailbox) = leaving {
             let unsubscribe = async {
-                let written = open(&seat.client, mailbox).unsubscribe(pattern(mailbox)).await?;
+                let written = open(&worker.client, mailbox).unsubscribe(pattern(mailbox)).await?;
                 Ok(Some(Reply::Done { revision: written.revision }))
             };
-            seat.record(&self.recorder, Call::Unsubscribe { mailbox }, unsubscribe).await;
+            worker.record(&self.recorder, Call::Unsubscribe { mailbox }, unsubscribe).await;
             return;
         }
         let next = |count| (count < MAX_MAILBOXES).then_some(count + 1);
         let Ok(mailbox) = self.mailboxes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next) else { return };
         let subscribe = async {
-            let written = open(&seat.client, mailbox).subscribe(pattern(mailbox)).await?;
+            let written = open(&worker.client, mailbox).subscribe(pattern(mailbox)).await?;
             Ok(Some(Reply::Done { revision: written.revision }))
         };
-        seat.record(&self.recorder, Call::Subscribe { mailbox }, subscribe).await;
+        worker.record(&self.recorder, Call::Subscribe { mailbox }, subscribe).await;
         if mailbox >= PERMANENT_MAILBOXES {
             self.temporary.lock().unwrap().push(mailbox);
         }
@@ -101,7 +101,7 @@ impl Topics {
     /// `None` if the call has failed.
     async fn receive(
         &self,
-        seat: &Seat,
+        worker: &Worker,
         mailbox: u64,
         receiving: impl Future<Output = Result<Vec<Delivery>>>,
     ) -> Option<Vec<Delivery>> {
@@ -110,58 +110,58 @@ impl Topics {
             deliveries = receiving.await?;
             Ok(Some(Reply::Received(deliveries.iter().map(delivered).collect())))
         };
-        seat.record(&self.recorder, Call::Receive { mailbox }, receive).await.map(|_| deliveries)
+        worker.record(&self.recorder, Call::Receive { mailbox }, receive).await.map(|_| deliveries)
     }
 
-    async fn ack(&self, seat: &Seat, mailbox: u64, deliveries: &[Delivery]) {
+    async fn ack(&self, worker: &Worker, mailbox: u64, deliveries: &[Delivery]) {
         let ack = async {
-            let sent = open(&seat.client, mailbox).ack(deliveries.iter().map(Delivery::claim)).await?;
+            let sent = open(&worker.client, mailbox).ack(deliveries.iter().map(Delivery::claim)).await?;
             Ok(Some(Reply::Done { revision: sent.revision }))
         };
-        seat.record(&self.recorder, ack_call(mailbox, deliveries), ack).await;
+        worker.record(&self.recorder, ack_call(mailbox, deliveries), ack).await;
     }
 
-    async fn consume(&self, seat: &mut Seat, mailbox: u64) {
-        let max_messages = seat.rng.random_range(1..5);
-        let source = open(&seat.client, mailbox);
-        let deliveries = self.receive(seat, mailbox, source.receive(max_messages, Duration::from_millis(50))).await;
+    async fn consume(&self, worker: &mut Worker, mailbox: u64) {
+        let max_messages = worker.rng.random_range(1..5);
+        let source = open(&worker.client, mailbox);
+        let deliveries = self.receive(worker, mailbox, source.receive(max_messages, Duration::from_millis(50))).await;
         for delivery in deliveries.unwrap_or_default() {
-            match seat.rng.random_range(0..12) {
+            match worker.rng.random_range(0..12) {
                 0 => {}
                 // Whether this succeeds makes no difference to what may be delivered.
-                1 => drop(delivery.nack(CLAIM_TIME * seat.rng.random_range(0..2)).await),
-                _ => self.ack(seat, mailbox, &[delivery]).await,
+                1 => drop(delivery.nack(CLAIM_TIME * worker.rng.random_range(0..2)).await),
+                _ => self.ack(worker, mailbox, &[delivery]).await,
             }
         }
     }
 
-    async fn consume_with_prefetch(&self, seat: &mut Seat, mailbox: u64) {
-        let consumer = open(&seat.client, mailbox).consumer(4).unwrap();
-        for _ in 0..seat.rng.random_range(1..8) {
+    async fn consume_with_prefetch(&self, worker: &mut Worker, mailbox: u64) {
+        let consumer = open(&worker.client, mailbox).consumer(4).unwrap();
+        for _ in 0..worker.rng.random_range(1..8) {
             let next = async { Ok(consumer.next_within(Duration::from_millis(50)).await?.into_iter().collect()) };
-            let deliveries = self.receive(seat, mailbox, next).await.unwrap_or_default();
+            let deliveries = self.receive(worker, mailbox, next).await.unwrap_or_default();
             let Some(delivery) = deliveries.first() else { break };
             // The acknowledgement is sent later, so its outcome stays unknown.
-            self.recorder.invoke(seat.process, ack_call(mailbox, &deliveries), (seat.stage.now_ns)());
+            self.recorder.invoke(worker.process, ack_call(mailbox, &deliveries), (worker.stage.now_ns)());
             consumer.ack(delivery.claim());
         }
         drop(consumer.close().await);
     }
 
     /// Consumes until the mailbox is empty, or delivers nothing more.
-    async fn empty(&self, seat: &Seat, mailbox: u64) {
+    async fn empty(&self, worker: &Worker, mailbox: u64) {
         let source =
-            open(&seat.client.clone().with_read(ReadMode::Linearizable), mailbox).with_claim_time(FINAL_CLAIM_TIME);
+            open(&worker.client.clone().with_read(ReadMode::Linearizable), mailbox).with_claim_time(FINAL_CLAIM_TIME);
         let mut idle_since = Instant::now();
         loop {
-            let received = self.receive(seat, mailbox, source.receive(100, Duration::ZERO)).await;
+            let received = self.receive(worker, mailbox, source.receive(100, Duration::ZERO)).await;
             if !received.as_ref().is_some_and(Vec::is_empty) {
-                self.ack(seat, mailbox, &received.unwrap_or_default()).await;
+                self.ack(worker, mailbox, &received.unwrap_or_default()).await;
                 idle_since = Instant::now();
                 continue;
             }
             let count = async { Ok(Some(Reply::Left(source.status().await?.depth()))) };
-            match seat.record(&self.recorder, Call::Count { mailbox }, count).await {
+            match worker.record(&self.recorder, Call::Count { mailbox }, count).await {
                 Some(Reply::Left(left)) if left == 0 || idle_since.elapsed() > PATIENCE => return,
                 // What is left is claimed or delayed, and only time makes it deliverable again.
                 _ => tokio::time::sleep(CLAIM_TIME / 2).await,
@@ -175,24 +175,24 @@ impl Workload for Topics {
         "topics"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                let mailbox = seat.rng.random_range(0..PERMANENT_MAILBOXES);
-                match seat.rng.random_range(0..10) {
-                    0 => self.change_subscriptions(&seat).await,
-                    1..5 => self.publish(&mut seat).await,
-                    5..8 => self.consume(&mut seat, mailbox).await,
-                    _ => self.consume_with_prefetch(&mut seat, mailbox).await,
+            while worker.next().await {
+                let mailbox = worker.rng.random_range(0..PERMANENT_MAILBOXES);
+                match worker.rng.random_range(0..10) {
+                    0 => self.change_subscriptions(&worker).await,
+                    1..5 => self.publish(&mut worker).await,
+                    5..8 => self.consume(&mut worker, mailbox).await,
+                    _ => self.consume_with_prefetch(&mut worker, mailbox).await,
                 }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let mailboxes = 0..self.mailboxes.load(Ordering::SeqCst);
-            futures_util::future::join_all(mailboxes.map(|mailbox| self.empty(&seat, mailbox))).await;
+            futures_util::future::join_all(mailboxes.map(|mailbox| self.empty(&worker, mailbox))).await;
             Ok(())
         })
     }

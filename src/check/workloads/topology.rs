@@ -14,7 +14,7 @@ use meshstore_client::{
 };
 use rand::{Rng, seq::IndexedRandom};
 
-use super::{Seat, Workload};
+use super::{Worker, Workload};
 use crate::history::{
     Recorded, Recorder, Verdict,
     topology::{self, Call, Reply},
@@ -50,20 +50,20 @@ fn ring(tag: u64, count: usize) -> Spec {
 }
 
 impl Topology {
-    async fn change(&self, seat: &mut Seat) {
-        let topology = seat.client.topology();
+    async fn change(&self, worker: &mut Worker) {
+        let topology = worker.client.topology();
         let Ok(mesh) = topology.mesh_by_name(MESH).await else { return };
         let mesh_id = mesh.value.id;
         let Ok(nodes) = topology.nodes(&mesh_id).await else { return };
-        let reason = format!("{}-{}", seat.process, seat.rng.random::<u32>());
-        let by = topology.by(seat.process.to_string(), reason.clone());
-        let mut node = || nodes.choose(&mut seat.rng).map(|node| node.value.id.clone()).unwrap_or_default();
+        let reason = format!("{}-{}", worker.process, worker.rng.random::<u32>());
+        let by = topology.by(worker.process.to_string(), reason.clone());
+        let mut node = || nodes.choose(&mut worker.rng).map(|node| node.value.id.clone()).unwrap_or_default();
         let a = node();
         let b = node();
-        let choice = seat.rng.random_range(0..100);
-        let tag = seat.rng.random();
-        let count = seat.rng.random_range(1..6);
-        let confirms = seat.rng.random_bool(0.5);
+        let choice = worker.rng.random_range(0..100);
+        let tag = worker.rng.random();
+        let count = worker.rng.random_range(1..6);
+        let confirms = worker.rng.random_bool(0.5);
         let change = async || -> Result<Option<Reply>> {
             let revision = match choice {
                 0..15 => {
@@ -96,18 +96,19 @@ impl Topology {
             Ok(Some(Reply::Changed { revision }))
         };
         // A call that returns no revision is recorded as unknown, since it may have changed something.
-        let number = self.recorder.invoke(seat.process, Call::Change { reason: reason.clone() }, (seat.stage.now_ns)());
+        let number =
+            self.recorder.invoke(worker.process, Call::Change { reason: reason.clone() }, (worker.stage.now_ns)());
         let outcome = match change().await {
             Ok(Some(reply)) => super::Outcome::Ok(reply),
             Ok(None) => super::Outcome::Unknown,
             Err(error) if error.may_have_applied() => super::Outcome::Unknown,
             Err(_) => super::Outcome::Failed,
         };
-        self.recorder.complete(number, outcome, (seat.stage.now_ns)());
+        self.recorder.complete(number, outcome, (worker.stage.now_ns)());
     }
 
-    async fn read(&self, seat: &Seat) -> Option<Reply> {
-        let topology = seat.client.topology();
+    async fn read(&self, worker: &Worker) -> Option<Reply> {
+        let topology = worker.client.topology();
         let read = async {
             let (entries, shown) = everything(&topology).await?;
             let problem = problem(&entries, &shown);
@@ -119,7 +120,7 @@ impl Topology {
             }
             Ok(Some(Reply::Read { changes, problem }))
         };
-        seat.record(&self.recorder, Call::Read, read).await
+        worker.record(&self.recorder, Call::Read, read).await
     }
 }
 
@@ -197,21 +198,21 @@ impl Workload for Topology {
         })
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                if seat.rng.random_bool(0.05) {
-                    self.read(&seat).await;
+            while worker.next().await {
+                if worker.rng.random_bool(0.05) {
+                    self.read(&worker).await;
                 } else {
-                    self.change(&mut seat).await;
+                    self.change(&mut worker).await;
                 }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            while self.read(&seat).await.is_none() {}
+            while self.read(&worker).await.is_none() {}
             Ok(())
         })
     }

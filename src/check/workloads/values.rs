@@ -13,7 +13,7 @@ use meshstore_api::{Error, Result};
 use meshstore_client::{Client, Condition, Kv, Set, Value};
 use rand::Rng;
 
-use super::{Seat, Workload};
+use super::{Worker, Workload};
 use crate::history::{
     Outcome, Recorded, Recorder, Verdict,
     linearizable::{self, Action, Call, Reply},
@@ -76,41 +76,41 @@ fn gone<T>(answer: Result<T>) -> Result<Option<Reply>> {
 }
 
 impl Values {
-    async fn step(&self, seat: &mut Seat) {
+    async fn step(&self, worker: &mut Worker) {
         let number = self.begun.fetch_add(1, Ordering::SeqCst) / OPERATIONS;
-        let key = number * KEYS + seat.rng.random_range(0..KEYS);
-        let kv = namespace(&seat.client, number);
+        let key = number * KEYS + worker.rng.random_range(0..KEYS);
+        let kv = namespace(&worker.client, number);
         let to = self.written.fetch_add(1, Ordering::SeqCst) + 1;
         let call = |action| Call { key, action };
-        match seat.rng.random_range(0..100) {
-            0..40 => drop(self.read(seat, key).await),
+        match worker.rng.random_range(0..100) {
+            0..40 => drop(self.read(worker, key).await),
             40..60 => {
                 let write = async { kv.set(set(key, to)).await.map(|_| Some(Reply::Written)) };
-                seat.record(&self.recorder, call(Action::Write(Some(to))), write).await;
+                worker.record(&self.recorder, call(Action::Write(Some(to))), write).await;
             }
             60..65 => {
                 let create = async { swapped(kv.set(set(key, to).create()).await) };
-                seat.record(&self.recorder, call(Action::Swap { from: None, to: Some(to) }), create).await;
+                worker.record(&self.recorder, call(Action::Swap { from: None, to: Some(to) }), create).await;
             }
             65..72 => {
                 let delete = async { gone(kv.delete(&name(key)).await) };
-                seat.record(&self.recorder, call(Action::Write(None)), delete).await;
+                worker.record(&self.recorder, call(Action::Write(None)), delete).await;
             }
             72..87 => {
                 let Ok((from, condition)) = read(&kv, key).await else { return };
                 let swap = async { swapped(kv.set(set(key, to).only_if(condition)).await) };
-                seat.record(&self.recorder, call(Action::Swap { from, to: Some(to) }), swap).await;
+                worker.record(&self.recorder, call(Action::Swap { from, to: Some(to) }), swap).await;
             }
             87..95 => {
                 let sets = (0..KEYS).map(|key| set(key, to)).collect();
-                self.record_all(seat, number, Some(to), async { kv.set_many(sets).await.map(drop) }).await;
+                self.record_all(worker, number, Some(to), async { kv.set_many(sets).await.map(drop) }).await;
             }
-            95..98 => self.record_all(seat, number, None, async { kv.clear().await.map(drop) }).await,
+            95..98 => self.record_all(worker, number, None, async { kv.clear().await.map(drop) }).await,
             _ => {
-                let namespaces = seat.client.namespaces();
+                let namespaces = worker.client.namespaces();
                 let name = format!("values-{number}");
                 let drop = async { gone(namespaces.delete(&name, true).await).map(drop) };
-                self.record_all(seat, number, None, drop).await;
+                self.record_all(worker, number, None, drop).await;
             }
         }
     }
@@ -118,14 +118,14 @@ impl Values {
     /// Records an operation on all keys of a namespace as one operation on each.
     async fn record_all(
         &self,
-        seat: &Seat,
+        worker: &Worker,
         namespace: u64,
         to: linearizable::Value,
         answer: impl Future<Output = Result<()>>,
     ) {
-        let now = seat.stage.now_ns;
+        let now = worker.stage.now_ns;
         let calls = (0..KEYS).map(|key| Call { key: namespace * KEYS + key, action: Action::Write(to) });
-        let numbers: Vec<_> = calls.map(|call| self.recorder.invoke(seat.process, call, now())).collect();
+        let numbers: Vec<_> = calls.map(|call| self.recorder.invoke(worker.process, call, now())).collect();
         let outcome = match answer.await {
             Ok(()) => Outcome::Ok(Reply::Written),
             Err(error) if error.may_have_applied() => Outcome::Unknown,
@@ -136,10 +136,10 @@ impl Values {
         }
     }
 
-    async fn read(&self, seat: &Seat, key: u64) -> Option<Reply> {
-        let kv = namespace(&seat.client, key / KEYS);
+    async fn read(&self, worker: &Worker, key: u64) -> Option<Reply> {
+        let kv = namespace(&worker.client, key / KEYS);
         let read = async { read(&kv, key).await.map(|(value, _)| Some(Reply::Read(value))) };
-        seat.record(&self.recorder, Call { key, action: Action::Read }, read).await
+        worker.record(&self.recorder, Call { key, action: Action::Read }, read).await
     }
 }
 
@@ -148,19 +148,19 @@ impl Workload for Values {
         "values"
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while seat.next().await {
-                self.step(&mut seat).await;
+            while worker.next().await {
+                self.step(&mut worker).await;
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let namespaces = self.begun.load(Ordering::SeqCst).div_ceil(OPERATIONS);
             for key in 0..namespaces * KEYS {
-                while self.read(&seat, key).await.is_none() {}
+                while self.read(&worker, key).await.is_none() {}
             }
             Ok(())
         })

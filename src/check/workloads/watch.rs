@@ -17,7 +17,7 @@ use meshstore_client::{
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use super::{Seat, Workload, number};
+use super::{Worker, Workload, number};
 use crate::history::{
     Outcome, Recorded, Recorder, Verdict,
     watch::{self, Call, Change, Event, Reply, Values},
@@ -96,72 +96,72 @@ fn event(event: client::Event) -> Event {
 }
 
 impl WatchedKeys {
-    fn watching(&self, seat: &Seat) -> WatchBuilder {
+    fn watching(&self, worker: &Worker) -> WatchBuilder {
         let target = match self.home {
             Home::State => Target::State(Keys::Prefix(format!("{NAME}/"))),
             Home::Namespace => Target::Values { namespace: NAME.into(), keys: Keys::All, attributes: false },
         };
-        seat.client.watch(target).progress(LOOK)
+        worker.client.watch(target).progress(LOOK)
     }
 
-    fn record_event(&self, seat: &Seat, watcher: u64, event: Event) {
-        let now = seat.stage.now_ns;
-        let number = self.recorder.invoke(seat.process, Call::Watch(watcher), now());
+    fn record_event(&self, worker: &Worker, watcher: u64, event: Event) {
+        let now = worker.stage.now_ns;
+        let number = self.recorder.invoke(worker.process, Call::Watch(watcher), now());
         self.recorder.complete(number, Outcome::Ok(Reply::Event(event)), now());
     }
 
-    async fn watch(&self, seat: &mut Seat) {
-        while seat.next().await {
-            let Ok(mut watch) = self.watching(seat).current().start().await else { continue };
+    async fn watch(&self, worker: &mut Worker) {
+        while worker.next().await {
+            let Ok(mut watch) = self.watching(worker).current().start().await else { continue };
             let mut until = 0;
             let mut whole = false;
-            while !seat.stage.closed.load(std::sync::atomic::Ordering::SeqCst) {
+            while !worker.stage.closed.load(std::sync::atomic::Ordering::SeqCst) {
                 match tokio::time::timeout(LOOK, watch.next()).await {
                     // There are many progress events; recording the last is enough.
                     Ok(Ok(client::Event::Progress { revision })) => until = revision,
                     Ok(Ok(told)) => {
                         let told = event(told);
                         whole = !matches!(told, Event::Reset(_)) && (whole || matches!(told, Event::Current(_)));
-                        self.record_event(seat, seat.process, told);
+                        self.record_event(worker, worker.process, told);
                     }
                     Ok(Err(error)) => panic!("a watch ended: {error}"),
                     Err(_) => {}
                 }
             }
-            self.record_event(seat, seat.process, Event::Until(until));
+            self.record_event(worker, worker.process, Event::Until(until));
             // A watch can only be resumed once its initial content, or the difference after a reset, is complete.
             if whole {
-                self.stopped.lock().unwrap().insert(seat.process, watch.revision());
+                self.stopped.lock().unwrap().insert(worker.process, watch.revision());
             }
             return;
         }
     }
 
-    async fn write(&self, seat: &mut Seat, fresh: &mut u64) {
-        let first = seat.rng.random_range(0..KEYS);
+    async fn write(&self, worker: &mut Worker, fresh: &mut u64) {
+        let first = worker.rng.random_range(0..KEYS);
         let mut write = BTreeMap::new();
-        for key in 0..seat.rng.random_range(1..4) {
+        for key in 0..worker.rng.random_range(1..4) {
             *fresh += 1;
-            write.insert((first + key) % KEYS, (key == 0 || seat.rng.random_bool(0.7)).then_some(*fresh));
+            write.insert((first + key) % KEYS, (key == 0 || worker.rng.random_bool(0.7)).then_some(*fresh));
         }
         let written = async {
             let revision = match self.home {
-                Home::State => write_state(&seat.client, &write).await?,
-                Home::Namespace => write_values(&seat.client, &write).await?,
+                Home::State => write_state(&worker.client, &write).await?,
+                Home::Namespace => write_values(&worker.client, &write).await?,
             };
             Ok(Some(Reply::Written(revision)))
         };
-        seat.record(&self.recorder, Call::Write(write.clone()), written).await;
+        worker.record(&self.recorder, Call::Write(write.clone()), written).await;
     }
 
     /// Reads all values, after the last write. Returns their revision.
-    async fn read(&self, seat: &Seat) -> Option<u64> {
+    async fn read(&self, worker: &Worker) -> Option<u64> {
         let read = async {
             let (revision, values): (u64, Values) = match self.home {
-                Home::State => read_state(&seat.client).await?,
-                Home::Namespace => match seat.client.kv(NAME).query(Filter::default()).page().await {
+                Home::State => read_state(&worker.client).await?,
+                Home::Namespace => match worker.client.kv(NAME).query(Filter::default()).page().await {
                     // The faults left no write alone, so there is no namespace yet. Nobody writes any more.
-                    Err(Error::NotFound { .. }) => (read_state(&seat.client).await?.0, Values::new()),
+                    Err(Error::NotFound { .. }) => (read_state(&worker.client).await?.0, Values::new()),
                     page => {
                         let page = page?;
                         let value = |entry: &client::Entry| Ok((key(&entry.key), entry.value.parse()?));
@@ -171,15 +171,15 @@ impl WatchedKeys {
             };
             Ok(Some(Reply::Read { revision, values }))
         };
-        match seat.record(&self.recorder, Call::Read, read).await? {
+        match worker.record(&self.recorder, Call::Read, read).await? {
             Reply::Read { revision, .. } => Some(revision),
             _ => None,
         }
     }
 
     /// Resumes a stopped watcher, and records its events up to a revision.
-    async fn resume(&self, seat: &Seat, watcher: u64, after: u64, until: u64) -> Result<()> {
-        let mut watch = match self.watching(seat).after(after).start().await {
+    async fn resume(&self, worker: &Worker, watcher: u64, after: u64, until: u64) -> Result<()> {
+        let mut watch = match self.watching(worker).after(after).start().await {
             // The nodes restarted meanwhile and no longer keep these changes. A running watch would have received a reset.
             Err(Error::NoLongerCovered { .. }) => return Ok(()),
             started => started?,
@@ -190,23 +190,23 @@ impl WatchedKeys {
                 // The changes were lost after the start, as when the node installs a snapshot. This watch does not know the keys of
                 // the one that it resumes, and says that it cannot report deletions.
                 client::Event::Reset { complete: false, .. } => return Ok(()),
-                told => self.record_event(seat, watcher, event(told)),
+                told => self.record_event(worker, watcher, event(told)),
             }
         }
         // Up to `until` there are no further changes of these values.
-        self.record_event(seat, watcher, Event::Until(until));
+        self.record_event(worker, watcher, Event::Until(until));
         Ok(())
     }
 
-    async fn conclude(&self, seat: &Seat) -> Result<()> {
+    async fn conclude(&self, worker: &Worker) -> Result<()> {
         let until = loop {
-            if let Some(revision) = self.read(seat).await {
+            if let Some(revision) = self.read(worker).await {
                 break revision;
             }
         };
         let stopped = std::mem::take(&mut *self.stopped.lock().unwrap());
         for (watcher, after) in stopped {
-            if let Err(error) = self.resume(seat, watcher, after, until).await {
+            if let Err(error) = self.resume(worker, watcher, after, until).await {
                 self.stopped.lock().unwrap().insert(watcher, after);
                 return Err(error);
             }
@@ -252,28 +252,28 @@ impl Workload for Watch {
         NAME
     }
 
-    fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
+    fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let [state, namespace] = &self.places;
-            if seat.process % WATCHERS == 1 {
-                let client = seat.client.clone();
-                let stage = seat.stage.clone();
-                let mut other = Seat { client, stage, rng: StdRng::seed_from_u64(seat.rng.random()), ..seat };
-                join(state.watch(&mut seat), namespace.watch(&mut other)).await;
+            if worker.process % WATCHERS == 1 {
+                let client = worker.client.clone();
+                let stage = worker.stage.clone();
+                let mut other = Worker { client, stage, rng: StdRng::seed_from_u64(worker.rng.random()), ..worker };
+                join(state.watch(&mut worker), namespace.watch(&mut other)).await;
                 return;
             }
-            let mut fresh = seat.process << 32;
-            while seat.next().await {
-                let place = if seat.rng.random_bool(0.5) { state } else { namespace };
-                place.write(&mut seat, &mut fresh).await;
+            let mut fresh = worker.process << 32;
+            while worker.next().await {
+                let place = if worker.rng.random_bool(0.5) { state } else { namespace };
+                place.write(&mut worker, &mut fresh).await;
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             for place in &self.places {
-                place.conclude(&seat).await?;
+                place.conclude(&worker).await?;
             }
             Ok(())
         })

@@ -51,7 +51,7 @@ use meshstore_core::{
 };
 use meshstore_node::{IdGenerator, PagedViews, Request, check_size};
 use meshstore_platform::Clock;
-use meshstore_server::execution::{Core, transactions::Home};
+use meshstore_server::execution::{Core, transactions::TransactionHost};
 use tokio::time::Instant;
 
 pub use self::writer::{Handle, start};
@@ -392,7 +392,7 @@ impl Core for Local {
     }
 }
 
-impl Home for Local {
+impl TransactionHost for Local {
     fn id(&self) -> u64 {
         1
     }

@@ -27,7 +27,8 @@ use tower::{BoxError, Layer, Service};
 use tracing::{Instrument as _, instrument::Instrumented};
 
 use crate::{
-    door::{
+    execution::{permissions::Grantee, transactions::Transactions},
+    middleware::{
         authenticate::{Authenticate, CredentialsGuard},
         authorise::Authorise,
         call_metrics::{CallMetrics, Recorder},
@@ -38,7 +39,6 @@ use crate::{
         trace::{CallSpan, end_otel_span},
         transaction::{self, TransactionWrite},
     },
-    execution::{permissions::Grantee, transactions::Transactions},
 };
 
 type Responding<R, E> = BoxFuture<'static, Result<Response<R>, E>>;

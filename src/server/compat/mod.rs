@@ -21,7 +21,6 @@ use tonic::service::Routes;
 use self::layers::Direct;
 use crate::{
     backup::{Archives, DocumentExpiry, Schedule, archive::Series},
-    door::{call_metrics::CallMetrics, load_limits::LoadLimits},
     edges::http::{Http, MetricSources},
     execution::{
         Caller, Core,
@@ -29,8 +28,9 @@ use crate::{
         fair_queue::FairQueue,
         permissions::{Authority, Permit},
         searches::{CancelOnDrop, Search, Searches},
-        transactions::{Home, Inside, Target, Transactions},
+        transactions::{Target, TransactionCall, TransactionHost, Transactions},
     },
+    middleware::{call_metrics::CallMetrics, load_limits::LoadLimits},
     protocol::methods,
     services::{self, ServiceState, handlers::Handlers},
 };
@@ -98,37 +98,42 @@ impl Searches {
 impl Transactions {
     /// Forwards to `run`.
     #[deprecated(note = "use `run`")]
-    pub async fn keep<H: Home>(self, home: H) {
-        self.run(home).await;
+    pub async fn keep<H: TransactionHost>(self, host: H) {
+        self.run(host).await;
     }
 
     /// Forwards to `commit_transaction`.
     #[deprecated(note = "use `commit_transaction`")]
-    pub async fn commit<H: Home>(&self, home: &H, caller: Caller, (id, despite_refusals): (&str, bool)) -> Result<u64> {
-        self.commit_transaction(home, caller, id, despite_refusals).await
+    pub async fn commit<H: TransactionHost>(
+        &self,
+        host: &H,
+        caller: Caller,
+        (id, despite_refusals): (&str, bool),
+    ) -> Result<u64> {
+        self.commit_transaction(host, caller, id, despite_refusals).await
     }
 
     /// Forwards to `begin_call`.
     #[deprecated(note = "use `begin_call`")]
-    pub async fn enter<'a, H: Home>(
+    pub async fn enter<'a, H: TransactionHost>(
         &self,
-        home: &'a H,
+        host: &'a H,
         id: &str,
         (principal, fence, deadline): (&str, Option<&Fence>, Instant),
-    ) -> Result<Inside<'a, H>> {
-        self.begin_call(home, id, principal, fence, deadline).await
+    ) -> Result<TransactionCall<'a, H>> {
+        self.begin_call(host, id, principal, fence, deadline).await
     }
 }
 
-impl<'a, H: Home> Target<'a, H> {
+impl<'a, H: TransactionHost> Target<'a, H> {
     /// Forwards to `open`.
     #[deprecated(note = "use `open`")]
     pub async fn of(
-        home: &'a H,
+        host: &'a H,
         transaction: Option<(&Transactions, &str)>,
         (principal, fence, deadline): (&str, Option<&Fence>, Instant),
     ) -> Result<Self> {
-        Self::open(home, transaction, principal, fence, deadline).await
+        Self::open(host, transaction, principal, fence, deadline).await
     }
 }
 

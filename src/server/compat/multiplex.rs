@@ -17,8 +17,8 @@ use tower::{ServiceExt as _, util::BoxCloneSyncService};
 
 use super::layers::{keep_origin, origin_of};
 use crate::{
-    door::request::{Head, Payload, Reply},
     edges::multiplex::{Exchange, Multiplex},
+    middleware::request::{Head, Payload, Reply},
 };
 
 /// Handles a call with all layers that a separate call passes.

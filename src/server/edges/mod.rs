@@ -1,4 +1,4 @@
-//! The edges: each turns one protocol into calls, and sends them through the [middleware](crate::door).
+//! The edges: each turns one protocol into calls, and sends them through the [middleware](crate::middleware).
 //!
 //! [`listener`] accepts connections. At the client address [`etcd`] takes the calls of etcd's clients, [`web`] translates Connect
 //! and gRPC-Web, [`multiplex`] unpacks many calls from one stream, and [`grpc`] takes the rest. At the HTTP

@@ -13,8 +13,8 @@ use tonic::{Response, Status};
 
 use super::handlers;
 use crate::{
-    door::{call::Call, request::Request},
     execution::searches::Searches,
+    middleware::{call::Call, request::Request},
 };
 
 /// The `Audit` service.

@@ -29,8 +29,8 @@ use tonic::{Response, Status};
 use super::{coalesced::Coalesced, erasure, handlers};
 use crate::{
     backup::Backups,
-    door::{call::Call, request::Request},
     execution::{blocking, permissions::proposal_permit},
+    middleware::{call::Call, request::Request},
 };
 
 /// The `Cluster` service.

@@ -16,12 +16,12 @@ use tonic::Response;
 use super::handlers::{self, Answer};
 use crate::{
     backup::Archives,
-    door::{
+    execution::transactions::Transactions,
+    middleware::{
         audit::{Auditor, Subject, Summary},
         call::Call,
         request::Request,
     },
-    execution::transactions::Transactions,
 };
 
 /// How often a node looks whether an erasure needs it.

@@ -9,8 +9,8 @@ use futures_util::stream::BoxStream;
 use meshstore_api::proto::latest;
 use tonic::{Status, Streaming};
 
-pub(crate) use crate::door::dispatch::Answer;
-pub use crate::door::dispatch::Handlers;
-use crate::door::request::Request;
+pub(crate) use crate::middleware::dispatch::Answer;
+pub use crate::middleware::dispatch::Handlers;
+use crate::middleware::request::Request;
 
 include!(concat!(env!("GENERATED"), "/handlers.rs"));

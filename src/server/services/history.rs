@@ -20,13 +20,13 @@ use tonic::Response;
 
 use super::handlers::{self, Answer};
 use crate::{
-    door::{
+    execution::blocking,
+    middleware::{
         audit::{Auditor, Subject, Summary},
         call::{Call, page_header},
         request::Request,
         required_permissions::{Collections, RequiredPermissions},
     },
-    execution::blocking,
 };
 
 /// The `History` service.

@@ -1,7 +1,7 @@
 //! The services: a module for each gRPC service, and the table of all their [`handlers`](mod@handlers).
 //!
 //! A handler converts its request, calls one function, and converts the result. For a plain read or write that function is a method of
-//! [`Call`](crate::door::call::Call). Longer logic is in a file next to the handlers; an `operations.rs` knows no gRPC.
+//! [`Call`](crate::middleware::call::Call). Longer logic is in a file next to the handlers; an `operations.rs` knows no gRPC.
 
 mod audit;
 pub mod cluster;
@@ -36,8 +36,8 @@ use meshstore_node::Node;
 use self::handlers::Handlers;
 use crate::{
     backup::Backups,
-    door::audit::Auditor,
     execution::{audit::Trail, searches::Searches, transactions::Transactions},
+    middleware::audit::Auditor,
 };
 
 /// State that the services share, however they are reached. Cheap to clone.

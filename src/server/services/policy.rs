@@ -31,14 +31,14 @@ use tonic::Response;
 
 use super::handlers::{self, Answer};
 use crate::{
-    door::{
-        audit::{Audited, Subject, Summary, audited},
-        call::{Call, write_response},
-        request::Request,
-    },
     execution::{
         self, Caller, Decision,
         permissions::{Permit, explain_for},
+    },
+    middleware::{
+        audit::{Audited, Subject, Summary, audited},
+        call::{Call, write_response},
+        request::Request,
     },
 };
 

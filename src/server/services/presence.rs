@@ -45,12 +45,12 @@ use super::{
     topology::find,
 };
 use crate::{
-    door::{call::Call, request::Request},
     execution::{
         self, Decision, DependsOn, blocking,
         results::{Executed, Keep, change_with_result},
         searches::Searches,
     },
+    middleware::{call::Call, request::Request},
 };
 
 /// The `Presence` service.

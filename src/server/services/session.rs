@@ -14,7 +14,7 @@ use meshstore_node::Node;
 use tonic::{Response, Status};
 
 use super::handlers;
-use crate::door::{call::Call, request::Request};
+use crate::middleware::{call::Call, request::Request};
 
 /// Lifetime of an idle session if the client names none, in milliseconds.
 const TTL_DEFAULT_MS: u64 = 60_000;

@@ -21,8 +21,8 @@ use tower::{service_fn, util::MapRequestLayer};
 
 use crate::{
     backup::Backups,
-    door::authorise::Authorise,
     execution::{audit::Trail, permissions::Authority, searches::Searches, transactions::Transactions},
+    middleware::authorise::Authorise,
     services::{self, documents::query_stats::QueryStats, handlers, insight},
 };
 

@@ -255,7 +255,7 @@ async fn a_skewed_leader_stamps_its_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_are_dropped_at_every_door() {
+async fn answers_are_dropped_at_every_edge() {
     let cluster = start(&["--nodes", "1"]);
     let node = &cluster.endpoints()[0];
     cluster.drop_answers("all", 100);

@@ -21,9 +21,9 @@ use super::{
     issuer::{DISCOVERY, Issuer, Key, changed, now, table},
     tls::Secured,
 };
-use crate::cluster::doors::{
+use crate::cluster::edges::{
     calls,
-    door::{Call, Caller, Door},
+    edge::{Call, Caller, Edge},
 };
 
 /// Trusts the issuer `test` with this key set.
@@ -55,12 +55,12 @@ async fn start(count: u64, issuer: &Issuer) -> Secured {
     secured
 }
 
-async fn caller(secured: &Secured, node: usize, door: Door, token: &str) -> Caller {
-    Caller::new(door, &secured.cluster.nodes[node], secured.ca().as_ref(), Some(token)).await
+async fn caller(secured: &Secured, node: usize, edge: Edge, token: &str) -> Caller {
+    Caller::new(edge, &secured.cluster.nodes[node], secured.ca().as_ref(), Some(token)).await
 }
 
-async fn put(secured: &Secured, door: Door, token: &str) -> Status {
-    caller(secured, 0, door, token).await.ask(&calls::put(door, "key", 1)).await
+async fn put(secured: &Secured, edge: Edge, token: &str) -> Status {
+    caller(secured, 0, edge, token).await.ask(&calls::put(edge, "key", 1)).await
 }
 
 /// Runs the command with a token. Returns its exit code, and all that it has printed.
@@ -220,21 +220,21 @@ async fn roles_of_groups_hold_at_every_edge_of_every_node() {
     let without_groups =
         issuer.token(Key(1), &json!({ "sub": "7", "email": "ada@example.com", "email_verified": true }));
     for node in 0..3 {
-        for door in [Door::Grpc, Door::StreamOfCalls, Door::Connect, Door::GrpcWeb, Door::EtcdGrpc, Door::EtcdGateway] {
+        for edge in [Edge::Grpc, Edge::StreamOfCalls, Edge::Connect, Edge::GrpcWeb, Edge::EtcdGrpc, Edge::EtcdGateway] {
             for (token, call, expected) in [
-                (&dba, calls::put(door, "key", 1), Code::Ok),
-                (&support, calls::list(door, b'k'), Code::Ok),
-                (&support, calls::put(door, "key", 1), Code::PermissionDenied),
-                (&without_groups, calls::put(door, "key", 1), Code::PermissionDenied),
+                (&dba, calls::put(edge, "key", 1), Code::Ok),
+                (&support, calls::list(edge, b'k'), Code::Ok),
+                (&support, calls::put(edge, "key", 1), Code::PermissionDenied),
+                (&without_groups, calls::put(edge, "key", 1), Code::PermissionDenied),
             ] {
-                let caller = caller(&secured, node, door, token).await;
+                let caller = caller(&secured, node, edge, token).await;
                 let call = caller.write(&call).with_header("x-meshstore-roles", &claimed_roles);
                 let status = until("an answer with a leader", async || {
                     let status = caller.connect().await.send(call.clone()).await.end().await;
                     (status.code() != Code::Unavailable).then_some(status)
                 })
                 .await;
-                assert_eq!(status.code(), expected, "{door:?} of node {node}: {status}");
+                assert_eq!(status.code(), expected, "{edge:?} of node {node}: {status}");
             }
         }
     }
@@ -290,13 +290,13 @@ async fn subjects_of_every_edge_stand_in_the_audit_trail() {
     let secured = start(1, &issuer).await;
     let token = |subject: &str| issuer.token(Key(1), &json!({ "sub": subject, "groups": ["dba"] }));
     let mut expected = Vec::new();
-    for door in [Door::Grpc, Door::StreamOfCalls, Door::Connect, Door::GrpcWeb, Door::EtcdGrpc, Door::EtcdGateway] {
-        let subject = format!("shop:{door:?}").to_lowercase();
-        assert_eq!(put(&secured, door, &token(&subject)).await.code(), Code::Ok, "{door:?}");
+    for edge in [Edge::Grpc, Edge::StreamOfCalls, Edge::Connect, Edge::GrpcWeb, Edge::EtcdGrpc, Edge::EtcdGateway] {
+        let subject = format!("shop:{edge:?}").to_lowercase();
+        assert_eq!(put(&secured, edge, &token(&subject)).await.code(), Code::Ok, "{edge:?}");
         expected.push(json!({ "subject": subject, "issuer": issuer.url, "method": "jwt", "roles": ["admin"] }));
     }
     let forged = issuer.token(Key(2), &json!({ "sub": "shop:forged" }));
-    assert_eq!(put(&secured, Door::Grpc, &forged).await.code(), Code::Unauthenticated);
+    assert_eq!(put(&secured, Edge::Grpc, &forged).await.code(), Code::Unauthenticated);
     assert_eq!(command(&secured, &token("shop:last"), "whoami").0, 0);
     let mut recorded = secured.audited_identities_before("service/last").await;
     // An hour may have begun during a call.
@@ -309,21 +309,21 @@ async fn keys_rotate_and_outlast_their_issuer() {
     let issuer = Issuer::start().await;
     let mut secured = start(1, &issuer).await;
     let token = |key| issuer.token(Key(key), &json!({ "groups": ["dba"] }));
-    let watcher = caller(&secured, 0, Door::Grpc, &token(1)).await;
-    let mut watch = watcher.connect().await.send(watcher.write(&calls::watch(Door::Grpc))).await;
+    let watcher = caller(&secured, 0, Edge::Grpc, &token(1)).await;
+    let mut watch = watcher.connect().await.send(watcher.write(&calls::watch(Edge::Grpc))).await;
     assert!(watch.read(1).await.is_none());
-    for (key, door) in [(2, Door::Grpc), (3, Door::Connect), (4, Door::EtcdGrpc)] {
+    for (key, edge) in [(2, Edge::Grpc), (3, Edge::Connect), (4, Edge::EtcdGrpc)] {
         issuer.list(&[Key(key)]);
-        let status = put(&secured, door, &token(key)).await;
-        assert_eq!(status.code(), Code::Ok, "{door:?}: {status}");
+        let status = put(&secured, edge, &token(key)).await;
+        assert_eq!(status.code(), Code::Ok, "{edge:?}: {status}");
     }
     assert!(watch.end().await.message().contains("signed with the key \"1\""));
 
     issuer.fail();
     secured.cluster.kill_all();
     secured.cluster.start_all().await;
-    assert_eq!(put(&secured, Door::Grpc, &token(4)).await.code(), Code::Ok);
-    assert_eq!(put(&secured, Door::Grpc, &token(5)).await.code(), Code::Unavailable);
+    assert_eq!(put(&secured, Edge::Grpc, &token(4)).await.code(), Code::Ok);
+    assert_eq!(put(&secured, Edge::Grpc, &token(5)).await.code(), Code::Unavailable);
     assert_outcomes([(command(&secured, &token(4), "doctor --json").1, "the known keys still work")]);
     assert_outcomes([(command(&secured, &token(4), "status").1, "ALARM node 1 cannot fetch the keys of the issuer")]);
     assert_eq!(secured.cluster.nodes[0].metric("issuers_unreachable").await, Some(1));
@@ -333,18 +333,18 @@ async fn keys_rotate_and_outlast_their_issuer() {
 async fn streams_end_when_their_token_expires() {
     let issuer = Issuer::start().await;
     let secured = start(1, &issuer).await;
-    let expire = async |door, call: Call| {
+    let expire = async |edge, call: Call| {
         let stream = until("a stream that opens in time", async || {
             let token = issuer.token(Key(1), &json!({ "groups": ["support"], "exp": now() + 3 }));
-            let caller = caller(&secured, 0, door, &token).await;
-            let call = if door == Door::StreamOfCalls { caller.write(&call).left_open() } else { caller.write(&call) };
+            let caller = caller(&secured, 0, edge, &token).await;
+            let call = if edge == Edge::StreamOfCalls { caller.write(&call).left_open() } else { caller.write(&call) };
             let mut stream = caller.connect().await.send(call).await;
             stream.read(1).await.is_none().then_some(stream)
         });
-        assert_eq!(stream.await.end().await.code(), Code::Unauthenticated, "{door:?}");
+        assert_eq!(stream.await.end().await.code(), Code::Unauthenticated, "{edge:?}");
     };
-    let watches = [Door::Grpc, Door::Connect, Door::EtcdGrpc].map(|door| expire(door, calls::watch(door)));
-    tokio::join!(join_all(watches), expire(Door::StreamOfCalls, calls::list(Door::Grpc, b'k')));
+    let watches = [Edge::Grpc, Edge::Connect, Edge::EtcdGrpc].map(|edge| expire(edge, calls::watch(edge)));
+    tokio::join!(join_all(watches), expire(Edge::StreamOfCalls, calls::list(Edge::Grpc, b'k')));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -364,8 +364,8 @@ async fn calls_that_wait_do_not_outlive_their_token() {
     let campaign = |lease: u64| {
         Call::new(wire::path::LOCK, &wire::LockRequest { name: "lock".into(), lease: lease.cast_signed() })
     };
-    for (door, call) in [(Door::Grpc, acquire(holder)), (Door::EtcdGrpc, campaign(holder))] {
-        assert_eq!(caller(&secured, 0, door, &token(3_600)).await.ask(&call).await.code(), Code::Ok);
+    for (edge, call) in [(Edge::Grpc, acquire(holder)), (Edge::EtcdGrpc, campaign(holder))] {
+        assert_eq!(caller(&secured, 0, edge, &token(3_600)).await.ask(&call).await.code(), Code::Ok);
     }
     let receive = || {
         let request = v1::ReceiveRequest { mailbox: "empty".into(), wait_ms: 20_000, ..Default::default() };
@@ -373,17 +373,17 @@ async fn calls_that_wait_do_not_outlive_their_token() {
     };
 
     let expiring = token(2);
-    let expire = async |(door, call): (Door, Call)| {
-        let status = caller(&secured, 0, door, &expiring).await.ask(&call).await;
-        assert_eq!(status.code(), Code::Unauthenticated, "{door:?} {}: {status}", call.path);
+    let expire = async |(edge, call): (Edge, Call)| {
+        let status = caller(&secured, 0, edge, &expiring).await.ask(&call).await;
+        assert_eq!(status.code(), Code::Unauthenticated, "{edge:?} {}: {status}", call.path);
     };
     let calls = [
-        (Door::Grpc, receive()),
-        (Door::StreamOfCalls, receive()),
-        (Door::Connect, receive()),
-        (Door::Grpc, acquire(waiter)),
-        (Door::EtcdGrpc, campaign(waiter)),
-        (Door::Grpc, calls::read_of_the_future().within(Duration::from_millis(2_500))),
+        (Edge::Grpc, receive()),
+        (Edge::StreamOfCalls, receive()),
+        (Edge::Connect, receive()),
+        (Edge::Grpc, acquire(waiter)),
+        (Edge::EtcdGrpc, campaign(waiter)),
+        (Edge::Grpc, calls::read_of_the_future().within(Duration::from_millis(2_500))),
     ];
     // Our client goes on with its renewed token.
     let rotating = builder.token_file(secured.token_file("rotating.jwt", &expiring)).connect_lazy().unwrap();
@@ -401,12 +401,12 @@ async fn calls_that_wait_do_not_outlive_their_token() {
 async fn a_client_of_etcd_logs_in_with_a_token_or_learns_why_not() {
     let issuer = Issuer::start().await;
     let secured = start(1, &issuer).await;
-    let stranger = Caller::new(Door::EtcdGrpc, &secured.cluster.nodes[0], secured.ca().as_ref(), None).await;
+    let stranger = Caller::new(Edge::EtcdGrpc, &secured.cluster.nodes[0], secured.ca().as_ref(), None).await;
     let login =
         |password| Call::new(wire::path::AUTHENTICATE, &wire::AuthenticateRequest { name: "cart".into(), password });
     assert_eq!(stranger.ask(&login(issuer.token(Key(1), &json!({})))).await.code(), Code::Ok);
     let expired = issuer.token(Key(1), &json!({ "exp": 1 }));
-    let refused = put(&secured, Door::EtcdGrpc, &expired).await;
+    let refused = put(&secured, Edge::EtcdGrpc, &expired).await;
     assert_outcomes([
         (refused.message().into(), "etcdserver: invalid auth token"),
         (format!("{:?}", refused.metadata().get("meshstore-reason")), "the token has expired"),

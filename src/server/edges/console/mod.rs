@@ -42,7 +42,7 @@ use super::{
     Api,
     web::{not_for_pages, read_to_end, refusal},
 };
-use crate::{door::load_limits::LoadLimits, protocol::methods};
+use crate::{middleware::load_limits::LoadLimits, protocol::methods};
 
 /// The header in which the page sends the CSRF token.
 const REQUEST_TOKEN: &str = "x-request-token";

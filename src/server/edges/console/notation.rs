@@ -29,12 +29,12 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tonic::{Status, body::Body};
 
 use crate::{
-    door::{
+    edges::web::read_body,
+    execution::blocking,
+    middleware::{
         load_limits::{LoadLimits, Part},
         request::Origin,
     },
-    edges::web::read_body,
-    execution::blocking,
     protocol::timeout::Timeout,
 };
 

@@ -35,7 +35,7 @@ use super::{
     watch::{Pieces, pieces},
 };
 use crate::{
-    door::{
+    middleware::{
         authenticate::RECHECK_AFTER,
         load_limits::{Memory, Part},
         request::{Head, Origin, trace_of},
@@ -154,7 +154,7 @@ impl Caller {
             None => time_allowed(&head.headers).map_err(|error| errors::status(&error))?,
         };
         let mut origin = Origin::of(&head.extensions);
-        let Shared { authenticate, node, door, .. } = &*shared;
+        let Shared { authenticate, node, middleware, .. } = &*shared;
         authenticate.check_transport(origin.proof()).map_err(|error| errors::status(&error))?;
         if token.is_some() {
             // The login may have been at another node, which is ahead of this one.
@@ -167,7 +167,7 @@ impl Caller {
             authenticate.check_origin(&mut origin, &headers).map_err(|error| refusal(&error, token.is_some()))?;
         }
         let principal = origin.is_authenticated.then(|| origin.principal().clone());
-        let memory = door.load_limits.admit_to_edge(principal, origin.link.as_ref());
+        let memory = middleware.load_limits.admit_to_edge(principal, origin.link.as_ref());
         let memory = memory.map_err(|error| errors::status(&error))?;
         let trace = trace_of(&head.headers);
         let caller = Self { shared, headers, trace, origin, time_allowed, timeout, memory, requires_leader };
@@ -269,7 +269,7 @@ impl Caller {
     async fn open_stream(&self, mut head: Box<Head>, body: Body) -> Result<Response<Body>, Status> {
         // Whether the client reads too slowly is decided where the edge hands the response on.
         head.origin.connection = head.origin.connection.take().map(|own| Connection { unread: Arc::default(), ..own });
-        Box::pin(self.shared.door.serve(head, body)).await
+        Box::pin(self.shared.middleware.serve(head, body)).await
     }
 
     /// Ends a stream with an error when the credentials are revoked, the timeout passes, or the node cannot go on.
@@ -318,12 +318,12 @@ impl Caller {
 
     /// Counts the unread parts of a response against the node's limit.
     pub(super) fn in_pieces(&self, answer: Body) -> Body {
-        self.shared.door.load_limits.in_pieces(answer, self.memory.clone(), self.origin.unread())
+        self.shared.middleware.load_limits.in_pieces(answer, self.memory.clone(), self.origin.unread())
     }
 
     /// Like [`Self::in_pieces`], for a stream that shares its connection with others.
     pub(super) fn in_pieces_with_pauses(&self, answer: Body) -> Body {
-        self.shared.door.load_limits.in_pieces_with_pauses(answer, self.memory.clone(), self.origin.unread())
+        self.shared.middleware.load_limits.in_pieces_with_pauses(answer, self.memory.clone(), self.origin.unread())
     }
 
     fn lacks_leader(&self) -> bool {
@@ -355,7 +355,7 @@ impl Caller {
                     head.origin.clone_from(&self.origin);
                 }
             }
-            self.shared.door.call(head, message.clone()).inspect(move |response| {
+            self.shared.middleware.call(head, message.clone()).inspect(move |response| {
                 if purpose == Purpose::Call {
                     self.end_attempt(response.is_ok());
                 }

@@ -16,12 +16,12 @@ use tonic::{Status, body::Body};
 
 use super::{Messages, caller::to_etcd_status};
 use crate::{
-    door::load_limits::{
+    execution::blocking,
+    middleware::load_limits::{
         Memory, Part,
         estimate::{JsonParts, to_json_bytes},
         frames::{next_bytes, next_bytes_in_time},
     },
-    execution::blocking,
     protocol::{etcd::check_size, protobuf::fields},
 };
 

@@ -28,7 +28,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::caller::{Answer, Caller, decode, to_etcd_status};
-use crate::{door::load_limits::Part, protocol::unary::Framed};
+use crate::{middleware::load_limits::Part, protocol::unary::Framed};
 
 /// The life of the lease that a candidate without one gets, in seconds.
 const DEFAULT_LEASE_S: i64 = 60;

@@ -43,8 +43,8 @@ use tower::{Layer, Service, service_fn};
 use self::caller::{Answer, Caller, to_etcd_status};
 use super::web::{self, read_to_end};
 use crate::{
-    door::{
-        Door,
+    middleware::{
+        Middleware,
         authenticate::Authenticate,
         load_limits::{
             Memory, Part,
@@ -74,7 +74,7 @@ pub struct Edge(Arc<Shared>);
 struct Shared {
     node: Node,
     state: EtcdState,
-    door: Arc<Door>,
+    middleware: Arc<Middleware>,
     authenticate: Authenticate,
     handled: metrics::Handled,
     started_at: Instant,
@@ -83,18 +83,18 @@ struct Shared {
 }
 
 impl Edge {
-    /// `authenticate` must be that of the `door`.
+    /// `authenticate` must be that of the `middleware`.
     pub(crate) fn new(
         node: &Node,
         state: EtcdState,
-        door: Arc<Door>,
+        middleware: Arc<Middleware>,
         authenticate: Authenticate,
         drain: Receiver<bool>,
     ) -> Self {
         Self(Arc::new(Shared {
             node: node.clone(),
             state,
-            door,
+            middleware,
             authenticate,
             handled: metrics::no_calls(),
             started_at: Instant::now(),

@@ -16,8 +16,8 @@ use super::{
     json::{SHORT_BYTES, to_json},
 };
 use crate::{
-    door::load_limits::{Memory, frames::next_bytes},
     execution::blocking,
+    middleware::load_limits::{Memory, frames::next_bytes},
     protocol::{FRAME_BYTES, frame_head, protobuf::fields},
 };
 

@@ -17,14 +17,14 @@ use tonic::{Status, body::Body, service::Routes};
 use tower::{BoxError, Layer as _, Service};
 
 use crate::{
-    door::{Door, authorise::Authorise, forward::AcceptForwarded, load_limits::LoadLimits, request::Head},
     execution::permissions::Authority,
+    middleware::{Middleware, authorise::Authorise, forward::AcceptForwarded, load_limits::LoadLimits, request::Head},
     services::{ServiceState, handlers},
 };
 
 /// Gives gRPC requests to the middleware.
 #[derive(Clone)]
-pub(crate) struct Grpc(pub(crate) Arc<Door>);
+pub(crate) struct Grpc(pub(crate) Arc<Middleware>);
 
 impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<http::Request<B>> for Grpc {
     type Response = http::Response<Body>;
@@ -42,8 +42,12 @@ impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> S
 }
 
 /// Not generic, so that the middleware is compiled once.
-fn serve(door: Arc<Door>, head: Box<Head>, body: Body) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
-    Box::pin(async move { Ok(door.serve(head, body).await.unwrap_or_else(Status::into_http)) })
+fn serve(
+    middleware: Arc<Middleware>,
+    head: Box<Head>,
+    body: Body,
+) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
+    Box::pin(async move { Ok(middleware.serve(head, body).await.unwrap_or_else(Status::into_http)) })
 }
 
 /// The services for the peer listener, which serve calls that other nodes forward.
@@ -58,7 +62,7 @@ pub(crate) fn limited_forwarded_routes(
     authority: Option<Arc<Authority>>,
     load_limits: &Arc<LoadLimits>,
 ) -> Routes {
-    let door = Door {
+    let middleware = Middleware {
         metrics: None,
         authenticate: None,
         authorise: Authorise::new(authority),
@@ -68,5 +72,5 @@ pub(crate) fn limited_forwarded_routes(
         drops_answer: None,
         handlers: handlers(node, state),
     };
-    Routes::from(axum::Router::new().fallback_service(AcceptForwarded.layer(Grpc(Arc::new(door)))))
+    Routes::from(axum::Router::new().fallback_service(AcceptForwarded.layer(Grpc(Arc::new(middleware)))))
 }

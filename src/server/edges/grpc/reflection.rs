@@ -7,7 +7,7 @@ use tonic::{Status, body::Body, service::Routes};
 use tonic_reflection::server::{Builder, Error, v1, v1alpha};
 use tower::{ServiceExt as _, service_fn};
 
-use crate::{door::dispatch::Handlers, protocol::methods};
+use crate::{middleware::dispatch::Handlers, protocol::methods};
 
 /// Both versions of the service. Each decodes all protos and keeps them, so they are created by the first call.
 static SERVICES: LazyLock<Result<Routes, Fault>> =

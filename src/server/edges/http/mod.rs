@@ -28,7 +28,7 @@ use tonic::body::Body;
 use tower::ServiceExt;
 
 use super::{Api, console::Console, listener};
-use crate::{backup::Backups, door::call_metrics::CallMetrics};
+use crate::{backup::Backups, middleware::call_metrics::CallMetrics};
 
 /// Most requests for metrics that are served at once.
 const MAX_SCRAPES: usize = 4;

@@ -48,7 +48,7 @@ use self::{
     joined_writes::JoinedWrites,
 };
 use super::Api;
-use crate::door::{drop_answers::HangUp, load_limits::link::Link};
+use crate::middleware::{drop_answers::HangUp, load_limits::link::Link};
 
 /// An idle HTTP/2 connection is pinged after this time, and closed if the response takes longer than [`PING_TIMEOUT`].
 const PING_INTERVAL: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tower::Layer as _;
 
 use super::*;
-use crate::{compat::layers::LimitLayer, door::load_limits::LoadLimits};
+use crate::{compat::layers::LimitLayer, middleware::load_limits::LoadLimits};
 
 const PUT: &str = "/meshstore.v1.Mesh/PutState";
 

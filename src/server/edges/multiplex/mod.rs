@@ -44,8 +44,8 @@ use tokio::{
 use tonic::{Response, Status, Streaming, metadata::BinaryMetadataValue};
 
 use crate::{
-    door::{
-        Door,
+    middleware::{
+        Middleware,
         dispatch::Handlers,
         request::{Head, Origin},
     },
@@ -76,9 +76,10 @@ pub struct Multiplex {
     pub(crate) drain: watch::Receiver<bool>,
 }
 
-/// Registers the stream of multiplexed calls, which go to `door` until the node stops.
-pub(crate) fn register(handlers: &mut Handlers, door: Arc<Door>, drain: watch::Receiver<bool>) {
-    let multiplex = Arc::new(Multiplex { dispatch: Arc::new(move |head, message| door.call(head, message)), drain });
+/// Registers the stream of multiplexed calls, which go to `middleware` until the node stops.
+pub(crate) fn register(handlers: &mut Handlers, middleware: Arc<Middleware>, drain: watch::Receiver<bool>) {
+    let multiplex =
+        Arc::new(Multiplex { dispatch: Arc::new(move |head, message| middleware.call(head, message)), drain });
     handlers.exchange(MULTIPLEX_PATH, &multiplex, |multiplex, request| {
         ready(Ok(Response::new(multiplex.open(request.head.origin, request.message).boxed())))
     });

@@ -1,7 +1,7 @@
 //! Translates the [Connect protocol](https://connectrpc.com/docs/protocol) to gRPC and back.
 //!
 //! A unary call is a POST whose body is the message, as JSON or protobuf. Its response is the same, or an error in JSON. A stream
-//! carries its messages in [frames](crate::door::load_limits::frames), and ends with one that holds the error, if there is one.
+//! carries its messages in [frames](crate::middleware::load_limits::frames), and ends with one that holds the error, if there is one.
 //! Requests may be compressed with gzip, which some clients do by default; responses are not.
 
 use std::time::Duration;
@@ -26,12 +26,12 @@ use super::{
     errors::{error_json, refusal},
 };
 use crate::{
-    door::load_limits::{
+    execution::blocking,
+    middleware::load_limits::{
         Memory, Part,
         estimate::{JsonParts, to_json_bytes},
         frames::{Frame, Frames, next_bytes_in_time},
     },
-    execution::blocking,
     protocol::{
         gzip,
         timeout::{self, Timeout},

@@ -38,7 +38,7 @@ pub(crate) use self::{
     drain::read_to_end,
     errors::{http_status, refusal},
 };
-use crate::door::{
+use crate::middleware::{
     authenticate::Authenticate,
     load_limits::{LoadLimits, Memory, Part},
     request::Origin,

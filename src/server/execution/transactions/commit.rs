@@ -15,7 +15,7 @@ use meshstore_domain::{Meaning, lock as fencing, transaction};
 use meshstore_node::Request;
 use meshstore_platform::sabotage::Bug;
 
-use super::{CallId, Ending, Home, Lookup, OpenTransaction, Phase, Transactions, ended_error, lock};
+use super::{CallId, Ending, Lookup, OpenTransaction, Phase, TransactionHost, Transactions, ended_error, lock};
 use crate::execution::{Caller, permissions::proposal_permit};
 
 /// How often a commit is proposed again if it raced although no guard fails. Then the permissions have changed.
@@ -34,7 +34,7 @@ impl Transactions {
     ///   not set; then it stays open.
     /// * `InvalidArgument`: there is no such transaction, or it is finished.
     /// * Others as of any write: it stays open, and the commit may be repeated.
-    pub async fn commit_transaction<H: Home>(
+    pub async fn commit_transaction<H: TransactionHost>(
         &self,
         store: &H,
         caller: Caller,
@@ -90,7 +90,7 @@ impl Transactions {
     }
 
     /// `is_in_doubt`: whether an earlier attempt of the commit may have been applied.
-    async fn propose_commit<H: Home>(
+    async fn propose_commit<H: TransactionHost>(
         &self,
         store: &H,
         caller: &Caller,
@@ -154,7 +154,7 @@ impl Transactions {
 
     /// Ends a transaction that lost a race. If an earlier attempt may have been executed, the call is closed in the log first. If
     /// that attempt was executed, its outcome is the result.
-    async fn abort_after_race<H: Home>(
+    async fn abort_after_race<H: TransactionHost>(
         &self,
         store: &H,
         caller: &Caller,
@@ -173,7 +173,7 @@ impl Transactions {
     }
 
     /// Finds out on the newest state what others have changed of what the transaction depends on.
-    async fn find_conflict<H: Home>(
+    async fn find_conflict<H: TransactionHost>(
         &self,
         store: &H,
         slot: &OpenTransaction,
@@ -195,7 +195,7 @@ impl Transactions {
     }
 
     /// Handles a commit of a transaction that is not open. If an earlier attempt may have committed it, only the log can tell.
-    async fn answer_repeated_commit<H: Home>(
+    async fn answer_repeated_commit<H: TransactionHost>(
         &self,
         store: &H,
         caller: &Caller,
@@ -221,7 +221,7 @@ impl Transactions {
     /// Ends a transaction without writing anything. Rolling back twice is not an error.
     ///
     /// Errors: those of [`begin_call`](Self::begin_call); also `InvalidArgument` if its commit was sent.
-    pub async fn rollback<H: Home>(&self, store: &H, caller: Caller, id: &str) -> Result<()> {
+    pub async fn rollback<H: TransactionHost>(&self, store: &H, caller: Caller, id: &str) -> Result<()> {
         let found = self.find(store, id, &caller.principal)?;
         let Lookup::Open(slot) = found else {
             return match found {
@@ -269,7 +269,7 @@ fn aborted(why: &str) -> Error {
 /// Closes the call in the log, and returns `error` as its result; or that of an earlier attempt, if one was executed.
 ///
 /// Errors: those of a write. Then the outcome of the commit is still not known.
-async fn close_call<H: Home>(store: &H, caller: &Caller, error: Error) -> Result<FinalAnswer> {
+async fn close_call<H: TransactionHost>(store: &H, caller: &Caller, error: Error) -> Result<FinalAnswer> {
     let Caller { principal, attempt, deadline, .. } = caller.clone();
     let Some(attempt) = attempt else { return Ok(Err(error)) };
     match store.refuse(principal, attempt, error.to_string(), deadline).await? {
@@ -288,7 +288,7 @@ fn is_undecided(outcome: &Outcome) -> bool {
 }
 
 /// What the client is told of an outcome. A refusal names only documents of the collections in `guards`.
-fn answer_of<H: Home>(store: &H, caller: &Caller, guards: &[Compare], outcome: Outcome) -> Result<u64> {
+fn answer_of<H: TransactionHost>(store: &H, caller: &Caller, guards: &[Compare], outcome: Outcome) -> Result<u64> {
     let Outcome::Refused { refusal, .. } = &outcome else {
         return Ok(Meaning::default().translate(outcome, caller.attempt.map(|attempt| attempt.session))?.revision);
     };

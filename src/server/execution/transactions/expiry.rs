@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{Ending, Home, OpenTransaction, Phase, Transactions, id::Id, lock};
+use super::{Ending, OpenTransaction, Phase, TransactionHost, Transactions, id::Id, lock};
 
 /// How many ended transactions are remembered.
 const MAX_ENDED: usize = 10_000;
@@ -17,7 +17,7 @@ const MAX_ENDED: usize = 10_000;
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 impl Transactions {
     /// Ends expired transactions at regular intervals, for as long as the future is polled.
-    pub async fn run<H: Home>(self, store: H) {
+    pub async fn run<H: TransactionHost>(self, store: H) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
             self.sweep(store.leads());

@@ -3,7 +3,7 @@
 //! A client that begins a transaction gets an id, and sends it with each call that belongs to the transaction.
 //! [`meshstore_domain::transaction`] knows what the transaction sees, has written and relies on. This module stores it, for a
 //! limited time and for its owner only, and ends it. To the layers a transaction is a [`Core`] like any other store
-//! ([`Inside`]), so the same code executes calls inside and outside of transactions.
+//! ([`TransactionCall`]), so the same code executes calls inside and outside of transactions.
 //!
 //! **A transaction lives in its leader's memory and is lost with it.** Before the commit nothing of it is in the log, so there is
 //! nothing to recover or clean up; clients have to handle a lost transaction anyway. The id names the node and its term, so a new
@@ -20,10 +20,10 @@
 //! **Limits** apply to the number of open transactions, in total and for each principal, to the memory they use, and to the time
 //! that each may stay open. How a transaction ended is remembered for a while, so that a late call gets a useful response.
 
+mod call;
 mod commit;
 mod expiry;
 mod id;
-mod inside;
 mod key_turns;
 mod target;
 #[cfg(test)]
@@ -53,14 +53,14 @@ use tokio::time::Instant;
 
 use self::id::{Id, invalid};
 use self::key_turns::KeyTurns;
-pub use self::{inside::Inside, target::Target};
+pub use self::{call::TransactionCall, target::Target};
 use super::{Core, audit::PendingEntry, permissions::Permit};
 
 /// When a caller should try again who found too many transactions open, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 
 /// The store that hosts open transactions: what they need of it beyond [`Core`].
-pub trait Home: Core {
+pub trait TransactionHost: Core {
     /// This node's id.
     fn id(&self) -> u64;
     /// The term in which this node leads; `None` if it does not.
@@ -91,7 +91,7 @@ pub trait Home: Core {
     }
 }
 
-impl Home for Node {
+impl TransactionHost for Node {
     fn max_pending_bytes(&self) -> usize {
         self.memory_shares().transaction_bytes
     }
@@ -242,7 +242,7 @@ impl Transactions {
     ///
     /// Errors: `InvalidArgument` for a time that is too long; `ResourceExhausted` if too many are open; `Unavailable` if this
     /// node does not lead; those of a read.
-    pub async fn begin<H: Home>(
+    pub async fn begin<H: TransactionHost>(
         &self,
         store: &H,
         principal: &str,
@@ -315,7 +315,7 @@ impl Transactions {
     }
 
     /// Looks up a transaction. Errors: `InvalidArgument` if `id` is not an id; `Unavailable` if this node does not lead.
-    fn find<H: Home>(&self, store: &H, id: &str, principal: &str) -> Result<Lookup> {
+    fn find<H: TransactionHost>(&self, store: &H, id: &str, principal: &str) -> Result<Lookup> {
         let parsed_id: Id = id.parse()?;
         let term = store.leads().ok_or_else(not_leading)?;
         if (parsed_id.node, parsed_id.term) != (store.id(), term) {
@@ -354,14 +354,14 @@ impl Transactions {
     ///
     /// Errors: `InvalidArgument` if there is no such transaction, or it is finished; `TransactionAborted` if it ended without
     /// being committed; `DeadlineExceeded` if another call takes too long; `Fenced`.
-    pub async fn begin_call<'a, H: Home>(
+    pub async fn begin_call<'a, H: TransactionHost>(
         &self,
         store: &'a H,
         id: &str,
         principal: &str,
         fence: Option<&Fence>,
         deadline: Instant,
-    ) -> Result<Inside<'a, H>> {
+    ) -> Result<TransactionCall<'a, H>> {
         if let Some(fence) = fence
             && fencing::check_fence(&store.at_hand()?, fence).is_err()
         {
@@ -372,7 +372,7 @@ impl Transactions {
                 let turn = self.wait_for_turn(&slot, deadline).await?;
                 let phase = lock(&slot.phase).clone();
                 match phase {
-                    Phase::Open => Ok(Inside::new(store, self.clone(), slot, fence.cloned(), turn)),
+                    Phase::Open => Ok(TransactionCall::new(store, self.clone(), slot, fence.cloned(), turn)),
                     Phase::InDoubt(call) => Err(ended_error(id, &Ending::Unknown(call))),
                     Phase::Ended => Err(self.find(store, id, principal)?.error(id)),
                 }

@@ -8,18 +8,18 @@ use meshstore_core::{View, results::CallResult, scope::Account};
 use meshstore_node::Request;
 use tokio::time::Instant;
 
-use super::{Home, Inside, Transactions};
+use super::{TransactionCall, TransactionHost, Transactions};
 use crate::execution::{Core, audit::PendingEntry};
 
 /// The store or transaction on which a call is executed.
-pub enum Target<'a, H: Home> {
+pub enum Target<'a, H: TransactionHost> {
     /// Directly on the store.
     Store(&'a H),
     /// Inside a transaction.
-    Inside(Inside<'a, H>),
+    Inside(TransactionCall<'a, H>),
 }
 
-impl<'a, H: Home> Target<'a, H> {
+impl<'a, H: TransactionHost> Target<'a, H> {
     /// The transaction with the given id, or the store if there is none. Other calls of the transaction wait until the result is
     /// dropped.
     ///
@@ -41,7 +41,7 @@ impl<'a, H: Home> Target<'a, H> {
 }
 
 // The futures of rare paths are boxed. Otherwise they would enlarge the future of every call, which is copied several times.
-impl<H: Home> Core for Target<'_, H> {
+impl<H: TransactionHost> Core for Target<'_, H> {
     fn at_hand(&self) -> Result<View> {
         match self {
             Self::Store(store) => store.at_hand(),

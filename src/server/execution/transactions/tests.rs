@@ -200,7 +200,7 @@ impl Core for SingleNode {
     }
 }
 
-impl Home for SingleNode {
+impl TransactionHost for SingleNode {
     fn id(&self) -> u64 {
         7
     }
@@ -235,18 +235,18 @@ fn without_session() -> Caller {
     Caller { attempt: None, ..caller(1, 1) }
 }
 
-async fn put(all: &Transactions, home: &SingleNode, id: &str, key: &str, value: &str) -> Result<Outcome> {
+async fn put(all: &Transactions, host: &SingleNode, id: &str, key: &str, value: &str) -> Result<Outcome> {
     let write = values::put(key, value.to_owned().into()).unwrap();
     let principal = "ada".into();
     let guards = Guards::default();
     let request = Request { principal, attempt: None, guards, transaction: write.transaction, permit: None };
-    all.begin_call(home, id, "ada", None, soon()).await?.propose(request, soon()).await
+    all.begin_call(host, id, "ada", None, soon()).await?.propose(request, soon()).await
 }
 
 /// Begins a transaction that writes `key`.
-async fn begun(all: &Transactions, home: &SingleNode, key: &str) -> String {
-    let id = all.begin(home, "ada", Options::default(), soon()).await.unwrap().id;
-    put(all, home, &id, key, "written").await.unwrap();
+async fn begun(all: &Transactions, host: &SingleNode, key: &str) -> String {
+    let id = all.begin(host, "ada", Options::default(), soon()).await.unwrap().id;
+    put(all, host, &id, key, "written").await.unwrap();
     id
 }
 
@@ -261,17 +261,17 @@ fn aborted<T: std::fmt::Debug>(answer: Result<T>) -> String {
 async fn a_commit_whose_answer_was_lost_is_answered_when_it_is_repeated() {
     for leads_anew in [false, true] {
         let all = Transactions::default();
-        let home = SingleNode::new();
-        let id = begun(&all, &home, "key").await;
-        home.next(Fate::Unanswered);
-        assert_eq!(all.commit_transaction(&home, caller(1, 1), &id, false).await, Err(unknown()));
-        home.put("key", "overwritten");
+        let host = SingleNode::new();
+        let id = begun(&all, &host, "key").await;
+        host.next(Fate::Unanswered);
+        assert_eq!(all.commit_transaction(&host, caller(1, 1), &id, false).await, Err(unknown()));
+        host.put("key", "overwritten");
         if leads_anew {
-            home.leads_anew();
+            host.leads_anew();
         }
-        assert_eq!(all.commit_transaction(&home, caller(1, 2), &id, false).await, Ok(2));
-        assert_eq!(all.commit_transaction(&home, caller(1, 3), &id, false).await, Ok(2));
-        assert_eq!(home.value("key").unwrap(), "overwritten", "it was not done again");
+        assert_eq!(all.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
+        assert_eq!(all.commit_transaction(&host, caller(1, 3), &id, false).await, Ok(2));
+        assert_eq!(host.value("key").unwrap(), "overwritten", "it was not done again");
     }
 }
 
@@ -280,43 +280,43 @@ async fn a_commit_that_may_come_later_is_made_by_who_keeps_it_and_closed_by_anot
     for leads_anew in [false, true] {
         for fate in [Fate::Delayed, Fate::Abandoned] {
             let all = Transactions::default();
-            let home = SingleNode::new();
-            let id = begun(&all, &home, "key").await;
-            home.next(fate);
+            let host = SingleNode::new();
+            let id = begun(&all, &host, "key").await;
+            host.next(fate);
             let first =
-                tokio::time::timeout(Duration::ZERO, all.commit_transaction(&home, caller(1, 1), &id, false)).await;
+                tokio::time::timeout(Duration::ZERO, all.commit_transaction(&host, caller(1, 1), &id, false)).await;
             assert!(matches!(first, Err(_) | Ok(Err(Error::Unknown(_)))), "{first:?}");
             if leads_anew {
-                home.leads_anew();
+                host.leads_anew();
                 assert!(
-                    aborted(all.commit_transaction(&home, caller(1, 2), &id, false).await)
+                    aborted(all.commit_transaction(&host, caller(1, 2), &id, false).await)
                         .contains("lost with its leader")
                 );
             } else {
-                assert_eq!(all.commit_transaction(&home, caller(1, 2), &id, false).await, Ok(2));
+                assert_eq!(all.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
             }
-            let late = lock(&home.0).delayed.remove(0);
-            let late = home.apply(late);
+            let late = lock(&host.0).delayed.remove(0);
+            let late = host.apply(late);
             match leads_anew {
                 true => assert!(matches!(late, Outcome::Refused { refusal: Refusal::Layer(_), .. }), "{late:?}"),
                 false => assert!(matches!(late, Outcome::Applied { revision: 2, .. }), "{late:?}"),
             }
-            assert_eq!(home.value("key").is_some(), !leads_anew);
+            assert_eq!(host.value("key").is_some(), !leads_anew);
         }
     }
 }
 
 /// Begins a transaction whose commit is delayed until another write has changed what it read.
-async fn overtaken_in_doubt(all: &Transactions, home: &SingleNode) -> String {
-    home.put("key", "0");
-    let id = all.begin(home, "ada", Options::default(), soon()).await.unwrap().id;
-    let inside = all.begin_call(home, &id, "ada", None, soon()).await.unwrap();
+async fn overtaken_in_doubt(all: &Transactions, host: &SingleNode) -> String {
+    host.put("key", "0");
+    let id = all.begin(host, "ada", Options::default(), soon()).await.unwrap().id;
+    let inside = all.begin_call(host, &id, "ada", None, soon()).await.unwrap();
     values::get(&inside.at_hand().unwrap(), "key").unwrap();
     drop(inside);
-    put(all, home, &id, "key", "1").await.unwrap();
-    home.next(Fate::Delayed);
-    assert_eq!(all.commit_transaction(home, caller(1, 1), &id, false).await, Err(unknown()));
-    home.put("key", "2");
+    put(all, host, &id, "key", "1").await.unwrap();
+    host.next(Fate::Delayed);
+    assert_eq!(all.commit_transaction(host, caller(1, 1), &id, false).await, Err(unknown()));
+    host.put("key", "2");
     id
 }
 
@@ -324,89 +324,89 @@ async fn overtaken_in_doubt(all: &Transactions, home: &SingleNode) -> String {
 async fn an_abort_whose_answer_was_lost_is_still_an_abort() {
     for fate in [Fate::Unanswered, Fate::Delayed] {
         let all = Transactions::default();
-        let home = SingleNode::new();
-        let id = overtaken_in_doubt(&all, &home).await;
-        home.next(Fate::Answered);
-        home.next(fate);
-        assert_eq!(all.commit_transaction(&home, caller(1, 2), &id, false).await, Err(unknown()));
-        let why = aborted(all.commit_transaction(&home, caller(1, 3), &id, false).await);
+        let host = SingleNode::new();
+        let id = overtaken_in_doubt(&all, &host).await;
+        host.next(Fate::Answered);
+        host.next(fate);
+        assert_eq!(all.commit_transaction(&host, caller(1, 2), &id, false).await, Err(unknown()));
+        let why = aborted(all.commit_transaction(&host, caller(1, 3), &id, false).await);
         assert!(why.contains("state key was changed by others"), "{why}");
-        assert_eq!(home.value("key").unwrap(), "2");
+        assert_eq!(host.value("key").unwrap(), "2");
     }
 }
 
 #[tokio::test]
 async fn a_repeated_commit_fails_as_its_first_attempt_did() {
     let all = Transactions::default();
-    let home = SingleNode::new();
-    let id = begun(&all, &home, "key").await;
+    let host = SingleNode::new();
+    let id = begun(&all, &host, "key").await;
     for attempt in 1..=2 {
         let fenced = Caller { fence: Some(Fence { lock: "lost".into(), token: 1 }), ..caller(1, attempt) };
-        let answer = all.commit_transaction(&home, fenced, &id, false).await;
+        let answer = all.commit_transaction(&host, fenced, &id, false).await;
         assert!(matches!(answer, Err(Error::Fenced { .. })), "{answer:?}");
     }
-    assert!(aborted(all.commit_transaction(&home, caller(2, 1), &id, false).await).contains("its commit was refused"));
+    assert!(aborted(all.commit_transaction(&host, caller(2, 1), &id, false).await).contains("its commit was refused"));
 }
 
 #[tokio::test]
 async fn one_that_was_overtaken_after_an_attempt_in_doubt_never_comes_later() {
     let all = Transactions::default();
-    let home = SingleNode::new();
-    let id = overtaken_in_doubt(&all, &home).await;
-    let why = aborted(all.commit_transaction(&home, caller(1, 2), &id, false).await);
+    let host = SingleNode::new();
+    let id = overtaken_in_doubt(&all, &host).await;
+    let why = aborted(all.commit_transaction(&host, caller(1, 2), &id, false).await);
     assert!(why.contains("state key was changed by others"), "{why}");
-    let late = lock(&home.0).delayed.remove(0);
-    assert!(matches!(home.apply(late), Outcome::Refused { refusal: Refusal::Layer(_), .. }));
-    assert_eq!(aborted(all.commit_transaction(&home, caller(1, 3), &id, false).await), why);
-    assert_eq!(home.value("key").unwrap(), "2");
+    let late = lock(&host.0).delayed.remove(0);
+    assert!(matches!(host.apply(late), Outcome::Refused { refusal: Refusal::Layer(_), .. }));
+    assert_eq!(aborted(all.commit_transaction(&host, caller(1, 3), &id, false).await), why);
+    assert_eq!(host.value("key").unwrap(), "2");
 }
 
 #[tokio::test]
 async fn without_a_session_nobody_claims_to_know() {
     let all = Transactions::default();
-    let home = SingleNode::new();
-    let id = begun(&all, &home, "key").await;
-    home.next(Fate::Unanswered);
-    assert_eq!(all.commit_transaction(&home, without_session(), &id, false).await, Err(unknown()));
+    let host = SingleNode::new();
+    let id = begun(&all, &host, "key").await;
+    host.next(Fate::Unanswered);
+    assert_eq!(all.commit_transaction(&host, without_session(), &id, false).await, Err(unknown()));
     for answer in [
-        all.commit_transaction(&home, without_session(), &id, false).await,
-        all.commit_transaction(&home, caller(1, 1), &id, false).await,
+        all.commit_transaction(&host, without_session(), &id, false).await,
+        all.commit_transaction(&host, caller(1, 1), &id, false).await,
     ] {
         assert!(matches!(answer, Err(Error::Unknown(_))), "{answer:?}");
     }
-    assert!(matches!(all.rollback(&home, caller(1, 1), &id).await, Err(Error::InvalidArgument { .. })));
-    assert!(put(&all, &home, &id, "key", "again").await.is_err());
-    home.leads_anew();
+    assert!(matches!(all.rollback(&host, caller(1, 1), &id).await, Err(Error::InvalidArgument { .. })));
+    assert!(put(&all, &host, &id, "key", "again").await.is_err());
+    host.leads_anew();
     assert!(
-        aborted(all.commit_transaction(&home, without_session(), &id, false).await).contains("unless another commit")
+        aborted(all.commit_transaction(&host, without_session(), &id, false).await).contains("unless another commit")
     );
 }
 
 #[tokio::test]
 async fn what_was_refused_for_sure_is_still_open() {
     let all = Transactions::default();
-    let home = SingleNode::new();
-    let id = begun(&all, &home, "key").await;
-    home.next(Fate::Refused);
-    assert!(matches!(all.commit_transaction(&home, caller(1, 1), &id, false).await, Err(Error::Unavailable { .. })));
-    put(&all, &home, &id, "other", "written").await.unwrap();
+    let host = SingleNode::new();
+    let id = begun(&all, &host, "key").await;
+    host.next(Fate::Refused);
+    assert!(matches!(all.commit_transaction(&host, caller(1, 1), &id, false).await, Err(Error::Unavailable { .. })));
+    put(&all, &host, &id, "other", "written").await.unwrap();
     let of_no_session = Caller { attempt: caller(1, 1).attempt.map(|a| Attempt { session: 99, ..a }), ..caller(1, 1) };
     assert_eq!(
-        all.commit_transaction(&home, of_no_session, &id, false).await,
+        all.commit_transaction(&host, of_no_session, &id, false).await,
         Err(Error::SessionExpired { session: 99 })
     );
-    assert_eq!(all.commit_transaction(&home, caller(1, 2), &id, false).await, Ok(2));
-    assert!(home.value("other").is_some());
+    assert_eq!(all.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
+    assert!(host.value("other").is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn those_whose_time_is_over_are_let_go_also_if_nobody_calls() {
     let all = Transactions::default();
-    let home = SingleNode::new();
-    let id = begun(&all, &home, "key").await;
-    let in_doubt = begun(&all, &home, "doubt").await;
-    home.next(Fate::Unanswered);
-    assert_eq!(all.commit_transaction(&home, caller(1, 1), &in_doubt, false).await, Err(unknown()));
+    let host = SingleNode::new();
+    let id = begun(&all, &host, "key").await;
+    let in_doubt = begun(&all, &host, "doubt").await;
+    host.next(Fate::Unanswered);
+    assert_eq!(all.commit_transaction(&host, caller(1, 1), &in_doubt, false).await, Err(unknown()));
     assert!(all.open() == 2 && all.shared.bytes.load(Ordering::Relaxed) > 0);
     let keeping = all.clone().run(SingleNode::new());
     let half = Duration::from_millis(limits::TRANSACTION_TIMEOUT_DEFAULT_MS / 2);
@@ -416,10 +416,10 @@ async fn those_whose_time_is_over_are_let_go_also_if_nobody_calls() {
     tokio::time::timeout(half + 2 * SWEEP_INTERVAL, keeping).await.unwrap_err();
     assert_eq!((all.open(), all.shared.bytes.load(Ordering::Relaxed)), (0, 0));
     let timed_out = "it timed out after 30000 ms; nothing of it was written";
-    assert_eq!(aborted(put(&all, &home, &id, "key", "late").await), timed_out);
-    assert_eq!(aborted(all.commit_transaction(&home, caller(2, 1), &id, false).await), timed_out);
+    assert_eq!(aborted(put(&all, &host, &id, "key", "late").await), timed_out);
+    assert_eq!(aborted(all.commit_transaction(&host, caller(2, 1), &id, false).await), timed_out);
     assert_eq!(
-        all.commit_transaction(&home, caller(1, 2), &in_doubt, false).await,
+        all.commit_transaction(&host, caller(1, 2), &in_doubt, false).await,
         Ok(2),
         "the state knows what became of it"
     );
@@ -428,35 +428,35 @@ async fn those_whose_time_is_over_are_let_go_also_if_nobody_calls() {
 #[tokio::test(start_paused = true)]
 async fn a_commit_that_was_never_sent_is_known_as_that_when_its_time_is_over() {
     let all = Transactions::default();
-    let home = SingleNode::new();
-    let id = begun(&all, &home, "key").await;
-    home.next(Fate::Delayed);
-    assert_eq!(all.commit_transaction(&home, caller(1, 1), &id, false).await, Err(unknown()));
+    let host = SingleNode::new();
+    let id = begun(&all, &host, "key").await;
+    host.next(Fate::Delayed);
+    assert_eq!(all.commit_transaction(&host, caller(1, 1), &id, false).await, Err(unknown()));
     let keeping = all.clone().run(SingleNode::new());
     let time = Duration::from_millis(limits::TRANSACTION_TIMEOUT_DEFAULT_MS) + 2 * SWEEP_INTERVAL;
     tokio::time::timeout(time, keeping).await.unwrap_err();
     assert!(
-        matches!(all.commit_transaction(&home, caller(2, 1), &id, false).await, Err(Error::InvalidArgument { .. })),
+        matches!(all.commit_transaction(&host, caller(2, 1), &id, false).await, Err(Error::InvalidArgument { .. })),
         "not its own call"
     );
-    let why = aborted(all.commit_transaction(&home, caller(1, 2), &id, false).await);
+    let why = aborted(all.commit_transaction(&host, caller(1, 2), &id, false).await);
     assert!(why.contains("it timed out before its commit was finished; nothing of it was written"), "{why}");
-    let late = lock(&home.0).delayed.remove(0);
-    assert!(matches!(home.apply(late), Outcome::Refused { refusal: Refusal::Layer(_), .. }), "and never will be");
-    assert_eq!(aborted(put(&all, &home, &id, "key", "late").await), why);
-    assert_eq!(home.value("key"), None);
+    let late = lock(&host.0).delayed.remove(0);
+    assert!(matches!(host.apply(late), Outcome::Refused { refusal: Refusal::Layer(_), .. }), "and never will be");
+    assert_eq!(aborted(put(&all, &host, &id, "key", "late").await), why);
+    assert_eq!(host.value("key"), None);
 }
 
 #[tokio::test]
 async fn a_call_waits_for_the_one_before_until_its_deadline() {
     let all = Transactions::default();
-    let home = SingleNode::new();
-    let id = begun(&all, &home, "key").await;
-    let first = all.begin_call(&home, &id, "ada", None, soon()).await.unwrap();
-    let second = all.begin_call(&home, &id, "ada", None, Instant::now()).await;
+    let host = SingleNode::new();
+    let id = begun(&all, &host, "key").await;
+    let first = all.begin_call(&host, &id, "ada", None, soon()).await.unwrap();
+    let second = all.begin_call(&host, &id, "ada", None, Instant::now()).await;
     assert!(matches!(second.map(drop), Err(Error::DeadlineExceeded { may_have_applied: false, .. })));
     drop(first);
-    all.begin_call(&home, &id, "ada", None, soon()).await.unwrap();
+    all.begin_call(&host, &id, "ada", None, soon()).await.unwrap();
 }
 
 #[tokio::test]
@@ -478,16 +478,16 @@ async fn a_new_leader_decides_nothing_before_it_has_what_was_acknowledged() {
 
 #[tokio::test]
 async fn a_later_attempt_that_cannot_be_decided_yet_ends_nothing() {
-    let home = SingleNode::new();
+    let host = SingleNode::new();
     let write = || values::put("key", "value".into()).map(|write| Decision { write: Some(write), found: () });
     let busy = || Error::ResourceExhausted { reason: "an index is being built".into(), retry_after_ms: 200 };
-    let first = change(&home, caller(1, 2), |_| Err::<Decision<()>, _>(busy())).await;
+    let first = change(&host, caller(1, 2), |_| Err::<Decision<()>, _>(busy())).await;
     assert_eq!(first.err(), Some(busy()));
-    assert_eq!(change(&home, caller(1, 3), |_| write()).await.unwrap().revision, 2);
+    assert_eq!(change(&host, caller(1, 3), |_| write()).await.unwrap().revision, 2);
     // A final error closes the call: it cannot succeed later.
     let wrong = || Error::invalid("key", "", "wrong");
-    assert_eq!(change(&home, caller(2, 2), |_| Err::<Decision<()>, _>(wrong())).await.err(), Some(wrong()));
-    assert!(change(&home, caller(2, 3), |_| write()).await.is_err());
+    assert_eq!(change(&host, caller(2, 2), |_| Err::<Decision<()>, _>(wrong())).await.err(), Some(wrong()));
+    assert!(change(&host, caller(2, 3), |_| write()).await.is_err());
 }
 
 /// Whether an upsert that found no open ticket of Ada is still applied after another update.

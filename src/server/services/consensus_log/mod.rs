@@ -24,11 +24,11 @@ use tonic::Response;
 
 use super::handlers::{self, Answer};
 use crate::{
-    door::{
+    execution::blocking,
+    middleware::{
         call::{Call, check_fence},
         request::Request,
     },
-    execution::blocking,
 };
 
 /// The `ConsensusLog` service.

@@ -11,7 +11,7 @@ use meshstore_api::{
 use meshstore_domain::documents::access::Actor;
 use meshstore_platform::security::Access;
 
-use crate::door::{
+use crate::middleware::{
     authorise::AccessCheck,
     call::Call,
     request::Request,

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::Broker;
 use crate::{
-    door::{
+    middleware::{
         audit::{Audited, Subject, Summary, audited},
         request::Request,
     },

@@ -29,15 +29,15 @@ use super::{
     query_stats::{PlanSink, QueryRecorder},
 };
 use crate::{
-    door::{
-        call::{Call, page_header},
-        load_limits::{Memory, Part},
-    },
     execution::{
         Core, Decision, change,
         intercept::{Intercepted, Interceptor},
         searches::{Purpose, Search, Searches},
-        transactions::{Home, Target},
+        transactions::{Target, TransactionHost},
+    },
+    middleware::{
+        call::{Call, page_header},
+        load_limits::{Memory, Part},
     },
 };
 
@@ -83,7 +83,7 @@ macro_rules! with_document_calls {
 }
 pub(super) use with_document_calls;
 
-impl<'a, H: Home> Handler<'a, H> {
+impl<'a, H: TransactionHost> Handler<'a, H> {
     pub(super) async fn request_collection(
         self,
         mut request: latest::RequestCollectionRequest,

@@ -9,11 +9,11 @@ use tokio::time::Instant;
 
 use super::handler::{Handler, with_document_calls};
 use crate::{
-    door::call::Call,
     execution::{
         searches::Searches,
-        transactions::{Home, Transactions},
+        transactions::{TransactionHost, Transactions},
     },
+    middleware::call::Call,
 };
 
 /// One call from the application that embeds a store.
@@ -32,7 +32,7 @@ pub struct InProcess<'a, H> {
     pub deadline: Instant,
 }
 
-impl<H: Home> InProcess<'_, H> {
+impl<H: TransactionHost> InProcess<'_, H> {
     /// Makes the call with this gRPC path. Takes and returns encoded messages.
     ///
     /// Errors: `Refused` if only a cluster has the call; `InvalidArgument` if the request cannot be decoded; those of the call.

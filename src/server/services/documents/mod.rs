@@ -33,12 +33,12 @@ use super::handlers::{
     Answer, {self},
 };
 use crate::{
-    door::{
+    execution::searches::Searches,
+    middleware::{
         call::Call,
         request::Request,
         required_permissions::{CollectionRequest, Collections, RequiredPermissions},
     },
-    execution::searches::Searches,
 };
 
 /// The `Broker` service.

@@ -41,14 +41,14 @@ use super::upsert_retries::UpsertRetries;
 use crate::execution::{
     Caller, Core, Decision, DependsOn, Done, blocking, change, result_lost,
     results::{Executed, Keep, change_with_result},
-    transactions::Home,
+    transactions::TransactionHost,
 };
 
 /// How long a declaration waits to find out which feature level all members know.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Gives the actor of a write the time and the randomness for generated defaults.
-pub(crate) fn stamp(store: &impl Home, actor: Actor) -> Actor {
+pub(crate) fn stamp(store: &impl TransactionHost, actor: Actor) -> Actor {
     let (wall_ms, random) = store.id_parts();
     actor.stamped(wall_ms, random)
 }

@@ -28,8 +28,8 @@ use meshstore_domain::documents::read::query_shape;
 use tokio::time::Instant;
 
 use crate::{
-    door::{call_metrics::SlowQuery, request::Request, trace},
     execution::intercept::Interceptor,
+    middleware::{call_metrics::SlowQuery, request::Request, trace},
 };
 
 /// Most shapes that are remembered, which take about half a megabyte.

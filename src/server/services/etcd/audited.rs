@@ -9,7 +9,7 @@ use meshstore_etcd::{
 
 use super::Etcd;
 use crate::{
-    door::{
+    middleware::{
         audit::{Subject, Summary},
         request::Request,
     },

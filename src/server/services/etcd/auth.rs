@@ -29,12 +29,12 @@ use tonic::{Response, Status};
 
 use super::Etcd;
 use crate::{
-    door::{
+    execution::{self, Decision},
+    middleware::{
         audit::{Subject, Summary},
         call::Call,
         request::Request,
     },
-    execution::{self, Decision},
     services::handlers::Answer,
 };
 

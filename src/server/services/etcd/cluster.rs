@@ -18,8 +18,8 @@ use tonic::Response;
 
 use super::Etcd;
 use crate::{
-    door::{call::Call, request::Request},
     execution::{blocking, permissions::proposal_permit},
+    middleware::{call::Call, request::Request},
     services::handlers::Answer,
 };
 

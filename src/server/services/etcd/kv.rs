@@ -24,8 +24,8 @@ use tonic::Response;
 
 use super::{Etcd, transaction::WatchHistory};
 use crate::{
-    door::{call::Call, request::Request},
     execution::{Decision, DependsOn, blocking, change},
+    middleware::{call::Call, request::Request},
     services::handlers::Answer,
 };
 

@@ -17,8 +17,8 @@ use tonic::Response;
 
 use super::Etcd;
 use crate::{
-    door::{call::Call, request::Request},
     execution::{self, Decision, blocking},
+    middleware::{call::Call, request::Request},
     services::{handlers::Answer, lease::operations},
 };
 

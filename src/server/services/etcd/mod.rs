@@ -43,7 +43,7 @@ use tonic::Streaming;
 
 pub(crate) use self::range_stream::RANGE_BYTES;
 use super::{handlers::Handlers, slow_hashes::SlowHashes};
-use crate::door::{audit::Auditor, required_permissions::RequiredPermissions};
+use crate::middleware::{audit::Auditor, required_permissions::RequiredPermissions};
 
 /// How long a read or a watch waits for this node to apply what it has acknowledged: several heartbeats.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);

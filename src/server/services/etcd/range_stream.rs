@@ -20,13 +20,13 @@ use tonic::{Response, Status};
 
 use super::{Etcd, header};
 use crate::{
-    door::{
+    execution::blocking,
+    middleware::{
         audit::{Subject, Summary},
         call::Call,
         load_limits::Part,
         request::Request,
     },
-    execution::blocking,
     services::handlers::Answer,
 };
 

@@ -17,7 +17,7 @@ use tonic::{Response, Status};
 
 use super::Etcd;
 use crate::{
-    door::{call::Call, request::Request},
+    middleware::{call::Call, request::Request},
     services::handlers::Answer,
 };
 

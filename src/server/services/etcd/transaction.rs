@@ -26,8 +26,8 @@ use tokio::{sync::RwLockWriteGuard, time::Instant};
 
 use super::{Etcd, has_caught_up};
 use crate::{
-    door::{call::Call, load_limits::Part},
     execution::{Caller, Decision, DependsOn, Done, blocking, change_depending},
+    middleware::{call::Call, load_limits::Part},
 };
 
 /// How often a write is decided concurrently with others before it takes the write lock exclusively.

@@ -33,12 +33,12 @@ use tonic::{Response, Status, Streaming};
 
 use super::{CATCH_UP_TIMEOUT, Etcd, EtcdState, header, transaction::WatchHistory};
 use crate::{
-    door::{
+    execution::blocking,
+    middleware::{
         call::Call,
         load_limits::{Memory, Part},
         request::Request,
     },
-    execution::blocking,
     protocol::encoded::{Encoded, framed_beginning},
     services::{handlers::Answer, watch::Reader},
 };

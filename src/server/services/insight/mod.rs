@@ -38,12 +38,12 @@ use super::{
 };
 use crate::{
     backup::{Archives, archive::Series},
-    door::{
+    execution::searches::Searches,
+    middleware::{
         audit::{Audited, Subject, Summary, audited},
         call::{Call, page_header},
         request::Request,
     },
-    execution::searches::Searches,
 };
 
 /// Bytes of an archive in one response.

@@ -7,7 +7,7 @@ use meshstore_etcd::NAMESPACE;
 
 use super::Storage;
 use crate::{
-    door::{
+    middleware::{
         audit::{Audited, Subject, Summary, audited},
         request::Request,
     },

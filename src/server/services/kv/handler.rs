@@ -1,6 +1,6 @@
 //! The handlers of the storage contract: the one place where a request becomes a read or a change of the domain.
 //!
-//! They are generic over the store. A node reaches them after the checks of the [middleware](crate::door), an embedded store
+//! They are generic over the store. A node reaches them after the checks of the [middleware](crate::middleware), an embedded store
 //! through [`Handler::in_process`]. They take and return messages as values, and fail with an `Error` instead of a gRPC status,
 //! so a call within a process encodes nothing.
 
@@ -33,12 +33,12 @@ use super::{
     operations::{self, Freshness},
 };
 use crate::{
-    door::call::{Call, page_header},
     execution::{
         Core,
         searches::Searches,
-        transactions::{Home, Options, Target, Transactions},
+        transactions::{Options, Target, TransactionHost, Transactions},
     },
+    middleware::call::{Call, page_header},
 };
 
 /// Handles one call of the storage contract on a store of the type `H`.
@@ -61,7 +61,7 @@ impl<'a> Handler<'a, Node> {
     }
 }
 
-impl<'a, H: Home> Handler<'a, H> {
+impl<'a, H: TransactionHost> Handler<'a, H> {
     /// For a call from the application that embeds the store, in the interactive transaction with the given id if there is one.
     /// Such a call has all permissions, is not audited, and reserves no memory.
     pub fn in_process(
@@ -77,7 +77,7 @@ impl<'a, H: Home> Handler<'a, H> {
     }
 }
 
-impl<H: Home> StorageService for Handler<'_, H> {
+impl<H: TransactionHost> StorageService for Handler<'_, H> {
     async fn get(self, request: v1::StorageGetRequest) -> Result<v1::StorageGetResponse> {
         let v1::StorageGetRequest { read, namespace, key, include_metadata, as_of_revision } = request;
         let (header, entry) =
@@ -353,7 +353,7 @@ impl<H: Home> StorageService for Handler<'_, H> {
     }
 }
 
-impl<H: Home> Handler<'_, H> {
+impl<H: TransactionHost> Handler<'_, H> {
     /// Runs `read` on a view that is as fresh as `options` demand, in the call's transaction if it has one.
     async fn read<T>(
         &self,

@@ -22,8 +22,8 @@ use tonic::Response;
 pub use self::handler::Handler;
 use super::handlers::{self, Answer};
 use crate::{
-    door::{call::Call, request::Request},
     execution::{searches::Searches, transactions::Transactions},
+    middleware::{call::Call, request::Request},
 };
 
 /// The `Storage` service.

@@ -13,7 +13,7 @@ use meshstore_node::Node;
 use tonic::Response;
 
 use super::handlers::{self, Answer};
-use crate::door::{call::Call, request::Request};
+use crate::middleware::{call::Call, request::Request};
 
 /// The `Lock` service.
 pub(super) struct Lock {

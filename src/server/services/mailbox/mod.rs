@@ -46,11 +46,11 @@ use tonic::Response;
 use self::{operations::MailRequest, receive::Received, request::RequestCall, routing::MeshCache};
 use super::handlers::{self, Answer};
 use crate::{
-    door::{
+    execution::{blocking, searches::Searches, transactions::Target},
+    middleware::{
         call::{Call, write_response},
         request::Request,
     },
-    execution::{blocking, searches::Searches, transactions::Target},
 };
 
 /// The `Mailbox` service.

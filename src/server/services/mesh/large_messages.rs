@@ -50,12 +50,12 @@ use tokio::{
 use tonic::{Response, Status, Streaming};
 
 use crate::{
-    door::{
+    execution::permissions::proposal_permit,
+    middleware::{
         call::{Call, exact_revision},
         request::Request,
         required_permissions,
     },
-    execution::permissions::proposal_permit,
 };
 
 /// A caller who sends nothing for so long is disconnected, because the number of uploads is limited.

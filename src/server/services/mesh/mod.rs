@@ -27,8 +27,8 @@ use super::handlers::{
     Answer, {self},
 };
 use crate::{
-    door::{call::Call, request::Request},
     execution::{self, Decision},
+    middleware::{call::Call, request::Request},
 };
 
 /// The `Mesh` service.

@@ -16,7 +16,7 @@ use super::{
     documents::actor::open,
     handlers::{self, Answer},
 };
-use crate::door::{
+use crate::middleware::{
     audit::{Audited, Subject, Summary, audited},
     request::Request,
     required_permissions::{CollectionRequest, Collections, RequiredPermissions},

@@ -28,13 +28,13 @@ use tonic::Response;
 
 use super::handlers::{self, Answer};
 use crate::{
-    door::{
+    execution::searches::Searches,
+    middleware::{
         audit::{Audited, Subject, Summary, audited},
         call::Call,
         request::Request,
         required_permissions::RequiredPermissions,
     },
-    execution::searches::Searches,
 };
 
 /// The `Registry` service.

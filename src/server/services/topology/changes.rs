@@ -29,13 +29,13 @@ use tonic::Response;
 
 use super::{Answer, NewIds, Topology};
 use crate::{
-    door::call::{Call, write_response},
     execution::{
         Caller, Core, Decision,
         permissions::proposal_permit,
         transactions::Target,
         {self},
     },
+    middleware::call::{Call, write_response},
 };
 
 /// Pause between two checks of who has applied a revision. Reports arrive often, and each check reads all of them.

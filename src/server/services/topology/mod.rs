@@ -38,12 +38,12 @@ use super::handlers::{
     Answer, {self},
 };
 use crate::{
-    door::{
-        call::{Call, write_response},
-        request::Request,
-    },
     execution::{
         Decision, {self},
+    },
+    middleware::{
+        call::{Call, write_response},
+        request::Request,
     },
 };
 

@@ -2,7 +2,7 @@
 //!
 //! The caller is authenticated and authorised when the watch begins, and again whenever messages are about to be sent
 //! ([`Reader::reauthorise`]), whoever has encoded them. So a revoked rule ends the watch at its next message or progress
-//! report. A revoked token ends it at once ([`crate::door::load_limits`]). The watch itself checks grants by owners of collections.
+//! report. A revoked token ends it at once ([`crate::middleware::load_limits`]). The watch itself checks grants by owners of collections.
 
 pub mod operations;
 
@@ -31,14 +31,14 @@ use tonic::{Response, Status};
 
 use super::handlers;
 use crate::{
-    door::{
+    execution::permissions::Permit,
+    middleware::{
         audit::{Auditor, Subject, Summary},
         authenticate::Credentials,
         call::Call,
         request::Request,
         required_permissions::Collections,
     },
-    execution::permissions::Permit,
     protocol::encoded::{Encoded, framed},
 };
 

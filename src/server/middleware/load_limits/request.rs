@@ -10,7 +10,7 @@ use tonic::{Status, body::Body};
 
 use super::{Memory, Part, estimate, frames::Frames, revoked};
 use crate::{
-    door::request::{Head, Payload},
+    middleware::request::{Head, Payload},
     protocol::{FRAME_BYTES, rpc::Rpc},
 };
 

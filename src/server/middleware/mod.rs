@@ -1,6 +1,6 @@
 //! The middleware: the checks that every call passes before its handler, whichever edge it came through.
 //!
-//! An edge makes the [`Head`] of a call, and gives it to the [`Door`]. The steps are plain functions of that head:
+//! An edge makes the [`Head`] of a call, and gives it to the [`Middleware`]. The steps are plain functions of that head:
 //!
 //! 1. [`call_metrics`] counts the call and gives it a trace id.
 //! 2. [`authenticate`] finds the principal, and the roles of its groups.
@@ -57,7 +57,7 @@ use crate::{execution::transactions::Transactions, protocol::unary::Framed};
 
 /// The middleware of a listener, and the handlers behind it.
 #[derive(Clone)]
-pub(crate) struct Door {
+pub(crate) struct Middleware {
     /// `None` on the peer listener, whose calls were counted where they came in.
     pub(crate) metrics: Option<Recorder>,
     /// `None` on the peer listener, whose callers were authenticated where they came in.
@@ -71,7 +71,7 @@ pub(crate) struct Door {
     pub(crate) handlers: Handlers,
 }
 
-impl Door {
+impl Middleware {
     /// Serves a call whose request the edge has already read. The edge must count the response against the limits. The call is admitted
     /// and its request reserved before this returns, since the future may not be polled for a long time.
     pub(crate) fn call(
@@ -85,17 +85,17 @@ impl Door {
             Ok(guard) => guard,
             Err(refusal) => return ready(CallTimer::stop(timer, Err(refusal))).boxed(),
         };
-        let door = Arc::clone(self);
+        let middleware = Arc::clone(self);
         if !head.rpc.is_unary() {
             return Box::pin(async move {
-                let response = door.serve_admitted(head, Payload::Message(message).into_body(), guard).await;
+                let response = middleware.serve_admitted(head, Payload::Message(message).into_body(), guard).await;
                 Reply::Stream(Box::new(CallTimer::stop(timer, response)?)).into_message().await
             });
         }
         Box::pin(async move {
             // The handler may drop the head long before it is done.
             let _memory = head.memory.clone();
-            let response = match guard.run(pin!(door.execute(head, Payload::Message(message)))).await {
+            let response = match guard.run(pin!(middleware.execute(head, Payload::Message(message)))).await {
                 Ok(reply) => reply.into_message().await,
                 Err(status) => Err(status),
             };

@@ -26,7 +26,7 @@ use tonic::{Code, Status, body::Body};
 const WINDOW: u32 = 8 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
+pub enum Edge {
     Grpc,
     StreamOfCalls,
     Connect,
@@ -37,13 +37,13 @@ pub enum Door {
     EtcdGateway,
 }
 
-impl Door {
+impl Edge {
     pub fn is_etcd(self) -> bool {
         matches!(self, Self::EtcdGrpc | Self::EtcdGrpcWeb | Self::EtcdGateway)
     }
 }
 
-/// A call, before a door has written it.
+/// A call, before an edge has written it.
 pub struct Call {
     pub path: &'static str,
     pub message: Vec<u8>,
@@ -83,7 +83,7 @@ fn frame_end(frames: &[u8]) -> usize {
     5 + u32::from_be_bytes(frames[1..5].try_into().unwrap()) as usize
 }
 
-/// A call as a door writes it.
+/// A call as an edge writes it.
 #[derive(Clone)]
 pub struct Written {
     path: String,
@@ -118,9 +118,9 @@ impl Written {
     }
 }
 
-/// A caller at a door of a node with TLS.
+/// A caller at an edge of a node with TLS.
 pub struct Caller {
-    pub door: Door,
+    pub edge: Edge,
     address: String,
     tls: Option<TlsConnector>,
     /// What proves who calls.
@@ -143,14 +143,14 @@ pub async fn connect_tls(tls: &TlsConnector, address: &str) -> TlsStream<TcpStre
 }
 
 impl Caller {
-    pub async fn new(door: Door, node: &Node, ca: &Path, token: Option<&str>) -> Self {
-        if door != Door::Console {
+    pub async fn new(edge: Edge, node: &Node, ca: &Path, token: Option<&str>) -> Self {
+        if edge != Edge::Console {
             let credentials = token.iter().map(|token| ("authorization", format!("Bearer {token}"))).collect();
-            return Self { door, address: node.client.clone(), tls: Some(tls(ca, "h2")), credentials };
+            return Self { edge, address: node.client.clone(), tls: Some(tls(ca, "h2")), credentials };
         }
         let described: Value = serde_json::from_str(&http_get(&node.http, "/console/node").await.unwrap().1).unwrap();
         let credentials = vec![("x-request-token", described["requestToken"].as_str().unwrap().to_owned())];
-        let mut caller = Self { door, address: node.http.clone(), tls: None, credentials };
+        let mut caller = Self { edge, address: node.http.clone(), tls: None, credentials };
         if let Some(token) = token {
             let body = json!({ "token": token }).to_string().into();
             let headers = caller.credentials.clone();
@@ -183,7 +183,7 @@ impl Caller {
                 sender
             }
         };
-        Connection { door: self.door, address: self.address.clone(), sender }
+        Connection { edge: self.edge, address: self.address.clone(), sender }
     }
 
     /// Makes a call on a new connection.
@@ -192,7 +192,7 @@ impl Caller {
     }
 
     pub fn write(&self, call: &Call) -> Written {
-        self.write_as(self.door, call)
+        self.write_as(self.edge, call)
     }
 
     /// Writes a request for one of the console's conversions.
@@ -201,15 +201,15 @@ impl Caller {
         Written { path: format!("/console/{name}"), headers: self.credentials.clone(), body, ends: true }
     }
 
-    /// Writes a call in the protocol of another door.
-    pub fn write_as(&self, door: Door, call: &Call) -> Written {
+    /// Writes a call in the protocol of another edge.
+    pub fn write_as(&self, edge: Edge, call: &Call) -> Written {
         let milliseconds = call.timeout.map(|timeout| timeout.as_millis());
         let mut timeout = milliseconds.map(|milliseconds| ("grpc-timeout", format!("{milliseconds}m")));
         let mut path = call.path;
-        let (content_type, body) = match door {
-            Door::Grpc | Door::EtcdGrpc => ("application/grpc", framed(&call.message)),
-            Door::GrpcWeb | Door::EtcdGrpcWeb => ("application/grpc-web+proto", framed(&call.message)),
-            Door::StreamOfCalls => {
+        let (content_type, body) = match edge {
+            Edge::Grpc | Edge::EtcdGrpc => ("application/grpc", framed(&call.message)),
+            Edge::GrpcWeb | Edge::EtcdGrpcWeb => ("application/grpc-web+proto", framed(&call.message)),
+            Edge::StreamOfCalls => {
                 let header = |(name, value): (&str, String)| v1::CallHeader { name: name.into(), value: value.into() };
                 let headers = timeout.take().map(header).into_iter().collect();
                 let request = call.message.clone().into();
@@ -217,14 +217,14 @@ impl Caller {
                 path = "/meshstore.v1.Calls/Multiplex";
                 ("application/grpc", framed(&v1::MultiplexRequest { calls, given_up: vec![] }.encode_to_vec()))
             }
-            Door::Connect | Door::Console => {
+            Edge::Connect | Edge::Console => {
                 timeout = milliseconds.map(|milliseconds| ("connect-timeout-ms", milliseconds.to_string()));
                 let kind = json::method(path).unwrap().input();
                 let message = json::reflect::DynamicMessage::decode(kind, &*call.message).unwrap();
                 let text = serde_json::to_vec(&message).unwrap();
                 if call.is_watch() { ("application/connect+json", framed(&text)) } else { ("application/json", text) }
             }
-            Door::EtcdGateway => {
+            Edge::EtcdGateway => {
                 let (gateway_path, json) = call.gateway.as_ref().unwrap();
                 path = gateway_path;
                 ("application/json", json.to_string().into_bytes())
@@ -239,7 +239,7 @@ impl Caller {
 
 #[derive(Clone)]
 pub struct Connection {
-    door: Door,
+    edge: Edge,
     address: String,
     sender: http2::SendRequest<Body>,
 }
@@ -276,12 +276,12 @@ impl Connection {
         }
         let frames = body.map(|data| Ok::<_, Infallible>(Frame::data(data)));
         let response = self.sender.send_request(request.body(Body::new(StreamBody::new(frames))).unwrap()).await;
-        Answer { door: self.door, response: response.unwrap(), read: Vec::new(), trailers: HeaderMap::new() }
+        Answer { edge: self.edge, response: response.unwrap(), read: Vec::new(), trailers: HeaderMap::new() }
     }
 }
 
 pub struct Answer {
-    door: Door,
+    edge: Edge,
     response: Response<Incoming>,
     read: Vec<u8>,
     trailers: HeaderMap,
@@ -331,37 +331,37 @@ impl Answer {
         String::from_utf8_lossy(&self.read).into()
     }
 
-    /// How the call ended. Fails the test if that is not told as the door's protocol specifies.
+    /// How the call ended. Fails the test if that is not told as the edge's protocol specifies.
     fn status(&self) -> Status {
         let http = self.response.status();
         let headers = self.response.headers();
         let content_type = headers["content-type"].to_str().unwrap();
         let in_headers = Status::from_header_map(headers);
-        match self.door {
-            Door::Grpc | Door::EtcdGrpc | Door::StreamOfCalls => {
+        match self.edge {
+            Edge::Grpc | Edge::EtcdGrpc | Edge::StreamOfCalls => {
                 assert_eq!((http, content_type), (StatusCode::OK, "application/grpc"));
                 let status = in_headers.or_else(|| Status::from_header_map(&self.trailers)).expect("a status");
-                if self.door != Door::StreamOfCalls || status.code() != Code::Ok {
+                if self.edge != Edge::StreamOfCalls || status.code() != Code::Ok {
                     return status;
                 }
                 let told = v1::MultiplexResponse::decode(self.last_frame().1).unwrap().answers.remove(0).status;
                 told.map_or(status, |told| Status::new(told.code.into(), told.message))
             }
-            Door::GrpcWeb | Door::EtcdGrpcWeb => {
+            Edge::GrpcWeb | Edge::EtcdGrpcWeb => {
                 assert_eq!((http, content_type), (StatusCode::OK, "application/grpc-web+proto"));
                 in_headers.unwrap_or_else(|| self.status_in_body())
             }
-            Door::Connect | Door::Console if content_type == "application/connect+json" => {
+            Edge::Connect | Edge::Console if content_type == "application/connect+json" => {
                 let (flags, end) = self.last_frame();
                 assert_eq!((http, flags), (StatusCode::OK, 2));
                 connect_status(&serde_json::from_slice::<Value>(end).unwrap()["error"])
             }
-            Door::Connect | Door::Console => {
+            Edge::Connect | Edge::Console => {
                 assert_eq!(content_type, "application/json");
                 let said: Value = serde_json::from_slice(&self.read).unwrap();
                 connect_status(if http == StatusCode::OK { &Value::Null } else { &said })
             }
-            Door::EtcdGateway => {
+            Edge::EtcdGateway => {
                 assert_eq!(content_type, "application/json");
                 let said: Value = serde_json::from_str(self.text().lines().last().unwrap()).unwrap();
                 let (code, message) = match http {

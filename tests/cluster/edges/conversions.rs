@@ -5,7 +5,7 @@ use tonic::Code;
 
 use super::{
     BYTES, Bench, FLOOD, SHARE,
-    door::{Caller, Door, Written},
+    edge::{Caller, Edge, Written},
     flood, next,
 };
 
@@ -22,13 +22,13 @@ async fn summary_of(caller: &Caller, file: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn conversions_need_a_login_and_refuse_bad_input() {
     let bench = Bench::start().await;
-    let stranger = bench.caller(Door::Console, "nobody").await;
+    let stranger = bench.caller(Edge::Console, "nobody").await;
     for name in ["mongosh", "import", "export"] {
         let request = stranger.conversion(name, &json!({}), b"a").unfinished();
         assert_eq!(stranger.connect().await.send(request).await.end().await.code(), Code::Unauthenticated);
     }
 
-    let caller = bench.caller(Door::Console, "modest").await;
+    let caller = bench.caller(Edge::Console, "modest").await;
     let mongosh = |content: &[u8]| caller.conversion("mongosh", &json!({"field": "filter"}), content);
     let export =
         |separator: &str, content: &[u8]| caller.conversion("export", &json!({"separator": separator}), content);
@@ -62,7 +62,7 @@ async fn conversions_need_a_login_and_refuse_bad_input() {
 #[ignore = "second tier"]
 async fn conversions_stay_within_the_memory_budget() {
     let bench = Bench::start().await;
-    let greedy = bench.caller(Door::Console, "greedy").await;
+    let greedy = bench.caller(Edge::Console, "greedy").await;
     let mut answers = flood(&greedy, greedy.conversion("import", &json!({}), &vec![b'a'; BYTES]).unfinished()).await;
     for _ in SHARE..FLOOD {
         assert_eq!(next(&mut answers).await.0.unwrap().code(), Code::ResourceExhausted);
@@ -80,6 +80,6 @@ async fn conversions_stay_within_the_memory_budget() {
     let object = format!(r#"{{"{}":{{{}}}}}"#, "n".repeat(100_000), inner.join(","));
     let request = greedy.conversion("export", &json!({"separator": ","}), object.as_bytes());
     assert!(convert(&greedy, request).await.contains("one call may have 112 MiB"));
-    bench.check_it_goes_on(Door::Console, "conversions").await;
+    bench.check_it_goes_on(Edge::Console, "conversions").await;
     bench.until_nothing_is_reserved().await;
 }

@@ -122,7 +122,7 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::door::request::Origin;
+    use crate::middleware::request::Origin;
 
     #[test]
     fn what_nobody_vouched_for_or_nobody_listed_goes_nowhere() {

@@ -27,11 +27,11 @@ use meshstore_domain::{
 use meshstore_node::Request;
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
-use super::{Ending, Home, OpenTransaction, Transactions, exhausted, lock};
+use super::{Ending, OpenTransaction, TransactionHost, Transactions, exhausted, lock};
 use crate::execution::{Core, audit::PendingEntry, permissions::Permit};
 
 /// A call inside a transaction.
-pub struct Inside<'a, H: Home> {
+pub struct TransactionCall<'a, H: TransactionHost> {
     store: &'a H,
     transactions: Transactions,
     slot: Arc<OpenTransaction>,
@@ -46,7 +46,7 @@ pub struct Inside<'a, H: Home> {
     _turn: OwnedMutexGuard<()>,
 }
 
-impl<'a, H: Home> Inside<'a, H> {
+impl<'a, H: TransactionHost> TransactionCall<'a, H> {
     pub(super) fn new(
         store: &'a H,
         transactions: Transactions,
@@ -241,7 +241,7 @@ impl Source for SnapshotSource {
     }
 }
 
-impl<H: Home> Core for Inside<'_, H> {
+impl<H: TransactionHost> Core for TransactionCall<'_, H> {
     fn at_hand(&self) -> Result<View> {
         self.overlay(self.base()?)
     }
@@ -356,7 +356,7 @@ impl<H: Home> Core for Inside<'_, H> {
     }
 }
 
-impl<H: Home> Drop for Inside<'_, H> {
+impl<H: TransactionHost> Drop for TransactionCall<'_, H> {
     fn drop(&mut self) {
         let mut transaction = lock(&self.slot.transaction);
         self.add_reads(&mut transaction);

@@ -9,7 +9,7 @@ use meshstore_api::Error;
 use tonic::Status;
 
 use super::{Forwarder, Peer};
-use crate::door::request::{Head, Payload, Reply};
+use crate::middleware::request::{Head, Payload, Reply};
 
 /// A copy of the request for a page.
 pub(crate) struct PageRequest<'f> {

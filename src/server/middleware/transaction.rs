@@ -57,7 +57,7 @@ fn short_name(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::door::request::Origin;
+    use crate::middleware::request::Origin;
 
     #[test]
     fn a_call_that_cannot_be_in_a_transaction_is_refused_by_name() {

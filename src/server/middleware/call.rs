@@ -40,7 +40,7 @@ use crate::execution::{
     audit::PendingEntry,
     permissions::{Permit, proposal_permit},
     searches::{INLINE_SEARCH_BYTES, Purpose, Searches, try_inline},
-    transactions::{Home, Target, Transactions},
+    transactions::{Target, TransactionHost, Transactions},
 };
 
 /// An opened request: who asks, until when, the fence, and the transaction if the call is part of one.
@@ -152,7 +152,7 @@ impl Call {
     }
 
     /// Enters the call's interactive transaction, if it has one. That admits no other call until the result is dropped.
-    pub(crate) async fn enter<'a, H: Home>(&self, store: &'a H) -> Result<Target<'a, H>> {
+    pub(crate) async fn enter<'a, H: TransactionHost>(&self, store: &'a H) -> Result<Target<'a, H>> {
         let transaction =
             self.transaction.as_ref().map(|TransactionRef { id, transactions }| (transactions, id.as_str()));
         let target = Target::open(store, transaction, &self.principal, self.fence.as_ref(), self.deadline).await?;

@@ -1,4 +1,4 @@
-//! The calls that every door is tried with: of our own API, or of etcd's.
+//! The calls that every edge is tried with: of our own API, or of etcd's.
 
 use bytes::Bytes;
 use meshstore::proto::v1;
@@ -7,11 +7,11 @@ use meshstore_etcd::wire::{
 };
 use serde_json::json;
 
-use super::door::{Call, Door, base64};
+use super::edge::{Call, Edge, base64};
 
-pub fn put(door: Door, key: &str, bytes: usize) -> Call {
+pub fn put(edge: Edge, key: &str, bytes: usize) -> Call {
     let value = Bytes::from(vec![b'x'; bytes]);
-    if !door.is_etcd() {
+    if !edge.is_etcd() {
         let put = v1::PutStateRequest { key: key.into(), value, ..Default::default() };
         return Call::new("/meshstore.v1.Mesh/PutState", &put);
     }
@@ -21,8 +21,8 @@ pub fn put(door: Door, key: &str, bytes: usize) -> Call {
 }
 
 /// Reads all keys that begin with a letter.
-pub fn list(door: Door, letter: u8) -> Call {
-    if !door.is_etcd() {
+pub fn list(edge: Edge, letter: u8) -> Call {
+    if !edge.is_etcd() {
         let list = v1::ListStateRequest { prefix: char::from(letter).into(), ..Default::default() };
         return Call::new("/meshstore.v1.Mesh/ListState", &list);
     }
@@ -32,7 +32,7 @@ pub fn list(door: Door, letter: u8) -> Call {
     Call::new(path::RANGE, &range).at_gateway("/v3/kv/range", json)
 }
 
-/// Like [`list`] at etcd's doors, from the last key to the first. Such an answer is built whole.
+/// Like [`list`] at etcd's edges, from the last key to the first. Such an answer is built whole.
 pub fn list_descending(letter: u8) -> Call {
     let json = json!({ "key": base64([letter]), "range_end": base64([letter + 1]), "sort_order": "DESCEND" });
     let range = wire::RangeRequest {
@@ -52,11 +52,11 @@ pub fn read_of_the_future() -> Call {
 }
 
 /// A request within all limits of size that would take over 128 MiB when decoded.
-pub fn many_empty_parts(door: Door) -> Call {
-    if !door.is_etcd() {
+pub fn many_empty_parts(edge: Edge) -> Call {
+    if !edge.is_etcd() {
         let of = |filter| v1::Filter { filter: Some(filter) };
         let deep = (0..30).fold(v1::Filter::default(), |inner, _| of(v1::filter::Filter::Not(Box::new(inner))));
-        let filters = vec![deep; if matches!(door, Door::Connect | Door::Console) { 6_000 } else { 20_000 }];
+        let filters = vec![deep; if matches!(edge, Edge::Connect | Edge::Console) { 6_000 } else { 20_000 }];
         let filter = Some(of(v1::filter::Filter::All(v1::FilterList { filters })));
         return Call::new("/meshstore.v1.Storage/Count", &v1::StorageCountRequest { filter, ..Default::default() });
     }
@@ -66,8 +66,8 @@ pub fn many_empty_parts(door: Door) -> Call {
 }
 
 /// Watches a key that never changes, without reports of progress for a minute.
-pub fn watch(door: Door) -> Call {
-    if !door.is_etcd() {
+pub fn watch(edge: Edge) -> Call {
+    if !edge.is_etcd() {
         let keys = v1::WatchKeys { keys: Some(v1::watch_keys::Keys::Key("quiet".into())) };
         let what = Some(v1::watch_request::What::State(keys));
         return Call::new(
@@ -80,8 +80,8 @@ pub fn watch(door: Door) -> Call {
     Call::new(path::WATCH, &request).at_gateway("/v3/watch", json!({ "create_request": { "key": base64("quiet") } }))
 }
 
-pub fn grant_lease(door: Door) -> Call {
-    if !door.is_etcd() {
+pub fn grant_lease(edge: Edge) -> Call {
+    if !edge.is_etcd() {
         return Call::new("/meshstore.v1.Lease/Grant", &v1::GrantLeaseRequest { ttl_ms: 60_000, ..Default::default() });
     }
     Call::new(path::GRANT, &wire::LeaseGrantRequest { ttl: 60, id: 0 })
@@ -89,14 +89,14 @@ pub fn grant_lease(door: Door) -> Call {
 }
 
 /// A large request of the kind that a caller without credentials gets furthest with.
-pub fn of_a_stranger(door: Door, bytes: usize) -> Call {
+pub fn of_a_stranger(edge: Edge, bytes: usize) -> Call {
     let name = "x".repeat(bytes);
-    match door {
-        Door::Grpc | Door::GrpcWeb => {
+    match edge {
+        Edge::Grpc | Edge::GrpcWeb => {
             Call::new("/grpc.health.v1.Health/Check", &tonic_health::pb::HealthCheckRequest { service: name })
         }
-        Door::StreamOfCalls | Door::Connect | Door::Console => put(door, "key", bytes),
-        Door::EtcdGrpc | Door::EtcdGrpcWeb | Door::EtcdGateway => {
+        Edge::StreamOfCalls | Edge::Connect | Edge::Console => put(edge, "key", bytes),
+        Edge::EtcdGrpc | Edge::EtcdGrpcWeb | Edge::EtcdGateway => {
             let json = json!({ "name": name });
             let login = wire::AuthenticateRequest { name, password: String::new() };
             Call::new(path::AUTHENTICATE, &login).at_gateway("/v3/auth/authenticate", json)

@@ -215,7 +215,7 @@ mod tests {
     use meshstore_platform::clock::RealClock;
 
     use super::*;
-    use crate::door::request::Origin;
+    use crate::middleware::request::Origin;
 
     fn text(calls: &CallMetrics) -> String {
         let mut text = Text::default();

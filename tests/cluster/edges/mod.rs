@@ -1,11 +1,11 @@
-//! Every door of a node goes through the same table of limits, under a cap on the node's memory.
+//! Every edge of a node goes through the same table of limits, under a cap on the node's memory.
 //!
-//! A new door is a new [`Door`], and a new limit a new row in [`keeps_the_limits`]. Each flood offers the node several times the
+//! A new edge is a new [`Edge`], and a new limit a new row in [`keeps_the_limits`]. Each flood offers the node several times the
 //! memory that it may take.
 
 pub mod calls;
 mod conversions;
-pub mod door;
+pub mod edge;
 
 use std::{fs, io::Write as _, time::Duration};
 
@@ -27,7 +27,7 @@ use tokio::{
 };
 use tonic::Code;
 
-use self::door::{Answer, Call, Caller, Door, Written, connect_tls, tls};
+use self::edge::{Answer, Call, Caller, Edge, Written, connect_tls, tls};
 use crate::cluster::security::tls::{Secured, done, file};
 
 const SETTINGS: Settings = Settings {
@@ -94,8 +94,8 @@ impl Bench {
     }
 
     /// A name that is not known calls without credentials.
-    async fn caller(&self, door: Door, name: &str) -> Caller {
-        Caller::new(door, self.node(), self.secured.ca().as_ref(), self.token(name)).await
+    async fn caller(&self, edge: Edge, name: &str) -> Caller {
+        Caller::new(edge, self.node(), self.secured.ca().as_ref(), self.token(name)).await
     }
 
     fn memory(&self, field: &str) -> u64 {
@@ -105,12 +105,12 @@ impl Bench {
     }
 
     /// Checks that the node has stayed under the cap, and serves others.
-    async fn check_it_goes_on(&self, door: Door, during: &str) {
+    async fn check_it_goes_on(&self, edge: Edge, during: &str) {
         // The kernel's counts are approximate, so the peak can be a little below an earlier reading.
         let grown = self.memory("VmHWM:").saturating_sub(self.resident);
-        assert!(grown <= CAP, "{door:?}: the node grew by {} MiB during {during}", grown >> 20);
-        let status = self.caller(door, "modest").await.ask(&calls::put(door, "modest", 100_000)).await;
-        assert_eq!(status.code(), Code::Ok, "{door:?}, during {during}: {status}");
+        assert!(grown <= CAP, "{edge:?}: the node grew by {} MiB during {during}", grown >> 20);
+        let status = self.caller(edge, "modest").await.ask(&calls::put(edge, "modest", 100_000)).await;
+        assert_eq!(status.code(), Code::Ok, "{edge:?}, during {during}: {status}");
         until("health", async || http_get(&self.node().http, "/readyz").await.filter(|(status, _)| *status == 200))
             .await;
     }
@@ -144,51 +144,51 @@ async fn next<T: 'static>(tasks: &mut JoinSet<T>) -> T {
     timeout(PATIENCE, tasks.join_next()).await.expect("an answer").unwrap().unwrap()
 }
 
-async fn keeps_the_limits(door: Door) {
+async fn keeps_the_limits(edge: Edge) {
     let bench = Bench::start().await;
-    strangers_hold_next_to_nothing(&bench, door).await;
-    unfinished_requests_fill_one_share(&bench, door).await;
-    unread_answers_fill_one_share(&bench, door).await;
-    a_request_is_weighed_before_it_is_decoded(&bench, door).await;
-    a_long_request_is_refused(&bench, door).await;
-    a_deadline_is_an_error(&bench, door).await;
-    a_quota_counts_leases(&bench, door).await;
-    pages_may_not_call_etcd(&bench, door).await;
-    a_revoked_token_ends_an_idle_stream(&bench, door).await;
-    bench.check_it_goes_on(door, "the whole table").await;
+    strangers_hold_next_to_nothing(&bench, edge).await;
+    unfinished_requests_fill_one_share(&bench, edge).await;
+    unread_answers_fill_one_share(&bench, edge).await;
+    a_request_is_weighed_before_it_is_decoded(&bench, edge).await;
+    a_long_request_is_refused(&bench, edge).await;
+    a_deadline_is_an_error(&bench, edge).await;
+    a_quota_counts_leases(&bench, edge).await;
+    pages_may_not_call_etcd(&bench, edge).await;
+    a_revoked_token_ends_an_idle_stream(&bench, edge).await;
+    bench.check_it_goes_on(edge, "the whole table").await;
     bench.until_nothing_is_reserved().await;
 }
 
-async fn strangers_hold_next_to_nothing(bench: &Bench, door: Door) {
-    let stranger = bench.caller(door, "nobody").await;
-    let mut answers = flood(&stranger, stranger.write(&calls::of_a_stranger(door, BYTES)).unfinished()).await;
+async fn strangers_hold_next_to_nothing(bench: &Bench, edge: Edge) {
+    let stranger = bench.caller(edge, "nobody").await;
+    let mut answers = flood(&stranger, stranger.write(&calls::of_a_stranger(edge, BYTES)).unfinished()).await;
     for _ in 0..FLOOD {
         let status = next(&mut answers).await.0.unwrap();
         let refusals = [Code::Unauthenticated, Code::FailedPrecondition, Code::ResourceExhausted];
-        assert!(refusals.contains(&status.code()), "{door:?}: {status}");
+        assert!(refusals.contains(&status.code()), "{edge:?}: {status}");
     }
-    bench.check_it_goes_on(door, "requests without credentials").await;
+    bench.check_it_goes_on(edge, "requests without credentials").await;
 }
 
-async fn unfinished_requests_fill_one_share(bench: &Bench, door: Door) {
-    let greedy = bench.caller(door, "greedy").await;
-    let mut answers = flood(&greedy, greedy.write(&calls::put(door, "key", BYTES)).unfinished()).await;
+async fn unfinished_requests_fill_one_share(bench: &Bench, edge: Edge) {
+    let greedy = bench.caller(edge, "greedy").await;
+    let mut answers = flood(&greedy, greedy.write(&calls::put(edge, "key", BYTES)).unfinished()).await;
     for _ in SHARE..FLOOD {
         let status = next(&mut answers).await.0.unwrap();
-        assert_eq!(status.code(), Code::ResourceExhausted, "{door:?}: {status}");
+        assert_eq!(status.code(), Code::ResourceExhausted, "{edge:?}: {status}");
     }
-    bench.check_it_goes_on(door, "unfinished requests").await;
+    bench.check_it_goes_on(edge, "unfinished requests").await;
     answers.shutdown().await;
     bench.until_nothing_is_reserved().await;
 }
 
-async fn unread_answers_fill_one_share(bench: &Bench, door: Door) {
-    let greedy = bench.caller(door, "greedy").await;
+async fn unread_answers_fill_one_share(bench: &Bench, edge: Edge) {
+    let greedy = bench.caller(edge, "greedy").await;
     for key in ["large/1", "large/2", "large/3"] {
-        assert_eq!(greedy.ask(&calls::put(door, key, BYTES)).await.code(), Code::Ok);
+        assert_eq!(greedy.ask(&calls::put(edge, key, BYTES)).await.code(), Code::Ok);
     }
-    let list = calls::list(door, b'l');
-    let mut answers = flood(&greedy, greedy.write(&calls::list(door, b'l').within(Duration::from_secs(3)))).await;
+    let list = calls::list(edge, b'l');
+    let mut answers = flood(&greedy, greedy.write(&calls::list(edge, b'l').within(Duration::from_secs(3)))).await;
     let mut unread = Vec::new();
     let mut refused = 0;
     for _ in 0..FLOOD {
@@ -197,102 +197,102 @@ async fn unread_answers_fill_one_share(bench: &Bench, door: Door) {
             (Some(status), _) => {
                 // On a busy machine the deadline may pass before the node has said why.
                 let codes = [Code::ResourceExhausted, Code::DeadlineExceeded, Code::Unavailable];
-                assert!(codes.contains(&status.code()), "{door:?}: {status}");
+                assert!(codes.contains(&status.code()), "{edge:?}: {status}");
                 refused += usize::from(status.code() == Code::ResourceExhausted);
             }
         }
     }
-    assert!((1..=SHARE).contains(&unread.len()) && refused > 0, "{door:?}: {} unread, {refused} refused", unread.len());
-    bench.check_it_goes_on(door, "unread answers").await;
+    assert!((1..=SHARE).contains(&unread.len()) && refused > 0, "{edge:?}: {} unread, {refused} refused", unread.len());
+    bench.check_it_goes_on(edge, "unread answers").await;
     drop(unread);
     bench.until_nothing_is_reserved().await;
     assert_eq!(greedy.ask(&list).await.code(), Code::Ok);
 }
 
-async fn a_request_is_weighed_before_it_is_decoded(bench: &Bench, door: Door) {
-    let status = bench.caller(door, "greedy").await.ask(&calls::many_empty_parts(door)).await;
-    assert!(status.message().contains("one call may have 112 MiB"), "{door:?}: {status}");
+async fn a_request_is_weighed_before_it_is_decoded(bench: &Bench, edge: Edge) {
+    let status = bench.caller(edge, "greedy").await.ask(&calls::many_empty_parts(edge)).await;
+    assert!(status.message().contains("one call may have 112 MiB"), "{edge:?}: {status}");
 }
 
-async fn a_long_request_is_refused(bench: &Bench, door: Door) {
-    let (most, words) = match door.is_etcd() {
+async fn a_long_request_is_refused(bench: &Bench, edge: Edge) {
+    let (most, words) = match edge.is_etcd() {
         true => (limits::ETCD_REQUEST_BYTES, "etcdserver: request is too large"),
         false => (limits::CLIENT_DECODE_BYTES, "at most 4259840 are allowed"),
     };
-    let status = bench.caller(door, "greedy").await.ask(&calls::put(door, "key", most)).await;
-    assert!(status.message().contains(words), "{door:?}: {status}");
+    let status = bench.caller(edge, "greedy").await.ask(&calls::put(edge, "key", most)).await;
+    assert!(status.message().contains(words), "{edge:?}: {status}");
 }
 
-async fn a_deadline_is_an_error(bench: &Bench, door: Door) {
-    let caller = bench.caller(door, "modest").await;
+async fn a_deadline_is_an_error(bench: &Bench, edge: Edge) {
+    let caller = bench.caller(edge, "modest").await;
     let soon = Duration::from_millis(300);
-    let late = if door.is_etcd() { Code::Unavailable } else { Code::DeadlineExceeded };
+    let late = if edge.is_etcd() { Code::Unavailable } else { Code::DeadlineExceeded };
     let mut calls = Vec::new();
-    if !door.is_etcd() {
+    if !edge.is_etcd() {
         calls.push(caller.write(&calls::read_of_the_future().within(soon)));
     }
     // In a stream of calls a call begins when it has arrived, and cannot be a stream.
-    if door != Door::StreamOfCalls {
-        calls.push(caller.write(&calls::put(door, "key", 10).within(soon)).unfinished());
-        calls.push(caller.write(&calls::watch(door).within(soon)));
+    if edge != Edge::StreamOfCalls {
+        calls.push(caller.write(&calls::put(edge, "key", 10).within(soon)).unfinished());
+        calls.push(caller.write(&calls::watch(edge).within(soon)));
     }
     for call in calls {
         let status = timeout(PATIENCE, caller.connect().await.send(call).await.end()).await.expect("an end");
-        assert_eq!(status.code(), late, "{door:?}: {status}");
+        assert_eq!(status.code(), late, "{edge:?}: {status}");
     }
 }
 
-async fn a_quota_counts_leases(bench: &Bench, door: Door) {
-    let limited = bench.caller(door, "limited").await;
-    let grant = calls::grant_lease(door);
+async fn a_quota_counts_leases(bench: &Bench, edge: Edge) {
+    let limited = bench.caller(edge, "limited").await;
+    let grant = calls::grant_lease(edge);
     let codes: Vec<_> = join_all((0..30).map(|_| limited.ask(&grant))).await.iter().map(tonic::Status::code).collect();
-    assert!(codes.contains(&Code::Ok) && codes.contains(&Code::ResourceExhausted), "{door:?}: {codes:?}");
+    assert!(codes.contains(&Code::Ok) && codes.contains(&Code::ResourceExhausted), "{edge:?}: {codes:?}");
 }
 
-async fn pages_may_not_call_etcd(bench: &Bench, door: Door) {
-    if !door.is_etcd() && door != Door::Console {
+async fn pages_may_not_call_etcd(bench: &Bench, edge: Edge) {
+    if !edge.is_etcd() && edge != Edge::Console {
         return;
     }
-    // The refusal is in JSON, whatever the door.
-    let caller = bench.caller(if door.is_etcd() { Door::Connect } else { door }, "modest").await;
-    let put = calls::put(Door::EtcdGrpcWeb, "key", 1);
-    let call = match door {
-        Door::Console => caller.write_as(Door::EtcdGrpcWeb, &put),
-        _ => caller.write_as(door, &put).with_header("origin", "https://app.example"),
+    // The refusal is in JSON, whatever the edge.
+    let caller = bench.caller(if edge.is_etcd() { Edge::Connect } else { edge }, "modest").await;
+    let put = calls::put(Edge::EtcdGrpcWeb, "key", 1);
+    let call = match edge {
+        Edge::Console => caller.write_as(Edge::EtcdGrpcWeb, &put),
+        _ => caller.write_as(edge, &put).with_header("origin", "https://app.example"),
     };
     let status = caller.connect().await.send(call).await.end().await;
-    assert!([Code::PermissionDenied, Code::Unimplemented].contains(&status.code()), "{door:?}: {status}");
+    assert!([Code::PermissionDenied, Code::Unimplemented].contains(&status.code()), "{edge:?}: {status}");
 }
 
-async fn a_revoked_token_ends_an_idle_stream(bench: &Bench, door: Door) {
-    let greedy = bench.caller(door, "greedy").await;
-    let call = match door {
-        Door::StreamOfCalls => greedy.write(&calls::put(door, "key", 1)).left_open(),
-        _ => greedy.write(&calls::watch(door)),
+async fn a_revoked_token_ends_an_idle_stream(bench: &Bench, edge: Edge) {
+    let greedy = bench.caller(edge, "greedy").await;
+    let call = match edge {
+        Edge::StreamOfCalls => greedy.write(&calls::put(edge, "key", 1)).left_open(),
+        _ => greedy.write(&calls::watch(edge)),
     };
     let mut stream = greedy.connect().await.send(call).await;
     assert!(stream.read(1).await.is_none());
     bench.revoke("greedy");
     let status = timeout(PATIENCE, stream.end()).await.expect("an end before the next report of progress");
-    assert_eq!(status.code(), Code::Unauthenticated, "{door:?}: {status}");
+    assert_eq!(status.code(), Code::Unauthenticated, "{edge:?}: {status}");
 }
 
-macro_rules! doors {
-    ($($(#[$attribute:meta])* $name:ident: $door:ident)*) => {$(
+macro_rules! edges {
+    ($($(#[$attribute:meta])* $name:ident: $edge:ident)*) => {$(
         #[tokio::test(flavor = "multi_thread")]
         $(#[$attribute])*
         async fn $name() {
-            keeps_the_limits(Door::$door).await;
+            keeps_the_limits(Edge::$edge).await;
         }
     )*
 
-    /// Does not compile if a door has no test.
-    const _: fn(Door) = |door| match door {
-        $(Door::$door => {})*
+    /// Does not compile if an edge has no test.
+    const _: fn(Edge) = |edge| match edge {
+        $(Edge::$edge => {})*
     };};
 }
 
-doors! {
+edges! {
     grpc_keeps_the_limits: Grpc
     #[ignore = "second tier"]
     a_stream_of_calls_keeps_the_limits: StreamOfCalls
@@ -313,9 +313,9 @@ doors! {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compressed_body_is_decoded_whole_or_refused() {
     let bench = Bench::start().await;
-    let caller = bench.caller(Door::Connect, "modest").await;
+    let caller = bench.caller(Edge::Connect, "modest").await;
     let packed = |text: &str| gzip(text.as_bytes());
-    let put = caller.write(&calls::put(Door::Connect, "key", 1)).with_header("content-encoding", "gzip");
+    let put = caller.write(&calls::put(Edge::Connect, "key", 1)).with_header("content-encoding", "gzip");
     let send = async |body: Vec<u8>| caller.connect().await.send(put.clone().with_body(body)).await.end().await;
     let first = packed(r#"{"key": "in-two-"#);
     let second = packed(r#"members", "value": "aGk="}"#);
@@ -335,7 +335,7 @@ async fn a_compressed_body_is_decoded_whole_or_refused() {
     let sent = (0..50)
         .map(|_| async { connection.clone().send(call.clone().with_body(small_but_large.clone())).await.end().await });
     assert!(join_all(sent).await.iter().all(|status| status.code() != Code::Ok));
-    bench.check_it_goes_on(Door::Connect, "compressed requests").await;
+    bench.check_it_goes_on(Edge::Connect, "compressed requests").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -347,14 +347,14 @@ async fn ranges_that_are_too_large_together_are_served_in_turn() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
 async fn a_range_in_json_may_be_larger_than_the_memory_of_a_call() {
-    many_read_large_values(40, calls::list(Door::EtcdGateway, b'l')).await;
+    many_read_large_values(40, calls::list(Edge::EtcdGateway, b'l')).await;
 }
 
 async fn many_read_large_values(keys: usize, range: Call) {
     let mut bench = Bench::start().await;
-    let caller = bench.caller(Door::EtcdGateway, "greedy").await;
+    let caller = bench.caller(Edge::EtcdGateway, "greedy").await;
     for number in 0..keys {
-        assert_eq!(caller.ask(&calls::put(caller.door, &format!("large/{number}"), BYTES)).await.code(), Code::Ok);
+        assert_eq!(caller.ask(&calls::put(caller.edge, &format!("large/{number}"), BYTES)).await.code(), Code::Ok);
     }
     // The data is not what is measured.
     bench.resident = bench.memory("VmHWM:");
@@ -370,8 +370,8 @@ async fn many_read_large_values(keys: usize, range: Call) {
     assert_eq!(said["kvs"].as_array().unwrap().len(), keys);
     assert_eq!(said["count"], keys.to_string());
     assert!(said["header"]["revision"].is_string());
-    assert_eq!(said["kvs"][keys - 1]["value"], door::base64(vec![b'x'; BYTES]));
-    bench.check_it_goes_on(caller.door, "large ranges").await;
+    assert_eq!(said["kvs"][keys - 1]["value"], edge::base64(vec![b'x'; BYTES]));
+    bench.check_it_goes_on(caller.edge, "large ranges").await;
     bench.until_nothing_is_reserved().await;
 }
 
@@ -380,7 +380,7 @@ async fn many_read_large_values(keys: usize, range: Call) {
 async fn changes_by_a_filter_that_are_too_large_together_are_decided_in_turn() {
     // Documents are copied only when they are read from the index.
     let mut bench = Bench::with_settings(Settings { storage: EAGER.storage, ..SETTINGS }).await;
-    let caller = bench.caller(Door::Grpc, "greedy").await;
+    let caller = bench.caller(Edge::Grpc, "greedy").await;
     let declare = v1::RequestCollectionRequest { collection: "notes".into(), ..Default::default() };
     assert_eq!(caller.ask(&Call::new("/meshstore.v1.Broker/RequestCollection", &declare)).await.code(), Code::Ok);
     let documents_json = vec![format!(r#"{{"text": "{}"}}"#, "x".repeat(10_000)); 100];
@@ -395,14 +395,14 @@ async fn changes_by_a_filter_that_are_too_large_together_are_decided_in_turn() {
     for status in join_all((0..limits::QUERIES_PER_PRINCIPAL).map(|_| caller.ask(&delete))).await {
         assert!(status.message().contains("33554432 bytes in one transaction"), "{status}");
     }
-    bench.check_it_goes_on(caller.door, "changes by a filter").await;
+    bench.check_it_goes_on(caller.edge, "changes by a filter").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_that_share_streams_fill_one_share() {
     let bench = Bench::start().await;
-    let caller = bench.caller(Door::EtcdGrpc, "greedy").await;
-    let one = caller.write(&calls::watch(caller.door));
+    let caller = bench.caller(Edge::EtcdGrpc, "greedy").await;
+    let one = caller.write(&calls::watch(caller.edge));
     let many = one.clone().with_body(one.body().repeat(limits::WATCHES));
     let mut streams = Vec::new();
     let refusal = 'streams: loop {
@@ -418,25 +418,25 @@ async fn watches_that_share_streams_fill_one_share() {
         streams.push(messages);
     };
     assert!(refusal.contains("service/greedy hold its share of the 128 MiB"), "{refusal}");
-    bench.check_it_goes_on(caller.door, "many watches").await;
+    bench.check_it_goes_on(caller.edge, "many watches").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_refuses_a_token_that_is_revoked_while_the_request_arrives() {
-    let door = Door::EtcdGrpc;
+    let edge = Edge::EtcdGrpc;
     let bench = Bench::start().await;
-    let greedy = bench.caller(door, "greedy").await;
+    let greedy = bench.caller(edge, "greedy").await;
     let revoke = async {
         let reserved = async || bench.node().metric("reserved_bytes").await.filter(|held| *held >= BYTES as u64);
         until("the request to be admitted", reserved).await;
         // The node authenticates a caller again only if its request has taken this long. Nothing else shows that it has.
         tokio::time::sleep(Duration::from_millis(100)).await;
         bench.revoke("greedy");
-        let probe = calls::put(door, "probe", 1);
+        let probe = calls::put(edge, "probe", 1);
         until("the revocation", async || (greedy.ask(&probe).await.code() == Code::Unauthenticated).then_some(()))
             .await;
     };
-    let put = greedy.write(&calls::put(door, "key", BYTES).within(PATIENCE));
+    let put = greedy.write(&calls::put(edge, "key", BYTES).within(PATIENCE));
     let status = greedy.connect().await.send_with_pause(put, revoke).await.end().await;
     assert_eq!(status.code(), Code::Unauthenticated, "{status}");
 }
@@ -494,11 +494,11 @@ async fn strangers_cannot_fill_a_node_that_may_open_few_files() {
 }
 
 async fn the_oldest_stranger_is_closed(bench: Bench, max_strangers: usize) {
-    let known = bench.caller(Door::Console, "modest").await;
-    let stranger = bench.caller(Door::Console, "nobody").await;
+    let known = bench.caller(Edge::Console, "modest").await;
+    let stranger = bench.caller(Edge::Console, "nobody").await;
     let kept = known.connect().await;
     let oldest = stranger.connect().await;
-    let put = known.write(&calls::put(Door::Console, "key", 1));
+    let put = known.write(&calls::put(Edge::Console, "key", 1));
     assert_eq!(kept.clone().send(put.clone()).await.end().await.code(), Code::Ok);
     let mut others = Vec::new();
     for _ in 0..max_strangers {
@@ -513,9 +513,9 @@ async fn the_oldest_stranger_is_closed(bench: Bench, max_strangers: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_refusals_of_a_stranger_are_limited() {
     let bench = Bench::start().await;
-    let stranger = bench.caller(Door::EtcdGateway, "nobody").await;
+    let stranger = bench.caller(Edge::EtcdGateway, "nobody").await;
     let echoed = format!("/v3/{}", "x".repeat(15_000)).leak();
-    let call = stranger.write(&calls::put(stranger.door, "key", 1).at_gateway(echoed, Value::Null));
+    let call = stranger.write(&calls::put(stranger.edge, "key", 1).at_gateway(echoed, Value::Null));
     let connection = stranger.connect().await;
     let mut unread = Vec::new();
     for _ in 0..20 {
@@ -533,9 +533,9 @@ fn gzip(plain: &[u8]) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compressed_message_for_etcd_has_the_limit_of_a_plain_one() {
     let bench = Bench::start().await;
-    let caller = bench.caller(Door::EtcdGrpc, "modest").await;
+    let caller = bench.caller(Edge::EtcdGrpc, "modest").await;
     let send = async |value_bytes, cut_bytes| {
-        let put = caller.write(&calls::put(Door::EtcdGrpc, "packed", value_bytes)).with_header("grpc-encoding", "gzip");
+        let put = caller.write(&calls::put(Edge::EtcdGrpc, "packed", value_bytes)).with_header("grpc-encoding", "gzip");
         let mut message = gzip(&put.body()[5..]);
         message.truncate(message.len() - cut_bytes);
         let frame = [&[1][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();

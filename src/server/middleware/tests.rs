@@ -8,15 +8,15 @@ use super::{
     request::{Origin, Request},
     *,
 };
-use crate::door::load_limits::frames::Frame;
+use crate::middleware::load_limits::frames::Frame;
 
 const PUT: &str = "/meshstore.v1.Mesh/PutState";
 
-fn door(calls_per_principal: usize) -> Arc<Door> {
+fn middleware(calls_per_principal: usize) -> Arc<Middleware> {
     let mut handlers = Handlers::default();
     handlers
         .unary(PUT, &Arc::new(()), |_, _: Request<PutStateRequest>| ready(Ok(Response::new(WriteResponse::default()))));
-    Arc::new(Door {
+    Arc::new(Middleware {
         metrics: None,
         authenticate: None,
         authorise: Authorise::new(None),
@@ -34,22 +34,22 @@ fn head() -> Box<Head> {
 
 #[tokio::test]
 async fn a_call_counts_against_the_limits_before_it_is_polled() {
-    let door = door(1);
+    let middleware = middleware(1);
     let request = Bytes::from(PutStateRequest { value: vec![7; 1 << 20].into(), ..Default::default() }.encode_to_vec());
-    let admitted = door.call(head(), request.clone());
-    assert!(door.load_limits.reserved_bytes() >= request.len());
-    let refused = door.call(head(), request.clone());
+    let admitted = middleware.call(head(), request.clone());
+    assert!(middleware.load_limits.reserved_bytes() >= request.len());
+    let refused = middleware.call(head(), request.clone());
     assert!(admitted.await.is_ok());
     assert!(request.is_unique(), "the refused call holds its request");
     assert_eq!(refused.await.err().map(|status| status.code()), Some(Code::ResourceExhausted));
-    assert_eq!((door.load_limits.calls(), door.load_limits.reserved_bytes()), (0, 0));
+    assert_eq!((middleware.load_limits.calls(), middleware.load_limits.reserved_bytes()), (0, 0));
 }
 
 #[tokio::test]
 async fn a_unary_request_needs_one_plain_message() {
-    let door = door(1);
+    let middleware = middleware(1);
     let frame = |flags| Body::new(http_body_util::Full::new(Frame { flags, message: Bytes::new() }.encoded()));
-    let refusal = async |head, body| door.serve(head, body).await.err().map(|status| status.code());
+    let refusal = async |head, body| middleware.serve(head, body).await.err().map(|status| status.code());
     assert_eq!(refusal(head(), frame(0)).await, None);
     assert_eq!(refusal(head(), Body::empty()).await, Some(Code::Internal));
     assert_eq!(refusal(head(), frame(1)).await, Some(Code::Internal));

@@ -76,8 +76,8 @@ impl Call {
     fn access(&self) -> String {
         match (self.enum_value("needs"), self.enum_value("of")) {
             _ if self.flag("peer") => "Access::Peer".into(),
-            (Some(needs), Some(of)) => format!("Access::Of(Permission::{needs}, Surface::{of})"),
-            (Some(needs), None) => format!("Access::Each(Permission::{needs})"),
+            (Some(permission), Some(surface)) => format!("Access::Of(Permission::{permission}, Surface::{surface})"),
+            (Some(permission), None) => format!("Access::Each(Permission::{permission})"),
             (None, _) => "Access::Known".into(),
         }
     }
@@ -137,7 +137,7 @@ fn has_field(message: &MessageDescriptor, field: &str) -> bool {
 /// The names of the generated files, with their content.
 pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 7], Box<dyn Error>> {
     let mut methods = String::from("&[");
-    let mut needs = String::new();
+    let mut permissions = String::new();
     let mut handlers = String::new();
     let mut released_handlers = String::new();
     let mut requests = String::new();
@@ -149,7 +149,7 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 7],
         }
         if !SERVED_BY_TONIC.contains(&service.name()) {
             for call in &calls {
-                write_permissions(call, &mut needs)?;
+                write_permissions(call, &mut permissions)?;
                 write_client_call(call, &mut requests, &mut paths)?;
             }
             write_service_trait(&service, &calls, &mut handlers)?;
@@ -160,7 +160,7 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 7],
     paths.push(']');
     Ok([
         ("methods.rs", methods),
-        ("needs.rs", needs),
+        ("needs.rs", permissions),
         ("handlers.rs", handlers),
         ("released_handlers.rs", released_handlers),
         ("requests.rs", requests),
@@ -191,8 +191,8 @@ fn write_permissions(call: &Call, code: &mut String) -> Result<(), Box<dyn Error
         return Ok(());
     }
     for field in ["name", "prefix", "owner"] {
-        if let Some(named) = call.text(field).filter(|named| !has_field(&request, named)) {
-            return Err(format!("{name} has no field {named}, which the option of {} names", call.path()).into());
+        if let Some(field_name) = call.text(field).filter(|field_name| !has_field(&request, field_name)) {
+            return Err(format!("{name} has no field {field_name}, which the option of {} names", call.path()).into());
         }
     }
     if call.enum_value("of").as_deref() == Some("Collections") {

@@ -172,11 +172,11 @@ impl Error {
     /// Creates an [`Error::InvalidArgument`]; the value is shortened to 80 characters.
     pub fn invalid(field: impl Into<String>, value: impl AsRef<str>, rule: impl Into<String>) -> Self {
         let value = value.as_ref();
-        let mut short: String = value.chars().take(80).collect();
-        if short.len() < value.len() {
-            short.push('…');
+        let mut truncated: String = value.chars().take(80).collect();
+        if truncated.len() < value.len() {
+            truncated.push('…');
         }
-        Self::InvalidArgument { field: field.into(), value: short, rule: rule.into() }
+        Self::InvalidArgument { field: field.into(), value: truncated, rule: rule.into() }
     }
 
     /// Whether the same call may succeed if it is repeated unchanged. A write without a session may be repeated only if it is

@@ -1,4 +1,4 @@
-//! What all sides share: plain data of the store, its errors and limits, and the wire format. Knows neither files nor tasks.
+//! Shared by clients and nodes: the data model, errors, limits and the wire format. Uses neither files nor tasks.
 
 mod compat;
 pub mod error;

@@ -44,7 +44,7 @@ mod tests {
     use crate::model::{ScopeId, outcome::Refusal};
 
     #[test]
-    fn only_kinds_and_sizes_are_left() {
+    fn redaction_leaves_only_kinds_and_sizes() {
         let scope = ScopeId::new(0x41, 1_024);
         let personal = scope.key(b"ada@example.org");
         assert_eq!(key(personal.as_bytes()), format!("{scope}:(15 bytes)"));

@@ -93,8 +93,8 @@ impl Successors {
     /// Finds the types with additions, and the messages that contain them. A field of an enum type is a number in Rust, so a
     /// grown enum does not affect the messages that use it.
     pub(crate) fn find(pool: DescriptorPool) -> Self {
-        let grown = ADDED.iter().filter_map(|name| name.split('.').next());
-        let mut found = Self { pool, names: grown.map(|name| format!("{PACKAGE}.{name}")).collect() };
+        let extended = ADDED.iter().filter_map(|name| name.split('.').next());
+        let mut found = Self { pool, names: extended.map(|name| format!("{PACKAGE}.{name}")).collect() };
         loop {
             let container = found.pool.all_messages().find(|message| {
                 !found.names.contains(message.full_name()) && message.fields().any(|field| found.is_held_by(&field))

@@ -92,11 +92,11 @@ pub fn header_of(context: &Context) -> Option<TraceParent> {
 
 /// The header `tracestate` for the span of a context; `None` if it would be empty. Whole entries are left out if it is too long.
 pub fn state_of(context: &Context) -> Option<String> {
-    let whole = context.span().span_context().trace_state().header();
-    let mut entries: Vec<&str> = whole.split_terminator(',').collect();
+    let header = context.span().span_context().trace_state().header();
+    let mut entries: Vec<&str> = header.split_terminator(',').collect();
     while entries.join(",").len() > STATE_BYTES {
-        let long = entries.iter().rposition(|entry| entry.len() >= LONG_ENTRY_BYTES);
-        entries.remove(long.unwrap_or(entries.len() - 1));
+        let long_entry = entries.iter().rposition(|entry| entry.len() >= LONG_ENTRY_BYTES);
+        entries.remove(long_entry.unwrap_or(entries.len() - 1));
     }
     (!entries.is_empty()).then(|| entries.join(","))
 }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_survives_its_context() {
+    fn a_header_round_trips_through_a_context() {
         for header in [TraceParent::new(7 << 70, 9), TraceParent::new(7, 9).sampled(true)] {
             assert_eq!(header_of(&context_of(header)), Some(header));
         }
@@ -115,7 +115,7 @@ mod tests {
     }
 
     /// The header `tracestate` that is passed on after this one was received.
-    fn passed_on(tracestate: &str) -> Option<String> {
+    fn propagated(tracestate: &str) -> Option<String> {
         let header = TraceParent::new(7, 9);
         let context = context_with_state(header, tracestate);
         assert_eq!(header_of(&context), Some(header), "{tracestate}");
@@ -123,18 +123,18 @@ mod tests {
     }
 
     #[test]
-    fn a_valid_state_is_passed_on_in_its_order() {
-        assert_eq!(passed_on("z=1 ,, \ta@b= x,").as_deref(), Some("z=1,a@b= x"));
+    fn a_valid_tracestate_is_propagated_in_order() {
+        assert_eq!(propagated("z=1 ,, \ta@b= x,").as_deref(), Some("z=1,a@b= x"));
         for invalid in ["", " , ", "a", "a=", "=1", "A=1", "a=1=2", "a=1,b=\u{e9}", "a=\n1"] {
-            assert_eq!(passed_on(invalid), None, "{invalid:?}");
+            assert_eq!(propagated(invalid), None, "{invalid:?}");
         }
         assert_eq!(state_of(&context_of_headers(Some("nonsense"), Some("a=1"))), None);
     }
 
     #[test]
-    fn a_long_state_loses_its_long_entries_and_then_its_last_ones() {
+    fn an_oversized_tracestate_drops_long_entries_then_trailing_ones() {
         let entry = |key: &str, bytes: usize| format!("{key}={}", "x".repeat(bytes - 2));
         let short = ["b", "c", "d", "e", "f"].map(|key| entry(key, 120));
-        assert_eq!(passed_on(&format!("{},{}", entry("a", 200), short.join(","))), Some(short[..4].join(",")));
+        assert_eq!(propagated(&format!("{},{}", entry("a", 200), short.join(","))), Some(short[..4].join(",")));
     }
 }

@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_the_time_since_the_machine_started_with_its_sleep() {
+    fn uptime_is_the_time_since_boot_including_suspension() {
         let before = kernel_uptime();
         let now = uptime().as_secs_f64();
         let after = kernel_uptime();

@@ -265,14 +265,14 @@ pub(crate) async fn discover_members(client: &Client, endpoints: Vec<Arc<Endpoin
             (endpoint, response)
         });
     }
-    let mut answered = false;
+    let mut any_responded = false;
     let mut reasons = Vec::new();
     let mut last_error = None;
     while let Some(joined) = requests.join_next().await {
         match joined {
             Ok((endpoint, Ok(status))) => {
                 let status = crate::Status::from(status);
-                answered = true;
+                any_responded = true;
                 client.shared.endpoints.update_from_status(&endpoint, &status);
                 if status.leader_id != 0 {
                     break;
@@ -290,7 +290,7 @@ pub(crate) async fn discover_members(client: &Client, endpoints: Vec<Arc<Endpoin
     requests.detach_all();
     reasons.sort();
     match last_error {
-        _ if answered => Ok(()),
+        _ if any_responded => Ok(()),
         Some(error) if !error.is_retryable() => Err(error),
         _ => Err(Error::Unavailable { reason: reasons.join("; "), leader: None }),
     }

@@ -16,7 +16,7 @@ where
 }
 
 /// Reads a page with as many items as were requested, if there are enough. A single response may hold fewer if they are large.
-pub(crate) async fn whole<T, F>(request: PageRequest, fetch_page: impl Fn(PageRequest) -> F) -> Result<Page<T>>
+pub(crate) async fn fill<T, F>(request: PageRequest, fetch_page: impl Fn(PageRequest) -> F) -> Result<Page<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {

@@ -74,13 +74,13 @@ impl Cluster {
         command.args(["dev", "--json", "--until-stdin"]).args(options);
         let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut supervisor =
-            must(spawned.map_err(|error| {
+            or_panic(spawned.map_err(|error| {
                 format!("cannot run {}: {error}; install it, or set MESHSTORE_BINARY", binary.display())
             }));
         let Some(Ok(line)) = supervisor.stdout.take().and_then(|stdout| BufReader::new(stdout).lines().next()) else {
-            panic!("meshstore dev: {}", message(&must(supervisor.wait_with_output()).stderr));
+            panic!("meshstore dev: {}", message(&or_panic(supervisor.wait_with_output()).stderr));
         };
-        let Status { directory, .. } = must(serde_json::from_str(&line));
+        let Status { directory, .. } = or_panic(serde_json::from_str(&line));
         Self { binary, directory, supervisor }
     }
 
@@ -92,13 +92,13 @@ impl Cluster {
     /// The client addresses of the nodes, in the order of their ids.
     #[track_caller]
     pub fn endpoints(&self) -> Vec<String> {
-        self.ask::<Status>("status").endpoints
+        self.run_json::<Status>("status").endpoints
     }
 
     /// The settings of a client, which with `--tls` is the administrator.
     #[track_caller]
     pub fn builder(&self) -> Builder {
-        let Status { endpoints, environment, .. } = self.ask("status");
+        let Status { endpoints, environment, .. } = self.run_json("status");
         let builder = Client::builder().endpoints(endpoints);
         let Credentials { ca: Some(ca), token: Some(token) } = environment else { return builder };
         builder.tls(Tls::from_file(ca)).token_file(token)
@@ -107,13 +107,13 @@ impl Cluster {
     /// A new client. Call it inside a tokio runtime.
     #[track_caller]
     pub fn client(&self) -> Client {
-        must(self.builder().connect_lazy())
+        or_panic(self.builder().connect_lazy())
     }
 
     /// Waits for a leader that has a majority, and returns its id.
     #[track_caller]
     pub fn leader(&self) -> u64 {
-        let OneNode { nodes: [id] } = self.ask("leader");
+        let OneNode { nodes: [id] } = self.run_json("leader");
         id
     }
 
@@ -198,7 +198,7 @@ impl Cluster {
     /// Adds a voter, and returns its id.
     #[track_caller]
     pub fn add(&self) -> u64 {
-        let OneNode { nodes: [id] } = self.ask("add");
+        let OneNode { nodes: [id] } = self.run_json("add");
         id
     }
 
@@ -224,11 +224,12 @@ impl Cluster {
     /// Runs any command of `meshstore dev` on this cluster, such as `["timeline"]`, and returns its output.
     #[track_caller]
     pub fn run<'a>(&self, words: impl IntoIterator<Item = &'a str>) -> String {
-        must(self.try_run(words))
+        or_panic(self.try_run(words))
     }
 
-    fn try_run<'a>(&self, words: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
-        let output = Command::new(&self.binary).args(["dev", "--cluster"]).arg(&self.directory).args(words).output();
+    fn try_run<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
+        let output =
+            Command::new(&self.binary).args(["dev", "--cluster"]).arg(&self.directory).args(arguments).output();
         let output = output.map_err(|error| error.to_string())?;
         if output.status.success() {
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -238,8 +239,8 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn ask<T: DeserializeOwned>(&self, command: &str) -> T {
-        must(serde_json::from_str(&self.run([command, "--json"])))
+    fn run_json<T: DeserializeOwned>(&self, command: &str) -> T {
+        or_panic(serde_json::from_str(&self.run([command, "--json"])))
     }
 }
 
@@ -258,13 +259,13 @@ impl Drop for Chaos<'_> {
     fn drop(&mut self) {
         let healed = self.0.try_run(["heal"]);
         if !thread::panicking() {
-            must(healed);
+            or_panic(healed);
         }
     }
 }
 
 #[track_caller]
-fn must<T>(result: Result<T, impl Display>) -> T {
+fn or_panic<T>(result: Result<T, impl Display>) -> T {
     match result {
         Ok(value) => value,
         Err(error) => panic!("meshstore dev: {error}"),

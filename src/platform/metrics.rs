@@ -79,7 +79,7 @@ impl UnderWay {
     }
 }
 
-/// The resident memory of this process, in bytes; `None` if the system does not tell.
+/// The resident memory of this process, in bytes; `None` if the system does not report it.
 pub fn resident_bytes() -> Option<u64> {
     crate::os::resident_bytes()
 }
@@ -122,15 +122,15 @@ impl Text {
     pub fn histogram(&mut self, name: &str, labels: &str, histogram: &Histogram) {
         let counts = histogram.buckets.iter().map(|bucket| bucket.load(Relaxed));
         let comma = if labels.is_empty() { "" } else { "," };
-        let mut up_to = 0;
+        let mut cumulative = 0;
         let bounds = BOUNDS_US.map(|bound| Duration::from_micros(bound).as_secs_f64().to_string());
         for (count, bound) in counts.zip(bounds.iter().map(String::as_str).chain(["+Inf"])) {
-            up_to += count;
-            self.value(&format!("{name}_bucket"), &format!("{labels}{comma}le=\"{bound}\""), up_to);
+            cumulative += count;
+            self.value(&format!("{name}_bucket"), &format!("{labels}{comma}le=\"{bound}\""), cumulative);
         }
         let sum = Duration::from_micros(histogram.microseconds.load(Relaxed)).as_secs_f64();
         self.value(&format!("{name}_sum"), labels, sum);
-        self.value(&format!("{name}_count"), labels, up_to);
+        self.value(&format!("{name}_count"), labels, cumulative);
     }
 
     /// The finished text.
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_histogram_counts_up_to_each_bound() {
+    fn histogram_buckets_are_cumulative() {
         let histogram = Histogram::default();
         for us in [0, 50, 51, 1_500, 20_000_000] {
             histogram.note(Duration::from_micros(us));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_says_since_when() {
+    fn work_in_progress_reports_its_start_time() {
         let work = UnderWay::default();
         assert_eq!(work.since(), None);
         work.begin(Duration::ZERO);

@@ -1,4 +1,4 @@
-//! What only some calls to a cluster have: the fence of a lock, and a way to abort them.
+//! Options of some calls to a cluster: the fence of a lock, and a way to abort them.
 
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 //! bytes as they are, through the Rust client; a store in this process passes them to the same handlers as a node.
 //!
 //! An error of the store is a value here, a [`Refusal`], which the package turns into an exception of the right class. Nothing
-//! here keeps the process alive, except a call that has not been answered.
+//! here keeps the process alive, except a pending call.
 
 mod control;
 #[cfg_attr(not(all(unix, feature = "embedded")), path = "no_embedded.rs")]

@@ -12,8 +12,9 @@ pub(crate) enum EmbeddedStore {}
 
 impl EmbeddedStore {
     pub(crate) async fn open(_kind: EmbeddedKind, _path: PathBuf, _capacity: Option<u32>) -> Result<Self> {
-        let needed = if cfg!(unix) { "a native module built with the feature `embedded`" } else { "Linux or macOS" };
-        Err(Error::Refused(format!("the backends memory, file and sqlite need {needed}; use the backend cluster")))
+        let requirement =
+            if cfg!(unix) { "a native module built with the feature `embedded`" } else { "Linux or macOS" };
+        Err(Error::Refused(format!("the backends memory, file and sqlite need {requirement}; use the backend cluster")))
     }
 
     pub(crate) async fn call(&self, _path: &str, _request: Bytes, _transaction: Option<&str>) -> Result<Vec<u8>> {

@@ -27,7 +27,7 @@ pub struct Settings {
     pub deadline_ms: Option<u32>,
     /// The caller's token.
     pub token: Option<String>,
-    /// The certificate of the cluster's authority, in PEM.
+    /// The certificate of the cluster's CA, in PEM.
     pub ca: Option<String>,
     /// The caller's certificate, in PEM.
     pub cert: Option<String>,

@@ -66,7 +66,7 @@ impl Settings {
 
 #[pymethods]
 impl Connection {
-    /// Connects, and completes once a node has answered.
+    /// Connects, and completes once a node has responded.
     #[staticmethod]
     fn open(settings: Settings) -> PyResult<Pending> {
         let runtime = ProcessRuntime::current()?;

@@ -78,9 +78,9 @@ pub(crate) fn to_exception(error: Error) -> PyErr {
 }
 
 /// The exception for a value of a type that `field` does not take. It names the type, and never shows the value.
-pub(crate) fn wrong_type(field: &str, expected: &str, given: &Bound<'_, PyAny>) -> PyErr {
-    let given = given.get_type().name().map_or_else(|_| "this type".into(), |name| name.to_string());
-    let text = format!("invalid {field}: must be {expected}, not {given}");
+pub(crate) fn wrong_type(field: &str, expected: &str, actual: &Bound<'_, PyAny>) -> PyErr {
+    let actual = actual.get_type().name().map_or_else(|_| "this type".into(), |name| name.to_string());
+    let text = format!("invalid {field}: must be {expected}, not {actual}");
     new_exception("UnsupportedType", &text, |exception| exception.setattr("field", field))
 }
 

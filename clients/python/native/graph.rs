@@ -28,7 +28,7 @@ use crate::{
 #[pyclass(frozen, weakref, module = "meshstore._native")]
 pub(crate) struct GraphFollower {
     state: ProcessLocal<watch::Sender<State>>,
-    /// What Python has last seen. It remains after the close, and in a forked child.
+    /// The state that Python last saw. It remains after the close, and in a forked child.
     latest: Mutex<Graph>,
 }
 
@@ -61,7 +61,7 @@ impl GraphFollower {
 
 #[pymethods]
 impl GraphFollower {
-    /// The graph as it is now. It is empty, and at revision 0, until the whole of it has arrived.
+    /// The current graph. It is empty, and at revision 0, until all of it has arrived.
     fn graph(&self) -> Graph {
         let current = self.state.get().ok().and_then(|state| state.borrow().paths.as_ref().map(Paths::graph));
         let mut latest = locked(&self.latest);

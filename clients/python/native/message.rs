@@ -58,29 +58,29 @@ pub(crate) fn descriptor(name: &str) -> Result<MessageDescriptor> {
 fn message_from_python(
     descriptor: MessageDescriptor,
     name: &str,
-    given: &Bound<'_, PyAny>,
+    input: &Bound<'_, PyAny>,
     depth: usize,
 ) -> PyResult<DynamicMessage> {
-    let fields = given.cast::<PyDict>().map_err(|_| wrong_type(name, "a dict", given))?;
+    let fields = input.cast::<PyDict>().map_err(|_| wrong_type(name, "a dict", input))?;
     let depth =
         depth.checked_sub(1).ok_or_else(|| errors::to_exception(Error::invalid(name, "", "is nested too deeply")))?;
     let mut message = DynamicMessage::new(descriptor.clone());
     // A copy, because another thread may change the dictionary meanwhile.
-    for (key, given) in fields.copy()? {
+    for (key, input) in fields.copy()? {
         let key = text(name, &key)?;
         let unknown =
             || errors::to_exception(Error::invalid(&key, "", format!("is not a field of {}", descriptor.name())));
         let field = descriptor.get_field_by_name(&key).ok_or_else(unknown)?;
-        if given.is_none() {
+        if input.is_none() {
             continue;
         }
         let value = if field.is_map() {
-            map_from_python(&field, &given, depth)?
+            map_from_python(&field, &input, depth)?
         } else if field.is_list() {
-            let items = given.cast::<PyList>().map_err(|_| wrong_type(&key, "a list", &given))?;
+            let items = input.cast::<PyList>().map_err(|_| wrong_type(&key, "a list", &input))?;
             Value::List(items.iter().map(|item| value_from_python(&field, &item, depth)).collect::<PyResult<_>>()?)
         } else {
-            value_from_python(&field, &given, depth)?
+            value_from_python(&field, &input, depth)?
         };
         let set = message.try_set_field(&field, value);
         set.map_err(|_| errors::to_exception(Error::invalid(key, "", "cannot be set from Python")))?;
@@ -88,8 +88,8 @@ fn message_from_python(
     Ok(message)
 }
 
-fn map_from_python(field: &FieldDescriptor, given: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
-    let entries = given.cast::<PyDict>().map_err(|_| wrong_type(field.name(), "a dict", given))?;
+fn map_from_python(field: &FieldDescriptor, input: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
+    let entries = input.cast::<PyDict>().map_err(|_| wrong_type(field.name(), "a dict", input))?;
     let unsupported = || errors::to_exception(Error::invalid(field.name(), "", "cannot be set from Python"));
     let Kind::Message(entry) = field.kind() else { return Err(unsupported()) };
     let mut map = HashMap::new();
@@ -101,46 +101,46 @@ fn map_from_python(field: &FieldDescriptor, given: &Bound<'_, PyAny>, depth: usi
     Ok(Value::Map(map))
 }
 
-fn value_from_python(field: &FieldDescriptor, given: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
+fn value_from_python(field: &FieldDescriptor, input: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
     let name = field.name();
-    let type_error = |expected| wrong_type(name, expected, given);
+    let type_error = |expected| wrong_type(name, expected, input);
     Ok(match field.kind() {
-        Kind::String => Value::String(text(name, given)?),
+        Kind::String => Value::String(text(name, input)?),
         Kind::Bytes => {
-            Value::Bytes(Bytes::copy_from_slice(given.cast::<PyBytes>().map_err(|_| type_error("bytes"))?.as_bytes()))
+            Value::Bytes(Bytes::copy_from_slice(input.cast::<PyBytes>().map_err(|_| type_error("bytes"))?.as_bytes()))
         }
-        Kind::Bool => Value::Bool(given.cast::<PyBool>().map_err(|_| type_error("a bool"))?.is_true()),
-        Kind::Double => Value::F64(given.extract().map_err(|_| type_error("a float"))?),
-        Kind::Float => Value::F32(given.extract().map_err(|_| type_error("a float"))?),
-        Kind::Uint64 | Kind::Fixed64 => Value::U64(integer(name, given, "0 to 2**64 - 1")?),
-        Kind::Uint32 | Kind::Fixed32 => Value::U32(integer(name, given, "0 to 2**32 - 1")?),
-        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Value::I64(integer(name, given, "-2**63 to 2**63 - 1")?),
-        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Value::I32(integer(name, given, "-2**31 to 2**31 - 1")?),
-        Kind::Message(descriptor) => Value::Message(message_from_python(descriptor, name, given, depth)?),
+        Kind::Bool => Value::Bool(input.cast::<PyBool>().map_err(|_| type_error("a bool"))?.is_true()),
+        Kind::Double => Value::F64(input.extract().map_err(|_| type_error("a float"))?),
+        Kind::Float => Value::F32(input.extract().map_err(|_| type_error("a float"))?),
+        Kind::Uint64 | Kind::Fixed64 => Value::U64(integer(name, input, "0 to 2**64 - 1")?),
+        Kind::Uint32 | Kind::Fixed32 => Value::U32(integer(name, input, "0 to 2**32 - 1")?),
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Value::I64(integer(name, input, "-2**63 to 2**63 - 1")?),
+        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Value::I32(integer(name, input, "-2**31 to 2**31 - 1")?),
+        Kind::Message(descriptor) => Value::Message(message_from_python(descriptor, name, input, depth)?),
         Kind::Enum(descriptor) => {
-            let given = text(name, given)?;
+            let input = text(name, input)?;
             let unknown = || {
                 let names: Vec<_> = descriptor.values().map(|value| value.name().to_owned()).collect();
-                errors::to_exception(Error::invalid(name, &given, format!("must be one of {}", names.join(", "))))
+                errors::to_exception(Error::invalid(name, &input, format!("must be one of {}", names.join(", "))))
             };
-            Value::EnumNumber(descriptor.get_value_by_name(&given).ok_or_else(unknown)?.number())
+            Value::EnumNumber(descriptor.get_value_by_name(&input).ok_or_else(unknown)?.number())
         }
     })
 }
 
 /// The text of a `str`.
-pub(crate) fn text(name: &str, given: &Bound<'_, PyAny>) -> PyResult<String> {
-    let text = given.cast::<PyString>().map_err(|_| wrong_type(name, "a str", given))?.to_cow();
+pub(crate) fn text(name: &str, input: &Bound<'_, PyAny>) -> PyResult<String> {
+    let text = input.cast::<PyString>().map_err(|_| wrong_type(name, "a str", input))?.to_cow();
     Ok(text
         .map_err(|_| errors::to_exception(Error::invalid(name, "", "must be Unicode without lone surrogates")))?
         .into_owned())
 }
 
-fn integer<T: TryFrom<i128>>(name: &str, given: &Bound<'_, PyAny>, range: &str) -> PyResult<T> {
-    if !given.is_instance_of::<PyInt>() || given.is_instance_of::<PyBool>() {
-        return Err(wrong_type(name, "an int", given));
+fn integer<T: TryFrom<i128>>(name: &str, input: &Bound<'_, PyAny>, range: &str) -> PyResult<T> {
+    if !input.is_instance_of::<PyInt>() || input.is_instance_of::<PyBool>() {
+        return Err(wrong_type(name, "an int", input));
     }
-    let number = given.extract::<i64>().map(i128::from).or_else(|_| given.extract::<u64>().map(i128::from));
+    let number = input.extract::<i64>().map(i128::from).or_else(|_| input.extract::<u64>().map(i128::from));
     let in_range = number.ok().and_then(|number| number.try_into().ok());
     in_range.ok_or_else(|| errors::to_exception(Error::invalid(name, "", format!("must be from {range}"))))
 }

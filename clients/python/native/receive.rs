@@ -37,16 +37,16 @@ pub(crate) fn mailbox_of(client: &Client, request: &v1::ReceiveRequest) -> Mailb
 
 /// Messages that were claimed for Python.
 #[pyclass(frozen, module = "meshstore._native")]
-pub(crate) struct Received(ProcessLocal<Untaken>);
+pub(crate) struct Received(ProcessLocal<PendingDeliveries>);
 
-struct Untaken {
+struct PendingDeliveries {
     mailbox: Mailbox,
     deliveries: Mutex<Vec<Delivery>>,
 }
 
 impl Received {
     pub(crate) fn new(runtime: ProcessRuntime, mailbox: Mailbox, deliveries: Vec<Delivery>) -> Self {
-        Self(runtime.bind(Untaken { mailbox, deliveries: Mutex::new(deliveries) }))
+        Self(runtime.bind(PendingDeliveries { mailbox, deliveries: Mutex::new(deliveries) }))
     }
 }
 
@@ -59,7 +59,7 @@ impl Received {
     }
 }
 
-impl Drop for Untaken {
+impl Drop for PendingDeliveries {
     fn drop(&mut self) {
         let claims: Vec<Claim> = locked(&self.deliveries).iter().map(Delivery::claim).collect();
         if !claims.is_empty() {

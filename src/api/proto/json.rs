@@ -82,13 +82,13 @@ mod tests {
             let encoded = to_protobuf(grant().input(), json.as_bytes()).unwrap();
             let request = v1::GrantLeaseRequest::decode(encoded.clone()).unwrap();
             assert_eq!((request.id, request.ttl_ms), (u64::MAX, 1));
-            let again = from_protobuf(grant().input(), encoded).unwrap();
-            assert_eq!(String::from_utf8(again).unwrap(), r#"{"ttlMs":"1","id":"18446744073709551615"}"#);
+            let decoded = from_protobuf(grant().input(), encoded).unwrap();
+            assert_eq!(String::from_utf8(decoded).unwrap(), r#"{"ttlMs":"1","id":"18446744073709551615"}"#);
         }
     }
 
     #[test]
-    fn a_mistake_names_its_field() {
+    fn an_error_names_the_invalid_field() {
         for (json, path) in [
             (r#"{"attempt":{"session":-1}}"#, "attempt.session"),
             (r#"{"ttlMs":1.5}"#, "ttlMs"),

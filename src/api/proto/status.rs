@@ -26,7 +26,7 @@ pub const CA: &str = "ca";
 pub const ENDPOINT: &str = "endpoint";
 /// The advice for a client at the wrong one of a node's ports.
 const CALL_CLIENT_ADDRESS: &str = "call the node's client address (by default port 7401 of node 1)";
-/// Why a node is unavailable for a call that it does not have.
+/// The reason with which a call is unavailable at a node that does not implement it.
 pub const UNKNOWN_CALL: &str =
     "the node does not know this call: it runs an older meshstore, or is not a meshstore node";
 /// The retry delay if an overloaded server names none, in milliseconds.
@@ -103,7 +103,7 @@ fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static s
         Error::AlreadyExists { .. } => {
             (Code::AlreadyExists, reason::ALREADY_EXISTS, error.duplicate().map(duplicate_fields).unwrap_or_default())
         }
-        Error::Refused(why) => (Code::FailedPrecondition, reason::REFUSED, vec![("text", why.clone())]),
+        Error::Refused(message) => (Code::FailedPrecondition, reason::REFUSED, vec![("text", message.clone())]),
         Error::Conflict(on) => (Code::Aborted, reason::CONFLICT, vec![("text", on.clone())]),
         Error::ConditionFailed(what) => (Code::Aborted, reason::CONDITION_FAILED, vec![("text", what.clone())]),
         Error::Fenced { lock, token, newest } => {
@@ -130,7 +130,7 @@ fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static s
             fields.extend(leader.iter().map(|leader| ("leader", leader.clone())));
             (Code::Unavailable, reason::NOT_APPLIED, fields)
         }
-        Error::Unknown(why) => (Code::Unknown, reason::OUTCOME_UNKNOWN, vec![("text", why.clone())]),
+        Error::Unknown(message) => (Code::Unknown, reason::OUTCOME_UNKNOWN, vec![("text", message.clone())]),
         Error::DeadlineExceeded { deadline_ms, waiting_for, may_have_applied } => {
             let fields = vec![
                 ("deadline_ms", deadline_ms.to_string()),
@@ -143,23 +143,27 @@ fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static s
             let fields = vec![("text", reason.clone()), ("retry_after_ms", retry_after_ms.to_string())];
             (Code::ResourceExhausted, reason::TOO_BUSY, fields)
         }
-        Error::PermissionDenied(why) => {
-            (Code::PermissionDenied, reason::PERMISSION_DENIED, vec![("text", why.clone())])
+        Error::PermissionDenied(message) => {
+            (Code::PermissionDenied, reason::PERMISSION_DENIED, vec![("text", message.clone())])
         }
-        Error::Unauthenticated(why) => (Code::Unauthenticated, reason::UNAUTHENTICATED, vec![("text", why.clone())]),
-        Error::TransactionAborted(why) => (Code::Aborted, reason::TRANSACTION_ABORTED, vec![("text", why.clone())]),
+        Error::Unauthenticated(message) => {
+            (Code::Unauthenticated, reason::UNAUTHENTICATED, vec![("text", message.clone())])
+        }
+        Error::TransactionAborted(message) => {
+            (Code::Aborted, reason::TRANSACTION_ABORTED, vec![("text", message.clone())])
+        }
         Error::Unexpected(what) => (Code::Internal, reason::UNEXPECTED, vec![("text", what.clone())]),
     }
 }
 
 fn duplicate_fields(Duplicate { collection, fields, values }: Duplicate) -> Vec<(&'static str, String)> {
-    let mut all = vec![("collection", collection), ("fields", serde_json::Value::from(fields).to_string())];
+    let mut entries = vec![("collection", collection), ("fields", serde_json::Value::from(fields).to_string())];
     if !values.is_empty() {
-        all.push(("values", format!("[{}]", values.join(","))));
+        entries.push(("values", format!("[{}]", values.join(","))));
     }
     // A list that was shortened would not be JSON.
-    all.retain(|(_, text)| text.len() <= DETAIL_BYTES);
-    all
+    entries.retain(|(_, text)| text.len() <= DETAIL_BYTES);
+    entries
 }
 
 /// Converts a status to an error.
@@ -448,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn the_standard_details_say_the_same() {
+    fn the_standard_grpc_details_match_the_error() {
         let status = status_from_error(&Error::invalid("key", "", "must not be empty"));
         let violation = status.get_details_bad_request().unwrap().field_violations.remove(0);
         assert_eq!((violation.field.as_str(), violation.description.as_str()), ("key", "must not be empty"));
@@ -460,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_is_cut_and_the_headers_stay_small() {
+    fn a_long_message_is_truncated_to_keep_the_headers_small() {
         let long = "ü\u{7}".repeat(50_000);
         for error in [Error::Refused(long.clone()), Error::invalid(&long, &long, &long)] {
             let mut headers = tonic::codegen::http::HeaderMap::new();
@@ -471,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_for_other_hosts_names_them() {
+    fn a_host_mismatch_lists_the_hosts_of_the_certificate() {
         let names = ["DnsName(\"localhost\")", "IpAddress(::1)", "UniformResourceIdentifier(\"meshstore://node/1\")"];
         let error = host_mismatch(&names.map(ToOwned::to_owned));
         assert!(error.to_string().contains("but for localhost, ::1: call"), "{error}");
@@ -480,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_kind_is_an_item() {
+    fn an_unknown_resource_kind_falls_back_to_item() {
         let details = {
             let mut details = ErrorDetails::with_error_info("NOT_FOUND", DOMAIN, HashMap::new());
             details.set_resource_info("something of the future", "x", "", "");
@@ -491,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_transport_says_leaves_the_outcome_open() {
+    fn a_transport_error_after_connecting_is_an_unknown_outcome() {
         for code in [Code::Unavailable, Code::Cancelled, Code::DeadlineExceeded, Code::Internal, Code::Unknown] {
             let error = error_from_status(&Status::new(code, "broken pipe"));
             assert!(matches!(error, Error::Unknown(_)), "{code:?}: {error:?}");

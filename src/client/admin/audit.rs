@@ -66,15 +66,15 @@ impl Audit {
         known_seal: &str,
         mut progress: impl FnMut(&AuditVerification),
     ) -> Result<AuditVerification> {
-        let mut all = AuditVerification::default();
+        let mut total = AuditVerification::default();
         loop {
-            let cursor = std::mem::take(&mut all.next_cursor);
+            let cursor = std::mem::take(&mut total.next_cursor);
             let known_seal = known_seal.to_owned();
             let part = self.0.read(v1::VerifyAuditRequest { read: None, cursor, known_seal }).await?;
-            all.join(part.try_into()?);
-            progress(&all);
-            if all.next_cursor.is_empty() {
-                return Ok(all);
+            total.join(part.try_into()?);
+            progress(&total);
+            if total.next_cursor.is_empty() {
+                return Ok(total);
             }
         }
     }

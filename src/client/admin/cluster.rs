@@ -164,15 +164,19 @@ impl Cluster {
         self.client.write(v1::EraseRequest { attempt: None, keep, audit }).await
     }
 
-    /// How far the last erasure is.
+    /// The progress of the last erasure.
     pub async fn erasure(&self) -> Result<v1::ShowErasureResponse> {
         self.client.call(Preference::Leader, v1::ShowErasureRequest { with_backups: false }).await
     }
 
     /// The same from each node that responds, by its id, and optionally with the earlier backups that it sees.
     pub async fn erasure_of_all(&self, with_backups: bool) -> BTreeMap<u64, v1::ShowErasureResponse> {
-        let answers = self.broadcast(v1::ShowErasureRequest { with_backups }).await;
-        answers.into_iter().filter_map(|(_, answer)| answer.ok()).map(|answer| (answer.node_id, answer)).collect()
+        let responses = self.broadcast(v1::ShowErasureRequest { with_backups }).await;
+        responses
+            .into_iter()
+            .filter_map(|(_, response)| response.ok())
+            .map(|response| (response.node_id, response))
+            .collect()
     }
 
     /// Sends a request to every node once, without retries. A node that is reachable at several addresses is asked once.
@@ -199,7 +203,7 @@ impl Cluster {
             }
         }
         responses.extend(requests.join_all().await);
-        responses.sort_by(|(one, _), (other, _)| one.address.cmp(&other.address));
+        responses.sort_by(|(left, _), (right, _)| left.address.cmp(&right.address));
         responses
     }
 

@@ -135,7 +135,7 @@ impl Policy {
         v1::ExplainPolicyResponse::from(response).try_into()
     }
 
-    /// Who this client is to the cluster, why, and with which rules. It needs no permission.
+    /// This client's principal, how it was authenticated, and its rules. It needs no permission.
     pub async fn who_am_i(&self) -> Result<WhoAmI> {
         self.0.read(v1::WhoAmIRequest { read: None }).await?.try_into()
     }

@@ -135,7 +135,7 @@ impl CredentialProvider {
         let _ = tokio::task::spawn_blocking(reload).await;
     }
 
-    /// Takes what is usable. Certificates and token are independent, so an error in one does not block the other.
+    /// Adopts the files that are valid. Certificates and token are independent, so an error in one does not block the other.
     fn update(&self, sources: &mut Sources) {
         let old = self.current();
         let new = Credentials {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_names_an_unusable_file_until_it_is_mended() {
+    async fn a_refusal_names_an_unusable_file_until_it_is_fixed() {
         let (provider, file) = provider();
         let refusal = async || {
             Arc::clone(&provider).reload().await;

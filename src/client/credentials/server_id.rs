@@ -35,7 +35,7 @@ impl ServerIdVerifier {
             return Err(Error::invalid("server_id", pattern, rule));
         }
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(authorities_of(trust_domain(pattern).unwrap_or_default(), bundle)?);
+        roots.add_parsable_certificates(ca_certs_of(trust_domain(pattern).unwrap_or_default(), bundle)?);
         let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
         Ok(Self { pattern: pattern.into(), roots, algorithms })
     }
@@ -99,21 +99,21 @@ fn trust_domain(id: &str) -> Option<&str> {
 
 /// The CAs that may sign for a trust domain. If the bundle also has those of other domains, as helpers write it for a
 /// federation, only those that name this domain count. Errors: `InvalidArgument` if there are none.
-fn authorities_of(domain: &str, bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
-    let domain_of = |authority: &CertificateDer<'_>| {
-        webpki::EndEntityCert::try_from(authority).ok()?.valid_uri_names().find_map(trust_domain).map(str::to_owned)
+fn ca_certs_of(domain: &str, bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
+    let domain_of = |ca: &CertificateDer<'_>| {
+        webpki::EndEntityCert::try_from(ca).ok()?.valid_uri_names().find_map(trust_domain).map(str::to_owned)
     };
-    let mut authorities: Vec<_> = CertificateDer::pem_slice_iter(bundle).flatten().collect();
-    let named: BTreeSet<Option<String>> = authorities.iter().map(domain_of).collect();
-    if named.len() > 1 && named.iter().flatten().any(|name| name != domain) {
-        authorities.retain(|authority| domain_of(authority).as_deref() == Some(domain));
+    let mut ca_certs: Vec<_> = CertificateDer::pem_slice_iter(bundle).flatten().collect();
+    let domains: BTreeSet<Option<String>> = ca_certs.iter().map(domain_of).collect();
+    if domains.len() > 1 && domains.iter().flatten().any(|name| name != domain) {
+        ca_certs.retain(|ca| domain_of(ca).as_deref() == Some(domain));
     }
-    if authorities.is_empty() {
+    if ca_certs.is_empty() {
         let rule =
             format!("mixes the CAs of several trust domains, and none names spiffe://{domain}: give only its own");
         return Err(Error::invalid("ca", "", rule));
     }
-    Ok(authorities)
+    Ok(ca_certs)
 }
 
 /// The first byte of a certificate's key usage, which webpki does not expose; `None` if it has none.
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_pattern_names_a_trust_domain_and_a_path() {
-        for wrong in [
+        for invalid in [
             "",
             "*",
             "prod/db",
@@ -195,7 +195,7 @@ mod tests {
             "spiffe://a/*/*",
             "spiffe://a/{id}",
         ] {
-            assert!(!is_pattern(wrong), "{wrong}");
+            assert!(!is_pattern(invalid), "{invalid}");
         }
     }
 }

@@ -70,13 +70,13 @@ impl CredentialSource {
     }
 
     pub(super) fn read_error(&self, name: &str) -> Option<Error> {
-        self.read_error.as_ref().map(|why| unreadable(name, why))
+        self.read_error.as_ref().map(|reason| unreadable(name, reason))
     }
 }
 
 /// Without the path, which may be the secret by mistake.
-fn unreadable(name: &str, why: &str) -> Error {
-    Error::invalid(name, "", format!("its file cannot be read: {why}"))
+fn unreadable(name: &str, reason: &str) -> Error {
+    Error::invalid(name, "", format!("its file cannot be read: {reason}"))
 }
 
 /// A second read of a pipe would block, and the number of a descriptor may later belong to another file.
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_regular_files_are_followed() {
+    fn only_regular_files_are_reloaded() {
         for (path, is_followed) in
             [("/dev/stdin", false), ("/dev/fd/999", false), ("/dev/null", false), ("fd/gone", true)]
         {
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_in_the_place_of_its_path_is_not_shown() {
+    fn a_token_passed_instead_of_a_path_is_not_printed() {
         let error = CredentialSource::from("mst_secret").open("token").unwrap_err();
         assert!(!format!("{error} {error:?}").contains("secret"), "{error}");
     }

@@ -82,8 +82,8 @@ impl Tls {
     pub(crate) fn endpoint(&self, address: &str) -> Result<Endpoint> {
         use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
         let is_chain = |pem: &[u8]| {
-            let all: std::result::Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-            all.is_ok_and(|all| !all.is_empty())
+            let certificates: std::result::Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+            certificates.is_ok_and(|certificates| !certificates.is_empty())
         };
         let ca = self.ca.content();
         if !is_chain(ca) {

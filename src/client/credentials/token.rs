@@ -27,8 +27,8 @@ mod tests {
 
     #[test]
     fn an_invalid_token_is_refused_and_never_printed() {
-        for wrong in ["", " ", "a b", "a\nb", "ä"] {
-            let error = bearer(wrong, true).unwrap_err();
+        for invalid in ["", " ", "a b", "a\nb", "ä"] {
+            let error = bearer(invalid, true).unwrap_err();
             assert!(
                 matches!(&error, Error::InvalidArgument { field, value, .. } if field == "token" && value.is_empty())
             );

@@ -149,9 +149,9 @@ pub fn parts(texts: &[String]) -> Vec<&[String]> {
             bytes <= limits::PAGE_BYTES
         };
         let count = rest.iter().take(BATCH_SIZE as usize).take_while(fits).count().max(1);
-        let (part, others) = rest.split_at(count);
+        let (part, remaining) = rest.split_at(count);
         parts.push(part);
-        rest = others;
+        rest = remaining;
     }
     parts
 }
@@ -171,10 +171,11 @@ fn restrict_to_ids(filter: &str, after: &str, until: Option<&str>) -> Result<Str
     };
     // `$text` is only allowed at the top level of a filter.
     let text_search = members.remove("$text").map(|text| format!(",\"$text\":{text}")).unwrap_or_default();
-    let others = serde_json::to_string(&members).map_err(|error| Error::invalid("filter", "", error.to_string()))?;
+    let other_members =
+        serde_json::to_string(&members).map_err(|error| Error::invalid("filter", "", error.to_string()))?;
     Ok(match members.is_empty() {
         true => format!("{{\"$and\":[{ids}]{text_search}}}"),
-        false => format!("{{\"$and\":[{ids},{others}]{text_search}}}"),
+        false => format!("{{\"$and\":[{ids},{other_members}]{text_search}}}"),
     })
 }
 
@@ -239,14 +240,14 @@ impl InBatches {
             let mut rest = ids.as_slice();
             let mut size = ids.len();
             while !rest.is_empty() {
-                let (batch, others) = rest.split_at(size.min(rest.len()));
+                let (batch, remaining) = rest.split_at(size.min(rest.len()));
                 let until = batch.last().cloned().unwrap_or_default();
                 match self.run_batch(change, &done.behind, &until).await {
                     Ok(Modified { matched, modified, .. }) => {
                         done.matched += matched;
                         done.modified += modified;
                         done.behind = until;
-                        rest = others;
+                        rest = remaining;
                         progress(&done);
                     }
                     // A smaller batch may succeed; if not, halving finds the document that is refused.
@@ -279,9 +280,9 @@ mod tests {
     fn a_filter_is_narrowed_to_a_range_of_ids() {
         let narrowed = |filter| restrict_to_ids(filter, "a\"", Some("b")).unwrap();
         assert_eq!(narrowed("{}"), r#"{"$and":[{"_id":{"$gt":"a\"","$lte":"b"}}]}"#);
-        let both =
+        let combined =
             r#"{"$and":[{"_id":{"$gt":"a\"","$lte":"b"}},{"$and":[{"n":1.0}],"_id":"c"}],"$text":{"$search":"x"}}"#;
-        assert_eq!(narrowed(r#"{"_id": "c", "$text":{"$search":"x"}, "$and":[{"n":1.0}]}"#), both);
+        assert_eq!(narrowed(r#"{"_id": "c", "$text":{"$search":"x"}, "$and":[{"n":1.0}]}"#), combined);
         assert!(restrict_to_ids("[]", "", None).is_err() && restrict_to_ids("", "", None).is_err());
     }
 

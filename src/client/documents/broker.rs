@@ -97,7 +97,7 @@ impl Broker {
             let owner = owner.to_owned();
             v1::ListCollectionsRequest { read: None, service, owner, page: Some(page.into()) }
         };
-        pages::whole(page, async |page| self.client.read(request(page)).await?.try_into()).await
+        pages::fill(page, async |page| self.client.read(request(page)).await?.try_into()).await
     }
 
     /// All collections that the service may read, at one revision.

@@ -231,8 +231,8 @@ impl DataClient {
         let documents = self.collection(collection);
         match documents.update(filters, update_data).await {
             Err(error) if is_too_large(&error) => {
-                let all = convert_error(collection, documents.in_batches(filters))?;
-                Ok(all.update(update_data, |_| {}).await?.matched)
+                let batches = convert_error(collection, documents.in_batches(filters))?;
+                Ok(batches.update(update_data, |_| {}).await?.matched)
             }
             updated => Ok(convert_error(collection, updated)?.matched),
         }

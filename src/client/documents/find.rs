@@ -121,7 +121,7 @@ impl Find {
         let default = u32::try_from(limits::PAGE_DEFAULT).unwrap_or(u32::MAX);
         let limit = self.query.limit.unwrap_or(default);
         let cursor = self.query.cursor.clone();
-        pages::whole(PageRequest { limit, cursor }, |request| self.for_page(request).fetch()).await
+        pages::fill(PageRequest { limit, cursor }, |request| self.for_page(request).fetch()).await
     }
 
     /// Makes one request, whose response may hold fewer documents than the limit.

@@ -57,8 +57,9 @@ impl Migrations {
     pub async fn all(&self) -> Result<Vec<Migration>> {
         let mut all: Vec<Migration> = Vec::new();
         loop {
-            let behind = all.last().map_or(0, |last| last.version);
-            let request = v1::ListMigrationsRequest { read: None, service: self.service.clone(), behind };
+            let after_version = all.last().map_or(0, |last| last.version);
+            let request =
+                v1::ListMigrationsRequest { read: None, service: self.service.clone(), behind: after_version };
             let v1::ListMigrationsResponse { migrations, more, .. } = self.client.read(request).await?;
             for migration in migrations {
                 all.push(migration.try_into()?);

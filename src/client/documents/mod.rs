@@ -142,12 +142,12 @@ impl Documents {
     /// before this call; others as for [`show`](Self::show).
     pub async fn until_built(&self, added: &[String], mut progress: impl FnMut(&Collection)) -> Result<()> {
         let linearizable = self.linearizable();
-        let mut awaited = added.iter().cloned().collect::<BTreeSet<_>>();
+        let mut pending = added.iter().cloned().collect::<BTreeSet<_>>();
         loop {
             let collection = linearizable.show().await?;
             let building = collection.indexes.iter().filter(|index| index.state == IndexState::Building);
             let building: Vec<String> = building.map(|index| index.spec.name.clone()).collect();
-            for index in collection.indexes.iter().filter(|index| awaited.contains(&index.spec.name)) {
+            for index in collection.indexes.iter().filter(|index| pending.contains(&index.spec.name)) {
                 if let IndexState::Failed(reason) = &index.state {
                     let name = &index.spec.name;
                     let collection = &collection.name;
@@ -160,7 +160,7 @@ impl Documents {
                 return Ok(());
             }
             progress(&collection);
-            awaited.extend(building);
+            pending.extend(building);
             tokio::time::sleep(INDEX_POLL_INTERVAL).await;
         }
     }
@@ -207,7 +207,7 @@ impl Documents {
     ///
     /// Errors: `NotFound`; `PermissionDenied` if the caller may not administer the collection.
     pub async fn misfits(&self, mut progress: impl FnMut(u64)) -> Result<Vec<Misfit>> {
-        let mut all = Vec::new();
+        let mut violations = Vec::new();
         let mut checked = 0;
         let mut cursor = String::new();
         loop {
@@ -215,10 +215,10 @@ impl Documents {
             let request = v1::ValidateCollectionRequest { read: None, service, collection, behind: cursor };
             let (count, misfits, next) = self.client().read(request).await?.into();
             checked += count;
-            all.extend(misfits);
+            violations.extend(misfits);
             progress(checked);
             if next.is_empty() {
-                return Ok(all);
+                return Ok(violations);
             }
             cursor = next;
         }

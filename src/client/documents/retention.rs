@@ -85,22 +85,22 @@ impl Documents {
             v1::ListArchivesRequest { service, collection, behind, cluster: cluster.into() }
         };
         let responses = partition_responses(self.client().cluster().broadcast(request("")).await)?;
-        let mut all: Vec<ArchiveLocation> = Vec::new();
+        let mut locations: Vec<ArchiveLocation> = Vec::new();
         for (endpoint, mut response) in responses.found {
             loop {
                 let part: Vec<Archive> = fields(response.archives);
                 let next = part.last().filter(|_| part.len() == ARCHIVES_PER_PAGE).map(|last| last.name.clone());
                 let locate =
                     |archive| ArchiveLocation { archive, address: endpoint.address.clone(), cluster: cluster.into() };
-                all.extend(part.into_iter().map(locate));
+                locations.extend(part.into_iter().map(locate));
                 let Some(next) = next else { break };
                 response = self.client().call_once(Arc::clone(&endpoint), request(&next)).await?;
             }
         }
-        all.sort_by(|one, other| one.archive.cmp(&other.archive));
+        locations.sort_by(|left, right| left.archive.cmp(&right.archive));
         // Nodes that share an archive location all list the same archives.
-        all.dedup_by(|one, other| one.archive == other.archive);
-        Ok(ClusterWide { found: all, nodes: responses.nodes, silent: responses.silent })
+        locations.dedup_by(|left, right| left.archive == right.archive);
+        Ok(ClusterWide { found: locations, nodes: responses.nodes, silent: responses.silent })
     }
 
     /// Reads the file of an archive.

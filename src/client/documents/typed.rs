@@ -121,7 +121,7 @@ impl<T: Serialize + DeserializeOwned> TypedDocuments<T> {
             let json = if merged.parse::<T>().is_ok() { merged.json } else { after };
             match self.documents.replace_json(id, json, Some(merged.revision), false).await {
                 Err(Error::ConditionFailed(_)) => tokio::time::sleep(jitter.backoff(attempt)).await,
-                written => return written.map(|_| document),
+                result => return result.map(|_| document),
             }
         }
         Err(Error::Conflict(format!("the document {id}")))

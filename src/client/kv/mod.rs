@@ -119,7 +119,7 @@ impl Kv {
         self.storage.increment(key, &by, IncrementOptions { ttl, ..self.name().into() }).await?.parse()
     }
 
-    /// How long a value still has; `None` if it does not exist, or does not expire.
+    /// The remaining time to live of a value; `None` if it does not exist, or does not expire.
     pub async fn time_to_live(&self, key: &str) -> Result<Option<Duration>> {
         Ok(self.storage.time_to_live(vec![key.into()], self.name().into()).await?.remove(key))
     }

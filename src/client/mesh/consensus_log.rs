@@ -100,7 +100,7 @@ impl GroupLog {
             v1::ListEntriesRequest { read: None, group, first_index, last_index, page }
         };
         let read = async |page| Page::<StoredEntry>::try_from(self.client.read(request(page)).await?);
-        let Page { items, next_cursor, revision } = pages::whole(page, read).await?;
+        let Page { items, next_cursor, revision } = pages::fill(page, read).await?;
         let items = items.into_iter().filter(|stored| indexes.contains(stored.value.index));
         Ok(Page { items: items.map(Into::into).collect(), next_cursor, revision })
     }
@@ -139,8 +139,8 @@ impl GroupLog {
     async fn delete_each(&self, entries: &[Entry]) -> Result<Written> {
         let id = |entry: &Entry| EntryId { group: self.group.clone(), index: entry.index, term: entry.term };
         let changes = entries.iter().map(|entry| Change::Delete(RecordId::LogEntry(id(entry)))).collect();
-        let done = self.client.commit(Transaction { changes, ..Transaction::default() }).await?;
-        Ok(Written { revision: done.revision, leader_id: done.leader_id })
+        let committed = self.client.commit(Transaction { changes, ..Transaction::default() }).await?;
+        Ok(Written { revision: committed.revision, leader_id: committed.leader_id })
     }
 }
 

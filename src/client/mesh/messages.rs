@@ -56,7 +56,7 @@ impl Messages {
     /// Errors: `InvalidArgument` if the cursor is not from this list; `ViewTooOld` if its revision can no longer be read.
     pub async fn list(&self, filter: MessageFilter, page: PageRequest) -> Result<Page<Stored<Message>>> {
         let request = |page| convert::list_messages_request(ReadMode::default(), filter.clone(), page);
-        pages::whole(page, async |page| self.client.read(request(page)).await?.try_into()).await
+        pages::fill(page, async |page| self.client.read(request(page)).await?.try_into()).await
     }
 
     /// All messages that match the filter, at one revision. They must fit into memory.

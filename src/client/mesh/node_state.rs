@@ -60,7 +60,7 @@ impl NodeStates {
     pub async fn list(&self, page: PageRequest) -> Result<Page<(String, Stored<Json>)>> {
         let request = |page: PageRequest| v1::ListNodeStatesRequest { read: None, page: Some(page.into()) };
         let read = async |page| Page::try_from(self.client.read(request(page)).await?).map(json::page);
-        pages::whole(page, read).await
+        pages::fill(page, read).await
     }
 
     /// All node ids and their states at one revision. They must fit into memory.

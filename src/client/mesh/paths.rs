@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use crate::{Client, Event, Watch};
 
 /// The shortest paths from one node of a mesh, which follow every change; see [`Presence::paths`](crate::Presence::paths) and
-/// [`Topology::follow_paths`](crate::Topology::follow_paths). They go by cost, unless [`by`](Self::by) says otherwise.
+/// [`Topology::follow_paths`](crate::Topology::follow_paths). The metric is cost, unless [`by`](Self::by) sets another.
 ///
 /// No method but [`changed`](Self::changed) waits. While no node of the cluster can be reached, the results are those of the last
 /// known revision. Clones share the watch, which ends with the last of them.
@@ -52,7 +52,7 @@ impl LocalCopy {
     }
 }
 
-/// Updates the graph of [`Paths::fed`].
+/// Updates the graph of [`Paths::with_feed`].
 #[derive(Debug)]
 pub(super) struct GraphFeed(watch::Sender<LocalCopy>);
 
@@ -87,7 +87,7 @@ impl Paths {
     }
 
     /// Paths in whichever graph the returned feed was last given.
-    pub(super) fn fed(from: &str) -> (GraphFeed, Self) {
+    pub(super) fn with_feed(from: &str) -> (GraphFeed, Self) {
         let (sender, copy) = watch::channel(LocalCopy::default());
         (GraphFeed(sender), Self { copy, from: from.into(), metric: Metric::default() })
     }
@@ -105,7 +105,7 @@ impl Paths {
         Self { metric, ..self }
     }
 
-    /// The neighbour to which to forward what is for the node with this name; of several with equal cost, the first by name. `None`
+    /// The neighbour to which to forward messages for the node with this name; of several with equal cost, the first by name. `None`
     /// if no path leads there, and for the own node.
     pub fn next_hop(&self, to: &str) -> Option<String> {
         self.tree().next_hop(to).map(Into::into)
@@ -128,7 +128,7 @@ impl Paths {
         Arc::clone(cached.get_or_init(|| Arc::new(copy.graph.paths(&self.from, &options).unwrap_or_default())))
     }
 
-    /// The graph as it is now: nodes with their addresses, routes, who is present, and the link reports.
+    /// The current graph: nodes with their addresses, routes, who is present, and the link reports.
     pub fn graph(&self) -> Arc<Graph> {
         Arc::clone(&self.copy.borrow().graph)
     }

@@ -62,7 +62,7 @@ impl Routes {
         let request =
             |page: PageRequest| v1::ListRoutesRequest { read: None, prefix: prefix.into(), page: Some(page.into()) };
         let read = async |page| Page::try_from(self.client.read(request(page)).await?).map(json::page);
-        pages::whole(page, read).await
+        pages::fill(page, read).await
     }
 
     /// All destinations that begin with `prefix` and their routes, at one revision. They must fit into memory.

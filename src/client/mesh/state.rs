@@ -57,7 +57,7 @@ impl State {
     pub async fn list(&self, prefix: &str, page: PageRequest) -> Result<Page<(String, Stored<Bytes>)>> {
         let request =
             |page: PageRequest| v1::ListStateRequest { read: None, prefix: prefix.into(), page: Some(page.into()) };
-        pages::whole(page, async |page| self.client.read(request(page)).await?.try_into()).await
+        pages::fill(page, async |page| self.client.read(request(page)).await?.try_into()).await
     }
 
     /// All keys that begin with `prefix` and their values, at one revision. They must fit into memory.

@@ -454,7 +454,7 @@ impl Topology {
             let entries = response.entries.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
             page(entries, response.next_cursor, response.header)
         };
-        pages::whole(page_request, read).await
+        pages::fill(page_request, read).await
     }
 
     /// The differences between two revisions; 0 as the second means the current one.

@@ -24,8 +24,8 @@ impl Registry {
         self.execute::<Defaults>(Command::SetDefaults(defaults)).await.map(drop)
     }
 
-    async fn push_and_get(&self, contract: &str, how: Push) -> Result<Contract> {
-        let Pushed { id, .. } = self.push(contract, how).await?;
+    async fn push_and_get(&self, contract: &str, options: Push) -> Result<Contract> {
+        let Pushed { id, .. } = self.push(contract, options).await?;
         let found = ContractRepository::get(self, &id).await?;
         found.ok_or(Error::NotFound { kind: kind::CONTRACT, name: id })
     }
@@ -42,8 +42,8 @@ impl ContractRepository for Registry {
     }
 
     async fn update(&self, contract: &str, bump: Bump, notes: &str) -> Result<Contract> {
-        let how = Push { mode: PushMode::Update, bump: Some(bump), notes: notes.into(), ..Push::default() };
-        self.push_and_get(contract, how).await
+        let options = Push { mode: PushMode::Update, bump: Some(bump), notes: notes.into(), ..Push::default() };
+        self.push_and_get(contract, options).await
     }
 
     async fn get(&self, id: &str) -> Result<Option<Contract>> {

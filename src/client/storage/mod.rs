@@ -99,7 +99,7 @@ pub trait Storage: Send + Sync + 'static {
         self.set_many(entries.into_iter().map(|entry| entry.write).collect(), options).await
     }
 
-    /// How long those of up to 1,000 values still have that expire.
+    /// The remaining time to live of up to 1,000 values, for those that expire.
     async fn time_to_live(
         &self,
         _keys: Vec<String>,

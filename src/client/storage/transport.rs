@@ -218,7 +218,7 @@ impl<T: Transport> Storage for T {
         let read = |page: PageRequest| async move {
             self.call(None, v1::ListNamespacesRequest { read: None, page: Some(page.into()) }).await?.try_into()
         };
-        pages::whole(page, read).await
+        pages::fill(page, read).await
     }
 
     async fn get_metadata(&self, key: &str, options: GetMetadataOptions) -> Result<Metadata> {

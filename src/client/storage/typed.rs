@@ -147,7 +147,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
         loop {
             match self.list_once(pattern).await {
                 Err(Error::ViewTooOld { .. }) if attempts < MAX_LIST_ATTEMPTS => attempts += 1,
-                answer => return answer,
+                result => return result,
             }
         }
     }
@@ -253,8 +253,12 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 
     fn parse(&self, entry: Entry) -> Result<TypedEntry<T>> {
         let Entry { key, value, metadata } = entry;
-        let invalid = |what: String| {
-            Error::Unexpected(format!("the value {} is not a valid {}: {what}", self.describe(&key), type_name::<T>()))
+        let invalid = |problem: String| {
+            Error::Unexpected(format!(
+                "the value {} is not a valid {}: {problem}",
+                self.describe(&key),
+                type_name::<T>()
+            ))
         };
         let Value::Json(text) = value else { return Err(invalid("it is stored as bytes, not as JSON".into())) };
         let parsed = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(&text));
@@ -272,7 +276,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 /// A prefix for an error message that names the path within the value; empty if the error concerns the whole value.
 fn path_prefix(path: &serde_path_to_error::Path) -> String {
     match path.to_string() {
-        whole if whole == "." => String::new(),
+        root if root == "." => String::new(),
         path => format!("{path}: "),
     }
 }

@@ -110,7 +110,7 @@ impl<'a> Walk<'a> {
             let options = TimeToLiveOptions { revision: Some(self.revision), ..self.list.namespace.as_str().into() };
             match self.storage.time_to_live(entries.iter().map(|entry| entry.key.clone()).collect(), options).await {
                 Err(error) if error.to_string().contains(UNKNOWN_CALL) => self.may_expire = false,
-                answer => remaining = answer?,
+                result => remaining = result?,
             }
         }
         let write = |Entry { key, value, metadata }| {

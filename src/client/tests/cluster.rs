@@ -1,4 +1,4 @@
-//! What scripted nodes say about themselves and their cluster.
+//! The status that scripted nodes report about themselves and their cluster.
 
 use meshstore_api::proto::v1;
 use tonic::{Request, Response, Status};

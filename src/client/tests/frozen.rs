@@ -24,7 +24,7 @@ async fn watch(client: Client) -> meshstore_api::Result<()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_begins_at_a_node_that_answers() {
+async fn a_watch_starts_despite_a_frozen_node() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     freeze(&network, [2]);
@@ -36,7 +36,7 @@ async fn a_watch_begins_at_a_node_that_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_goes_on_while_its_node_lives() {
+async fn a_slow_read_is_not_retried_while_its_node_is_alive() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).deadline(Duration::from_secs(10)).connect().await.unwrap();
     network.script(1, [Action::Delay(Duration::from_secs(8))]);
@@ -45,7 +45,7 @@ async fn a_read_goes_on_while_its_node_lives() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_leaves_a_node_that_does_not_live() {
+async fn a_read_fails_over_from_a_frozen_node() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     client.state().get("key").await.unwrap();
@@ -57,7 +57,7 @@ async fn a_read_leaves_a_node_that_does_not_live() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_message_goes_to_a_node_that_takes_it() {
+async fn a_large_message_fails_over_from_a_frozen_node() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).deadline(Duration::from_secs(5)).connect().await.unwrap();
     put(&client).await.unwrap();

@@ -26,7 +26,7 @@ fn received(network: &Network) -> Vec<&'static str> {
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_acquire_revokes_its_lease_before_it_returns() {
-    for (answer, at_once) in [
+    for (action, immediate) in [
         (Action::Hang, false),
         (
             Action::Fail(Error::DeadlineExceeded { deadline_ms: 1, waiting_for: "".into(), may_have_applied: false }),
@@ -37,17 +37,17 @@ async fn a_failed_acquire_revokes_its_lease_before_it_returns() {
         let network = Network::with(1, 1);
         let client = network.client(&[1]).connect().await.unwrap();
         let lock = client.lock("name");
-        network.script(1, [Action::Answer(1), answer]);
+        network.script(1, [Action::Respond(1), action]);
         let late = lock.acquire(Duration::from_millis(50)).await.unwrap_err();
-        assert_eq!(matches!(late, Error::PermissionDenied(_)), at_once, "{late}");
-        assert_eq!(matches!(late, Error::DeadlineExceeded { may_have_applied: false, .. }), !at_once, "{late}");
+        assert_eq!(matches!(late, Error::PermissionDenied(_)), immediate, "{late}");
+        assert_eq!(matches!(late, Error::DeadlineExceeded { may_have_applied: false, .. }), !immediate, "{late}");
         let calls = received(&network);
         assert_eq!((calls[0], *calls.last().unwrap()), ("grant", "revoke"), "{calls:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_store_is_not_taken_for_another_holder() {
+async fn an_unresponsive_store_is_not_mistaken_for_another_holder() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     network.script(1, [Action::Hang]);
@@ -60,14 +60,14 @@ async fn a_silent_store_is_not_taken_for_another_holder() {
 async fn a_failed_try_acquire_revokes_its_lease() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
-    network.script(1, [Action::Answer(1), Action::Fail(Error::PermissionDenied("no".into()))]);
+    network.script(1, [Action::Respond(1), Action::Fail(Error::PermissionDenied("no".into()))]);
     assert!(client.lock("name").try_acquire().await.is_err());
     assert_eq!(received(&network), ["grant", "acquire", "revoke"]);
 }
 
 /// While a machine is suspended its timers stop, but leases keep expiring.
 #[tokio::test(start_paused = true)]
-async fn a_lease_is_lost_that_expired_while_the_machine_slept() {
+async fn a_lease_that_expired_during_suspension_is_lost() {
     let network = Network::with(1, 1);
     let slept_s = Arc::new(AtomicU64::new(0));
     let slept = Arc::clone(&slept_s);
@@ -87,7 +87,7 @@ async fn a_lease_is_lost_that_expired_while_the_machine_slept() {
 #[tonic::async_trait]
 impl Lease for Node {
     async fn grant(&self, request: Request<v1::GrantLeaseRequest>) -> Result<Response<v1::GrantLeaseResponse>, Status> {
-        let revision = self.act("grant", request.metadata(), request.get_ref().attempt).await?;
+        let revision = self.run_script("grant", request.metadata(), request.get_ref().attempt).await?;
         Ok(Response::new(v1::GrantLeaseResponse { revision, leader_id: 1, id: LEASE }))
     }
 
@@ -95,7 +95,7 @@ impl Lease for Node {
         &self,
         request: Request<v1::KeepAliveRequest>,
     ) -> Result<Response<v1::KeepAliveResponse>, Status> {
-        self.act("keep alive", request.metadata(), None).await?;
+        self.run_script("keep alive", request.metadata(), None).await?;
         let kept = request.get_ref().ids.iter().map(|id| v1::KeptLease { id: *id, ttl_ms: 10_000 }).collect();
         Ok(Response::new(v1::KeepAliveResponse { revision: 1, leader_id: 1, kept, missing: vec![] }))
     }
@@ -120,7 +120,7 @@ impl Lock for Node {
         &self,
         request: Request<v1::AcquireLockRequest>,
     ) -> Result<Response<v1::AcquireLockResponse>, Status> {
-        let revision = self.act("acquire", request.metadata(), None).await?;
+        let revision = self.run_script("acquire", request.metadata(), None).await?;
         // A real node waits for a while before it responds.
         tokio::time::sleep(Duration::from_millis(20)).await;
         Ok(Response::new(v1::AcquireLockResponse { revision, node_id: 1, token: 0 }))

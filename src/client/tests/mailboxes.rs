@@ -45,7 +45,7 @@ async fn a_receive_is_released_once_unless_its_outcome_is_known() {
     let client = network.client(&[1]).connect().await.unwrap().with_deadline(Duration::from_millis(400));
     let mailbox = client.mailbox("a");
 
-    network.script(1, [Action::Answer(1), Action::Fail(Error::PermissionDenied("no".into()))]);
+    network.script(1, [Action::Respond(1), Action::Fail(Error::PermissionDenied("no".into()))]);
     assert!(mailbox.receive(1, Duration::ZERO).await.unwrap().is_empty());
     assert!(mailbox.receive(1, Duration::ZERO).await.is_err());
     client.close_session().await.unwrap();
@@ -66,13 +66,13 @@ async fn a_receive_is_released_once_unless_its_outcome_is_known() {
 #[tonic::async_trait]
 impl Mailbox for Node {
     async fn send(&self, request: Request<v1::SendRequest>) -> Result<Response<v1::SendResponse>, Status> {
-        let revision = self.act("send", request.metadata(), request.get_ref().attempt).await?;
+        let revision = self.run_script("send", request.metadata(), request.get_ref().attempt).await?;
         let sent = vec![v1::SentMessage { id: "sent".into(), duplicate: false }];
         Ok(Response::new(v1::SendResponse { revision, leader_id: self.id, sent }))
     }
 
     async fn receive(&self, request: Request<v1::ReceiveRequest>) -> Result<Response<v1::ReceiveResponse>, Status> {
-        let revision = self.act("receive", request.metadata(), None).await?;
+        let revision = self.run_script("receive", request.metadata(), None).await?;
         Ok(Response::new(v1::ReceiveResponse { revision, leader_id: self.id, deliveries: Vec::new() }))
     }
 
@@ -80,12 +80,12 @@ impl Mailbox for Node {
         &self,
         request: Request<v1::CommitMailRequest>,
     ) -> Result<Response<v1::CommitMailResponse>, Status> {
-        self.act("commit", request.metadata(), request.get_ref().attempt).await?;
+        self.run_script("commit", request.metadata(), request.get_ref().attempt).await?;
         Err(Status::unimplemented(""))
     }
 
     async fn release(&self, request: Request<v1::ReleaseClaimsRequest>) -> Result<Response<v1::WriteResponse>, Status> {
-        self.act("release", request.metadata(), None).await?;
+        self.run_script("release", request.metadata(), None).await?;
         Err(Status::unimplemented(""))
     }
 }

@@ -40,7 +40,7 @@ async fn all_calls_can_be_spawned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_leader_is_found_at_the_start_and_followed_by_its_successor_s_hint() {
+async fn the_leader_is_discovered_at_connect_and_updated_from_hints() {
     let network = Network::with(3, 2);
     let client = network.client(&[1]).connect().await.unwrap();
     put(&client).await.unwrap();
@@ -70,7 +70,7 @@ async fn stale_reads_go_to_the_nearest_node_while_it_is_fresh_enough() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lazy_client_learns_the_leader_from_the_first_answer() {
+async fn a_lazy_client_learns_the_leader_from_the_first_response() {
     let network = Network::with(3, 2);
     let client = network.client(&[1]).connect_lazy().unwrap();
     put(&client).await.unwrap();
@@ -83,10 +83,10 @@ async fn a_lazy_client_learns_the_leader_from_the_first_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_answer_is_asked_for_again_with_the_same_sequence() {
+async fn a_write_whose_response_is_lost_is_retried_with_the_same_sequence() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
-    network.script(1, [Action::Answer(5), Action::Disconnect, Action::Hang]);
+    network.script(1, [Action::Respond(5), Action::Disconnect, Action::Hang]);
     network.script(2, [Action::Disconnect]);
     network.script(3, [Action::Disconnect]);
     assert_eq!(put(&client).await, Ok(5));
@@ -102,7 +102,7 @@ async fn a_lost_answer_is_asked_for_again_with_the_same_sequence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_message_is_sent_again_wholly_with_the_same_sequence() {
+async fn a_large_message_is_resent_in_full_with_the_same_sequence() {
     let network = Network::with(2, 1);
     let client = network.client(&[1, 2]).connect().await.unwrap();
     network.script(1, [unavailable(None), Action::Disconnect, Action::Hang]);
@@ -119,7 +119,7 @@ async fn a_large_message_is_sent_again_wholly_with_the_same_sequence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expired_session_is_replaced_if_nothing_can_have_happened() {
+async fn an_expired_session_is_replaced_if_no_attempt_can_have_applied() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     put(&client).await.unwrap();
@@ -183,26 +183,26 @@ async fn new_members_are_discovered_before_the_old_ones_leave() {
 
 /// When an attempt's response was lost, the refusal of a later attempt does not say whether the first was executed.
 #[tokio::test(start_paused = true)]
-async fn a_write_that_is_no_longer_permitted_may_have_been_made() {
+async fn a_write_denied_on_retry_has_an_unknown_outcome() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     network.script(1, [Action::Hang, Action::Fail(Error::PermissionDenied("revoked".into()))]);
     let error = put(&client).await.unwrap_err();
-    assert!(matches!(&error, Error::Unknown(why) if why.contains("revoked")), "{error}");
+    assert!(matches!(&error, Error::Unknown(reason) if reason.contains("revoked")), "{error}");
     network.script(1, [Action::Fail(Error::PermissionDenied("revoked".into()))]);
     assert_eq!(put(&client).await, Err(Error::PermissionDenied("revoked".into())));
 }
 
 /// After a lost response, a retry that is refused as damaged does not say whether the first attempt was executed.
 #[tokio::test(start_paused = true)]
-async fn a_write_that_is_invalid_by_now_may_have_been_made() {
+async fn a_write_that_is_invalid_on_retry_may_have_applied() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     let unreadable = Error::invalid("request", "", "OutOfRange: too large");
     for invalid in [unreadable, Error::invalid("chunk.crc32c", "1", "must be that of the data")] {
         network.script(1, [Action::Hang, Action::Fail(invalid.clone())]);
         let error = put(&client).await.unwrap_err();
-        assert!(matches!(&error, Error::Unknown(why) if why.contains(&invalid.to_string())), "{error}");
+        assert!(matches!(&error, Error::Unknown(reason) if reason.contains(&invalid.to_string())), "{error}");
         network.script(1, [Action::Fail(invalid.clone())]);
         assert_eq!(put(&client).await, Err(invalid));
     }
@@ -222,22 +222,22 @@ fn a_large_message_with_a_damaged_chunk_is_sent_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_deadline_holds_and_says_what_may_have_happened() {
+async fn the_deadline_is_enforced_and_reports_whether_a_write_may_have_applied() {
     let network = Network::with(2, 1);
     let deadline = Duration::from_secs(3);
     let client = network.client(&[1, 2]).deadline(deadline).connect().await.unwrap();
     put(&client).await.unwrap();
-    for (act, may_have_applied) in [(|| Action::Hang) as fn() -> Action, || Action::Disconnect, || unavailable(None)]
+    for (action, may_have_applied) in [(|| Action::Hang) as fn() -> Action, || Action::Disconnect, || unavailable(None)]
         .into_iter()
         .zip([true, true, false])
     {
         for node in [1, 2] {
             network.0.lock().unwrap().scripts.remove(&node);
-            network.script(node, std::iter::repeat_with(act).take(1_000));
+            network.script(node, std::iter::repeat_with(action).take(1_000));
         }
-        let began = Instant::now();
+        let started_at = Instant::now();
         let error = put(&client).await.unwrap_err();
-        assert!(began.elapsed() >= deadline && began.elapsed() < deadline + Duration::from_millis(100));
+        assert!(started_at.elapsed() >= deadline && started_at.elapsed() < deadline + Duration::from_millis(100));
         assert!(matches!(error, Error::DeadlineExceeded { deadline_ms: 3_000, .. }), "{error}");
         assert_eq!(error.may_have_applied(), may_have_applied, "{error}");
         let error = client.state().get("key").await.unwrap_err();
@@ -246,7 +246,7 @@ async fn the_deadline_holds_and_says_what_may_have_happened() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_attempt_tells_the_node_how_long_it_will_wait() {
+async fn each_attempt_sends_its_timeout_to_the_node() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).deadline(Duration::from_secs(5)).connect().await.unwrap();
     let timeout = || network.0.lock().unwrap().timeout.clone().unwrap();
@@ -257,7 +257,7 @@ async fn each_attempt_tells_the_node_how_long_it_will_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frozen_leader_does_not_use_up_the_call() {
+async fn a_frozen_leader_does_not_exhaust_the_deadline() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     put(&client).await.unwrap();
@@ -269,12 +269,13 @@ async fn a_frozen_leader_does_not_use_up_the_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_finishes_nothing_is_not_asked_for_ever() {
+async fn a_write_fails_over_from_a_leader_that_times_out() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     put(&client).await.unwrap();
-    let late = || Error::DeadlineExceeded { deadline_ms: 1, waiting_for: "a quorum".into(), may_have_applied: true };
-    network.script(1, std::iter::repeat_with(|| Action::Fail(late())).take(100));
+    let timed_out =
+        || Error::DeadlineExceeded { deadline_ms: 1, waiting_for: "a quorum".into(), may_have_applied: true };
+    network.script(1, std::iter::repeat_with(|| Action::Fail(timed_out())).take(100));
     put(&client).await.unwrap();
     let attempts = network.attempts();
     assert_eq!(attempts.len(), 3);
@@ -282,14 +283,14 @@ async fn a_leader_that_finishes_nothing_is_not_asked_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_node_is_given_the_time_that_it_asks_for() {
+async fn the_retry_after_of_a_busy_node_is_respected() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     let busy = |retry_after_ms| Action::Fail(Error::ResourceExhausted { reason: "queue".into(), retry_after_ms });
     network.script(1, [busy(700)]);
-    let began = Instant::now();
+    let started_at = Instant::now();
     put(&client).await.unwrap();
-    assert!((700..1_500).contains(&began.elapsed().as_millis()));
+    assert!((700..1_500).contains(&started_at.elapsed().as_millis()));
     network.script(1, [busy(u64::MAX)]);
     assert!(matches!(put(&client).await, Err(Error::ResourceExhausted { .. })), "nothing comes of waiting so long");
 }
@@ -306,7 +307,7 @@ async fn a_cancelled_write_releases_its_sequence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_session_an_unknown_outcome_is_the_answer() {
+async fn without_a_session_an_unknown_outcome_is_not_retried() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).exactly_once(false).connect().await.unwrap();
     network.script(1, [unavailable(None), Action::Disconnect]);
@@ -317,7 +318,7 @@ async fn without_a_session_an_unknown_outcome_is_the_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn definite_answers_are_not_retried() {
+async fn definite_errors_are_not_retried() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     for error in [
@@ -331,12 +332,12 @@ async fn definite_answers_are_not_retried() {
         assert_eq!(client.state().get("key").await.unwrap_err(), error);
         assert_eq!(network.received().len(), before + 1);
     }
-    let huge = vec![0; 5 << 20];
-    assert!(matches!(client.state().put("key", huge).await, Err(Error::InvalidArgument { .. })));
+    let oversized = vec![0; 5 << 20];
+    assert!(matches!(client.state().put("key", oversized).await, Err(Error::InvalidArgument { .. })));
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_reads_go_round_and_a_pinned_one_stays() {
+async fn stale_reads_use_round_robin_unless_pinned() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     let read = async |client: &Client| client.state().get("key").await;
@@ -357,10 +358,10 @@ async fn stale_reads_go_round_and_a_pinned_one_stays() {
         read(&pinned).await.unwrap();
     }
     assert_eq!(nodes()[6..], [2, 2]);
-    let old = || Action::Fail(Error::TooStale { age_ms: 5_000, max_age_ms: 1_000 });
-    network.script(2, [old()]);
+    let too_stale = || Action::Fail(Error::TooStale { age_ms: 5_000, max_age_ms: 1_000 });
+    network.script(2, [too_stale()]);
     assert!(matches!(read(&pinned).await, Err(Error::TooStale { .. })));
-    (1..=3).for_each(|node| network.script(node, [old()]));
+    (1..=3).for_each(|node| network.script(node, [too_stale()]));
     assert!(matches!(read(&stale).await, Err(Error::TooStale { .. })), "all of them are too old");
     assert!(read(&stale).await.is_ok());
 }
@@ -369,7 +370,7 @@ async fn stale_reads_go_round_and_a_pinned_one_stays() {
 async fn the_highest_revision_is_remembered_by_all_clones() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
-    network.script(1, [Action::Answer(7), Action::Answer(5), Action::Answer(9)]);
+    network.script(1, [Action::Respond(7), Action::Respond(5), Action::Respond(9)]);
     put(&client.clone()).await.unwrap();
     put(&client).await.unwrap();
     assert_eq!(client.last_seen_revision(), 7);
@@ -378,23 +379,23 @@ async fn the_highest_revision_is_remembered_by_all_clones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_session_is_kept_until_the_last_clone_goes() {
+async fn an_idle_session_is_kept_alive_until_the_last_clone_is_dropped() {
     let network = Network::with(1, 1);
     let ttl = Duration::from_secs(30);
     let client = network.client(&[1]).session_ttl(ttl).connect().await.unwrap();
     put(&client).await.unwrap();
-    let kept = || network.received().iter().filter(|call| call.method == "keep").count();
+    let keep_alives = || network.received().iter().filter(|call| call.method == "keep").count();
     tokio::time::sleep(3 * ttl).await;
-    let count = kept();
+    let count = keep_alives();
     assert!((8..=9).contains(&count), "{count} times in 9 thirds");
     drop(client);
     tokio::time::sleep(3 * ttl).await;
-    assert_eq!(kept(), count);
+    assert_eq!(keep_alives(), count);
 }
 
 /// A write that changes nothing completes without a log entry, and does not renew the session.
 #[tokio::test(start_paused = true)]
-async fn a_session_is_renewed_also_while_writes_are_answered() {
+async fn a_session_is_renewed_even_while_writes_succeed() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).session_ttl(Duration::from_secs(30)).connect().await.unwrap();
     for _ in 0..25 {
@@ -417,7 +418,7 @@ async fn a_closed_session_is_not_used_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unanswered_write_holds_back_the_ones_too_far_ahead_of_it() {
+async fn a_pending_write_blocks_writes_beyond_the_sequence_window() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     put(&client).await.unwrap();
@@ -434,8 +435,8 @@ async fn an_unanswered_write_holds_back_the_ones_too_far_ahead_of_it() {
         let client = client.clone();
         others.spawn(async move { put(&client).await });
     }
-    while let Some(done) = others.join_next().await {
-        done.unwrap().unwrap();
+    while let Some(result) = others.join_next().await {
+        result.unwrap().unwrap();
     }
     stuck.await.unwrap().unwrap();
     let attempts = network.attempts();
@@ -458,8 +459,8 @@ async fn unreachable_endpoints_are_reported() {
     assert!(error.contains("node1:7401") && error.contains("node2:7401"), "{error}");
     network.start(2);
     let all = client.connect().await.unwrap().cluster().status_of_all(false).await;
-    let answered: Vec<_> = all.iter().map(|(address, status)| (address.as_str(), status.is_ok())).collect();
-    assert_eq!(answered, [("node1:7401", false), ("node2:7401", true)]);
+    let reachable: Vec<_> = all.iter().map(|(address, status)| (address.as_str(), status.is_ok())).collect();
+    assert_eq!(reachable, [("node1:7401", false), ("node2:7401", true)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -469,11 +470,11 @@ async fn a_list_restarts_when_its_revision_expires() {
     network.script(
         1,
         [
-            Action::Answer(1),
+            Action::Respond(1),
             Action::Fail(Error::ViewTooOld { revision: 1, oldest: 2 }),
-            Action::Answer(2),
-            Action::Answer(1),
-            Action::Answer(0),
+            Action::Respond(2),
+            Action::Respond(1),
+            Action::Respond(0),
         ],
     );
     assert_eq!(client.config().list_all_keys("").await.unwrap(), ["key", "key+", "key++"]);
@@ -485,11 +486,11 @@ async fn settings_are_checked() {
         Err(Error::InvalidArgument { field, .. }) => field,
         other => panic!("{other:?}"),
     };
-    let good = || Client::builder().endpoints(["a:1"]);
+    let valid = || Client::builder().endpoints(["a:1"]);
     assert_eq!(field(Client::builder()), "endpoints");
-    assert_eq!(field(good().deadline(Duration::ZERO)), "deadline");
-    assert_eq!(field(good().deadline(Duration::from_secs(301))), "deadline");
-    assert_eq!(field(good().session_ttl(Duration::from_millis(999))), "session_ttl");
-    assert_eq!(field(good().connections(0)), "connections");
-    assert_eq!(field(good().endpoints(["a:1", "b"])), "endpoint");
+    assert_eq!(field(valid().deadline(Duration::ZERO)), "deadline");
+    assert_eq!(field(valid().deadline(Duration::from_secs(301))), "deadline");
+    assert_eq!(field(valid().session_ttl(Duration::from_millis(999))), "session_ttl");
+    assert_eq!(field(valid().connections(0)), "connections");
+    assert_eq!(field(valid().endpoints(["a:1", "b"])), "endpoint");
 }

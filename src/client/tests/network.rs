@@ -40,7 +40,7 @@ use crate::{Builder, Client};
 #[derive(Debug)]
 pub(super) enum Action {
     /// Responds, with the revision.
-    Answer(u64),
+    Respond(u64),
     /// Responds with an error.
     Fail(Error),
     /// Breaks the connection, so that the outcome is unknown.
@@ -144,8 +144,8 @@ impl Network {
         self.0.lock().unwrap().listeners.remove(&format!("node{id}:7401"));
     }
 
-    pub(super) fn script(&self, id: u64, acts: impl IntoIterator<Item = Action>) {
-        self.0.lock().unwrap().scripts.entry(id).or_default().extend(acts);
+    pub(super) fn script(&self, id: u64, actions: impl IntoIterator<Item = Action>) {
+        self.0.lock().unwrap().scripts.entry(id).or_default().extend(actions);
     }
 
     pub(super) fn client(&self, nodes: &[u64]) -> Builder {
@@ -155,8 +155,8 @@ impl Network {
             std::future::ready(match listener {
                 None => Err(io::Error::from(io::ErrorKind::ConnectionRefused)),
                 Some(listener) => {
-                    let (ours, theirs) = tokio::io::duplex(1 << 16);
-                    listener.send(Ok(theirs)).map(|()| TokioIo::new(ours)).map_err(io::Error::other)
+                    let (client_io, server_io) = tokio::io::duplex(1 << 16);
+                    listener.send(Ok(server_io)).map(|()| TokioIo::new(client_io)).map_err(io::Error::other)
                 }
             })
         });
@@ -171,7 +171,7 @@ impl Network {
         self.0.lock().unwrap().received.clone()
     }
 
-    /// The attempts at writes, as (node, session, sequence, attempt, answered below).
+    /// The attempts at writes, as (node, session, sequence, attempt, `answered_below`).
     pub(super) fn attempts(&self) -> Vec<(u64, u64, u64, u32, u64)> {
         let fields = |call: &ReceivedCall| {
             let v1::Attempt { session, sequence, answered_below, attempt } = call.attempt?;
@@ -190,13 +190,13 @@ impl Node {
         }
     }
 
-    pub(super) async fn act(
+    pub(super) async fn run_script(
         &self,
         method: &'static str,
         metadata: &tonic::metadata::MetadataMap,
         attempt: Option<v1::Attempt>,
     ) -> Result<u64, Status> {
-        let act = {
+        let action = {
             let mut world = self.network.0.lock().unwrap();
             world.received.push(ReceivedCall { node: self.id, method, attempt });
             world.timeout = metadata.get("grpc-timeout").map(|value| value.to_str().unwrap().to_owned());
@@ -205,11 +205,11 @@ impl Node {
             {
                 return Err(Error::SessionExpired { session: attempt.session }.into());
             }
-            world.scripts.get_mut(&self.id).and_then(VecDeque::pop_front).unwrap_or(Action::Answer(1))
+            world.scripts.get_mut(&self.id).and_then(VecDeque::pop_front).unwrap_or(Action::Respond(1))
         };
         self.hang_if_frozen().await;
-        match act {
-            Action::Answer(revision) => Ok(revision),
+        match action {
+            Action::Respond(revision) => Ok(revision),
             Action::Fail(error) => Err(error.into()),
             Action::Disconnect => Err(Status::unavailable("connection reset")),
             Action::Hang => std::future::pending().await,
@@ -226,7 +226,7 @@ impl Node {
         metadata: &tonic::metadata::MetadataMap,
         attempt: Option<v1::Attempt>,
     ) -> Result<Response<v1::WriteResponse>, Status> {
-        let revision = self.act(method, metadata, attempt).await?;
+        let revision = self.run_script(method, metadata, attempt).await?;
         let leader_id = self.network.0.lock().unwrap().leader;
         Ok(Response::new(v1::WriteResponse { revision, leader_id }))
     }
@@ -252,7 +252,7 @@ macro_rules! mesh {
                 &self,
                 request: Request<v1::GetStateRequest>,
             ) -> Result<Response<v1::GetStateResponse>, Status> {
-                let revision = self.act("get", request.metadata(), None).await?;
+                let revision = self.run_script("get", request.metadata(), None).await?;
                 let header = self.header(revision);
                 let version = Some(v1::Version::default());
                 Ok(Response::new(v1::GetStateResponse { header, version, ..Default::default() }))
@@ -263,9 +263,9 @@ macro_rules! mesh {
                 request: Request<v1::ListConfigKeysRequest>,
             ) -> Result<Response<v1::ListConfigKeysResponse>, Status> {
                 // The scripted revision is the number of pages that are left.
-                let left = self.act("list", request.metadata(), None).await?;
+                let pages_left = self.run_script("list", request.metadata(), None).await?;
                 let cursor = request.into_inner().page.unwrap_or_default().cursor;
-                let next_cursor = if left == 0 { String::new() } else { format!("{cursor}+") };
+                let next_cursor = if pages_left == 0 { String::new() } else { format!("{cursor}+") };
                 let header = self.header(9);
                 let keys = vec![format!("key{cursor}")];
                 Ok(Response::new(v1::ListConfigKeysResponse { header, keys, next_cursor }))
@@ -374,7 +374,7 @@ impl v1::watch_server::Watch for Node {
 
     /// Opens a stream without any events.
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let revision = self.act("watch", request.metadata(), None).await?;
+        let revision = self.run_script("watch", request.metadata(), None).await?;
         let started: Result<v1::WatchResponse, Status> =
             Ok(WatchMessage::Started { node_id: self.id, revision }.into());
         Ok(Response::new(Box::pin(tokio_stream::once(started).chain(tokio_stream::pending()))))

@@ -18,7 +18,7 @@ macro_rules! broker {
         #[tonic::async_trait]
         impl v1::broker_server::Broker for Node {
             async fn update(&self, request: Request<v1::UpdateRequest>) -> Result<Response<v1::UpdateResponse>, Status> {
-                let revision = self.act("update", request.metadata(), request.get_ref().attempt).await?;
+                let revision = self.run_script("update", request.metadata(), request.get_ref().attempt).await?;
                 Ok(Response::new(v1::UpdateResponse { revision, leader_id: 1, ..Default::default() }))
             }
 
@@ -78,7 +78,7 @@ fn updates(network: &Network) -> Vec<(u64, u64, u32)> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_change_is_not_begun_anew_while_its_node_leads() {
+async fn a_long_write_is_not_retried_while_its_node_is_leader() {
     let network = Network::with(3, 1);
     let client = client(&network).await;
     network.script(1, [Action::Delay(LONG)]);
@@ -87,37 +87,37 @@ async fn a_long_change_is_not_begun_anew_while_its_node_leads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_change_leaves_a_node_that_may_not_be_able_to_finish_it() {
+async fn a_long_write_fails_over_from_a_node_that_may_not_finish_it() {
     let cases: [(&str, Change); 4] = [
         ("it is frozen", |world| world.frozen.push(1)),
         ("it has lost its quorum", |world| world.without_quorum = true),
         ("it leads no longer", |world| world.leader = 2),
         ("it does not report its quorum", |world| world.level = features::REQUESTS - 1),
     ];
-    for (why, becomes) in cases {
+    for (case, apply_fault) in cases {
         let network = Network::with(3, 1);
         let client = client(&network).await;
         network.script(1, [Action::Hang]);
-        change(&network, becomes);
+        change(&network, apply_fault);
         let started = tokio::time::Instant::now();
         update(&client).await.unwrap();
         let updates = updates(&network);
-        assert_eq!(updates[0], (1, 1, 1), "{why}");
-        assert_eq!((updates.len(), updates[1].1, updates[1].2), (2, 1, 2), "{why}: sent again in its place");
+        assert_eq!(updates[0], (1, 1, 1), "{case}");
+        assert_eq!((updates.len(), updates[1].1, updates[1].2), (2, 1, 2), "{case}: sent again in its place");
         let waited = started.elapsed();
-        assert!((2_000..3_000).contains(&waited.as_millis()), "{why}: given up after the usual time, not {waited:?}");
+        assert!((2_000..3_000).contains(&waited.as_millis()), "{case}: given up after the usual time, not {waited:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_change_is_given_up_when_its_node_loses_the_quorum_meanwhile() {
+async fn a_long_write_is_retried_when_its_node_loses_the_quorum() {
     let network = Network::with(3, 1);
     let client = client(&network).await;
     network.script(1, [Action::Hang]);
     let cut = network.clone();
     let status_requests = network.0.lock().unwrap().status.clone();
     let cut = async move {
-        // The node has said twice that it has its quorum.
+        // The node has reported twice that it has its quorum.
         status_requests.notified().await;
         status_requests.notified().await;
         change(&cut, |world| world.without_quorum = true);
@@ -128,7 +128,7 @@ async fn a_long_change_is_given_up_when_its_node_loses_the_quorum_meanwhile() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_read_in_a_transaction_is_not_begun_anew_while_its_node_leads() {
+async fn a_long_read_in_a_transaction_is_not_retried_while_its_node_is_leader() {
     let network = Network::with(3, 1);
     let client = Client { transaction: Some("1-1".parse().unwrap()), ..client(&network).await };
     let read = async || client.state().get("key").await.map(drop);
@@ -142,7 +142,7 @@ async fn a_long_read_in_a_transaction_is_not_begun_anew_while_its_node_leads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_write_is_sent_again_although_its_node_leads() {
+async fn a_short_write_is_retried_although_its_node_is_leader() {
     let network = Network::with(3, 1);
     let client = client(&network).await;
     network.script(1, [Action::Hang]);

@@ -15,9 +15,9 @@ fn streams(network: &Network) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_calls_share_one_stream_and_each_has_its_own_answer() {
+async fn many_calls_share_one_stream_and_each_gets_its_own_response() {
     let network = Network::with(1, 1);
-    network.script(1, (1..=200).map(Action::Answer));
+    network.script(1, (1..=200).map(Action::Respond));
     let client = network.client(&[1]).connect().await.unwrap();
     let mut puts = JoinSet::new();
     for _ in 0..100 {
@@ -36,7 +36,7 @@ async fn many_calls_share_one_stream_and_each_has_its_own_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_takes_long_holds_up_no_other_and_can_be_given_up() {
+async fn a_slow_call_blocks_no_other_and_can_be_cancelled() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     put(&client).await.unwrap();
@@ -53,7 +53,7 @@ async fn a_call_that_takes_long_holds_up_no_other_and_can_be_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_node_is_called_the_ordinary_way_and_later_asked_again() {
+async fn an_older_node_gets_unary_calls_and_is_probed_again_later() {
     let network = Network::with(1, 1);
     network.0.lock().unwrap().old.push(1);
     let client = network.client(&[1]).connect().await.unwrap();
@@ -79,7 +79,7 @@ async fn a_client_without_streaming_opens_no_stream() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_stops_finishes_what_came_and_the_next_call_takes_another_stream() {
+async fn a_draining_stream_keeps_pending_calls_and_new_calls_open_another() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).exactly_once(false).connect().await.unwrap();
     put(&client).await.unwrap();

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_to_a_bound_and_repeat_with_the_seed() {
+    fn backoff_grows_to_a_maximum_and_is_deterministic_per_seed() {
         let waits = |seed| {
             let jitter = Jitter::new(Some(seed));
             (1..40).map(|failures| jitter.backoff(failures)).collect::<Vec<_>>()

@@ -71,7 +71,7 @@ pub(crate) struct Call<'a> {
     client: &'a Client,
     name: &'static str,
     pub(crate) preference: Preference,
-    began_at: Instant,
+    created_at: Instant,
     /// The time for the whole call.
     budget: Duration,
     deadline: Instant,
@@ -84,7 +84,7 @@ pub(crate) struct Call<'a> {
     /// The revision that a node must have applied to serve this call.
     min_revision: u64,
     /// Whether the request is large, or is one of [`WRITES_BY_FILTER`] and does not name the ids of what it changes.
-    may_take_long: bool,
+    may_be_slow: bool,
     /// Whether every node that knows the method accepts a fence with it.
     accepts_fence: bool,
     /// Whether a failed attempt may have been executed.
@@ -102,20 +102,20 @@ pub(crate) struct Call<'a> {
 impl<'a> Call<'a> {
     pub(crate) fn new(client: &'a Client, name: &'static str, preference: Preference) -> Self {
         let preference = client.pin.clone().map_or(preference, Preference::Only);
-        let began_at = Instant::now();
+        let created_at = Instant::now();
         Self {
             client,
             name,
             preference,
-            began_at,
+            created_at,
             budget: client.deadline,
-            deadline: began_at + client.deadline,
+            deadline: created_at + client.deadline,
             wait: Duration::ZERO,
             attempts: 0,
             failures: FailedAttempts::default(),
             stale_responses: 0,
             min_revision: 0,
-            may_take_long: false,
+            may_be_slow: false,
             accepts_fence: false,
             may_have_applied: false,
             is_idempotent: true,
@@ -126,7 +126,7 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn elapsed_ms(&self) -> u64 {
-        millis(self.began_at.elapsed())
+        millis(self.created_at.elapsed())
     }
 
     /// Sets the time for the whole call, from now on.
@@ -178,13 +178,13 @@ impl<'a> Call<'a> {
     pub(super) async fn attempt_unary(&mut self, method: &Method, message: Bytes) -> Result<Bytes> {
         let Method { path, kind, .. } = *method;
         let timeout = self.prepare_attempt(message.len())?;
-        let names_ids = || message.windows(ID_FIELD.len()).any(|part| part == ID_FIELD);
-        self.may_take_long =
-            message.len() > limits::MULTIPLEXED_BYTES || (WRITES_BY_FILTER.contains(&path) && !names_ids());
+        let selects_by_id = || message.windows(ID_FIELD.len()).any(|part| part == ID_FIELD);
+        self.may_be_slow =
+            message.len() > limits::MULTIPLEXED_BYTES || (WRITES_BY_FILTER.contains(&path) && !selects_by_id());
         self.accepts_fence = path.starts_with(MAILBOX_SERVICE);
-        let may_take_long = self.may_take_long;
+        let may_be_slow = self.may_be_slow;
         let send = |request, connection: Connection| async move {
-            match may_take_long {
+            match may_be_slow {
                 // In the shared stream, no other call would complete meanwhile.
                 true => connection.call_unmultiplexed(path, request).await,
                 false => connection.call(path, request).await,
@@ -294,8 +294,8 @@ impl<'a> Call<'a> {
             return Some(Work::Read { min_revision: self.min_revision });
         }
         // Only the leader reads within a transaction. Probing a follower that forwards the call would prove nothing.
-        let needs_leader = kind.is_read || self.may_take_long;
-        (needs_leader && self.client.shared.endpoints.may_be_leader(endpoint)).then_some(Work::Lead)
+        let needs_leader = kind.is_read || self.may_be_slow;
+        (needs_leader && self.client.shared.endpoints.may_be_leader(endpoint)).then_some(Work::LeaderOnly)
     }
 
     /// The request with its headers: timeout, fence, transaction.
@@ -320,8 +320,8 @@ impl<'a> Call<'a> {
     /// Updates the call and what is known of the leader after a failed attempt.
     fn on_failure(&mut self, endpoint: &Arc<Endpoint>, error: &Error, is_write: bool) {
         let endpoints = &self.client.shared.endpoints;
-        let session_gone = matches!(error, Error::SessionExpired { .. });
-        self.may_have_applied |= is_write && !session_gone && error.may_have_applied();
+        let session_expired = matches!(error, Error::SessionExpired { .. });
+        self.may_have_applied |= is_write && !session_expired && error.may_have_applied();
         self.stale_responses += usize::from(matches!(error, Error::TooStale { .. }));
         if self.gives_up_on(error) {
             // The caller's other call can go to the same node.

@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_attempt_has_the_durations_of_its_own_time() {
+    fn a_late_attempt_has_its_durations_corrected_for_elapsed_time() {
         let start = |running_ms| v1::StartEngineRequest { node: "a".into(), running_ms, ..Default::default() };
         assert_eq!(after_three_seconds(start(5)), start(3_005));
         let request = |timeout_ms| v1::RequestReplyRequest { to: "a".into(), timeout_ms, ..Default::default() };

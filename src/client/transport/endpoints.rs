@@ -71,7 +71,7 @@ pub(crate) struct Endpoints {
     settings: PoolSettings,
     has_tls: bool,
     round_robin: AtomicUsize,
-    /// How often the list of members was polled.
+    /// How many times the list of members was polled.
     polls: AtomicUsize,
     table: Mutex<Table>,
 }
@@ -147,9 +147,9 @@ impl Endpoints {
     /// polled, these polls would make up half of an idle engine's calls.
     pub(crate) fn next_to_poll(&self) -> Vec<Arc<Endpoint>> {
         let all = self.all();
-        let turn = self.polls.fetch_add(1, Ordering::Relaxed) % all.len().max(1);
+        let rotation = self.polls.fetch_add(1, Ordering::Relaxed) % all.len().max(1);
         let is_due = |position: usize, endpoint: &Endpoint| {
-            position == turn || endpoint.round_trip_samples.load(Ordering::Relaxed) < TRUSTED_SAMPLES
+            position == rotation || endpoint.round_trip_samples.load(Ordering::Relaxed) < TRUSTED_SAMPLES
         };
         (0..).zip(all).filter_map(|(position, endpoint)| is_due(position, &endpoint).then_some(endpoint)).collect()
     }
@@ -168,8 +168,8 @@ impl Endpoints {
             }
             Preference::Any | Preference::Nearest => {}
         }
-        let turn = self.round_robin.fetch_add(1, Ordering::Relaxed);
-        best_endpoint(&table.all, preference, failures, turn)
+        let rotation = self.round_robin.fetch_add(1, Ordering::Relaxed);
+        best_endpoint(&table.all, preference, failures, rotation)
             .ok_or_else(|| Error::Unavailable { reason: "no endpoint is known".into(), leader: None })
     }
 
@@ -297,18 +297,18 @@ impl Endpoint {
 }
 
 /// The candidate to try next. Prefers those without a cooldown, then those that failed least often, then the cooldown that ends
-/// first, then, for [`Preference::Nearest`], the near ones. `turn` rotates among equals.
+/// first, then, for [`Preference::Nearest`], the near ones. `rotation` rotates among equals.
 pub(crate) fn best_endpoint(
     candidates: &[Arc<Endpoint>],
     preference: &Preference,
     failures: &FailedAttempts,
-    turn: usize,
+    rotation: usize,
 ) -> Option<Arc<Endpoint>> {
     let shortest = match preference {
         Preference::Nearest => candidates.iter().filter_map(|endpoint| *lock(&endpoint.round_trip)).min(),
         _ => None,
     };
-    let (front, back) = candidates.split_at(turn % candidates.len().max(1));
+    let (front, back) = candidates.split_at(rotation % candidates.len().max(1));
     let best = back.iter().chain(front).min_by_key(|endpoint| {
         let cooldown = endpoint.cooldown_until();
         (cooldown.is_some(), failures.count_at(&endpoint.address), cooldown, endpoint.distance(shortest))
@@ -374,16 +374,17 @@ mod tests {
 
     #[test]
     fn addresses_are_host_and_port() {
-        for (given, expected) in
+        for (input, expected) in
             [("127.0.0.1:7401", "127.0.0.1:7401"), (" http://Node1:7401/ ", "node1:7401"), ("[::1]:7401", "[::1]:7401")]
         {
-            assert_eq!(normalize_address(given, false).unwrap(), expected);
+            assert_eq!(normalize_address(input, false).unwrap(), expected);
         }
         assert_eq!(normalize_address("https://Node1:7401", true).unwrap(), "node1:7401");
         assert!(normalize_address("http://node1:7401", true).is_err());
-        for wrong in ["", "a", "a:", "a:0", "a:b", "a:99999", "https://a:1", "http://a:1/x", "a:1?x", "u@a:1", "a b:1"]
+        for invalid in
+            ["", "a", "a:", "a:0", "a:b", "a:99999", "https://a:1", "http://a:1/x", "a:1?x", "u@a:1", "a b:1"]
         {
-            assert!(matches!(normalize_address(wrong, false), Err(Error::InvalidArgument { .. })), "{wrong}");
+            assert!(matches!(normalize_address(invalid, false), Err(Error::InvalidArgument { .. })), "{invalid}");
         }
     }
 
@@ -401,7 +402,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_are_learned_and_forgotten_but_named_endpoints_stay() {
+    async fn members_are_added_and_removed_but_configured_endpoints_stay() {
         let endpoints = endpoints(&["gate:1", "gate:1", "b:1"]);
         assert_eq!(addresses(&endpoints), ["gate:1", "b:1"]);
         let gate = endpoints.get_or_open("gate:1").unwrap();
@@ -417,7 +418,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn near_endpoints_take_turns_and_far_ones_stand_in() {
+    async fn near_endpoints_use_round_robin_and_far_ones_are_fallbacks() {
         let endpoints = endpoints(&["far:1", "a:1", "b:1", "farther:1", "unmeasured:1"]);
         let endpoint = |address| endpoints.get_or_open(address).unwrap();
         let chosen = || {

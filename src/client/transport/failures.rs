@@ -67,9 +67,9 @@ impl FailedAttempts {
     }
 
     /// Whether every one of these endpoints failed because of its address or its TLS settings, so that retrying cannot help.
-    pub(crate) fn all_misconfigured(&self, all: &[Arc<Endpoint>]) -> bool {
+    pub(crate) fn all_misconfigured(&self, endpoints: &[Arc<Endpoint>]) -> bool {
         let is_misconfigured = |failures: &AddressFailures| is_endpoint_error(&failures.last);
-        all.iter().all(|endpoint| {
+        endpoints.iter().all(|endpoint| {
             self.addresses.iter().any(|failed| failed.address == endpoint.address && is_misconfigured(failed))
         })
     }
@@ -119,10 +119,10 @@ mod tests {
         let mut failed = FailedAttempts::default();
         assert!(failed.is_empty());
         let no_leader = Error::Unavailable { reason: "no leader is known".into(), leader: None };
-        let silent = Error::Unknown("it did not respond within 500 ms".into());
+        let timed_out = Error::Unknown("it did not respond within 500 ms".into());
         failed.record("a:1", &no_leader, FailureKind::Rejected);
-        failed.record("b:1", &silent, FailureKind::TimedOut);
-        failed.record("a:1", &silent, FailureKind::TimedOut);
+        failed.record("b:1", &timed_out, FailureKind::TimedOut);
+        failed.record("a:1", &timed_out, FailureKind::TimedOut);
         assert_eq!(failed.timeouts(), 2);
         assert_eq!((failed.count_at("a:1"), failed.count_at("b:1"), failed.count_at("c:1")), (2, 1, 0));
         assert_eq!(

@@ -26,7 +26,7 @@ pub(crate) enum Work {
     /// A local read. The node must have applied `min_revision`, and must know a leader.
     Read { min_revision: u64 },
     /// Work that only the leader can do. The node must be the leader, and have a quorum.
-    Lead,
+    LeaderOnly,
     /// An upload, which a follower forwards. The node must know a leader, and must not lead without a quorum.
     Upload,
 }
@@ -50,7 +50,7 @@ impl LivenessProbe<'_> {
             (Ok(Err(status)), Work::Read { .. } | Work::Upload) if status.source().is_none() => true,
             // On a slow link, the status queues behind a large response.
             (_, Work::Read { .. }) => self.connection.received.frames() > frames_before,
-            (_, Work::Lead | Work::Upload) => false,
+            (_, Work::LeaderOnly | Work::Upload) => false,
         }
     }
 
@@ -61,7 +61,7 @@ impl LivenessProbe<'_> {
         match self.work {
             Work::Read { .. } => connection.call(STATUS_METHOD, request).await,
             // Bypass the shared stream: another call may be blocking it, which would make a healthy leader look dead.
-            Work::Lead | Work::Upload => connection.call_unmultiplexed(STATUS_METHOD, request).await,
+            Work::LeaderOnly | Work::Upload => connection.call_unmultiplexed(STATUS_METHOD, request).await,
         }
     }
 
@@ -75,7 +75,7 @@ impl LivenessProbe<'_> {
                 sleep(timeout / 2).await;
                 // Boxed, since this is rarely reached and would otherwise make the future of every call larger.
                 let alive = Box::pin(self.is_alive(timeout / 2)).await;
-                if !alive && matches!(self.work, Work::Lead) {
+                if !alive && matches!(self.work, Work::LeaderOnly) {
                     // An abandoned write has an unknown outcome, so wait the full timeout for its response.
                     sleep_until(end).await;
                 }
@@ -96,7 +96,7 @@ impl Work {
         match self {
             Self::Read { min_revision } => status.leader_id != 0 && status.revision >= min_revision,
             Self::Upload => status.leader_id != 0 && !status.without_quorum,
-            Self::Lead => {
+            Self::LeaderOnly => {
                 status.leader_id == status.node_id
                     && status.leader_id != 0
                     && !status.without_quorum

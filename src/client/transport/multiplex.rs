@@ -90,7 +90,7 @@ impl Drop for OpenStream {
 
 /// The outcome of a call in a stream.
 enum Outcome {
-    Answered(Bytes),
+    Responded(Bytes),
     Failed(Status),
     /// The stream broke before the call was sent.
     NotSent,
@@ -148,7 +148,7 @@ impl Connection {
         for _ in 0..MAX_STREAM_ATTEMPTS {
             let waiting = self.send(slot, method, request)?;
             match waiting.outcome().await {
-                Outcome::Answered(response) => return Some(Ok(Response::new(response))),
+                Outcome::Responded(response) => return Some(Ok(Response::new(response))),
                 Outcome::Failed(status) => return Some(Err(status)),
                 Outcome::NotSent => {}
                 Outcome::Unsupported => {
@@ -264,12 +264,12 @@ impl Calls {
             request.metadata_mut().insert(AUTHORIZATION, authorization);
         }
         let mut client = CallsClient::new(channel).max_decoding_message_size(limits::PEER_DECODE_BYTES);
-        let mut answers = match client.multiplex(request).await {
+        let mut responses = match client.multiplex(request).await {
             Ok(response) => response.into_inner(),
             Err(status) => return self.end(&status, false),
         };
         loop {
-            match answers.message().await {
+            match responses.message().await {
                 Ok(Some(message)) => self.dispatch(message),
                 Ok(None) => return self.end(&stream_closed(), true),
                 Err(status) => return self.end(&status, true),
@@ -278,17 +278,17 @@ impl Calls {
     }
 
     /// Hands each response to its caller.
-    fn dispatch(&self, MultiplexResponse { answers, closing }: MultiplexResponse) {
+    fn dispatch(&self, MultiplexResponse { answers: responses, closing }: MultiplexResponse) {
         let mut state = lock(&self.0);
         if closing {
             state.close();
         }
-        for MultiplexedAnswer { number, response, status } in answers {
+        for MultiplexedAnswer { number, response, status } in responses {
             if let Some(waiting) = state.waiting.remove(&number) {
                 state.resuming += 1;
                 // The caller may have given up in the meantime.
                 let _ = waiting.send(match status {
-                    None => Outcome::Answered(response),
+                    None => Outcome::Responded(response),
                     Some(status) => Outcome::Failed(to_status(status)),
                 });
             }
@@ -385,7 +385,7 @@ impl Stream for Outgoing {
             state.waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        // tokio runs a task that was just woken before all others, so each call would be sent alone. Callers that were answered
+        // tokio runs a task that was just woken before all others, so each call would be sent alone. Callers that got responses
         // together are about to make their next calls: the stream goes to the back of the queue once.
         state.has_yielded = !state.has_yielded && state.resuming > 0;
         if state.has_yielded {
@@ -412,9 +412,9 @@ mod tests {
         Calls::add(calls, MultiplexedCall::default()).unwrap()
     }
 
-    fn answer(calls: &Calls, callers: &[PendingCall]) {
-        let answer = |caller: &PendingCall| MultiplexedAnswer { number: caller.number, ..Default::default() };
-        calls.dispatch(MultiplexResponse { answers: callers.iter().map(answer).collect(), closing: false });
+    fn respond(calls: &Calls, callers: &[PendingCall]) {
+        let response = |caller: &PendingCall| MultiplexedAnswer { number: caller.number, ..Default::default() };
+        calls.dispatch(MultiplexResponse { answers: callers.iter().map(response).collect(), closing: false });
     }
 
     /// The number of calls that one poll sends.
@@ -426,15 +426,15 @@ mod tests {
     }
 
     #[test]
-    fn a_call_lets_callers_go_first_only_once_and_only_if_they_were_just_answered() {
+    fn the_stream_yields_once_and_only_to_callers_that_just_got_responses() {
         let calls = Arc::default();
-        let alone = [call(&calls)];
+        let single = [call(&calls)];
         assert_eq!(poll(&calls), 1);
-        answer(&calls, &alone);
-        drop(alone);
-        let answered = [call(&calls), call(&calls)];
+        respond(&calls, &single);
+        drop(single);
+        let completed = [call(&calls), call(&calls)];
         assert_eq!(poll(&calls), 2, "nobody else is about to call");
-        answer(&calls, &answered);
+        respond(&calls, &completed);
         let _next = call(&calls);
         assert_eq!([poll(&calls), poll(&calls)], [0, 1], "callers that do not run hold up no other");
     }

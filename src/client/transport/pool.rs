@@ -29,7 +29,7 @@ const _: () = assert!(WATCHES_PER_CHANNEL <= limits::WATCHES_PER_CONNECTION);
 /// Opens a channel that connects when it is first used. Simulations replace it.
 pub(crate) type Connect = Arc<dyn Fn(transport::Endpoint) -> Channel + Send + Sync>;
 
-/// What the pools of a client have in common.
+/// The settings that the pools of a client share.
 #[derive(Clone)]
 pub(crate) struct PoolSettings {
     pub(crate) connect: Connect,
@@ -54,7 +54,7 @@ struct Connections {
     /// The node may have refused their certificate.
     are_refused: bool,
     for_calls: Vec<Connection>,
-    turn: usize,
+    next_index: usize,
     /// Apart from the others, so that watches do not use up the flow-control window of calls.
     for_watches: Vec<WatchChannel>,
 }
@@ -77,9 +77,9 @@ impl Pool {
     /// One of the connections for calls, in rotation. Make the request afterwards, so that its token is not older than the
     /// connection's credentials: it may become that of the shared stream.
     pub(crate) fn connection(&self) -> Result<Connection> {
-        let Connections { for_calls, turn, .. } = &mut *self.current()?;
-        let connection = for_calls.get(*turn).cloned();
-        *turn = (*turn + 1) % for_calls.len().max(1);
+        let Connections { for_calls, next_index, .. } = &mut *self.current()?;
+        let connection = for_calls.get(*next_index).cloned();
+        *next_index = (*next_index + 1) % for_calls.len().max(1);
         connection.ok_or_else(|| Error::Unexpected("an endpoint without a connection".into()))
     }
 
@@ -142,6 +142,14 @@ impl Connections {
             |_| Connection::new(connect(endpoint.clone()), connect(bulk_endpoint.clone()), settings.streaming);
         let for_calls = (0..settings.connections).map(connection).collect();
         let opened_at = Instant::now();
-        Ok(Self { credentials, endpoint, opened_at, are_refused: false, for_calls, turn: 0, for_watches: Vec::new() })
+        Ok(Self {
+            credentials,
+            endpoint,
+            opened_at,
+            are_refused: false,
+            for_calls,
+            next_index: 0,
+            for_watches: Vec::new(),
+        })
     }
 }

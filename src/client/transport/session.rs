@@ -49,14 +49,14 @@ struct OpenSession {
     id: u64,
     window: Mutex<SequenceWindow>,
     /// Wakes a write that waits for a slot in the window.
-    room_available: Notify,
+    capacity_available: Notify,
     _keep_alive: KeepAlive,
 }
 
 /// The sequences of a session.
 struct SequenceWindow {
     next: u64,
-    unanswered: BTreeSet<u64>,
+    in_flight: BTreeSet<u64>,
 }
 
 /// The task that keeps a session alive; it ends with the session.
@@ -116,13 +116,13 @@ impl Session {
 
 impl OpenSession {
     fn start(id: u64, ttl: Duration, client: Weak<Shared>) -> Arc<Self> {
-        let window = SequenceWindow { next: 1, unanswered: BTreeSet::new() };
+        let window = SequenceWindow { next: 1, in_flight: BTreeSet::new() };
         Arc::new_cyclic(|open| {
             let task = tokio::spawn(keep_alive(open.clone(), ttl, client));
             Self {
                 id,
                 window: Mutex::new(window),
-                room_available: Notify::new(),
+                capacity_available: Notify::new(),
                 _keep_alive: KeepAlive(task.abort_handle()),
             }
         })
@@ -131,45 +131,45 @@ impl OpenSession {
     async fn next_sequence(self: &Arc<Self>) -> SequenceGuard {
         loop {
             // Registers for the notification before checking the window, so that a release in between is not missed.
-            let room_available = self.room_available.notified();
+            let capacity_available = self.capacity_available.notified();
             if let Some(sequence) = self.try_reserve() {
                 return SequenceGuard { open: self.clone(), sequence, attempts: 0 };
             }
-            room_available.await;
+            capacity_available.await;
         }
     }
 
     fn try_reserve(&self) -> Option<u64> {
         let mut window = lock(&self.window);
-        if !window.has_room() {
+        if !window.has_capacity() {
             return None;
         }
         let sequence = window.next;
         window.next += 1;
-        window.unanswered.insert(sequence);
-        if window.has_room() {
+        window.in_flight.insert(sequence);
+        if window.has_capacity() {
             // A release wakes only one waiting call but may free several slots, so each one that finds a spare slot wakes the
             // next.
-            self.room_available.notify_one();
+            self.capacity_available.notify_one();
         }
         Some(sequence)
     }
 
     fn release(&self, sequence: u64) {
         let mut window = lock(&self.window);
-        window.unanswered.remove(&sequence);
-        if window.has_room() {
-            self.room_available.notify_one();
+        window.in_flight.remove(&sequence);
+        if window.has_capacity() {
+            self.capacity_available.notify_one();
         }
     }
 }
 
 impl SequenceWindow {
     fn lowest_pending(&self) -> u64 {
-        self.unanswered.first().copied().unwrap_or(self.next)
+        self.in_flight.first().copied().unwrap_or(self.next)
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.next - self.lowest_pending() < WINDOW
     }
 }

@@ -21,7 +21,7 @@ pub(super) struct DeliveredKeys {
     /// The revision of the last write by key. `None` if there were too many keys to remember.
     keys: Option<BTreeMap<Box<str>, u64>>,
     /// Whether `keys` includes every key that the reader may have.
-    knows_all: bool,
+    has_all_keys: bool,
     bytes: usize,
     max_bytes: usize,
 }
@@ -49,12 +49,12 @@ impl Merge {
 impl DeliveredKeys {
     /// `starts_with_content` says that the watch starts with the whole current content.
     pub(super) fn new(max_bytes: usize, starts_with_content: bool) -> Self {
-        Self { keys: Some(BTreeMap::new()), knows_all: starts_with_content, bytes: 0, max_bytes }
+        Self { keys: Some(BTreeMap::new()), has_all_keys: starts_with_content, bytes: 0, max_bytes }
     }
 
     /// Whether every key that the reader may have is known, so that all deletions can be reported.
     pub(super) fn is_complete(&self) -> bool {
-        self.keys.is_some() && self.knows_all
+        self.keys.is_some() && self.has_all_keys
     }
 
     /// Records changes that are delivered.
@@ -63,7 +63,7 @@ impl DeliveredKeys {
             if let Change::Namespace(NamespaceEvent::Cleared | NamespaceEvent::Deleted) = change {
                 self.keys = Some(BTreeMap::new());
                 self.bytes = 0;
-                self.knows_all = true;
+                self.has_all_keys = true;
             }
             match (change.key(), change.mod_revision()) {
                 (Some(key), Some(revision)) => self.insert(key, revision),
@@ -84,7 +84,7 @@ impl DeliveredKeys {
         if self.bytes > self.max_bytes {
             self.keys = None;
             self.bytes = 0;
-            self.knows_all = false;
+            self.has_all_keys = false;
         }
     }
 
@@ -113,7 +113,7 @@ impl DeliveredKeys {
             // one that was delivered.
             let is_undelivered = match delivered_revision {
                 Some(delivered_revision) => delivered_revision != revision,
-                None => self.knows_all || revision > merge.since,
+                None => self.has_all_keys || revision > merge.since,
             };
             if is_undelivered {
                 changes.push(record);
@@ -123,7 +123,7 @@ impl DeliveredKeys {
         }
         if is_last {
             self.report_deletions(merge, None, target, &mut changes);
-            self.knows_all = self.keys.is_some();
+            self.has_all_keys = self.keys.is_some();
         }
         changes
     }
@@ -211,9 +211,9 @@ mod tests {
         let last = delivered.difference(&mut merge, &TARGET, vec![record("d", 7), record("f", 4)], true);
         assert_eq!(summary(&last), [("d", Some(7)), ("z", None)]);
         // The same content again: differences that were reported are not reported again.
-        let whole = || vec![record("b", 6), record("c", 2), record("d", 7), record("f", 4)];
-        let again = delivered.difference(&mut Merge::since(5), &TARGET, whole(), true);
-        assert_eq!(summary(&again), []);
+        let content = || vec![record("b", 6), record("c", 2), record("d", 7), record("f", 4)];
+        let repeated = delivered.difference(&mut Merge::since(5), &TARGET, content(), true);
+        assert_eq!(summary(&repeated), []);
         // `f` existed before the watch began, but the comparisons went through the whole content, so its deletion is known.
         let deleted = delivered.difference(&mut Merge::since(5), &TARGET, vec![record("b", 6)], true);
         assert_eq!(summary(&deleted), [("c", None), ("d", None), ("f", None)]);
@@ -222,11 +222,11 @@ mod tests {
     #[test]
     fn deletions_are_complete_only_after_the_whole_content() {
         let content = || vec![record("a", 1)];
-        let mut from_now_on = DeliveredKeys::new(1 << 20, false);
-        from_now_on.track(&[record("b", 7)]);
-        assert!(!from_now_on.is_complete(), "its reader may have others from a list");
-        assert_eq!(summary(&from_now_on.difference(&mut Merge::since(7), &TARGET, content(), true)), [("b", None)]);
-        assert!(from_now_on.is_complete(), "all was gone through");
+        let mut without_content = DeliveredKeys::new(1 << 20, false);
+        without_content.track(&[record("b", 7)]);
+        assert!(!without_content.is_complete(), "its reader may have others from a list");
+        assert_eq!(summary(&without_content.difference(&mut Merge::since(7), &TARGET, content(), true)), [("b", None)]);
+        assert!(without_content.is_complete(), "all was gone through");
         let mut with_content = DeliveredKeys::new(1 << 20, true);
         with_content.difference(&mut Merge::default(), &TARGET, content(), true);
         assert!(with_content.is_complete());
@@ -238,12 +238,13 @@ mod tests {
         delivered.difference(&mut Merge::default(), &TARGET, vec![record("a", 1), record("k", 90)], true);
         delivered.track(&[record("k", 100), record("l", 101)]);
         // The cluster lost revisions 100 and 101.
-        let back = delivered.difference(&mut Merge::since(101), &TARGET, vec![record("a", 1), record("k", 90)], true);
-        assert_eq!(summary(&back), [("k", Some(90)), ("l", None)]);
+        let restored =
+            delivered.difference(&mut Merge::since(101), &TARGET, vec![record("a", 1), record("k", 90)], true);
+        assert_eq!(summary(&restored), [("k", Some(90)), ("l", None)]);
     }
 
     #[test]
-    fn content_is_the_difference_to_nothing() {
+    fn initial_content_is_delivered_in_full() {
         let mut delivered = DeliveredKeys::new(1 << 20, false);
         let records = vec![record("a", 1), record("b", 2)];
         assert_eq!(delivered.difference(&mut Merge::default(), &TARGET, records.clone(), true), records);

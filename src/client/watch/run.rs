@@ -230,7 +230,7 @@ impl Watch {
 
     /// The endpoints at which the watch may continue.
     fn endpoints(&self) -> Vec<Arc<Endpoint>> {
-        self.client.pin.clone().map_or_else(|| self.client.shared.endpoints.all(), |only| vec![only])
+        self.client.pin.clone().map_or_else(|| self.client.shared.endpoints.all(), |pinned| vec![pinned])
     }
 
     /// The endpoint to try next. `None` if no node has the changes, or those that did not respond have been waited for long
@@ -602,7 +602,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn data_that_is_too_old_is_reported_once_no_node_has_had_fresher_for_a_deadline() {
+    async fn stale_data_is_reported_if_no_node_is_fresher_within_the_deadline() {
         let mode = ReadMode::Stale(Duration::from_secs(2));
         assert!(check_freshness(WatchMessage::Progress { revision: 5, age_ms: 2_000 }, mode).is_ok());
         let too_stale = check_freshness(WatchMessage::Progress { revision: 5, age_ms: 2_001 }, mode).unwrap_err();

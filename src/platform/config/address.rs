@@ -30,16 +30,16 @@ impl FromStr for Address {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let malformed = |why: &str| format!("\"{text}\" is not an address: {why}; write it like 127.0.0.1:7401");
+        let malformed = |reason: &str| format!("\"{text}\" is not an address: {reason}; write it like 127.0.0.1:7401");
         let (host, port) = text.rsplit_once(':').ok_or_else(|| malformed("it has no port"))?;
         let port = match port.parse::<u16>() {
             Ok(0) => return Err(malformed("port 0 cannot be reached by others")),
             Ok(port) => port,
             Err(_) => return Err(malformed("its port is not a number from 1 to 65535")),
         };
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let host = match (bare, host.parse::<IpAddr>()) {
-            (Some(bare), _) => match bare.parse::<IpAddr>() {
+        let unbracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        let host = match (unbracketed, host.parse::<IpAddr>()) {
+            (Some(unbracketed), _) => match unbracketed.parse::<IpAddr>() {
                 Ok(ip @ IpAddr::V6(_)) => ip.to_string(),
                 _ => return Err(malformed("brackets are for IPv6 addresses")),
             },

@@ -44,20 +44,21 @@ pub(super) struct BackupTable {
 
 pub(super) fn read(source: &Source<'_>, table: &BackupTable) -> Result<Backup, Invalid> {
     let resolve = |path: &str| source.path.parent().unwrap_or(Path::new("")).join(path);
-    let place = table.place.get_ref();
-    if place.is_empty() {
+    let location = table.place.get_ref();
+    if location.is_empty() {
         return Err(source.invalid(&table.place.span(), "place must be a directory, or s3://BUCKET/PREFIX"));
     }
-    let place = match place.contains("://") {
-        true => place.clone(),
-        false => resolve(place).display().to_string(),
+    let location = match location.contains("://") {
+        true => location.clone(),
+        false => resolve(location).display().to_string(),
     };
-    let every = source.number("every_s", table.every_s.as_ref(), 86_400, 1..31_536_001)?;
-    let number = |name, given: &Option<Spanned<u64>>, default| source.number(name, given.as_ref(), default, 0..100_001);
+    let interval_s = source.number("every_s", table.every_s.as_ref(), 86_400, 1..31_536_001)?;
+    let number =
+        |name, setting: &Option<Spanned<u64>>, default| source.number(name, setting.as_ref(), default, 0..100_001);
     let size = |number| usize::try_from(number).unwrap_or(usize::MAX);
     Ok(Backup {
-        place,
-        every: Duration::from_secs(every),
+        place: location,
+        every: Duration::from_secs(interval_s),
         keep_daily: size(number("keep_daily", &table.keep_daily, 30)?),
         keep_monthly: size(number("keep_monthly", &table.keep_monthly, 12)?),
         trial_every: number("trial_every", &table.trial_every, 7)?,

@@ -60,11 +60,11 @@ struct OidcTable {
 
 /// Errors: a host that is no host name; a provider whose tokens the nodes would refuse.
 pub(super) fn read(source: &Source<'_>, table: &ConsoleTable, tls: Option<&Tls>) -> Result<Console, Invalid> {
-    let host = |given: &Spanned<String>| {
-        let name = given.get_ref();
+    let host = |setting: &Spanned<String>| {
+        let name = setting.get_ref();
         let rule = "must be a name like \"mesh.example.com\", without scheme, port or *";
         is_host_name(name).then(|| name.to_ascii_lowercase()).ok_or_else(|| {
-            source.invalid(&given.span(), format!("the host {name:?} {rule}; IP addresses need not be listed"))
+            source.invalid(&setting.span(), format!("the host {name:?} {rule}; IP addresses need not be listed"))
         })
     };
     Ok(Console {
@@ -99,13 +99,13 @@ fn read_oidc(source: &Source<'_>, table: &OidcTable, tls: Option<&Tls>) -> Resul
     })
 }
 
-fn read_scopes(source: &Source<'_>, given: Option<&[Spanned<String>]>) -> Result<Vec<String>, Invalid> {
+fn read_scopes(source: &Source<'_>, setting: Option<&[Spanned<String>]>) -> Result<Vec<String>, Invalid> {
     let mut scopes = vec![OPENID_SCOPE.to_owned()];
-    let Some(given) = given else {
+    let Some(setting) = setting else {
         scopes.extend(DEFAULT_SCOPES.map(String::from));
         return Ok(scopes);
     };
-    for scope in given {
+    for scope in setting {
         let name = scope.get_ref();
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
             let rule = format!("the scope {name:?} must be one word; list several like [\"email\", \"groups\"]");
@@ -142,15 +142,16 @@ mod tests {
     use super::*;
     use crate::config::Flags;
 
-    fn parsed(http: &str, more: &str) -> Result<Config, Invalid> {
+    fn parsed(http: &str, extra_toml: &str) -> Result<Config, Invalid> {
         let node = format!("[[node]]\nid = 1\nclient = 'a:1'\npeer = 'a:2'\nhttp = '{http}'\ndata_dir = 'd'");
         let flags = Flags { insecure: true, ..Flags::default() };
-        Config::parse(&format!("[cluster]\nname = 'c'\n{node}\n{more}"), Path::new("c.toml"), &flags)
+        Config::parse(&format!("[cluster]\nname = 'c'\n{node}\n{extra_toml}"), Path::new("c.toml"), &flags)
     }
 
     #[test]
     fn no_console_asks_for_a_token_in_plain_text_over_a_network() {
-        let url = |http, more: &str| parsed(http, more).map(|config| config.console_url(&config.node)).unwrap();
+        let url =
+            |http, extra_toml: &str| parsed(http, extra_toml).map(|config| config.console_url(&config.node)).unwrap();
         let tls = "[tls]\nca = 'a'\ncert = 'b'\nkey = 'c'\n";
         assert_eq!(url("a:3", "").as_deref(), Some("http://a:3"));
         assert_eq!(url("a:3", "[console]\non = false"), None);
@@ -187,8 +188,8 @@ mod tests {
     fn hosts_are_names() {
         let hosts = |host: &str| parsed("a:3", &format!("[console]\nhosts = ['{host}']"));
         assert_eq!(hosts("Mesh.example").unwrap().console.hosts, ["mesh.example"]);
-        for wrong in ["*", "https://mesh.example", "mesh.example:443", ""] {
-            assert_eq!(hosts(wrong).unwrap_err().line(), Some(10), "{wrong}");
+        for invalid in ["*", "https://mesh.example", "mesh.example:443", ""] {
+            assert_eq!(hosts(invalid).unwrap_err().line(), Some(10), "{invalid}");
         }
     }
 }

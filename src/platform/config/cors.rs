@@ -14,19 +14,19 @@ pub(super) struct CorsTable {
 
 /// The origins, as browsers send them. Errors: one that no browser would send.
 pub(super) fn read(source: &Source<'_>, table: &CorsTable) -> Result<Vec<String>, Invalid> {
-    let read = |given: &Spanned<String>| {
-        normalize_origin(given.get_ref()).ok_or_else(|| {
+    let read = |setting: &Spanned<String>| {
+        normalize_origin(setting.get_ref()).ok_or_else(|| {
             let rule = "must be a scheme and a host, like \"https://app.example.com\" or \"http://localhost:5173\"";
-            source.invalid(&given.span(), format!("the origin {:?} {rule}, without a path or *", given.get_ref()))
+            source.invalid(&setting.span(), format!("the origin {:?} {rule}, without a path or *", setting.get_ref()))
         })
     };
     table.origins.iter().map(read).collect()
 }
 
 /// An origin in lower case, without a last slash and without the scheme's own port; `None` if the text is no origin.
-fn normalize_origin(given: &str) -> Option<String> {
-    let given = given.strip_suffix('/').unwrap_or(given).to_ascii_lowercase();
-    let (scheme, host) = given.split_once("://")?;
+fn normalize_origin(input: &str) -> Option<String> {
+    let input = input.strip_suffix('/').unwrap_or(input).to_ascii_lowercase();
+    let (scheme, host) = input.split_once("://")?;
     let consists_of = |text: &str, punctuation: &str| {
         !text.is_empty()
             && text.chars().all(|character| character.is_ascii_alphanumeric() || punctuation.contains(character))
@@ -46,16 +46,16 @@ mod tests {
 
     #[test]
     fn an_origin_may_be_copied_from_the_address_bar() {
-        for (given, sent) in [
+        for (input, expected) in [
             ("https://App.Example.com/", "https://app.example.com"),
             ("https://app.example.com:443", "https://app.example.com"),
             ("http://localhost:8080", "http://localhost:8080"),
             ("http://[::1]:80", "http://[::1]"),
         ] {
-            assert_eq!(normalize_origin(given).as_deref(), Some(sent));
+            assert_eq!(normalize_origin(input).as_deref(), Some(expected));
         }
-        for given in ["*", "null", "", "example.com", "https://*.example.com", "https://example.com/app", "https://"] {
-            assert_eq!(normalize_origin(given), None, "{given}");
+        for input in ["*", "null", "", "example.com", "https://*.example.com", "https://example.com/app", "https://"] {
+            assert_eq!(normalize_origin(input), None, "{input}");
         }
     }
 }

@@ -19,7 +19,7 @@ pub struct Encryption {
     pub keys: MasterKeySource,
     /// Whether new files are encrypted. If not, the keys only open those that are.
     pub on: bool,
-    /// Whether the node makes and sends backups in plain text without being told so each time.
+    /// Whether the node makes and sends backups in plain text without an explicit request each time.
     pub unencrypted_backups: bool,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn read(
             ));
         }
         (Some(file), None) => MasterKeySource::File(directory.join(file)),
-        (None, Some(words)) => command(words, directory).ok_or_else(|| {
+        (None, Some(argv)) => command(argv, directory).ok_or_else(|| {
             invalid(r#"key_command must be a list of a program and its arguments, like ["vault", "kv", "get", "..."]"#)
         })?,
         _ => return Err(invalid("[encryption] needs either key_file or key_command")),
@@ -81,9 +81,9 @@ pub(super) fn read(
     Ok(encryption)
 }
 
-fn command(words: &toml::Value, directory: &Path) -> Option<MasterKeySource> {
-    let words: Vec<String> = words.clone().try_into().ok()?;
-    let (program, arguments) = words.split_first().filter(|(program, _)| !program.is_empty() && !is_key(program))?;
+fn command(argv: &toml::Value, directory: &Path) -> Option<MasterKeySource> {
+    let argv: Vec<String> = argv.clone().try_into().ok()?;
+    let (program, arguments) = argv.split_first().filter(|(program, _)| !program.is_empty() && !is_key(program))?;
     // A bare name is looked up in PATH.
     let program = if program.contains('/') { directory.join(program) } else { program.into() };
     Some(MasterKeySource::Command { program, arguments: arguments.to_vec() })

@@ -46,12 +46,12 @@ pub(super) fn read(source: &Source<'_>, table: &EtcdTable) -> Result<Etcd, Inval
 
 /// The zone in lower case, without a final dot.
 pub(super) fn dns_zone(source: &Source<'_>, table: &EtcdTable) -> Result<Option<String>, Invalid> {
-    let Some(given) = &table.dns_zone else { return Ok(None) };
-    let zone = given.get_ref().strip_suffix('.').unwrap_or(given.get_ref()).to_ascii_lowercase();
+    let Some(setting) = &table.dns_zone else { return Ok(None) };
+    let zone = setting.get_ref().strip_suffix('.').unwrap_or(setting.get_ref()).to_ascii_lowercase();
     if zone.len() > DNS_ZONE_BYTES || !zone.split('.').all(is_dns_label) {
         let rule =
             format!("dns_zone must be a domain name of at most {DNS_ZONE_BYTES} characters, such as \"mesh.internal\"");
-        return Err(source.invalid(&given.span(), rule));
+        return Err(source.invalid(&setting.span(), rule));
     }
     Ok(Some(zone))
 }

@@ -147,17 +147,17 @@ impl Source<'_> {
     pub(super) fn number(
         &self,
         name: &str,
-        given: Option<&Spanned<u64>>,
+        setting: Option<&Spanned<u64>>,
         default: u64,
         allowed: Range<u64>,
     ) -> Result<u64, Invalid> {
-        let Some(given) = given else { return Ok(default) };
-        let value = *given.get_ref();
+        let Some(setting) = setting else { return Ok(default) };
+        let value = *setting.get_ref();
         if allowed.contains(&value) {
             return Ok(value);
         }
         let rule = format!("{name} must be from {} to {} (given: {value})", allowed.start, allowed.end - 1);
-        Err(self.invalid(&given.span(), rule))
+        Err(self.invalid(&setting.span(), rule))
     }
 }
 
@@ -242,10 +242,10 @@ fn memory_bytes(source: &Source<'_>, table: &LimitsTable) -> Result<usize, Inval
 }
 
 fn memory(source: &Source<'_>, storage: &StorageTable, limits: &LimitsTable) -> Result<MemorySettings, Invalid> {
-    let given = limits.node_memory_mib.as_ref();
-    let limit_mib = source.number("node_memory_mib", given, 0, MIN_LIMIT_MIB..16_777_217)?;
+    let setting = limits.node_memory_mib.as_ref();
+    let limit_mib = source.number("node_memory_mib", setting, 0, MIN_LIMIT_MIB..16_777_217)?;
     Ok(MemorySettings {
-        limit: given.map(|_| MemoryLimit { bytes: limit_mib << 20, source: MemorySource::Setting }),
+        limit: setting.map(|_| MemoryLimit { bytes: limit_mib << 20, source: MemorySource::Setting }),
         derives_cache: storage.cache_mib.is_none(),
         derives_memtable: storage.flush_mib.is_none(),
         derives_watches: limits.watch_mib.is_none(),
@@ -273,7 +273,7 @@ fn raft(source: &Source<'_>, table: &RaftTable) -> Result<Raft, Invalid> {
     let min = source.number("election_min_ms", table.election_min_ms.as_ref(), 300, 20..60_001)?;
     let max = source.number("election_max_ms", table.election_max_ms.as_ref(), 500, 20..120_001)?;
     // If a rule concerns several values, the error names the line of the first one that is in the file.
-    let blame = |fields: [&Option<Spanned<u64>>; 2], rule: String| {
+    let invalid_at_first = |fields: [&Option<Spanned<u64>>; 2], rule: String| {
         let span = fields.into_iter().flatten().next().map(Spanned::span);
         Invalid::at(source.path, span.map(|span| source.line(span.start)), rule)
     };
@@ -281,13 +281,13 @@ fn raft(source: &Source<'_>, table: &RaftTable) -> Result<Raft, Invalid> {
         let rule = format!(
             "election_min_ms ({min}) must be more than twice heartbeat_ms ({heartbeat}), otherwise one lost heartbeat starts an election"
         );
-        return Err(blame([&table.election_min_ms, &table.heartbeat_ms], rule));
+        return Err(invalid_at_first([&table.election_min_ms, &table.heartbeat_ms], rule));
     }
     if max <= min {
         let rule = format!(
             "election_max_ms ({max}) must be more than election_min_ms ({min}): each node waits for a random time between the two"
         );
-        return Err(blame([&table.election_max_ms, &table.election_min_ms], rule));
+        return Err(invalid_at_first([&table.election_max_ms, &table.election_min_ms], rule));
     }
     let keep_entries = source.number("keep_entries", table.keep_entries.as_ref(), 50_000, 0..10_000_001)?;
     let keep_mib = source.number("keep_mib", table.keep_mib.as_ref(), 128, 1..1_048_577)?;
@@ -329,13 +329,13 @@ fn nodes(source: &Source<'_>, tables: &[Spanned<NodeTable>]) -> Result<(Vec<Node
         let peer = address(&table.peer)?;
         let http = address(&table.http)?;
         let mut data_dir = None;
-        if let Some(given) = &table.data_dir {
-            if given.get_ref().is_empty() {
-                return Err(source.invalid(&given.span(), "data_dir must not be empty"));
+        if let Some(setting) = &table.data_dir {
+            if setting.get_ref().is_empty() {
+                return Err(source.invalid(&setting.span(), "data_dir must not be empty"));
             }
             // Nodes on different machines may use the same path.
-            directories.insert(source, format!("{} on {}", given.get_ref(), client.host()), given.span())?;
-            data_dir = Some(source.path.parent().unwrap_or(Path::new("")).join(given.get_ref()));
+            directories.insert(source, format!("{} on {}", setting.get_ref(), client.host()), setting.span())?;
+            data_dir = Some(source.path.parent().unwrap_or(Path::new("")).join(setting.get_ref()));
         }
         nodes.push(Node { id, client, peer, http, data_dir });
     }
@@ -364,7 +364,7 @@ impl<T: Ord + Display> Unique<T> {
     }
 }
 
-/// Refuses addresses in plain text that other machines can reach, unless the user insists: they might be open by accident.
+/// Refuses plaintext addresses that other machines can reach, unless `--insecure` is set: they might be exposed by accident.
 pub(super) fn require_loopback(
     text: &str,
     path: &Path,
@@ -372,23 +372,23 @@ pub(super) fn require_loopback(
     tls: Option<&Tls>,
     spans: &AddressSpans,
 ) -> Result<(), Invalid> {
-    let plain: &[&Address] = match tls {
+    let plaintext: &[&Address] = match tls {
         None => &[&node.client, &node.peer, &node.http],
         Some(tls) if !tls.http => &[&node.http],
         Some(_) => &[],
     };
-    let Some(open) = plain.iter().find(|address| !address.is_loopback()) else { return Ok(()) };
-    let line = spans.get(open).map(|span| Source { text, path }.line(span.start));
+    let Some(exposed) = plaintext.iter().find(|address| !address.is_loopback()) else { return Ok(()) };
+    let line = spans.get(exposed).map(|span| Source { text, path }.line(span.start));
     let rule = if tls.is_none() {
         format!(
-            "{open} can be reached by other machines, but node {} runs without TLS: whoever reaches it may read and \
+            "{exposed} can be reached by other machines, but node {} runs without TLS: whoever reaches it may read and \
              write everything. Set up [tls] (`meshstore security init --help`), use 127.0.0.1, or pass --insecure if \
              the network is trusted",
             node.id
         )
     } else {
         format!(
-            "{open} can be reached by other machines, but health and metrics are in plain text there. Use 127.0.0.1, \
+            "{exposed} can be reached by other machines, but health and metrics are in plain text there. Use 127.0.0.1, \
              write http = true under [tls], or pass --insecure if the network is trusted"
         )
     };

@@ -148,9 +148,9 @@ impl Names {
 impl JwtTable {
     /// Checks the settings that [`Reader::issuer`] leaves out.
     pub(super) fn settings(&self, source: &Source<'_>) -> Result<IssuerSettings, Invalid> {
-        let token_types = self.token_type.as_ref().map(|given| {
-            non_empty(given.get_ref().to_vec())
-                .ok_or_else(|| source.invalid(&given.span(), "token_type must not be empty"))
+        let token_types = self.token_type.as_ref().map(|setting| {
+            non_empty(setting.get_ref().to_vec())
+                .ok_or_else(|| source.invalid(&setting.span(), "token_type must not be empty"))
         });
         let mut rules = Vec::new();
         for ClaimRuleTable { value, principal, require, lowercase, .. } in &self.rules {
@@ -158,7 +158,7 @@ impl JwtTable {
                 let rule = format!("with lowercase = true, the value {value:?} must be in lower case");
                 return Err(source.invalid(&principal.span(), rule));
             }
-            let required = self.require.iter().chain(require).map(|(claim, given)| required(source, claim, given));
+            let required = self.require.iter().chain(require).map(|(claim, setting)| required(source, claim, setting));
             rules.push(RuleSettings { required: required.collect::<Result<_, _>>()?, lowercase: *lowercase });
         }
         Ok(IssuerSettings {
@@ -169,12 +169,12 @@ impl JwtTable {
     }
 }
 
-fn required(source: &Source<'_>, claim: &str, given: &Spanned<RequiredValues>) -> Result<RequiredClaim, Invalid> {
-    let values = match given.get_ref() {
+fn required(source: &Source<'_>, claim: &str, setting: &Spanned<RequiredValues>) -> Result<RequiredClaim, Invalid> {
+    let values = match setting.get_ref() {
         RequiredValues::Flag(flag) => vec![flag.to_string()],
         RequiredValues::Texts(texts) => texts.to_vec(),
     };
-    let empty = || source.invalid(&given.span(), format!("the required claim {claim:?} needs a value"));
+    let empty = || source.invalid(&setting.span(), format!("the required claim {claim:?} needs a value"));
     Ok(RequiredClaim { claim: claim.into(), values: non_empty(values).ok_or_else(empty)? })
 }
 
@@ -236,10 +236,10 @@ impl<'a> Reader<'a> {
         let audiences = non_empty(table.audience.get_ref().to_vec())
             .ok_or_else(|| source.invalid(&table.audience.span(), "audience must not be empty"))?;
         let algorithms = match &table.algorithms {
-            Some(given) if given.get_ref().is_empty() => {
-                return Err(source.invalid(&given.span(), "algorithms must not be empty"));
+            Some(setting) if setting.get_ref().is_empty() => {
+                return Err(source.invalid(&setting.span(), "algorithms must not be empty"));
             }
-            Some(given) => given.get_ref().clone(),
+            Some(setting) => setting.get_ref().clone(),
             None => Algorithm::ALL.into(),
         };
         let mut rules = Vec::new();
@@ -288,13 +288,14 @@ impl<'a> Reader<'a> {
     ) -> Result<Mapping, Invalid> {
         let invalid = |rule: String| self.source.invalid(&principal.span(), rule);
         let mapping = Mapping::new(name, principal.get_ref()).map_err(invalid)?;
-        let mut rivals = self.earlier.iter().filter(|other| other.owner != owner && !(other.is_shared && is_shared));
-        if let Some(rival) = rivals.find(|rival| rival.mapping.overlaps(&mapping)) {
+        let mut other_rules =
+            self.earlier.iter().filter(|other| other.owner != owner && !(other.is_shared && is_shared));
+        if let Some(conflicting) = other_rules.find(|conflicting| conflicting.mapping.overlaps(&mapping)) {
             return Err(invalid(format!(
                 "{} can be the same principal as one of {} ({}): give each its own prefix, or write shared = true in both rules",
                 principal.get_ref(),
-                rival.owner,
-                rival.mapping
+                conflicting.owner,
+                conflicting.mapping
             )));
         }
         self.earlier.push(EarlierRule { owner: owner.into(), mapping: mapping.clone(), is_shared });
@@ -315,16 +316,16 @@ fn key_source(source: &Source<'_>, table: &JwtTable) -> Result<KeySource, Invali
 fn roles(source: &Source<'_>, table: &JwtTable) -> Result<BTreeMap<String, Vec<String>>, Invalid> {
     let mut roles = BTreeMap::new();
     let mut bytes = 0;
-    for (group, given) in &table.roles {
-        let names = given.get_ref().to_vec();
-        if let Some(wrong) = names.iter().find(|name| !is_plain(name)) {
-            let rule = format!("{wrong:?} is not the name of a role, which has letters, digits, and . _ -");
-            return Err(source.invalid(&given.span(), rule));
+    for (group, setting) in &table.roles {
+        let names = setting.get_ref().to_vec();
+        if let Some(invalid_name) = names.iter().find(|name| !is_plain(name)) {
+            let rule = format!("{invalid_name:?} is not the name of a role, which has letters, digits, and . _ -");
+            return Err(source.invalid(&setting.span(), rule));
         }
         bytes += names.iter().map(String::len).sum::<usize>();
         if bytes > ROLES_BYTES {
             let rule = format!("the names of an issuer's roles must have at most {ROLES_BYTES} bytes together");
-            return Err(source.invalid(&given.span(), rule));
+            return Err(source.invalid(&setting.span(), rule));
         }
         roles.insert(group.clone(), names);
     }

@@ -63,13 +63,13 @@ impl Mapping {
 
     /// Whether both could yield the same principal.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let ours = &self.principal;
-        let theirs = &other.principal;
-        match (ours.placeholders.last(), theirs.placeholders.last()) {
-            (None, _) => other.can_yield(&ours.prefix),
+        let left = &self.principal;
+        let right = &other.principal;
+        match (left.placeholders.last(), right.placeholders.last()) {
+            (None, _) => other.can_yield(&left.prefix),
             (Some(_), None) => other.overlaps(self),
             (Some(our_last), Some(their_last)) => {
-                (ours.prefix.starts_with(&theirs.prefix) || theirs.prefix.starts_with(&ours.prefix))
+                (left.prefix.starts_with(&right.prefix) || right.prefix.starts_with(&left.prefix))
                     && (our_last.suffix.ends_with(&their_last.suffix) || their_last.suffix.ends_with(&our_last.suffix))
             }
         }
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_yields_only_what_its_rule_says() {
+    fn a_name_maps_only_to_the_principal_of_its_rule() {
         for (pattern, principal, name, expected) in [
             ("sa:{name}", "service/{name}", "sa:cart", "service/cart"),
             ("sa:{name}", "service/{name}", "sa:shop:cart", "no match"),
@@ -191,7 +191,7 @@ mod tests {
         ] {
             let found = match Mapping::new(pattern, principal).unwrap().apply(name) {
                 Ok(principal) => principal.map_or("no match".into(), |principal| principal.to_string()),
-                Err(why) => why,
+                Err(reason) => reason,
             };
             assert!(found.starts_with(expected), "{name}: {found}");
         }

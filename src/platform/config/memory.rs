@@ -14,7 +14,7 @@ pub(super) const MIN_LIMIT_MIB: u64 = 128;
 /// The budget for calls fits the largest aggregation, however low the limit is.
 const MIN_CALL_BYTES: usize = 64 * MIB;
 
-/// What the file says about memory, beyond the values in the [`Config`](super::Config). By default every value counts as set.
+/// The file's memory settings, beyond the values in the [`Config`](super::Config). By default every value counts as set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemorySettings {
     /// `node_memory_mib`, or else what was detected.
@@ -38,7 +38,7 @@ pub struct MemoryShares {
     pub call_bytes: usize,
     /// The newest entries of the log.
     pub log_tail_bytes: usize,
-    /// What is kept for open views, on top of one memtable.
+    /// The memory retained for open views, on top of one memtable.
     pub view_bytes: usize,
     /// Decoded settings, and the matches of text searches.
     pub search_cache_bytes: usize,

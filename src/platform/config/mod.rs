@@ -51,7 +51,7 @@ const SLOW_CALL: Duration = Duration::from_secs(1);
 /// The configuration of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// What is equal on all nodes.
+    /// The settings that are equal on all nodes.
     pub cluster: Cluster,
     /// The node that this process is: one of `cluster.nodes`, or one that was or is to be added to them.
     pub node: Node,
@@ -84,14 +84,14 @@ pub struct Config {
     pub log: Log,
 }
 
-/// What must be equal on all nodes.
+/// The settings that must be equal on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
     /// Shown in logs.
     pub name: String,
-    /// How data is kept.
+    /// The storage settings.
     pub storage: Storage,
-    /// Timing of the consensus, and what it keeps.
+    /// Raft's timing and log retention.
     pub raft: Raft,
     /// Limits for callers.
     pub limits: Limits,
@@ -103,7 +103,7 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
 }
 
-/// How data is kept.
+/// The storage settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Storage {
     /// The engine of the index.
@@ -128,7 +128,7 @@ pub enum Engine {
     Memory,
 }
 
-/// Timing of the consensus, and what it keeps.
+/// Raft's timing and log retention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Raft {
     /// The leader sends a heartbeat at least this often.
@@ -170,7 +170,7 @@ pub struct Node {
     pub peer: Address,
     /// Where it serves health checks, metrics and the console.
     pub http: Address,
-    /// Where its data lies, if the file says so.
+    /// Its data directory, if the file sets one.
     pub data_dir: Option<PathBuf>,
 }
 
@@ -185,7 +185,7 @@ pub struct Log {
     pub slow_call: Duration,
 }
 
-/// What flags and environment variables say; `None`: nothing.
+/// The values of flags and environment variables; `None` if unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
     /// The id of this node. Not needed if the file has only one node.
@@ -206,7 +206,7 @@ pub struct Flags {
     pub join: Vec<String>,
     /// Whether it is to stay a learner.
     pub learner: bool,
-    /// Whether all nodes are where the file says, though the log has them elsewhere.
+    /// Whether all nodes have moved to the addresses in the file, although the log has other addresses.
     pub moved: bool,
     /// The peer address of a node that is not in the file.
     pub peer: Option<String>,
@@ -321,23 +321,23 @@ impl Cluster {
 }
 
 fn read_text(path: &Path) -> Result<String, Invalid> {
-    let cannot = |why: &dyn fmt::Display| {
-        Invalid::without_location(format!("cannot read the configuration {}: {why}", path.display()))
+    let unreadable = |reason: &dyn fmt::Display| {
+        Invalid::without_location(format!("cannot read the configuration {}: {reason}", path.display()))
     };
-    text_file::text(std::fs::read(path).map_err(|error| cannot(&error))?).map_err(|why| cannot(&why))
+    text_file::text(std::fs::read(path).map_err(|error| unreadable(&error))?).map_err(|reason| unreadable(&reason))
 }
 
 /// The node that this process is: one of the file, or one whose addresses are given by flags.
 fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Invalid> {
     let address_flags = [("--peer", &flags.peer), ("--client", &flags.client), ("--http", &flags.http)];
-    let given: Vec<&str> =
+    let provided_flags: Vec<&str> =
         address_flags.iter().filter(|(_, address)| address.is_some()).map(|(name, _)| *name).collect();
     let is_listed = |id: u64| nodes.iter().any(|node| node.id == id);
     let id = match flags.node {
-        Some(id) if !given.is_empty() && !is_listed(id) => id,
+        Some(id) if !provided_flags.is_empty() && !is_listed(id) => id,
         id => {
             let node = listed_node(nodes, path, id)?;
-            return match given.first() {
+            return match provided_flags.first() {
                 None => Ok(node),
                 Some(name) => Err(Invalid::without_location(format!(
                     "{name}: the addresses of node {} are in {}; change them there",

@@ -65,7 +65,7 @@ impl AuthTable {
         let shared_bundles = self.spiffe.iter().filter(|table| table.shared_bundle);
         let issuers = self.jwt.iter().map(|table| Ok((table.issuer.get_ref().clone(), table.settings(source)?)));
         Ok(AuthSettings {
-            common_names: self.common_names.as_ref().is_some_and(|given| *given.get_ref()),
+            common_names: self.common_names.as_ref().is_some_and(|setting| *setting.get_ref()),
             shared_bundles: shared_bundles.map(|table| table.trust_domain.get_ref().clone()).collect(),
             issuers: issuers.collect::<Result<_, Invalid>>()?,
         })

@@ -40,7 +40,7 @@ impl Reserve {
         Self(Arc::new(ReserveFile { disk, file, target_bytes, changing: Mutex::default() }))
     }
 
-    /// Takes back what is missing of the reserve, as far as there is space.
+    /// Refills the reserve, as far as there is free space.
     pub fn refill(&self) -> io::Result<()> {
         let ReserveFile { disk, file, target_bytes, changing } = &*self.0;
         let _one_at_a_time = changing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -49,13 +49,13 @@ impl Reserve {
             return disk.allocate(file, *target_bytes);
         }
         let missing = target_bytes - reserved;
-        let mut more = missing.min(disk.available_bytes(file.parent().unwrap_or(file))?);
-        while more > 0 && more >= missing.min(MIN_REFILL_BYTES) {
-            match disk.allocate(file, reserved + more) {
+        let mut refill_bytes = missing.min(disk.available_bytes(file.parent().unwrap_or(file))?);
+        while refill_bytes > 0 && refill_bytes >= missing.min(MIN_REFILL_BYTES) {
+            match disk.allocate(file, reserved + refill_bytes) {
                 // The file system needs some space for itself, or other programs have taken it.
-                Err(error) if is_disk_full(&error) => more /= 2,
+                Err(error) if is_disk_full(&error) => refill_bytes /= 2,
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => break,
-                done => return done,
+                result => return result,
             }
         }
         Ok(())
@@ -70,11 +70,12 @@ impl ReserveFile {
         if is_on_same_disk { reserved } else { 0 }
     }
 
-    /// Releases a piece of the reserve, but keeps at least `keep` bytes. Returns whether anything was released.
-    fn release(&self, keep: u64) -> bool {
+    /// Releases a piece of the reserve, but keeps at least `keep_bytes` bytes. Returns whether anything was released.
+    fn release(&self, keep_bytes: u64) -> bool {
         let _one_at_a_time = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = self.disk.allocated(&self.file).unwrap_or_default();
-        reserved > keep && self.disk.allocate(&self.file, reserved.saturating_sub(RELEASE_BYTES).max(keep)).is_ok()
+        reserved > keep_bytes
+            && self.disk.allocate(&self.file, reserved.saturating_sub(RELEASE_BYTES).max(keep_bytes)).is_ok()
     }
 
     /// Repeats an operation that finds no space, until it succeeds or the reserve is empty.
@@ -82,7 +83,7 @@ impl ReserveFile {
         loop {
             match attempt() {
                 Err(error) if is_disk_full(&error) && self.release(0) => {}
-                done => return done,
+                result => return result,
             }
         }
     }
@@ -197,8 +198,8 @@ mod tests {
 
         fn resize(&self, path: &Path, bytes: u64) -> io::Result<()> {
             let mut files = self.files();
-            let others: u64 = files.iter().filter(|(other, _)| *other != path).map(|(_, bytes)| bytes).sum();
-            if others + bytes > self.1 {
+            let other_bytes: u64 = files.iter().filter(|(other, _)| *other != path).map(|(_, bytes)| bytes).sum();
+            if other_bytes + bytes > self.1 {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             files.insert(path.into(), bytes);
@@ -268,7 +269,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn a_full_disk_takes_writes_until_nothing_is_held() {
+    fn a_full_disk_accepts_writes_until_the_reserve_is_used_up() {
         let small = SmallDisk(Arc::default(), 100 * MIB);
         let disk = Reserve::new(Arc::new(small.clone()), "reserve".into(), 16 * MIB);
         disk.refill().unwrap();
@@ -284,7 +285,7 @@ mod tests {
         assert_eq!(small.allocated("reserve".as_ref()).unwrap(), 12 * MIB);
         assert!(is_disk_full(&file.write_all_at(&vec![0; 17 << 20], 0).unwrap_err()));
         assert_eq!(small.allocated("reserve".as_ref()).unwrap(), 0);
-        // The reserve takes back what it can.
+        // The reserve refills as far as it can.
         small.resize("file".as_ref(), 9 * MIB).unwrap();
         disk.refill().unwrap();
         assert_eq!(small.allocated("reserve".as_ref()).unwrap(), 7 * MIB);

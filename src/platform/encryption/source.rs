@@ -28,7 +28,7 @@ use crate::{config::MasterKeySource, os};
 const MAX_BYTES: u64 = 64 << 10;
 /// How long a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often it is checked for its end, since `Child` cannot wait with a timeout.
+/// How often it is polled for its exit, since `Child` cannot wait with a timeout.
 const COMMAND_POLL: Duration = Duration::from_millis(5);
 
 /// Makes a master key. Returns its id, and its line for a key file.
@@ -70,7 +70,7 @@ fn read_bounded(from: impl Read) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// What a program prints. Its standard error is dropped, since a script that is traced prints the key there.
+/// The standard output of a program. Its standard error is dropped, since a script that is traced prints the key there.
 pub(super) fn run(program: &Path, arguments: &[String], timeout: Duration) -> Result<Vec<u8>, String> {
     let child =
         Command::new(program).args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
@@ -84,11 +84,11 @@ pub(super) fn run(program: &Path, arguments: &[String], timeout: Duration) -> Re
 
 fn output_within(child: &mut Child, timeout: Duration) -> Result<Vec<u8>, String> {
     let pipe = child.stdout.take().ok_or("has no standard output")?;
-    let reading = thread::Builder::new().spawn(move || read_bounded(pipe)).map_err(unreadable)?;
+    let reader_thread = thread::Builder::new().spawn(move || read_bounded(pipe)).map_err(unreadable)?;
     let deadline = uptime() + timeout;
     while uptime() < deadline {
-        if let Some(status) = child.try_wait().map_err(unreadable)?.filter(|_| reading.is_finished()) {
-            let output = reading.join().map_err(|_| "cannot be read")?.map_err(unreadable)?;
+        if let Some(status) = child.try_wait().map_err(unreadable)?.filter(|_| reader_thread.is_finished()) {
+            let output = reader_thread.join().map_err(|_| "cannot be read")?.map_err(unreadable)?;
             let failed = || format!("has failed ({status}): run it as the user of the node to see why");
             return status.success().then_some(output).ok_or_else(failed);
         }

@@ -25,7 +25,7 @@ fn config(tables: &str) -> Result<Config, String> {
 }
 
 #[test]
-fn a_key_is_the_same_however_it_is_written() {
+fn a_key_parses_equally_from_each_encoding() {
     let ids = from_file(KEY).unwrap().ids();
     let utf16: Vec<u8> = format!("\u{feff}{KEY}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
     let commented = format!("\u{feff}# keys\r\n\r\n  {KEY}  # first\r\n");
@@ -36,7 +36,7 @@ fn a_key_is_the_same_however_it_is_written() {
 }
 
 #[test]
-fn a_bad_source_is_told_without_its_content() {
+fn a_bad_key_source_is_reported_without_its_content() {
     let cases = [
         (from_file(""), "has no key:"),
         (from_file(format!("{KEY}\n{}", &KEY[..40])), "has no key in line 2"),
@@ -81,7 +81,7 @@ fn the_configuration_names_the_source_of_this_node() {
 }
 
 #[test]
-fn mistakes_in_the_configuration_do_not_show_a_key() {
+fn configuration_errors_do_not_leak_a_key() {
     let cases = [
         (String::new(), "needs either key_file or key_command"),
         ("key_file = 'k'\nkey_command = ['c']".into(), "needs either"),

@@ -184,8 +184,8 @@ impl Connected for Io {
 impl AsyncRead for Io {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.cut.as_mut().is_some_and(|cut| cut.poll_unpin(cx).is_ready()) {
-            let why = "the CA of the peer's certificate was removed";
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)));
+            let reason = "the CA of the peer's certificate was removed";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason)));
         }
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
@@ -372,7 +372,8 @@ impl Default for ChannelOptions {
 ///
 /// Errors: `InvalidInput` if `address` is not `host:port`.
 pub fn channel(net: &Arc<dyn Net>, address: &str, options: &ChannelOptions) -> io::Result<Channel> {
-    let invalid = |what: String| io::Error::new(io::ErrorKind::InvalidInput, format!("address {address:?}: {what}"));
+    let invalid =
+        |reason: String| io::Error::new(io::ErrorKind::InvalidInput, format!("address {address:?}: {reason}"));
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| invalid(error.to_string()))?;
     if endpoint.uri().port_u16().is_none() || endpoint.uri().path() != "/" {
         return Err(invalid("must be host:port".into()));
@@ -407,7 +408,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn bytes_go_both_ways_and_ends_are_known() {
+    async fn a_connection_carries_bytes_and_reports_its_addresses() {
         let mut listener = RealNet.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address().unwrap().to_string();
         let (client, server) = tokio::join!(RealNet.connect(&address), listener.accept());
@@ -428,11 +429,11 @@ mod tests {
 
     impl Listener for Failing {
         fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>> {
-            let answer = match self.0.pop() {
+            let result = match self.0.pop() {
                 Some(kind) => Err(io::Error::from(kind)),
                 None => Ok(Io::new(tokio::io::duplex(1).0, None, None)),
             };
-            Box::pin(async { answer })
+            Box::pin(async { result })
         }
 
         fn local_address(&self) -> io::Result<SocketAddr> {
@@ -450,8 +451,8 @@ mod tests {
     #[tokio::test]
     async fn a_channel_needs_host_and_port() {
         let net: Arc<dyn Net> = Arc::new(RealNet);
-        for wrong in ["", "host", "host:", "host:1/path", "a b:1", "host:99999"] {
-            assert!(channel(&net, wrong, &ChannelOptions::default()).is_err(), "{wrong:?}");
+        for invalid in ["", "host", "host:", "host:1/path", "a b:1", "host:99999"] {
+            assert!(channel(&net, invalid, &ChannelOptions::default()).is_err(), "{invalid:?}");
         }
         for right in ["host:1", "10.0.0.1:7001", "[::1]:7001"] {
             assert!(channel(&net, right, &ChannelOptions::default()).is_ok(), "{right:?}");

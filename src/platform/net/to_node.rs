@@ -27,8 +27,9 @@ impl Net for ToNode {
             let io = self.inner.connect(address).await?;
             match io.proof() {
                 Proof::Certified(found) if found.name != self.expected => {
-                    let why = format!("the certificate of {address} is for {}, not for {}", found.name, self.expected);
-                    Err(io::Error::new(io::ErrorKind::InvalidData, why))
+                    let reason =
+                        format!("the certificate of {address} is for {}, not for {}", found.name, self.expected);
+                    Err(io::Error::new(io::ErrorKind::InvalidData, reason))
                 }
                 _ => Ok(io),
             }

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_oldest_piece_decides() {
+    async fn the_oldest_unread_piece_determines_whether_a_connection_is_stuck() {
         let unread = Unread::default();
         let first = unread.handed();
         tokio::time::advance(MAX_WAIT / 2).await;

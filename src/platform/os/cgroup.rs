@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_of_a_group_and_its_parents_counts() {
+    fn the_lowest_limit_of_a_cgroup_and_its_parents_applies() {
         let files = [("pod/memory.max", "300\n"), ("pod/node/memory.max", "max\n"), ("other/memory.max", "1\n")];
         assert_eq!(limit_with("0::/pod/node\n", V2, &files), of_group(300));
         assert_eq!(limit_with("0::/\n", V2, &[("memory.max", "500\n"), ("memory.high", "400\n")]), of_group(400));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_readable_limit_the_machine_counts() {
+    fn without_a_readable_limit_the_machine_memory_applies() {
         assert_eq!(limit_with("0::/a\n", V2, &[("a/memory.max", "max\n")]), Some(MACHINE));
         assert_eq!(limit_with("nonsense", "more - nonsense", &[]), Some(MACHINE));
         assert_eq!(memory_limit(tempfile::tempdir().unwrap().path()), None);

@@ -73,8 +73,8 @@ pub(super) fn restart_path() -> io::Result<PathBuf> {
 
 /// A replaced file is not used, because the operator decides when the new version starts.
 fn unless_replaced(program: PathBuf) -> PathBuf {
-    let is_gone = program.as_os_str().as_bytes().ends_with(DELETED_SUFFIX) && !program.exists();
-    if is_gone { SELF_EXE.into() } else { program }
+    let is_deleted = program.as_os_str().as_bytes().ends_with(DELETED_SUFFIX) && !program.exists();
+    if is_deleted { SELF_EXE.into() } else { program }
 }
 
 pub(super) fn die_with_parent() -> io::Result<()> {
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_whose_file_was_replaced_is_started_from_the_process() {
+    fn a_replaced_binary_is_restarted_through_proc_self_exe() {
         let directory = tempfile::tempdir().unwrap();
         let replaced = directory.path().join("meshstore (deleted)");
         assert_eq!(unless_replaced(replaced.clone()), Path::new(SELF_EXE));

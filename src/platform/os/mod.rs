@@ -61,11 +61,11 @@ pub enum FileSystem {
 pub struct MemoryLimit {
     /// The limit.
     pub bytes: u64,
-    /// What sets it.
+    /// The source of the limit.
     pub source: MemorySource,
 }
 
-/// What sets a [`MemoryLimit`].
+/// The source of a [`MemoryLimit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemorySource {
     /// The control group of a container or service, or one of its parents.

@@ -9,7 +9,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// The start time tells the process from a later one with the same id. The loop runs in the background, so that it is no child of
+/// The start time distinguishes the process from a later one with the same id. The loop runs in the background, so that it is no child of
 /// a program that may wait for all its children.
 const WATCHER: &str = r#"
     started=$(ps -o lstart= -p "$1") || exit
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_lives_as_long_as_its_parent() {
+    fn an_orphaned_process_is_killed() {
         // The child echoes its input, which stays open, so only a signal ends it.
         let mut shell = Command::new("sh");
         shell.args(["-c", "sh -c 'echo $$; exec cat'; exit"]);

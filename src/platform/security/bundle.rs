@@ -26,14 +26,14 @@ pub(super) fn to_pem(text: String) -> String {
 impl Bundle {
     /// `name` is that of the file in errors.
     pub(super) fn parse(name: &str, pem: &str) -> Result<Self, String> {
-        let mut authorities = Vec::new();
+        let mut ca_certs = Vec::new();
         for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
             let certificate = certificate.map_err(|error| format!("the {name} is not PEM: {error}"))?;
-            if !authorities.contains(&certificate) {
-                authorities.push(certificate);
+            if !ca_certs.contains(&certificate) {
+                ca_certs.push(certificate);
             }
         }
-        Ok(Self(authorities))
+        Ok(Self(ca_certs))
     }
 
     pub(super) fn all(&self) -> Vec<CertificateDer<'static>> {
@@ -47,26 +47,26 @@ impl Bundle {
         domain: &str,
         mut others: impl Iterator<Item = &'b Self>,
     ) -> Option<Vec<CertificateDer<'static>>> {
-        let named: BTreeSet<Option<String>> = self.0.iter().map(domain_of).collect();
-        let names_another = named.len() > 1 && named.iter().flatten().any(|name| name != domain);
+        let domains: BTreeSet<Option<String>> = self.0.iter().map(domain_of).collect();
+        let has_other_domain = domains.len() > 1 && domains.iter().flatten().any(|name| name != domain);
         // A single CA is no mix, even if several domains share it.
-        let is_mixed = self.0.len() > 1 && (names_another || others.any(|other| self.has_authorities_of(other)));
+        let is_mixed = self.0.len() > 1 && (has_other_domain || others.any(|other| self.has_ca_certs_of(other)));
         if !is_mixed {
             return Some(self.all());
         }
-        let own = self.0.iter().filter(|authority| domain_of(authority).as_deref() == Some(domain));
-        Some(own.cloned().collect::<Vec<_>>()).filter(|own| !own.is_empty())
+        let domain_certs = self.0.iter().filter(|ca| domain_of(ca).as_deref() == Some(domain));
+        Some(domain_certs.cloned().collect::<Vec<_>>()).filter(|domain_certs| !domain_certs.is_empty())
     }
 
     /// Whether the bundles overlap, unless that is because the other one contains this one and more.
-    fn has_authorities_of(&self, other: &Self) -> bool {
-        let shared = self.0.iter().filter(|authority| other.0.contains(authority)).count();
+    fn has_ca_certs_of(&self, other: &Self) -> bool {
+        let shared = self.0.iter().filter(|ca| other.0.contains(ca)).count();
         shared > 0 && (shared < self.0.len() || shared == other.0.len())
     }
 }
 
 /// The trust domain that a CA names; `None` if it has no SPIFFE ID.
-fn domain_of(authority: &CertificateDer<'_>) -> Option<String> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(authority).ok()?;
+fn domain_of(ca: &CertificateDer<'_>) -> Option<String> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(ca).ok()?;
     uris(&parsed).into_iter().find_map(trust_domain_of).map(Into::into)
 }

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_known_may_ask_and_only_nodes_speak_as_nodes() {
+    fn callers_must_be_authenticated_and_only_nodes_may_make_peer_calls() {
         let service = Principal::Service("billing".into());
         let person = Principal::Person("ada".into());
         for access in [Access::Known, Access::Of(Permission::Admin, Surface::Cluster), Access::Peer] {

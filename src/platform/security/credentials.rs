@@ -47,7 +47,7 @@ pub(super) struct Pem {
 
 /// The TLS configurations of a node.
 pub(super) struct Credentials {
-    /// What they were made from.
+    /// The PEM texts that they were built from.
     pub(super) pem: Pem,
     pub(super) trust: Arc<Trust>,
     /// For the listener of clients. A client's certificate is optional, and verified only after the handshake.
@@ -87,7 +87,7 @@ impl Credentials {
         let provider = Arc::new(ring::default_provider());
 
         let verifier = |is_mandatory| Arc::new(CallerVerifier { trust: Arc::clone(&trust), is_mandatory });
-        let Certified { name, until_ms } = check_own(&chain, &trust, node, clock.wall_ms())?;
+        let Certified { name, until_ms } = check_node_certificate(&chain, &trust, node, clock.wall_ms())?;
         let server = |verifier: Option<Arc<dyn ClientCertVerifier>>,
                       alpn: &[&[u8]],
                       versions: &[&'static SupportedProtocolVersion]| {
@@ -109,11 +109,11 @@ impl Credentials {
 
         let is_svid = trust.domain_of(&name).is_some();
         let mut presented = certificates_in(pem.cert.as_bytes()).into_iter();
-        let renew_by_ms = presented.next().and_then(|own| own.renew_by_ms);
-        let mut authorities: Vec<_> = pem.ca.iter().flat_map(|ca| certificates_in(ca.as_bytes())).collect();
+        let renew_by_ms = presented.next().and_then(|leaf| leaf.renew_by_ms);
+        let mut ca_certs: Vec<_> = pem.ca.iter().flat_map(|ca| certificates_in(ca.as_bytes())).collect();
         // The intermediate CAs of an SVID are renewed with it.
-        authorities.extend(presented.filter(|_| !is_svid));
-        authorities.extend(pem.bundles.iter().filter_map(|bundle| newest_authority(bundle.as_bytes())));
+        ca_certs.extend(presented.filter(|_| !is_svid));
+        ca_certs.extend(pem.bundles.iter().filter_map(|bundle| newest_authority(bundle.as_bytes())));
         Ok(Self {
             pem: pem.clone(),
             trust,
@@ -125,7 +125,7 @@ impl Credentials {
             renew_by_ms,
             is_svid,
             chain,
-            authorities,
+            authorities: ca_certs,
         })
     }
 
@@ -134,8 +134,8 @@ impl Credentials {
         if self.is_svid {
             return true;
         }
-        let own = self.chain.first().and_then(|own| ParsedCertificate::try_from(own).ok());
-        own.zip(ServerName::try_from(host).ok()).is_some_and(|(own, name)| verify_server_name(&own, &name).is_ok())
+        let leaf = self.chain.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
+        leaf.zip(ServerName::try_from(host).ok()).is_some_and(|(leaf, name)| verify_server_name(&leaf, &name).is_ok())
     }
 }
 
@@ -153,19 +153,24 @@ fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 /// Verifies this node's own certificate as the other nodes will.
-fn check_own(chain: &[CertificateDer<'static>], trust: &Trust, node: u64, now_ms: u64) -> Result<Certified, String> {
-    let certified = trust.verify(chain, now_ms).map_err(|why| format!("the certificate {why}"))?;
+fn check_node_certificate(
+    chain: &[CertificateDer<'static>],
+    trust: &Trust,
+    node: u64,
+    now_ms: u64,
+) -> Result<Certified, String> {
+    let certified = trust.verify(chain, now_ms).map_err(|reason| format!("the certificate {reason}"))?;
     let expected = Principal::Node(node).to_string();
     let found = trust.with_principal(certified.clone()).name;
     if found == expected {
         return Ok(certified);
     }
     let found = if found.is_empty() { "nobody" } else { &found };
-    let needs = match trust.domain_of(&certified.name) {
+    let requirement = match trust.domain_of(&certified.name) {
         Some(_) => format!("a SPIFFE ID that a rule under [[auth.spiffe]] maps to {expected}"),
         None => format!("{SCHEME}{expected} among its alternative names"),
     };
-    Err(format!("the certificate is for {found}, but this is {expected}: it needs {needs}"))
+    Err(format!("the certificate is for {found}, but this is {expected}: it needs {requirement}"))
 }
 
 /// Describes what is wrong with a certificate. The text completes a sentence that begins with "the certificate".
@@ -177,7 +182,7 @@ pub(super) fn describe_certificate_error(error: &CertificateError) -> String {
             "is not for the host that was called".into()
         }
         // A refusal by `Trust`, which has described it.
-        CertificateError::Other(OtherError(why)) if why.is::<io::Error>() => why.to_string(),
+        CertificateError::Other(OtherError(reason)) if reason.is::<io::Error>() => reason.to_string(),
         CertificateError::Other(OtherError(error)) => format!("cannot be used: {error}"),
         error => format!("cannot be used: {error}"),
     }
@@ -207,8 +212,8 @@ fn server(
 
 /// The content of a verified certificate. The name is empty if it names no principal.
 pub(super) fn certified(certificate: &CertificateDer<'_>) -> Certified {
-    let nobody = Certified { name: String::new(), until_ms: 0 };
-    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return nobody };
+    let unnamed = Certified { name: String::new(), until_ms: 0 };
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return unnamed };
     let until_ms = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0).saturating_mul(1_000);
     Certified { name: name_of(&parsed).unwrap_or_default(), until_ms }
 }
@@ -219,10 +224,10 @@ fn name_of(certificate: &X509Certificate<'_>) -> Option<String> {
     if certificate.subject_alternative_name().ok()?.is_none() {
         return common_name(certificate);
     }
-    let mut ours = uris(certificate).into_iter().filter_map(|uri| uri.strip_prefix(SCHEME));
-    let name = ours.next()?.to_owned();
+    let mut names = uris(certificate).into_iter().filter_map(|uri| uri.strip_prefix(SCHEME));
+    let name = names.next()?.to_owned();
     // A name of ours must not pass for a SPIFFE ID.
-    (ours.next().is_none() && trust_domain_of(&name).is_none()).then_some(name)
+    (names.next().is_none() && trust_domain_of(&name).is_none()).then_some(name)
 }
 
 /// The service that the common name stands for; `None` unless there is exactly one.

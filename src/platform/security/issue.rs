@@ -23,7 +23,7 @@ use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 use super::credentials::{SCHEME, certified};
 
 /// Lifetime of a CA: ten years.
-const AUTHORITY_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 /// Certificates are valid from this long before they are issued, for machines whose clocks are behind.
 const BACKDATE: Duration = Duration::from_secs(60 * 60);
 
@@ -52,7 +52,7 @@ impl Authority {
     /// Creates a CA that is valid from now on. `name` is only shown to people. Also returns its certificate and its key,
     /// which must be kept safe: it can create access to everything.
     pub fn found(name: &str, now_ms: u64) -> Result<(Self, Issued), String> {
-        let mut params = params(&format!("meshstore authority of {name}"), now_ms, AUTHORITY_LIFETIME, u64::MAX)?;
+        let mut params = params(&format!("meshstore authority of {name}"), now_ms, CA_LIFETIME, u64::MAX)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().map_err(|error| failed(&error))?;
@@ -77,12 +77,12 @@ impl Authority {
         let trusted = CertificateDer::pem_slice_iter(cert.as_bytes())
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| format!("the CA certificate is not PEM: {error}"))?;
-        let own = key.subject_public_key_info();
-        let is_ours = |der: &&CertificateDer<'_>| {
+        let public_key = key.subject_public_key_info();
+        let matches_key = |der: &&CertificateDer<'_>| {
             parse_x509_certificate(der)
-                .is_ok_and(|(_, parsed)| parsed.is_ca() && parsed.public_key().raw == own.as_slice())
+                .is_ok_and(|(_, parsed)| parsed.is_ca() && parsed.public_key().raw == public_key.as_slice())
         };
-        let Some(der) = trusted.iter().find(is_ours).cloned() else {
+        let Some(der) = trusted.iter().find(matches_key).cloned() else {
             return Err("this is not a CA certificate, or the key does not belong to it".into());
         };
         let until_ms = certified(&der).until_ms;
@@ -123,7 +123,7 @@ impl Authority {
     /// file has signed that one.
     pub fn renew(&self, cert: &str, now_ms: u64, lifetime: Duration) -> Result<Issued, String> {
         let der = CertificateDer::from_pem_slice(cert.as_bytes()).map_err(|_| "it is not a certificate in PEM")?;
-        if !self.trusted.iter().any(|authority| is_signed_by(&der, authority)) {
+        if !self.trusted.iter().any(|ca| is_signed_by(&der, ca)) {
             return Err("no trusted CA has signed it".into());
         }
         match certified(&der).name.parse().map_err(|_| "it names nobody")? {
@@ -169,10 +169,10 @@ pub fn is_authority(cert: &str) -> bool {
     der.is_ok_and(|der| parse_x509_certificate(&der).is_ok_and(|(_, parsed)| parsed.is_ca()))
 }
 
-fn is_signed_by(cert: &[u8], authority: &[u8]) -> bool {
+fn is_signed_by(cert: &[u8], ca: &[u8]) -> bool {
     let Ok((_, cert)) = parse_x509_certificate(cert) else { return false };
-    let Ok((_, authority)) = parse_x509_certificate(authority) else { return false };
-    let key = &authority.public_key().subject_public_key.data;
+    let Ok((_, ca)) = parse_x509_certificate(ca) else { return false };
+    let key = &ca.public_key().subject_public_key.data;
     let mut algorithms = ring::default_provider().signature_verification_algorithms.all.iter();
     algorithms.any(|algorithm| {
         algorithm.verify_signature(key, cert.tbs_certificate.as_ref(), &cert.signature_value.data).is_ok()
@@ -192,7 +192,7 @@ fn hosts_of(cert: &[u8]) -> Vec<String> {
 }
 
 fn params(name: &str, now_ms: u64, lifetime: Duration, latest_ms: u64) -> Result<CertificateParams, String> {
-    let moment = |ms: u64| {
+    let to_date_time = |ms: u64| {
         let seconds = i64::try_from(ms / 1_000).ok();
         seconds
             .and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok())
@@ -200,8 +200,8 @@ fn params(name: &str, now_ms: u64, lifetime: Duration, latest_ms: u64) -> Result
     };
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let mut params = CertificateParams::default();
-    params.not_before = moment(now_ms.saturating_sub(ms(BACKDATE)))?;
-    params.not_after = moment(now_ms.saturating_add(ms(lifetime)).min(latest_ms))?;
+    params.not_before = to_date_time(now_ms.saturating_sub(ms(BACKDATE)))?;
+    params.not_after = to_date_time(now_ms.saturating_add(ms(lifetime)).min(latest_ms))?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     Ok(params)
@@ -219,27 +219,27 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_names_its_principal_and_ends_with_its_authority() {
+    fn a_certificate_names_its_principal_and_does_not_outlive_its_ca() {
         let (_, files) = Authority::found("test", NOW).unwrap();
-        let authority = Authority::open(&files.cert, &files.key).unwrap();
-        let node = authority.node(7, &["node-7.example".into(), "10.0.0.7".into(), "::1".into()], NOW, DAY).unwrap();
+        let ca = Authority::open(&files.cert, &files.key).unwrap();
+        let node = ca.node(7, &["node-7.example".into(), "10.0.0.7".into(), "::1".into()], NOW, DAY).unwrap();
         let certified = certified_of(&node);
         assert_eq!((certified.name.as_str(), certified.until_ms), ("node/7", NOW + 86_400_000));
-        let ada = authority.client(&Principal::Person("ada".into()), NOW, 100 * 365 * DAY).unwrap();
+        let ada = ca.client(&Principal::Person("ada".into()), NOW, 100 * 365 * DAY).unwrap();
         assert_eq!(certified_of(&ada).name, "person/ada");
         assert_eq!(certified_of(&ada).until_ms, certified_of(&files).until_ms, "not longer than the authority");
         assert_eq!(certified_of(&files).name, "");
     }
 
     #[test]
-    fn what_makes_no_certificate_is_refused() {
-        let (authority, files) = Authority::found("test", NOW).unwrap();
-        assert!(authority.node(1, &[], NOW, DAY).is_err());
-        assert!(authority.node(1, &["ä".into()], NOW, DAY).is_err());
-        assert!(authority.client(&Principal::Node(1), NOW, DAY).is_err());
-        assert!(authority.client(&Principal::Anonymous, NOW, DAY).is_err());
-        assert!(authority.client(&Principal::Person("ada".into()), NOW + 11 * 365 * 86_400_000, DAY).is_err());
-        let ada = authority.client(&Principal::Person("ada".into()), NOW, DAY).unwrap();
+    fn invalid_certificate_requests_and_ca_files_are_refused() {
+        let (ca, files) = Authority::found("test", NOW).unwrap();
+        assert!(ca.node(1, &[], NOW, DAY).is_err());
+        assert!(ca.node(1, &["ä".into()], NOW, DAY).is_err());
+        assert!(ca.client(&Principal::Node(1), NOW, DAY).is_err());
+        assert!(ca.client(&Principal::Anonymous, NOW, DAY).is_err());
+        assert!(ca.client(&Principal::Person("ada".into()), NOW + 11 * 365 * 86_400_000, DAY).is_err());
+        let ada = ca.client(&Principal::Person("ada".into()), NOW, DAY).unwrap();
         assert!(Authority::open(&files.cert, &ada.key).is_err(), "a key of another");
         assert!(Authority::open(&ada.cert, &ada.key).is_err(), "no authority");
         assert!(Authority::open("", &files.key).is_err() && Authority::open(&files.cert, "").is_err());

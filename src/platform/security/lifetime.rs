@@ -18,13 +18,13 @@ const GRACE: Duration = Duration::from_secs(5);
 /// A client is asked to reconnect this long before its certificate expires, at the earliest.
 const RECONNECT_BEFORE: Duration = Duration::from_secs(60);
 
-/// The certificates that the other end has shown.
+/// The certificates that the other end has presented.
 #[derive(Clone)]
 pub(super) struct PeerChain {
     security: Arc<Security>,
     chain: Arc<[CertificateDer<'static>]>,
-    shown_at_ms: u64,
-    /// That of the node's certificates then.
+    presented_at_ms: u64,
+    /// The generation of the node's certificates when the chain was presented.
     generation: u64,
 }
 
@@ -33,23 +33,23 @@ impl PeerChain {
         Self {
             security: Arc::clone(security),
             chain: chain.unwrap_or_default().into(),
-            shown_at_ms: security.clock.wall_ms(),
+            presented_at_ms: security.clock.wall_ms(),
             generation: security.generation(),
         }
     }
 
-    /// What they prove of a client, by the CAs that are trusted now.
+    /// Verifies the chain as a client's, against the CAs that are trusted now.
     pub(super) fn proof(&self) -> Proof {
         if self.chain.is_empty() {
             return Proof::Encrypted;
         }
-        match self.security.credentials().trust.verify(&self.chain, self.shown_at_ms) {
+        match self.security.credentials().trust.verify(&self.chain, self.presented_at_ms) {
             Ok(certified) => Proof::Certified(Arc::new(certified)),
-            Err(why) => Proof::Foreign(why.into()),
+            Err(reason) => Proof::Foreign(reason.into()),
         }
     }
 
-    /// What they prove of a node, which is named by its principal.
+    /// Verifies the chain as that of a node, which is named by its principal.
     pub(super) fn proof_of_node(&self) -> Proof {
         match self.proof() {
             Proof::Certified(certified) => Proof::Certified(Arc::new(
@@ -66,17 +66,17 @@ impl PeerChain {
             // A client that has a valid certificate by then would otherwise be refused for ever.
             Proof::Foreign(_) => io.retire_when(sleep(GRACE).boxed()),
             Proof::Certified(certified) => {
-                let left = Duration::from_millis(certified.until_ms.saturating_sub(self.shown_at_ms));
+                let remaining = Duration::from_millis(certified.until_ms.saturating_sub(self.presented_at_ms));
                 // One that comes back with the same certificate is asked again, but not in a busy loop.
-                let lifetime = (left - RECONNECT_BEFORE.min(left / 4)).max(Duration::from_secs(1));
+                let lifetime = (remaining - RECONNECT_BEFORE.min(remaining / 4)).max(Duration::from_secs(1));
                 let retired = timeout(lifetime, self.clone().distrusted()).map(drop);
-                io.retire_when(retired.boxed()).cut_when(self.distrusted_for_good().boxed())
+                io.retire_when(retired.boxed()).cut_when(self.permanently_distrusted().boxed())
             }
         }
     }
 
     /// Resolves when their CA is still gone after [`GRACE`]. A file may have been read while it was written.
-    async fn distrusted_for_good(self) {
+    async fn permanently_distrusted(self) {
         loop {
             self.clone().distrusted().await;
             sleep(GRACE).await;

@@ -10,10 +10,10 @@ use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 
 const SIGNATURE_BYTES: usize = 64;
 
-/// What a token says.
+/// The claims of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
-    /// Who has logged in.
+    /// The user who logged in.
     pub user: String,
     /// A node that has applied this revision knows the user.
     pub revision: u64,
@@ -51,7 +51,7 @@ impl PasswordKey {
 
 /// A token that is not verified yet.
 pub struct LoginToken {
-    /// What it says.
+    /// Its claims.
     pub claims: Claims,
     signature: [u8; SIGNATURE_BYTES],
 }

@@ -75,7 +75,7 @@ pub struct Security {
     tokens: ArcSwap<Tokens>,
     new_tokens: watch::Sender<()>,
     issuers: Issuers,
-    /// How often `credentials` were replaced.
+    /// How many times `credentials` were replaced.
     generation: watch::Sender<u64>,
     /// Held while a handshake has the certificates read again, so that all handshakes together occupy one thread.
     early_reload: Arc<tokio::sync::Mutex<()>>,
@@ -153,7 +153,9 @@ impl Security {
                 Err("there must be exactly one authorization header, and it must be: Bearer TOKEN".into())
             }
             (None, Proof::Certified(certified)) => self.identify_certificate(certified, now_ms),
-            (None, Proof::Foreign(why)) => Err(format!("this node refuses the client's certificate, which {why}")),
+            (None, Proof::Foreign(reason)) => {
+                Err(format!("this node refuses the client's certificate, which {reason}"))
+            }
             (None, _) => Err("the call has neither a token nor a certificate".into()),
         };
         identity.map(Arc::new).map_err(Error::Unauthenticated)
@@ -224,9 +226,9 @@ impl Security {
 
 /// The token of a call, if it has exactly one.
 pub fn bearer_token(headers: &HeaderMap) -> Option<&str> {
-    let mut all = headers.get_all(AUTHORIZATION).iter();
-    let (scheme, token) = all.next()?.to_str().ok()?.split_once(' ')?;
-    (scheme.eq_ignore_ascii_case("bearer") && all.next().is_none()).then(|| token.trim())
+    let mut values = headers.get_all(AUTHORIZATION).iter();
+    let (scheme, token) = values.next()?.to_str().ok()?.split_once(' ')?;
+    (scheme.eq_ignore_ascii_case("bearer") && values.next().is_none()).then(|| token.trim())
 }
 
 /// A stranger's text for a message: in quotes, escaped, and short.

@@ -178,9 +178,9 @@ impl TlsListener {
 
 async fn handshake_with_timeout(io: Io, security: Arc<Security>, callers: Callers) -> io::Result<Io> {
     let remote = io.remote_address();
-    let done = timeout(HANDSHAKE_TIMEOUT, handshake(io, &security, callers)).await;
-    let done = done.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake took too long")));
-    done.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", describe_remote(remote))))
+    let result = timeout(HANDSHAKE_TIMEOUT, handshake(io, &security, callers)).await;
+    let result = result.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake took too long")));
+    result.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", describe_remote(remote))))
 }
 
 fn describe_remote(remote: Option<SocketAddr>) -> String {
@@ -219,8 +219,8 @@ async fn handshake(mut io: Io, security: &Arc<Security>, callers: Callers) -> io
 
 /// Tells a caller who does not use TLS that it is required.
 async fn reject_plain_text(mut io: Io, callers: Callers) {
-    let answer = if callers == Callers::Peers { GO_AWAY } else { BAD_REQUEST };
-    if io.write_all(answer).await.is_ok() && io.shutdown().await.is_ok() {
+    let response = if callers == Callers::Peers { GO_AWAY } else { BAD_REQUEST };
+    if io.write_all(response).await.is_ok() && io.shutdown().await.is_ok() {
         // If this end closed while data still arrives, TCP would reset the connection and the caller could lose the response. So
         // the rest is read until the caller closes.
         let mut rest = io.take(1 << 20);

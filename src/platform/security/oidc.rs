@@ -42,7 +42,7 @@ pub struct RelyingParty {
 /// A login that has been started.
 #[non_exhaustive]
 pub struct AuthorizationRequest {
-    /// Where the browser goes next.
+    /// The URL to which the browser is redirected.
     pub url: String,
     /// Identifies the login, and comes back in the response.
     pub state: String,
@@ -53,7 +53,7 @@ pub struct AuthorizationRequest {
 /// The parameters with which the provider sends the browser back.
 #[derive(Deserialize)]
 pub struct AuthorizationResponse {
-    /// That of the request; empty if there is none.
+    /// The `state` of the request; empty if there is none.
     #[serde(default)]
     pub state: String,
     code: Option<String>,
@@ -131,22 +131,22 @@ impl RelyingParty {
 
     /// Posts the form with a code, and returns the ID token.
     async fn exchange(&self, endpoint: Url, form: String) -> Result<String> {
-        let failed = |why: String| unavailable(format!("{} gives no token: {why}", self.issuer()));
+        let failed = |reason: String| unavailable(format!("{} gives no token: {reason}", self.issuer()));
         let config = self.config.clone();
         let issuer = Arc::clone(&self.issuer);
-        let request = blocking(move || token_request(&config, &issuer, endpoint)).await.map_err(|why| {
+        let request = blocking(move || token_request(&config, &issuer, endpoint)).await.map_err(|reason| {
             // The cause names files, which is nothing for an unknown caller.
-            tracing::warn!("cannot ask the console's provider for a token: {why}");
+            tracing::warn!("cannot ask the console's provider for a token: {reason}");
             unavailable(format!("this node cannot ask {} for a token; its log says why", self.issuer()))
         })?;
-        let answer = request.body(form).send().await.map_err(|error| failed(root_cause(&error)))?;
-        let status = answer.status();
-        let body = read_body(answer).await.map_err(failed)?;
-        let answer: TokenResponse = serde_json::from_slice(&body).unwrap_or_default();
-        if let Some(error) = &answer.error {
-            return Err(self.refusal(error, answer.error_description.as_deref()));
+        let response = request.body(form).send().await.map_err(|error| failed(root_cause(&error)))?;
+        let status = response.status();
+        let body = read_body(response).await.map_err(failed)?;
+        let response: TokenResponse = serde_json::from_slice(&body).unwrap_or_default();
+        if let Some(error) = &response.error {
+            return Err(self.refusal(error, response.error_description.as_deref()));
         }
-        answer.id_token.ok_or_else(|| failed(format!("its response ({status}) has no id_token")))
+        response.id_token.ok_or_else(|| failed(format!("its response ({status}) has no id_token")))
     }
 
     fn permit(&self) -> Result<SemaphorePermit<'_>> {
@@ -167,7 +167,7 @@ impl RelyingParty {
     }
 }
 
-/// What OpenID Connect asks of an ID token beyond the checks of every JWT: it is for this client, and for this login.
+/// Checks what OpenID Connect requires of an ID token beyond the checks of every JWT: it is for this client, and for this login.
 fn check_id_token(claims: &Map<String, Value>, client_id: &str, verifier: &str) -> Result<()> {
     let audiences = match claims.get("aud") {
         Some(Value::Array(audiences)) => audiences.as_slice(),
@@ -179,7 +179,7 @@ fn check_id_token(claims: &Map<String, Value>, client_id: &str, verifier: &str) 
     if !is_authorized_party || !audiences.iter().any(|audience| audience == client_id) {
         return Err(Error::Unauthenticated(format!("the ID token was not issued to the client {client_id:?}")));
     }
-    if claims.get("nonce").is_none_or(|given| *given != nonce(verifier)) {
+    if claims.get("nonce").is_none_or(|actual| *actual != nonce(verifier)) {
         return Err(Error::Unauthenticated("the ID token lacks the nonce of this login; log in again".into()));
     }
     Ok(())
@@ -252,14 +252,14 @@ mod tests {
     #[test]
     fn an_id_token_is_for_this_client_and_this_login() {
         let check = |claims: Value| check_id_token(claims.as_object().unwrap(), "console", "verifier");
-        let ours = nonce("verifier");
-        check(json!({ "aud": "console", "nonce": ours })).unwrap();
-        check(json!({ "aud": ["api", "console"], "azp": "console", "nonce": ours })).unwrap();
+        let expected_nonce = nonce("verifier");
+        check(json!({ "aud": "console", "nonce": expected_nonce })).unwrap();
+        check(json!({ "aud": ["api", "console"], "azp": "console", "nonce": expected_nonce })).unwrap();
         for (claims, reason) in [
-            (json!({ "aud": "api", "nonce": ours }), "not issued to"),
-            (json!({ "aud": ["api", "console"], "nonce": ours }), "not issued to"),
-            (json!({ "aud": ["api"], "nonce": ours }), "not issued to"),
-            (json!({ "aud": ["api", "console"], "azp": "api", "nonce": ours }), "not issued to"),
+            (json!({ "aud": "api", "nonce": expected_nonce }), "not issued to"),
+            (json!({ "aud": ["api", "console"], "nonce": expected_nonce }), "not issued to"),
+            (json!({ "aud": ["api"], "nonce": expected_nonce }), "not issued to"),
+            (json!({ "aud": ["api", "console"], "azp": "api", "nonce": expected_nonce }), "not issued to"),
             (json!({ "aud": "console", "nonce": nonce("another") }), "nonce"),
             (json!({ "aud": "console" }), "nonce"),
         ] {

@@ -119,9 +119,9 @@ impl Security {
     pub(super) async fn reload_early(self: &Arc<Self>) {
         let security = Arc::clone(self);
         let reload = async {
-            let turn = Arc::clone(&self.early_reload).lock_owned().await;
+            let guard = Arc::clone(&self.early_reload).lock_owned().await;
             let reload = move || {
-                let _turn = turn;
+                let _guard = guard;
                 security.use_certificates(&read_pem(&security.files)?)
             };
             tokio::task::spawn_blocking(reload).await
@@ -136,13 +136,13 @@ impl Security {
             // Reading may block for long, for example on a network file system.
             tokio::task::spawn_blocking(move || security.reload())
         };
-        let is_taken = |result: &Reloaded| matches!(result, Reloaded::Taken(_));
+        let is_applied = |result: &Reloaded| matches!(result, Reloaded::Taken(_));
         let mut results = reload().await.unwrap_or_default();
-        if !results.iter().all(is_taken) {
+        if !results.iter().all(is_applied) {
             tokio::time::sleep(SETTLE_TIME).await;
             results.extend(reload().await.unwrap_or_default());
             if self.check_files().is_ok() {
-                results.retain(is_taken);
+                results.retain(is_applied);
             }
         }
         results
@@ -174,8 +174,8 @@ impl Security {
             }
             for result in results {
                 match result {
-                    Reloaded::Taken(what) => {
-                        tracing::info!("{what} were reloaded, and are now in use");
+                    Reloaded::Taken(subject) => {
+                        tracing::info!("{subject} were reloaded, and are now in use");
                         last_warning = None;
                     }
                     Reloaded::Kept(rule) => tracing::error!(
@@ -261,7 +261,7 @@ pub(super) fn read(name: &str, path: &Path, max_bytes: u64) -> Result<String, St
             "the {name} {} is in DER format, but must be in PEM: convert it with `openssl x509 -inform der`",
             path.display()
         )),
-        Ok(_) => text_file::text(bytes).map_err(|why| format!("the {name} {}: {why}", path.display())),
+        Ok(_) => text_file::text(bytes).map_err(|reason| format!("the {name} {}: {reason}", path.display())),
         Err(error) => Err(format!("cannot read the {name} {}: {error}", path.display())),
     }
 }

@@ -51,8 +51,8 @@ pub fn certificates_in(pem: &[u8]) -> Vec<Credential> {
 
 /// The CA of a SPIFFE bundle that expires last. The others are on their way out.
 pub fn newest_authority(bundle: &[u8]) -> Option<Credential> {
-    let all = CertificateDer::pem_slice_iter(bundle).flatten().filter_map(|der| describe(&der, true));
-    all.max_by_key(|authority| authority.expires_at_ms)
+    let ca_certs = CertificateDer::pem_slice_iter(bundle).flatten().filter_map(|der| describe(&der, true));
+    ca_certs.max_by_key(|ca| ca.expires_at_ms)
 }
 
 fn describe(der: &CertificateDer<'_>, is_in_bundle: bool) -> Option<Credential> {

@@ -43,7 +43,7 @@ pub(super) fn identity(domain: &TrustDomain, svid: &Certified) -> Result<Identit
     let id = &svid.name;
     for rule in &domain.rules {
         if let Some(principal) =
-            rule.apply(id).map_err(|why| format!("the SPIFFE ID {} is refused: {why}", quoted(id)))?
+            rule.apply(id).map_err(|reason| format!("the SPIFFE ID {} is refused: {reason}", quoted(id)))?
         {
             let mut identity = Identity::new(principal, Method::Spiffe, Some(svid.until_ms));
             identity.issuer = domain.name.clone();

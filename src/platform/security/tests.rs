@@ -53,8 +53,8 @@ struct TestPki {
 impl TestPki {
     fn new() -> Self {
         let directory = TempDir::new().unwrap();
-        let (authority, ca) = Authority::found("test", NOW).unwrap();
-        let pki = Self { directory, authority, clock: Arc::new(SetClock(NOW.into())) };
+        let (issuer, ca) = Authority::found("test", NOW).unwrap();
+        let pki = Self { directory, authority: issuer, clock: Arc::new(SetClock(NOW.into())) };
         pki.write("ca.crt", &ca.cert);
         pki.write("tokens.toml", "");
         for id in [1, 2] {
@@ -135,8 +135,8 @@ async fn listener(security: &Arc<Security>, callers: Callers) -> (Box<dyn Listen
 }
 
 /// Connects two nodes and sends a byte back and forth. Returns what each end has proven.
-async fn connect_peers(caller: &Arc<Security>, called: &Arc<Security>) -> io::Result<(Proof, Proof)> {
-    let (mut listener, address) = listener(called, Callers::Peers).await;
+async fn connect_peers(caller: &Arc<Security>, server: &Arc<Security>) -> io::Result<(Proof, Proof)> {
+    let (mut listener, address) = listener(server, Callers::Peers).await;
     let serve = tokio::spawn(async move {
         let mut io: Io = listener.accept().await?;
         let byte = io.read_u8().await?;
@@ -144,19 +144,19 @@ async fn connect_peers(caller: &Arc<Security>, called: &Arc<Security>) -> io::Re
         io.flush().await?;
         Ok::<_, io::Error>(io.proof().clone())
     });
-    let met = async {
+    let connected = async {
         let mut io = net(caller, Callers::Peers).connect(&address).await?;
         io.write_u8(7).await?;
         io.flush().await?;
         assert_eq!(io.read_u8().await?, 7);
         Ok::<_, io::Error>(io.proof().clone())
     };
-    let met = met.await;
-    let Ok(met) = met else {
+    let connected = connected.await;
+    let Ok(connected) = connected else {
         serve.abort();
-        return Err(met.unwrap_err());
+        return Err(connected.unwrap_err());
     };
-    Ok((met, serve.await.unwrap()?))
+    Ok((connected, serve.await.unwrap()?))
 }
 
 fn name(proof: &Proof) -> &str {
@@ -167,40 +167,40 @@ fn name(proof: &Proof) -> &str {
 }
 
 #[tokio::test]
-async fn nodes_of_one_authority_know_each_other() {
+async fn nodes_with_the_same_ca_authenticate_each_other() {
     let pki = TestPki::new();
-    let one = pki.open(1);
-    let two = pki.open(2);
-    let (of_called, of_caller) = connect_peers(&one, &two).await.unwrap();
-    assert_eq!((name(&of_called), name(&of_caller)), ("node/2", "node/1"));
+    let node1 = pki.open(1);
+    let node2 = pki.open(2);
+    let (server_proof, caller_proof) = connect_peers(&node1, &node2).await.unwrap();
+    assert_eq!((name(&server_proof), name(&caller_proof)), ("node/2", "node/1"));
 }
 
 #[tokio::test]
-async fn what_is_not_of_the_authority_or_has_expired_is_refused() {
+async fn foreign_and_expired_certificates_are_refused() {
     let pki = TestPki::new();
     let other = TestPki::new();
-    let one = pki.open(1);
-    let stranger = other.open(2);
-    let error = connect_peers(&one, &stranger).await.unwrap_err().to_string();
+    let node1 = pki.open(1);
+    let foreign_node = other.open(2);
+    let error = connect_peers(&node1, &foreign_node).await.unwrap_err().to_string();
     assert!(error.contains("is not signed by a certificate of ca"), "{error}");
-    assert!(connect_peers(&stranger, &one).await.is_err());
+    assert!(connect_peers(&foreign_node, &node1).await.is_err());
     // A client's certificate cannot be used by a node, even at a node's address.
     pki.issue_client("service-billing");
     let billing = pki.refusal("service-billing", 1);
     assert!(billing.contains("the certificate is for service/billing, but this is node/1"), "{billing}");
-    let two = pki.open(2);
+    let node2 = pki.open(2);
     pki.clock.0.store(NOW + YEAR_MS + 1_000, Relaxed);
-    let error = connect_peers(&one, &two).await.unwrap_err().to_string();
+    let error = connect_peers(&node1, &node2).await.unwrap_err().to_string();
     assert!(error.contains("has expired"), "{error}");
 }
 
 #[tokio::test]
-async fn a_client_of_another_authority_is_told_so_and_is_nobody() {
+async fn a_client_of_another_ca_connects_but_fails_authentication() {
     let pki = TestPki::new();
     let other = TestPki::new();
-    let one = pki.open(1);
+    let node1 = pki.open(1);
     for (caller, expected) in [(&pki, "node/2"), (&other, "")] {
-        let (mut listener, address) = listener(&one, Callers::Clients).await;
+        let (mut listener, address) = listener(&node1, Callers::Clients).await;
         let accepted = tokio::spawn(async move { listener.accept().await.unwrap().proof().clone() });
         let connector = TlsConnector::from(pki.client_with(caller, "node-2"));
         let stream = TcpStream::connect(&address).await.unwrap();
@@ -208,34 +208,34 @@ async fn a_client_of_another_authority_is_told_so_and_is_nobody() {
         let proof = accepted.await.unwrap();
         assert_eq!(name(&proof), expected, "{proof:?}");
         if expected.is_empty() {
-            let refused = one.authenticate(&proof, &HeaderMap::new());
+            let refused = node1.authenticate(&proof, &HeaderMap::new());
             assert_unauthenticated(refused, "which is not signed by a certificate of ca");
-            assert_unauthenticated(one.authenticate(&proof, &with_token("x")), "the token is unknown");
+            assert_unauthenticated(node1.authenticate(&proof, &with_token("x")), "the token is unknown");
         }
     }
 }
 
 #[tokio::test]
-async fn plain_text_is_told_what_is_spoken_here() {
+async fn a_plaintext_caller_gets_an_explanatory_error() {
     let pki = TestPki::new();
-    let one = pki.open(1);
+    let node1 = pki.open(1);
     for (callers, sends, expected) in [
         (Callers::Clients, "GET / HTTP/1.1\r\n\r\n", &b"HTTP/1.1 400"[..]),
         (Callers::Peers, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &b"\0\0\0\x04"[..]),
         (Callers::Watchers, "GET /livez HTTP/1.1\r\n\r\n", &b"HTTP/1.1 400"[..]),
     ] {
-        let (mut listener, address) = listener(&one, callers).await;
+        let (mut listener, address) = listener(&node1, callers).await;
         let serve = tokio::spawn(async move { listener.accept().await.map(drop) });
         let mut io = RealNet.connect(&address).await.unwrap();
         io.write_all(sends.as_bytes()).await.unwrap();
-        let mut answer = Vec::new();
-        io.read_to_end(&mut answer).await.unwrap();
-        assert!(answer.starts_with(expected), "{answer:?}");
-        assert!(String::from_utf8_lossy(&answer).contains("this address speaks TLS"));
+        let mut response = Vec::new();
+        io.read_to_end(&mut response).await.unwrap();
+        assert!(response.starts_with(expected), "{response:?}");
+        assert!(String::from_utf8_lossy(&response).contains("this address speaks TLS"));
         serve.abort();
     }
     // A gRPC client gets the reason in the responses to its calls.
-    let (mut listener, address) = listener(&one, Callers::Clients).await;
+    let (mut listener, address) = listener(&node1, Callers::Clients).await;
     let mut io = RealNet.connect(&address).await.unwrap();
     io.write_all(b"PRI").await.unwrap();
     let mut accepted = listener.accept().await.unwrap();
@@ -246,20 +246,20 @@ async fn plain_text_is_told_what_is_spoken_here() {
 }
 
 #[tokio::test]
-async fn a_slow_handshake_keeps_nobody_waiting() {
+async fn a_slow_handshake_does_not_block_others() {
     let pki = TestPki::new();
-    let one = pki.open(1);
-    let two = pki.open(2);
-    let (mut listener, address) = listener(&two, Callers::Peers).await;
+    let node1 = pki.open(1);
+    let node2 = pki.open(2);
+    let (mut listener, address) = listener(&node2, Callers::Peers).await;
     let _silent = RealNet.connect(&address).await.unwrap();
-    let dial = net(&one, Callers::Peers);
+    let dial = net(&node1, Callers::Peers);
     let (accepted, dialled) = tokio::join!(listener.accept(), dial.connect(&address));
     assert_eq!(name(accepted.unwrap().proof()), "node/1");
     assert_eq!(name(dialled.unwrap().proof()), "node/2");
 }
 
 #[test]
-fn files_that_do_not_fit_are_named() {
+fn errors_name_missing_and_mismatched_tls_files() {
     let pki = TestPki::new();
     let other = TestPki::new();
     let error = pki.refusal("node-3", 3);
@@ -284,44 +284,44 @@ fn files_that_do_not_fit_are_named() {
 }
 
 #[tokio::test]
-async fn what_changes_is_taken_over_and_what_is_broken_is_not() {
+async fn a_reload_applies_valid_files_and_ignores_broken_ones() {
     let pki = TestPki::new();
-    let one = pki.open(1);
-    let two = pki.open(2);
-    assert_eq!(two.reload(), [], "nothing has changed");
+    let node1 = pki.open(1);
+    let node2 = pki.open(2);
+    assert_eq!(node2.reload(), [], "nothing has changed");
 
     // The new certificate has arrived, but not its key. They do not match, so the old pair stays in use.
     let old_key = fs::read_to_string(pki.path("node-2.key")).unwrap();
     pki.issue_node("node-2", 2);
     let new_key = fs::read_to_string(pki.path("node-2.key")).unwrap();
     pki.write("node-2.key", &old_key);
-    let Ok([Reloaded::Kept(rule)]): std::result::Result<[Reloaded; 1], _> = two.reload().try_into() else { panic!() };
+    let Ok([Reloaded::Kept(rule)]): std::result::Result<[Reloaded; 1], _> = node2.reload().try_into() else { panic!() };
     assert!(rule.contains("the key does not belong to the certificate"), "{rule}");
-    assert_eq!(two.reload(), [], "it is said once");
-    connect_peers(&one, &two).await.unwrap();
+    assert_eq!(node2.reload(), [], "it is said once");
+    connect_peers(&node1, &node2).await.unwrap();
     pki.write("node-2.key", &new_key);
-    assert_eq!(two.reload(), [Reloaded::Taken("certificates")]);
-    connect_peers(&one, &two).await.unwrap();
+    assert_eq!(node2.reload(), [Reloaded::Taken("certificates")]);
+    connect_peers(&node1, &node2).await.unwrap();
 
     // A CA is replaced in three steps, and the nodes trust each other during all of them.
-    let (authority, ca) = Authority::found("next", NOW).unwrap();
+    let (issuer, ca) = Authority::found("next", NOW).unwrap();
     let old_ca = fs::read_to_string(pki.path("ca.crt")).unwrap();
     let reload = |security: &Arc<Security>| security.reload();
     pki.write("ca.crt", &format!("{old_ca}{}", ca.cert));
-    assert_eq!(reload(&one), [Reloaded::Taken("certificates")]);
-    connect_peers(&one, &two).await.unwrap();
-    assert_eq!(reload(&two), [Reloaded::Taken("certificates")]);
-    let pki = TestPki { authority, ..pki };
+    assert_eq!(reload(&node1), [Reloaded::Taken("certificates")]);
+    connect_peers(&node1, &node2).await.unwrap();
+    assert_eq!(reload(&node2), [Reloaded::Taken("certificates")]);
+    let pki = TestPki { authority: issuer, ..pki };
     pki.issue_node("node-1", 1);
-    assert_eq!(reload(&one), [Reloaded::Taken("certificates")]);
-    connect_peers(&one, &two).await.unwrap();
-    connect_peers(&two, &one).await.unwrap();
+    assert_eq!(reload(&node1), [Reloaded::Taken("certificates")]);
+    connect_peers(&node1, &node2).await.unwrap();
+    connect_peers(&node2, &node1).await.unwrap();
     pki.issue_node("node-2", 2);
     pki.write("ca.crt", &ca.cert);
-    assert_eq!(reload(&two), [Reloaded::Taken("certificates")]);
-    connect_peers(&one, &two).await.unwrap();
-    assert_eq!(reload(&one), [Reloaded::Taken("certificates")]);
-    connect_peers(&two, &one).await.unwrap();
+    assert_eq!(reload(&node2), [Reloaded::Taken("certificates")]);
+    connect_peers(&node1, &node2).await.unwrap();
+    assert_eq!(reload(&node1), [Reloaded::Taken("certificates")]);
+    connect_peers(&node2, &node1).await.unwrap();
 }
 
 fn with_token(token: &str) -> HeaderMap {
@@ -329,32 +329,32 @@ fn with_token(token: &str) -> HeaderMap {
 }
 
 #[track_caller]
-fn assert_unauthenticated(answer: Result<Principal>, expected: &str) {
-    match answer {
-        Err(Error::Unauthenticated(why)) => assert!(why.contains(expected), "{why}"),
+fn assert_unauthenticated(result: Result<Principal>, expected: &str) {
+    match result {
+        Err(Error::Unauthenticated(reason)) => assert!(reason.contains(expected), "{reason}"),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn tokens_count_from_when_they_are_read_until_they_end() {
+fn tokens_are_valid_from_reload_until_expiry() {
     let pki = TestPki::new();
-    let one = pki.open(1);
+    let node1 = pki.open(1);
     let mut tokens = Tokens::default();
     let billing = tokens.add(Principal::Service("billing".into()), NOW, Some(NOW + 60_000)).unwrap();
     let ada = tokens.add(Principal::Person("ada".into()), NOW, None).unwrap();
-    let authenticate = |token: &str| one.authenticate(&Proof::Encrypted, &with_token(token));
+    let authenticate = |token: &str| node1.authenticate(&Proof::Encrypted, &with_token(token));
     assert_unauthenticated(authenticate(&billing), "unknown");
     pki.write("tokens.toml", &tokens.text());
-    assert_eq!(one.reload(), [Reloaded::Taken("tokens")]);
+    assert_eq!(node1.reload(), [Reloaded::Taken("tokens")]);
     assert_eq!(authenticate(&billing), Ok(Principal::Service("billing".into())));
     assert_eq!(authenticate(&ada), Ok(Principal::Person("ada".into())));
 
     pki.write("tokens.toml", "no tokens");
-    assert!(matches!(one.reload().as_slice(), [Reloaded::Kept(rule)] if rule.contains("tokens.toml:1")));
+    assert!(matches!(node1.reload().as_slice(), [Reloaded::Kept(rule)] if rule.contains("tokens.toml:1")));
     assert_eq!(authenticate(&billing), Ok(Principal::Service("billing".into())), "the old list goes on");
     fs::remove_file(pki.path("tokens.toml")).unwrap();
-    assert!(matches!(one.reload().as_slice(), [Reloaded::Kept(rule)] if rule.contains("cannot read the tokens")));
+    assert!(matches!(node1.reload().as_slice(), [Reloaded::Kept(rule)] if rule.contains("cannot read the tokens")));
     assert!(authenticate(&billing).is_ok());
 
     pki.clock.0.store(NOW + 60_000, Relaxed);
@@ -362,30 +362,33 @@ fn tokens_count_from_when_they_are_read_until_they_end() {
     let id = tokens.iter().find(|token| token.expires_ms.is_none()).unwrap().id.clone();
     tokens.revoke(&id).unwrap();
     pki.write("tokens.toml", &tokens.text());
-    assert_eq!(one.reload(), [Reloaded::Taken("tokens")]);
+    assert_eq!(node1.reload(), [Reloaded::Taken("tokens")]);
     assert_unauthenticated(authenticate(&ada), "unknown here, or was revoked");
 }
 
 #[test]
-fn who_calls_is_said_by_token_or_certificate_and_by_nothing_else() {
+fn only_a_token_or_certificate_identifies_the_caller() {
     let pki = TestPki::new();
-    let one = pki.open(1);
+    let node1 = pki.open(1);
     let proof_for = |name: &str| Proof::Certified(Arc::new(Certified { name: name.into(), until_ms: NOW + 1 }));
-    let none = HeaderMap::new();
-    assert_eq!(one.authenticate(&proof_for("service/billing"), &none), Ok(Principal::Service("billing".into())));
-    assert_eq!(one.authenticate(&proof_for("node/2"), &none), Ok(Principal::Node(2)));
-    assert_unauthenticated(one.authenticate(&proof_for(""), &none), "names nobody");
-    assert_unauthenticated(one.authenticate(&proof_for(""), &none), "write common_names = true");
-    assert_unauthenticated(one.authenticate(&proof_for("root/x"), &none), "is not a principal");
-    assert_unauthenticated(one.authenticate(&Proof::Encrypted, &none), "neither a token nor a certificate");
-    assert_unauthenticated(one.authenticate(&Proof::Plain, &with_token("x")), "TLS only");
+    let no_headers = HeaderMap::new();
+    assert_eq!(
+        node1.authenticate(&proof_for("service/billing"), &no_headers),
+        Ok(Principal::Service("billing".into()))
+    );
+    assert_eq!(node1.authenticate(&proof_for("node/2"), &no_headers), Ok(Principal::Node(2)));
+    assert_unauthenticated(node1.authenticate(&proof_for(""), &no_headers), "names nobody");
+    assert_unauthenticated(node1.authenticate(&proof_for(""), &no_headers), "write common_names = true");
+    assert_unauthenticated(node1.authenticate(&proof_for("root/x"), &no_headers), "is not a principal");
+    assert_unauthenticated(node1.authenticate(&Proof::Encrypted, &no_headers), "neither a token nor a certificate");
+    assert_unauthenticated(node1.authenticate(&Proof::Plain, &with_token("x")), "TLS only");
     // A wrong token is refused, even if the certificate is valid.
-    assert_unauthenticated(one.authenticate(&proof_for("service/billing"), &with_token("x")), "unknown");
+    assert_unauthenticated(node1.authenticate(&proof_for("service/billing"), &with_token("x")), "unknown");
     let mut twice = with_token("x");
     twice.append(AUTHORIZATION, "Bearer y".parse().unwrap());
     for headers in [twice, HeaderMap::from_iter([(AUTHORIZATION, "Basic eDp5".parse().unwrap())])] {
-        assert_unauthenticated(one.authenticate(&proof_for("service/billing"), &headers), "must be: Bearer TOKEN");
+        assert_unauthenticated(node1.authenticate(&proof_for("service/billing"), &headers), "must be: Bearer TOKEN");
     }
     pki.clock.0.store(NOW + 1, Relaxed);
-    assert_unauthenticated(one.authenticate(&proof_for("service/billing"), &none), "has expired");
+    assert_unauthenticated(node1.authenticate(&proof_for("service/billing"), &no_headers), "has expired");
 }

@@ -88,12 +88,12 @@ impl Tokens {
             }
             let hash = from_hex(table.sha256.get_ref())
                 .ok_or_else(|| error_at(table.sha256.span(), "sha256 must be 64 hexadecimal digits"))?;
-            let moment = |text: &Spanned<String>| {
+            let parse_time = |text: &Spanned<String>| {
                 milliseconds(text.get_ref())
                     .ok_or_else(|| error_at(text.span(), "a date must be like 2027-01-31T12:00:00Z, and after 1970"))
             };
-            let created_ms = moment(&table.created)?;
-            let expires_ms = table.expires.as_ref().map(moment).transpose()?;
+            let created_ms = parse_time(&table.created)?;
+            let expires_ms = table.expires.as_ref().map(parse_time).transpose()?;
             let id = table.id.get_ref().clone();
             if id.is_empty() || id.len() > 64 || tokens.0.values().any(|token| token.id == id) {
                 return Err(error_at(table.id.span(), "an id must have 1 to 64 bytes, and be used only once"));
@@ -109,7 +109,7 @@ impl Tokens {
     pub fn text(&self) -> String {
         let mut text = HEADER.to_owned();
         let mut tokens: Vec<&Token> = self.0.values().collect();
-        tokens.sort_by(|one, other| (one.created_ms, &one.id).cmp(&(other.created_ms, &other.id)));
+        tokens.sort_by(|left, right| (left.created_ms, &left.id).cmp(&(right.created_ms, &right.id)));
         for Token { id, principal, created_ms, expires_ms, hash } in tokens {
             let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
             // An id that was written by hand may need escaping.
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_as_it_was_written() {
+    fn a_token_file_round_trips() {
         let mut tokens = Tokens::default();
         let admin = tokens.add(Principal::Person("admin".into()), NOW + 7, None).unwrap();
         let billing = tokens.add(Principal::Service("billing".into()), NOW, Some(NOW + 60_999)).unwrap();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_the_one_of_earlier_releases() {
+    fn the_file_format_matches_earlier_releases() {
         let text = "\n[[token]]\nid = \"3fa94c10\"\nprincipal = \"service/billing\"\n\
                     sha256 = \"fb0ec24ef25ec61c0adc18d30cd21a9eeae92c48a95f5a6aea1e2f6e5b7e3d0a\"\n\
                     created = \"2026-11-18T11:06:40Z\"\nexpires = \"2027-11-18T11:06:40Z\"\n";
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_line() {
+    fn an_invalid_token_file_is_refused_with_its_line_number() {
         let right = format!(
             "[[token]]\nid = \"a\"\nprincipal = \"service/a\"\nsha256 = \"{}\"\ncreated = \"2026-01-01T00:00:00Z\"\n",
             "0".repeat(64)

@@ -58,9 +58,9 @@ impl Anchors {
         Self::new(name, Bundle::parse(name, pem)?.all())
     }
 
-    fn new(name: &str, authorities: Vec<CertificateDer<'static>>) -> Result<Self, String> {
+    fn new(name: &str, ca_certs: Vec<CertificateDer<'static>>) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
-        for certificate in authorities {
+        for certificate in ca_certs {
             roots.add(certificate).map_err(|error| format!("a certificate of {name} cannot be used: {error}"))?;
         }
         let roots = Arc::new(roots);
@@ -123,7 +123,7 @@ impl Trust {
         if let Some((id, domain)) = spiffe_id
             && let Some(bundle) = self.bundles.get(domain)
         {
-            spiffe::check_svid(&parsed, id).map_err(|why| format!("is not a valid SVID: {why}"))?;
+            spiffe::check_svid(&parsed, id).map_err(|reason| format!("is not a valid SVID: {reason}"))?;
             check(bundle).map_err(|error| describe(&error, &format!("the bundle of {domain}")))?;
             return Ok(Certified { name: id.into(), ..certified(leaf) });
         }
@@ -156,14 +156,15 @@ fn anchors_by_domain(
         let name = &domain.name;
         let file = file_name(domain);
         let others = bundles.iter().filter(|(other, _)| other.name != *name).map(|(_, bundle)| bundle);
-        let own = if auth.shared_bundles.contains(name) { Some(bundle.all()) } else { bundle.of_domain(name, others) };
-        let own = own.ok_or_else(|| {
+        let domain_certs =
+            if auth.shared_bundles.contains(name) { Some(bundle.all()) } else { bundle.of_domain(name, others) };
+        let domain_certs = domain_certs.ok_or_else(|| {
             format!(
                 "the {file} mixes the CAs of several trust domains, and none of them names spiffe://{name}: give {name} \
                  a file with only its own CAs, or write shared_bundle = true in its table if all of them may sign for it"
             )
         })?;
-        anchors.insert(name.clone(), Anchors::new(&file, own)?);
+        anchors.insert(name.clone(), Anchors::new(&file, domain_certs)?);
     }
     Ok(anchors)
 }
@@ -173,10 +174,10 @@ pub(super) fn is_bundle(pem: &str) -> bool {
     Anchors::parse("bundle", pem).is_ok()
 }
 
-fn describe(error: &Error, authorities: &str) -> String {
+fn describe(error: &Error, ca_name: &str) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            format!("is not signed by a certificate of {authorities}")
+            format!("is not signed by a certificate of {ca_name}")
         }
         Error::InvalidCertificate(CertificateError::Other(OtherError(error)))
             if error.downcast_ref() == Some(&webpki::Error::NameConstraintViolation) =>
@@ -191,8 +192,8 @@ fn describe(error: &Error, authorities: &str) -> String {
 }
 
 /// Fails a handshake, for a reason that [`describe_certificate_error`] gives back.
-fn refuse(why: String) -> Error {
-    CertificateError::Other(OtherError(Arc::new(io::Error::other(why)))).into()
+fn refuse(reason: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(io::Error::other(reason)))).into()
 }
 
 impl ServerCertVerifier for Trust {

@@ -81,7 +81,7 @@ fn sizes_mib(Config { cluster, memory_bytes, .. }: &Config) -> [u64; 4] {
 }
 
 #[test]
-fn sizes_that_the_file_leaves_open_are_derived_from_the_memory_limit() {
+fn unset_sizes_are_derived_from_the_memory_limit() {
     let unfitted = parse(FILE, &flags()).unwrap();
     assert_eq!(sizes_mib(&unfitted), [64, 64, 64, 1_024]);
     assert_eq!(fitted(FILE, 2_048), (unfitted.clone(), MemoryShares::default()));
@@ -90,8 +90,8 @@ fn sizes_that_the_file_leaves_open_are_derived_from_the_memory_limit() {
     assert_eq!((sizes_mib(&small), shares.log_tail_bytes), ([16, 16, 8, 64], 4 << 20));
     assert_eq!(sizes_mib(&fitted(FILE, 1).0), [8, 8, 4, 64]);
 
-    let given = FILE.replace("# cache_mib", "cache_mib").replace("# memory_mib", "memory_mib");
-    assert_eq!(sizes_mib(&fitted(&given, 256).0), [64, 16, 8, 1_024]);
+    let explicit = FILE.replace("# cache_mib", "cache_mib").replace("# memory_mib", "memory_mib");
+    assert_eq!(sizes_mib(&fitted(&explicit, 256).0), [64, 16, 8, 1_024]);
     let overridden = FILE.replace("# node_memory_mib", "node_memory_mib");
     assert_eq!(fitted(&overridden, 256).0, unfitted);
     assert!(parse(&overridden, &flags()).unwrap_err().contains("cannot hold the setting node_memory_mib"));
@@ -104,7 +104,7 @@ fn sizes_that_the_file_leaves_open_are_derived_from_the_memory_limit() {
 }
 
 #[test]
-fn broken_toml_is_named_by_line() {
+fn invalid_toml_is_reported_with_its_line() {
     refused(7, "engine = ", "7: string values must be quoted, expected literal string");
     refused(13, "[raft", "13: unclosed table, expected `]`");
     refused(14, "heartbeat_ms = \"fast\"", "14: must be a whole number, 0 or more, is the string \"fast\"");
@@ -113,7 +113,7 @@ fn broken_toml_is_named_by_line() {
 }
 
 #[test]
-fn the_cause_of_a_mistake_is_named() {
+fn errors_name_their_cause() {
     refused(24, "id = \"1\"", "24: must be a whole number, 0 or more, is the string \"1\": write it without quotes");
     refused(4, "name = 1.10", "4: must be a string, is the number 1.10: write it in quotes");
     for (text, part) in [
@@ -129,7 +129,7 @@ fn the_cause_of_a_mistake_is_named() {
 }
 
 #[test]
-fn unknown_and_missing_keys_are_named_by_line() {
+fn unknown_and_missing_keys_are_reported_with_their_line() {
     refused(
         8,
         "cache_mb = 64",
@@ -146,12 +146,12 @@ fn unknown_and_missing_keys_are_named_by_line() {
 }
 
 #[test]
-fn ids_and_addresses_must_be_sound() {
+fn ids_and_addresses_must_be_valid_and_unique() {
     refused(24, "id = 0", "24: a node id must be at least 1");
     refused(30, "id = 1", "30: node id 1 is used here and in line 24");
     refused(31, "client = \"127.0.0.1:7601\"", "31: address 127.0.0.1:7601 is used here and in line 27");
     refused(27, "http = \"127.0.0.1:7501\"", "27: address 127.0.0.1:7501 is used here and in line 26");
-    for (address, why) in [
+    for (address, reason) in [
         ("127.0.0.1", "it has no port"),
         ("127.0.0.1:", "its port is not a number from 1 to 65535"),
         ("127.0.0.1:70000", "its port is not a number from 1 to 65535"),
@@ -166,7 +166,7 @@ fn ids_and_addresses_must_be_sound() {
         refused(
             25,
             &format!("client = \"{address}\""),
-            &format!("25: \"{address}\" is not an address: {why}; write it like 127.0.0.1:7401"),
+            &format!("25: \"{address}\" is not an address: {reason}; write it like 127.0.0.1:7401"),
         );
     }
 }
@@ -203,14 +203,14 @@ fn values_must_be_in_range() {
 }
 
 #[test]
-fn a_rule_that_a_default_breaks_blames_the_line_that_is_there() {
+fn a_conflict_with_a_default_is_reported_at_the_explicit_setting() {
     let text = FILE.lines().filter(|line| !line.starts_with("election")).collect::<Vec<_>>().join("\n");
     let error = parse(&text.replace("heartbeat_ms = 100", "heartbeat_ms = 300"), &flags()).unwrap_err();
     assert!(error.starts_with("some/cluster.toml:14: election_min_ms (300) must be more than twice"), "{error}");
 }
 
 #[test]
-fn a_cluster_has_nodes_and_this_is_one_of_them() {
+fn the_cluster_must_have_nodes_and_include_this_one() {
     let empty = "[cluster]\nname = \"local\"\n";
     assert_eq!(
         parse(empty, &flags()).unwrap_err(),
@@ -229,7 +229,7 @@ fn a_cluster_has_nodes_and_this_is_one_of_them() {
 }
 
 #[test]
-fn a_node_that_is_added_brings_its_addresses_along() {
+fn an_added_node_takes_its_addresses_from_flags() {
     let at = |port: u16| Some(format!("127.0.0.1:{port}"));
     let added = Flags { node: Some(4), peer: at(7504), client: at(7404), http: at(7604), ..flags() };
     let joins = Flags { join: vec!["127.0.0.1:7501".into(), "node2:7502".into()], learner: true, ..added.clone() };
@@ -237,7 +237,7 @@ fn a_node_that_is_added_brings_its_addresses_along() {
     assert_eq!((config.node.id, config.node.peer.port(), config.cluster.nodes.len()), (4, 7504, 3));
     assert_eq!((config.join.len(), config.learner), (2, true));
     assert!(parse(FILE, &added).unwrap().join.is_empty(), "later it is told nothing of the others");
-    for (wrong, said) in [
+    for (invalid, expected) in [
         (
             Flags { http: None, ..added.clone() },
             "node 4 is not in some/cluster.toml, so it needs --peer, --client and --http; --http is missing",
@@ -267,7 +267,7 @@ fn a_node_that_is_added_brings_its_addresses_along() {
             "--join: \"node1\" is not an address: it has no port; write it like 127.0.0.1:7401",
         ),
     ] {
-        assert_eq!(parse(FILE, &wrong).unwrap_err(), said);
+        assert_eq!(parse(FILE, &invalid).unwrap_err(), expected);
     }
     let open = Flags { peer: Some("10.0.0.4:7501".into()), ..added };
     let error = parse(FILE, &open).unwrap_err();
@@ -278,13 +278,13 @@ fn a_node_that_is_added_brings_its_addresses_along() {
 fn the_data_directory_comes_from_the_flag_or_the_file() {
     let error = parse(FILE, &Flags { data_dir: None, ..flags() }).unwrap_err();
     assert!(error.starts_with("node 1 has no data directory: pass --data DIR"), "{error}");
-    let with = FILE.replace("id = 1\n", "id = 1\ndata_dir = \"one\"\n");
-    let from_file = parse(&with, &Flags { data_dir: None, ..flags() }).unwrap();
+    let with_data_dir = FILE.replace("id = 1\n", "id = 1\ndata_dir = \"one\"\n");
+    let from_file = parse(&with_data_dir, &Flags { data_dir: None, ..flags() }).unwrap();
     assert_eq!(from_file.data_dir, PathBuf::from("some/one"), "relative to the file");
-    assert_eq!(parse(&with, &flags()).unwrap().data_dir, PathBuf::from("data"), "the flag wins");
-    let twice = with.replace("id = 2\n", "id = 2\ndata_dir = \"one\"\n");
+    assert_eq!(parse(&with_data_dir, &flags()).unwrap().data_dir, PathBuf::from("data"), "the flag wins");
+    let duplicated = with_data_dir.replace("id = 2\n", "id = 2\ndata_dir = \"one\"\n");
     assert_eq!(
-        parse(&twice, &flags()).unwrap_err(),
+        parse(&duplicated, &flags()).unwrap_err(),
         "some/cluster.toml:32: data_dir one on 127.0.0.1 is used here and in line 25"
     );
     let empty = parse(FILE, &Flags { data_dir: Some("".into()), ..flags() }).unwrap_err();
@@ -292,7 +292,7 @@ fn the_data_directory_comes_from_the_flag_or_the_file() {
 }
 
 #[test]
-fn a_node_without_tls_stays_on_loopback_unless_told_otherwise() {
+fn a_node_without_tls_must_use_loopback_unless_insecure() {
     let open = FILE.replace("127.0.0.1:7501", "10.0.0.1:7501");
     let error = parse(&open, &flags()).unwrap_err();
     assert!(error.starts_with("some/cluster.toml:26: 10.0.0.1:7501 can be reached by other machines"), "{error}");
@@ -307,7 +307,7 @@ fn a_node_without_tls_stays_on_loopback_unless_told_otherwise() {
 const TLS: &str = "[tls]\nca = \"tls/ca.crt\"\ncert = \"tls/node-{node}.crt\"\nkey = \"/etc/mesh/own.key\"\n";
 
 #[test]
-fn tls_names_each_node_s_files() {
+fn tls_paths_are_resolved_per_node() {
     let text = format!("{FILE}{TLS}[auth]\ntokens = \"tls/tokens.toml\"\n");
     let tls = parse(&text, &Flags { node: Some(2), ..flags() }).unwrap().tls.unwrap();
     assert_eq!(tls.ca, PathBuf::from("some/tls/ca.crt"), "relative to the file");
@@ -320,14 +320,14 @@ fn tls_names_each_node_s_files() {
 }
 
 #[test]
-fn tls_that_cannot_be_meant_is_named_by_line() {
+fn invalid_tls_settings_are_reported_with_their_line() {
     let first = FILE.lines().count() + 1;
     let refused = |text: String, line: usize, expected: &str| {
         let error = parse(&format!("{FILE}{text}"), &flags()).unwrap_err();
         assert_eq!(error, format!("some/cluster.toml:{}: {expected}", first + line));
     };
-    let own = "each node needs its own cert: put {node} into the path, like tls/node-{node}.crt";
-    refused(TLS.replace("-{node}", ""), 2, own);
+    let shared_cert_error = "each node needs its own cert: put {node} into the path, like tls/node-{node}.crt";
+    refused(TLS.replace("-{node}", ""), 2, shared_cert_error);
     refused(TLS.replace("tls/ca.crt", ""), 1, "ca must not be empty");
     refused(
         TLS.replace("ca = ", "cas = "),
@@ -341,7 +341,7 @@ fn tls_that_cannot_be_meant_is_named_by_line() {
 }
 
 #[test]
-fn a_node_with_tls_may_be_reached_but_for_what_stays_in_plain_text() {
+fn with_tls_only_plaintext_http_must_use_loopback() {
     let open = |http: &str| format!("{}{TLS}{http}", FILE.replace("127.0.0.1", "10.0.0.1"));
     let error = parse(&open(""), &flags()).unwrap_err();
     assert!(
@@ -354,7 +354,7 @@ fn a_node_with_tls_may_be_reached_but_for_what_stays_in_plain_text() {
 }
 
 #[test]
-fn flags_win_over_the_file() {
+fn flags_override_the_file() {
     let flags = Flags {
         engine: Some(Engine::Memory),
         log_filter: Some("warn,meshstore=debug".into()),

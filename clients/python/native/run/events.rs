@@ -1,4 +1,4 @@
-//! What a run tells Python. The runtime never calls Python, so it queues events, and the caller of `run` takes them.
+//! The events that a run reports to Python. The runtime never calls Python, so it queues events, and the caller of `run` takes them.
 
 use std::{
     collections::VecDeque,
@@ -65,14 +65,14 @@ pub(super) struct StatusFields {
 
 impl From<RunStatus> for StatusFields {
     fn from(status: RunStatus) -> Self {
-        let named = |state: &str| Self { state: state.into(), since_ms: None, reason: String::new() };
+        let with_state = |state: &str| Self { state: state.into(), since_ms: None, reason: String::new() };
         match status {
-            RunStatus::Connected => named("connected"),
+            RunStatus::Connected => with_state("connected"),
             RunStatus::Degraded { since, reason, .. } => {
-                Self { since_ms: since.duration_since(UNIX_EPOCH).ok().map(millis), reason, ..named("degraded") }
+                Self { since_ms: since.duration_since(UNIX_EPOCH).ok().map(millis), reason, ..with_state("degraded") }
             }
-            RunStatus::Ended(reason) => named(&reason.to_string()),
-            _ => named("starting"),
+            RunStatus::Ended(reason) => with_state(&reason.to_string()),
+            _ => with_state("starting"),
         }
     }
 }

@@ -68,7 +68,7 @@ impl RunSettings {
     }
 }
 
-/// What only engines have.
+/// The settings that only engines have.
 #[derive(FromPyObject)]
 pub(crate) struct EngineSettings {
     mesh: String,

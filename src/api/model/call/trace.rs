@@ -133,11 +133,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_header_is_ignored() {
-        for later in [HEADER.replacen("00", "cc", 1), HEADER.replacen("00", "01", 1) + "-more"] {
-            assert_eq!(TraceParent::parse(later.as_bytes()), TraceParent::parse(HEADER.as_bytes()), "{later}");
+    fn an_invalid_header_is_ignored() {
+        for newer_version in [HEADER.replacen("00", "cc", 1), HEADER.replacen("00", "01", 1) + "-more"] {
+            assert_eq!(
+                TraceParent::parse(newer_version.as_bytes()),
+                TraceParent::parse(HEADER.as_bytes()),
+                "{newer_version}"
+            );
         }
-        for wrong in [
+        for invalid in [
             "",
             "00",
             &HEADER[..54],
@@ -152,7 +156,7 @@ mod tests {
             &HEADER.replace('b', "g"),
             &HEADER.replace("-00f0", "000f0"),
         ] {
-            assert_eq!(TraceParent::parse(wrong.as_bytes()), None, "{wrong}");
+            assert_eq!(TraceParent::parse(invalid.as_bytes()), None, "{invalid}");
         }
     }
 }

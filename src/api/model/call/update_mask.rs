@@ -35,7 +35,7 @@ impl UpdateMask {
 
     /// The mask of the fields that are paired with `true`.
     pub fn of<const N: usize>(fields: [(&str, bool); N]) -> Self {
-        Self(fields.into_iter().filter(|(_, is_given)| *is_given).map(|(name, _)| name.into()).collect())
+        Self(fields.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.into()).collect())
     }
 
     fn includes(&self, field: &str) -> bool {

@@ -75,11 +75,11 @@ impl CollectionSettings {
     /// These limits, with those of `current` for the ones that are to stay as they are.
     #[must_use]
     pub fn or(self, current: Self) -> Self {
-        let either = |declared, current| if declared == UNSET { current } else { declared };
+        let or_current = |declared, current| if declared == UNSET { current } else { declared };
         Self {
-            ttl_ms: either(self.ttl_ms, current.ttl_ms),
-            max_documents: either(self.max_documents, current.max_documents),
-            max_bytes: either(self.max_bytes, current.max_bytes),
+            ttl_ms: or_current(self.ttl_ms, current.ttl_ms),
+            max_documents: or_current(self.max_documents, current.max_documents),
+            max_bytes: or_current(self.max_bytes, current.max_bytes),
         }
     }
 }

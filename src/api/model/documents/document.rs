@@ -18,7 +18,7 @@ pub struct AggregatedPage {
     pub documents: Vec<String>,
     /// The cursor of the next page; empty if this is the last.
     pub next_cursor: String,
-    /// How the documents were found that went into the pipeline.
+    /// How the input documents of the pipeline were found.
     pub explanation: Explanation,
     /// The fields of the results that have a declared type.
     pub typed_fields: Vec<TypedField>,

@@ -1,4 +1,4 @@
-//! What a document had in common with another when it was refused.
+//! The details of a duplicate-key error: the values that a refused document shares with another.
 //!
 //! [`Error::AlreadyExists`] has only a name, and its shape is released, as is [`Error::duplicate`]. So the name carries the details, in
 //! a form that people and this module can read. On the wire they are also keys of `ErrorInfo`, which other languages use.
@@ -63,8 +63,8 @@ impl Duplicate {
             let values = vec![Value::from(id).to_string()];
             return Some(Self { collection: collection.into(), fields: vec![ID.into()], values });
         }
-        name.rmatch_indices(" of ").find_map(|(at, of)| {
-            let (collection, details) = name.get(at + of.len()..)?.split_once(": ")?;
+        name.rmatch_indices(" of ").find_map(|(at, separator)| {
+            let (collection, details) = name.get(at + separator.len()..)?.split_once(": ")?;
             let (fields, values) = match serde_json::from_str(details) {
                 Ok(fields) => (fields, vec![]),
                 Err(_) => members(details)?,
@@ -105,7 +105,7 @@ mod tests {
     const MISLEADING: &str = r#"( of | in |a\.b|: |[\[\]{}",:\\x]){1,12}"#;
 
     #[test]
-    fn the_details_reach_the_caller_whatever_the_length_of_the_id() {
+    fn duplicate_details_survive_the_wire_with_a_maximum_length_id() {
         let values = vec![Value::from("v".repeat(MAX_VALUE_BYTES - 2)).to_string()];
         let duplicate = Duplicate { collection: "shop.users".into(), fields: vec!["email".into()], values };
         let status = tonic::Status::from(duplicate.index_error("email_1", &"i".repeat(crate::limits::KEY_BYTES)));

@@ -71,10 +71,10 @@ impl Queries {
         for statistics in all {
             since_ms = since_ms.max(statistics.since_ms);
             forgotten += statistics.forgotten;
-            for one in statistics.shapes {
-                match shapes.get_mut(&one.shape) {
-                    Some(known) => known.add(one),
-                    None => drop(shapes.insert(one.shape.clone(), one)),
+            for usage in statistics.shapes {
+                match shapes.get_mut(&usage.shape) {
+                    Some(known) => known.add(usage),
+                    None => drop(shapes.insert(usage.shape.clone(), usage)),
                 }
             }
             for IndexUse { collection, index, calls } in statistics.indexes {
@@ -82,7 +82,7 @@ impl Queries {
             }
         }
         let mut shapes: Vec<ShapeUse> = shapes.into_values().collect();
-        shapes.sort_by_key(|one| std::cmp::Reverse(one.times.total_us));
+        shapes.sort_by_key(|usage| std::cmp::Reverse(usage.times.total_us));
         let index = |((collection, index), calls)| IndexUse { collection, index, calls };
         Self { since_ms, shapes, indexes: indexes.into_iter().map(index).collect(), forgotten }
     }
@@ -207,9 +207,9 @@ pub struct PastSize {
 impl PastSize {
     /// The average growth in documents and bytes per `in_ms` milliseconds since then.
     pub fn growth(&self, now: &Collection, in_ms: u64) -> (i64, i64) {
-        let rate = |now: u64, then: u64| {
-            let grown = (i128::from(now) - i128::from(then)) * i128::from(in_ms);
-            i64::try_from(grown / i128::from(self.ago_ms.max(1))).unwrap_or(i64::MAX)
+        let rate = |now: u64, before: u64| {
+            let growth = (i128::from(now) - i128::from(before)) * i128::from(in_ms);
+            i64::try_from(growth / i128::from(self.ago_ms.max(1))).unwrap_or(i64::MAX)
         };
         (rate(now.documents, self.documents), rate(now.bytes, self.bytes))
     }
@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_known_to_an_eighth() {
+    fn a_bucket_overestimates_a_duration_by_at_most_an_eighth() {
         let mut last = 0;
         for us in (0..5_000).chain([10_000, 1_000_000, MAX_US]) {
             let bucket = bucket(us);
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_hundred_calls_one_may_take_longer() {
+    fn p99_ignores_one_slow_call_in_a_hundred() {
         let mut times = Times::default();
         (0..99).for_each(|_| times.note(1_000));
         times.note(900_000);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_have_seen_is_added_up() {
+    fn query_statistics_of_nodes_are_merged() {
         let used = |collection: &str, index: &str, calls: u64| {
             let shape = Shape { collection: collection.into(), operation: "find".into(), ..Shape::default() };
             let mut times = Times::default();

@@ -42,9 +42,9 @@ impl MigrationFile {
         let mut digits = Digits::default();
         let mut read = |text: &str| digits.read::<Self>("migration", text).ok();
         let recorded = read(recorded_json);
-        let given = read(json);
+        let provided = read(json);
         let rounded = || parsed::<Self>("migration", json).and_then(|file| written(&file)).ok();
-        recorded.is_some() && (recorded == given || recorded == rounded().and_then(|text| read(&text)))
+        recorded.is_some() && (recorded == provided || recorded == rounded().and_then(|text| read(&text)))
     }
 }
 
@@ -288,16 +288,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_migration_that_was_rounded_when_it_was_begun_is_the_same() {
-        let of = |number: &str| {
+    fn a_migration_stored_with_rounded_numbers_matches_its_exact_file() {
+        let migration_with = |number: &str| {
             format!(r#"{{"up":[{{"update":{{"collection":"a","update":{{"n":{number}}}}}}}],"down":[]}}"#)
         };
-        let exact = of("12345678901234567890123");
+        let exact = migration_with("12345678901234567890123");
         let rounded = written(&parsed::<MigrationFile>("migration", &exact).unwrap()).unwrap();
         assert_ne!(exact, rounded);
         assert!(MigrationFile::is_same(&exact, &exact) && MigrationFile::is_same(&rounded, &exact));
-        assert!(!MigrationFile::is_same(&exact, &of("12345678901234567890124")));
-        assert!(!MigrationFile::is_same(&rounded, &of("22345678901234567890123")));
+        assert!(!MigrationFile::is_same(&exact, &migration_with("12345678901234567890124")));
+        assert!(!MigrationFile::is_same(&rounded, &migration_with("22345678901234567890123")));
         assert!(!MigrationFile::is_same("", &exact));
     }
 }

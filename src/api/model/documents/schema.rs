@@ -174,7 +174,7 @@ pub struct FieldRules {
 }
 
 impl FieldRules {
-    /// What the default stands for, unless it is a constant. No constant of these types is spelled so.
+    /// What the default stands for, unless it is a constant. No constant of these types has that spelling.
     pub fn generated_default(&self) -> Option<GeneratedDefault> {
         match (self.kind, self.default.as_ref()?.as_str()?) {
             (FieldType::Date | FieldType::Datetime, "now") => Some(GeneratedDefault::Now),

@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn errors_are_described_without_rust_type_names() {
-        for (text, why) in [
+        for (text, expected) in [
             (r#"{"port": "x"}"#, "port: must be a whole number from 0 to 65535, is the string \"x\""),
             (r#"{"port": 70000}"#, "port: must be a whole number from 0 to 65535, is the number 70000"),
             (r#"{"cost": true}"#, "cost: must be a number, is true"),
@@ -97,7 +97,7 @@ mod tests {
             ("{\"open\": True}", "true, false, null"),
         ] {
             let message = parsed::<Example>("example", text).unwrap_err().to_string();
-            assert!(message.contains(why), "{text}: {message}");
+            assert!(message.contains(expected), "{text}: {message}");
         }
     }
 }

@@ -109,18 +109,18 @@ pub fn plain(message: &str) -> String {
         return format!("{word} is unknown, expected {choices}");
     }
     let mismatch = ["invalid type: ", "invalid value: "].into_iter().find_map(|kind| message.strip_prefix(kind));
-    let Some((given, expected)) = mismatch.and_then(|mismatch| mismatch.rsplit_once(", expected ")) else {
+    let Some((found, expected)) = mismatch.and_then(|mismatch| mismatch.rsplit_once(", expected ")) else {
         return message.into();
     };
     let kinds =
         [("string ", "the string "), ("integer ", "the number "), ("floating point ", "the number "), ("boolean ", "")];
-    let actual = match given {
+    let actual = match found {
         "map" => "an object".into(),
         "sequence" => "a list".into(),
         "null" | "unit value" => "null".into(),
-        given => match kinds.iter().find_map(|(kind, name)| Some((name, given.strip_prefix(kind)?))) {
+        found => match kinds.iter().find_map(|(kind, name)| Some((name, found.strip_prefix(kind)?))) {
             Some((name, value)) => format!("{name}{}", value.replace('`', "")),
-            None => given.into(),
+            None => found.into(),
         },
     };
     let requirement = match expected {

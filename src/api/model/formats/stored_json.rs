@@ -85,8 +85,8 @@ fn repair_string(text: &str, repaired: &mut String) -> usize {
     let mut at = 1;
     let mut chars = text.char_indices().skip(1);
     repaired.push('"');
-    while let Some((here, char)) = chars.next() {
-        at = here + char.len_utf8();
+    while let Some((offset, char)) = chars.next() {
+        at = offset + char.len_utf8();
         if char != '\\' {
             repaired.push(char);
             if char == '"' {
@@ -94,17 +94,17 @@ fn repair_string(text: &str, repaired: &mut String) -> usize {
             }
             continue;
         }
-        let (length, is_valid) = match (unit(here), unit(here + 6)) {
+        let (length, is_valid) = match (unit(offset), unit(offset + 6)) {
             (Some(0xD800..0xDC00), Some(0xDC00..0xE000)) => (12, true),
             (Some(0xD800..0xE000), _) => (6, false),
             (Some(_), _) => (6, true),
             (None, _) => (2, true),
         };
-        repaired.push_str(if is_valid { text.get(here..here + length).unwrap_or_default() } else { "\\ufffd" });
+        repaired.push_str(if is_valid { text.get(offset..offset + length).unwrap_or_default() } else { "\\ufffd" });
         // Skips the rest of the escape. The index is right because an escape is ASCII, except possibly for a single character
         // after the backslash.
         let _ = chars.nth(length - 2);
-        at = here + length;
+        at = offset + length;
     }
     at
 }
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_no_program_can_read_does_not_keep_the_rest_from_being_read() {
+    fn unrepresentable_json_is_replaced_and_the_rest_is_parsed() {
         let text = r#"{"a":"x\ud800\n\ud83d\ude00\udc00\"1e999","\udfff":[1e400,-1e400,1e2],"é":"\u00e9\\ud800"}"#;
         let read: Value = Json::of(text).parse().unwrap();
         let expected = json!({

@@ -16,20 +16,20 @@ pub const BEGINNING_BYTES: u64 = 16 << 10;
 
 /// Decodes the text of a file. Errors: the line that is not valid text.
 pub fn text(bytes: Vec<u8>) -> Result<String, String> {
-    let mut whole = match Encoding::of(&bytes) {
+    let mut utf8 = match Encoding::of(&bytes) {
         Encoding::Utf8 { mark: 0 } => bytes,
         _ => {
-            let mut whole = Vec::new();
-            Utf8::new(bytes.as_slice()).read_to_end(&mut whole).map_err(|error| error.to_string())?;
-            whole
+            let mut utf8 = Vec::new();
+            Utf8::new(bytes.as_slice()).read_to_end(&mut utf8).map_err(|error| error.to_string())?;
+            utf8
         }
     };
-    if let Err(error) = std::str::from_utf8(&whole) {
-        whole.truncate(error.valid_up_to());
-        return Err(not_utf8(1 + whole.iter().filter(|byte| **byte == b'\n').count() as u64));
+    if let Err(error) = std::str::from_utf8(&utf8) {
+        utf8.truncate(error.valid_up_to());
+        return Err(not_utf8(1 + utf8.iter().filter(|byte| **byte == b'\n').count() as u64));
     }
     // Cannot fail, since the bytes were checked above.
-    String::from_utf8(whole).map_err(|error| error.to_string())
+    String::from_utf8(utf8).map_err(|error| error.to_string())
 }
 
 /// The beginning of a file as text, as far as it can be read. It is enough to [recognise](super::file_kind) the file.
@@ -106,7 +106,7 @@ impl<R: Read> Utf8<R> {
 
     /// Reads until at least one character is complete, or the file ends.
     fn decode(&mut self, big_endian: bool) -> io::Result<()> {
-        let malformed = |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("its UTF-16 {what}"));
+        let malformed = |problem: &str| io::Error::new(io::ErrorKind::InvalidData, format!("its UTF-16 {problem}"));
         self.ready = Vec::new();
         self.consumed = 0;
         let mut buffer = [0; 8 << 10];
@@ -137,18 +137,18 @@ impl<R: Read> Utf8<R> {
 }
 
 impl<R: Read> Read for Utf8<R> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let encoding = match self.encoding {
             Some(encoding) => encoding,
             None => self.detect_encoding()?,
         };
         if self.consumed == self.ready.len() {
             match encoding {
-                Encoding::Utf8 { .. } => return self.from.read(into),
+                Encoding::Utf8 { .. } => return self.from.read(buffer),
                 Encoding::Utf16 { big_endian, .. } => self.decode(big_endian)?,
             }
         }
-        let read = self.ready.get(self.consumed..).unwrap_or_default().read(into)?;
+        let read = self.ready.get(self.consumed..).unwrap_or_default().read(buffer)?;
         self.consumed += read;
         Ok(read)
     }
@@ -267,8 +267,8 @@ impl<R: BufRead> Values<R> {
         self.read_value()?;
         let text = std::str::from_utf8(&self.text).map_err(|error| {
             let before = self.text.iter().take(error.valid_up_to()).filter(|byte| **byte == b'\n').count() as u64;
-            let what = "is not UTF-8: save the file as UTF-8".into();
-            Unreadable::Wrong { line: line + before, what }
+            let problem = "is not UTF-8: save the file as UTF-8".into();
+            Unreadable::Wrong { line: line + before, what: problem }
         })?;
         Ok(Some((line, text.trim_end())))
     }
@@ -322,8 +322,8 @@ impl<R: BufRead> Values<R> {
             let read = part.len();
             self.from.consume(read);
             if self.text.len() > self.max_bytes {
-                let what = format!("has more than {} bytes, the limit for a value", self.max_bytes);
-                return Err(Unreadable::Wrong { line: begin, what });
+                let problem = format!("has more than {} bytes, the limit for a value", self.max_bytes);
+                return Err(Unreadable::Wrong { line: begin, what: problem });
             }
             if end.is_some() {
                 break;
@@ -338,8 +338,8 @@ impl<R: BufRead> Values<R> {
         Ok(())
     }
 
-    fn malformed(&self, what: &str) -> Unreadable {
-        Unreadable::Wrong { line: self.line, what: what.into() }
+    fn malformed(&self, problem: &str) -> Unreadable {
+        Unreadable::Wrong { line: self.line, what: problem.into() }
     }
 }
 
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_the_same_however_it_is_saved() {
+    fn a_text_decodes_equally_from_each_encoding() {
         let original = "{\"name\": \"Åsa 🎈\"}\r\n";
         let marked = format!("{MARK}{original}");
         for saved in [
@@ -370,12 +370,12 @@ mod tests {
     }
 
     #[test]
-    fn a_character_may_lie_between_two_reads() {
+    fn a_character_may_span_two_reads() {
         /// Returns one byte at a time.
         struct Slow(Vec<u8>);
         impl Read for Slow {
-            fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-                match (into.first_mut(), self.0.is_empty()) {
+            fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+                match (buffer.first_mut(), self.0.is_empty()) {
                     (Some(first), false) => *first = self.0.remove(0),
                     _ => return Ok(0),
                 }
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused_with_its_line() {
+    fn invalid_utf8_and_utf16_are_refused() {
         assert_eq!(text(b"a\nb\nM\xfcller\n".to_vec()).unwrap_err(), "line 3 is not UTF-8: save the file as UTF-8");
         assert!(text(vec![0xff, 0xfe, b'a', 0, b'b']).unwrap_err().contains("ends within a character"));
         assert!(text(vec![0xff, 0xfe, 0, 0xdc, b'b', 0]).unwrap_err().contains("an incomplete character"));
@@ -405,33 +405,33 @@ mod tests {
     }
 
     #[test]
-    fn values_stand_on_lines_or_in_an_array() {
-        let one = "{\"a\":[1,{\"b\":\"}\\\"\"}]}";
-        let two = "{\n  \"c\": 2\n}";
+    fn values_are_read_from_lines_or_from_an_array() {
+        let first = "{\"a\":[1,{\"b\":\"}\\\"\"}]}";
+        let second = "{\n  \"c\": 2\n}";
         for (text, lines) in [
-            (format!("{one}\n{two}\n"), (1, 2)),
-            (format!("\r\n{one}\r\n\r\n  \r\n{two}"), (2, 5)),
-            (format!("{one}{two}"), (1, 1)),
-            (format!("[{one},{two}]"), (1, 1)),
-            (format!(" [\n  {one},\n  {two}\n]\n\n"), (2, 3)),
+            (format!("{first}\n{second}\n"), (1, 2)),
+            (format!("\r\n{first}\r\n\r\n  \r\n{second}"), (2, 5)),
+            (format!("{first}{second}"), (1, 1)),
+            (format!("[{first},{second}]"), (1, 1)),
+            (format!(" [\n  {first},\n  {second}\n]\n\n"), (2, 3)),
         ] {
-            assert_eq!(values(&text).unwrap(), [(lines.0, one.to_owned()), (lines.1, two.to_owned())], "{text}");
+            assert_eq!(values(&text).unwrap(), [(lines.0, first.to_owned()), (lines.1, second.to_owned())], "{text}");
         }
         assert_eq!(values("[1, \"a,]\", null]").unwrap().len(), 3);
-        for nothing in ["", "\r\n \n", "[]", "[ \n]\n"] {
-            assert_eq!(values(nothing).unwrap(), [], "{nothing:?}");
+        for empty in ["", "\r\n \n", "[]", "[ \n]\n"] {
+            assert_eq!(values(empty).unwrap(), [], "{empty:?}");
         }
     }
 
     #[test]
-    fn what_is_cut_off_does_not_take_the_next_line_along() {
+    fn a_truncated_value_does_not_consume_the_next_line() {
         assert_eq!(values("{\"a\":1\n{\"b\":2}\n").unwrap(), [(1, "{\"a\":1".into()), (2, "{\"b\":2}".into())]);
         assert_eq!(values("{\"a\":\"x\n{\"b\":2}\n").unwrap(), [(1, "{\"a\":\"x".into()), (2, "{\"b\":2}".into())]);
     }
 
     #[test]
-    fn what_is_no_list_of_values_is_refused_with_its_line() {
-        for (text, why) in [
+    fn a_malformed_list_is_refused_with_its_line_number() {
+        for (text, expected) in [
             ("{}\n,{}", "line 2: a comma may only"),
             ("{}\n]", "line 2: expected a value"),
             ("[\n,{}]", "line 2: expected a value"),
@@ -441,7 +441,7 @@ mod tests {
             ("\n\"0123456789012345678901234567890123456789\"", "line 2: has more than 40 bytes"),
         ] {
             let message = values(text).unwrap_err().to_string();
-            assert!(message.starts_with(why), "{text}: {message}");
+            assert!(message.starts_with(expected), "{text}: {message}");
         }
     }
 }

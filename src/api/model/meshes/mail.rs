@@ -203,7 +203,7 @@ impl From<OutgoingMessage> for Mail {
     }
 }
 
-/// What became of a [`Mail`].
+/// The outcome of sending a [`Mail`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MailReceipt {

@@ -41,7 +41,7 @@ impl From<Message> for OutgoingMessage {
     }
 }
 
-/// What became of an outgoing message.
+/// The outcome of sending a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentMessage {
     /// The id of the message; of a duplicate, the id of the first.
@@ -59,7 +59,7 @@ pub struct Receive {
     pub max_messages: u32,
     /// How long to wait for a message, in milliseconds.
     pub wait_ms: u64,
-    /// How long the claims last, in milliseconds; 0: as the mailbox says.
+    /// How long the claims last, in milliseconds; 0: the mailbox's setting.
     pub claim_ms: u64,
     /// A lease with which the claims end; 0: none.
     pub lease: u64,
@@ -125,7 +125,7 @@ pub struct DeadLetter {
     pub stored: Stored<Message>,
     /// How many times it was delivered.
     pub delivery_count: u32,
-    /// Why it was given up.
+    /// Why it became a dead letter.
     pub reason: String,
 }
 
@@ -144,7 +144,7 @@ pub enum WhenFull {
 pub struct MailboxSettings {
     /// The mailbox is full at this many messages, dead letters included. `None`: never.
     pub max_messages: Option<u64>,
-    /// What it does then.
+    /// What a full mailbox does with a new message.
     pub when_full: WhenFull,
     /// Messages are deleted this long after their arrival, in milliseconds. `None`: never.
     pub max_age_ms: Option<u64>,

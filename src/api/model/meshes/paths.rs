@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// What makes a path short.
+/// The metric by which paths are compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Metric {
     /// The configured costs of the routes.
@@ -44,7 +44,7 @@ pub struct NodePair {
 /// How paths are chosen. The default is by cost, over all routes that are observed up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PathOptions {
-    /// What makes a path short.
+    /// The metric by which paths are compared.
     pub metric: Metric,
     /// The names of nodes that count as failed.
     pub without_nodes: Vec<String>,
@@ -445,8 +445,8 @@ mod tests {
                 };
                 graph.routes.insert(route.id.clone(), route);
             }
-            for ((by, about), link) in &self.reports {
-                graph.links.entry(id(*by)).or_default().insert(name(*about), *link);
+            for ((reporter, peer), link) in &self.reports {
+                graph.links.entry(id(*reporter)).or_default().insert(name(*peer), *link);
             }
             graph
         }

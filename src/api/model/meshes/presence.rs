@@ -261,7 +261,7 @@ impl Graph {
         if !self.presences.contains_key(&from.id) || !self.presences.contains_key(&to.id) {
             return None;
         }
-        let report = |by: &Node, about: &Node| self.links.get(&by.id)?.get(&about.name).copied();
+        let report = |reporter: &Node, peer: &Node| self.links.get(&reporter.id)?.get(&peer.name).copied();
         match (report(from, to), report(to, from)) {
             (Some(own), Some(other)) => Some(Link {
                 up: own.up && other.up,

@@ -572,7 +572,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_they_are_written() {
+    fn status_and_join_policy_names_round_trip() {
         assert_eq!(Status::ALL.len(), 37);
         for status in Status::ALL {
             assert_eq!(Status::named(status.name()), Some(*status));

@@ -170,17 +170,17 @@ impl Decimal {
             return Some(self.digits.is_empty());
         }
         let low = self.lowest_place().min(other.lowest_place());
-        // Takes both numbers as whole multiples of their lowest place. Of this one only the remainder is computed.
-        let whole = |number: &Self, max_digits: usize, divisor: Option<u128>| {
+        // Scales both numbers to integers by the lowest decimal place. For `self` only the remainder is computed.
+        let integer = |number: &Self, max_digits: usize, divisor: Option<u128>| {
             let places = usize::try_from(number.exponent - low).ok().filter(|places| *places <= max_digits)?;
             let digits = number.digits.iter().copied().chain(std::iter::repeat(0)).take(places);
-            Some(digits.fold(0u128, |whole, digit| {
-                let whole = whole * 10 + u128::from(digit);
-                divisor.map_or(whole, |divisor| whole % divisor)
+            Some(digits.fold(0u128, |integer, digit| {
+                let integer = integer * 10 + u128::from(digit);
+                divisor.map_or(integer, |divisor| integer % divisor)
             }))
         };
-        let divisor = whole(other, MAX_DIVISOR_DIGITS, None)?;
-        Some(whole(self, MAX_DIGITS, Some(divisor))? == 0)
+        let divisor = integer(other, MAX_DIVISOR_DIGITS, None)?;
+        Some(integer(self, MAX_DIGITS, Some(divisor))? == 0)
     }
 
     /// The number of digits, without leading and trailing zeros.
@@ -354,8 +354,8 @@ mod tests {
             assert_eq!(decimal(left), decimal(right), "{left} {right}");
         }
         assert_eq!(decimal("0e99999999999999999999"), decimal("0"));
-        for no_number in ["", "-", ".5", "a", "1e99999999999999999999", "1e", "1.x", "+1", "1e2000000000000000000"] {
-            assert_eq!(Decimal::parse(no_number), None, "{no_number}");
+        for invalid in ["", "-", ".5", "a", "1e99999999999999999999", "1e", "1.x", "+1", "1e2000000000000000000"] {
+            assert_eq!(Decimal::parse(invalid), None, "{invalid}");
         }
         assert_eq!(decimal("-1200").to_string(), "-0.12e4");
         assert_eq!(decimal("12").to_string(), "12");
@@ -416,8 +416,8 @@ mod tests {
     }
 
     #[test]
-    fn multiples_are_told_exactly() {
-        for (number, of, is_multiple) in [
+    fn multiples_are_detected_exactly() {
+        for (number, divisor, is_multiple) in [
             ("10", "5", Some(true)),
             ("5", "10", Some(false)),
             ("0.3", "0.1", Some(true)),
@@ -430,7 +430,7 @@ mod tests {
             ("1", "1e-40", Some(true)),
             ("1e-40", "1", None),
         ] {
-            assert_eq!(decimal(number).is_multiple_of(&decimal(of)), is_multiple, "{number} of {of}");
+            assert_eq!(decimal(number).is_multiple_of(&decimal(divisor)), is_multiple, "{number} of {divisor}");
         }
     }
 
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn fractions_are_cut_off() {
+    fn fractions_are_truncated() {
         for (text, whole, is_whole) in [
             ("0", Some(0), true),
             ("0.9", Some(0), false),

@@ -223,14 +223,14 @@ mod tests {
     }
 
     #[test]
-    fn what_json_cannot_hold_is_found_wherever_it_is() {
-        for wrong in [
+    fn nested_nan_and_infinity_are_refused() {
+        for invalid in [
             Shape::Point(0.0, f64::NAN),
             Shape::Circle { radius: f32::INFINITY },
             Shape::Whole(vec![None, Some(f64::NEG_INFINITY)]),
         ] {
-            check(&wrong).unwrap_err();
-            check(&BTreeMap::from([("a", wrong)])).unwrap_err();
+            check(&invalid).unwrap_err();
+            check(&BTreeMap::from([("a", invalid)])).unwrap_err();
         }
         check(&Shape::Whole(vec![None, Some(1e308)])).unwrap();
         check(&(f64::MIN_POSITIVE, "NaN", -0.0, ())).unwrap();

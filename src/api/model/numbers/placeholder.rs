@@ -75,8 +75,8 @@ pub fn restore(text: &str) -> Cow<'_, str> {
 
 /// Writes a value with all its digits in a format that has no quotes around words, such as YAML. Errors: those of `write`.
 pub fn write_unquoted<E>(value: &Value, write: impl FnOnce(&Value) -> Result<String, E>) -> Result<String, E> {
-    let with_words = map_numbers(value, &|number| format!("{}{number}", *MARK).into());
-    Ok(write(&with_words)?.replace(&*MARK, ""))
+    let with_marks = map_numbers(value, &|number| format!("{}{number}", *MARK).into());
+    Ok(write(&with_marks)?.replace(&*MARK, ""))
 }
 
 #[cfg(test)]
@@ -97,8 +97,8 @@ mod tests {
             assert_eq!(restore(&value.to_string()), format!("{{\"is\":{text}}}"));
         }
         assert_eq!(parse("{\"a\": 1}").unwrap(), json!({ "a": 1 }));
-        for wrong in ["{\"a", "1.2.3", "01", "[1e400]", "-"] {
-            assert!(parse(wrong).is_err(), "{wrong}");
+        for invalid in ["{\"a", "1.2.3", "01", "[1e400]", "-"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 }

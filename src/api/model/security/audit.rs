@@ -122,10 +122,10 @@ const fn contains(names: &[&str], name: &str) -> bool {
     }
 }
 
-const fn bytes_equal(one: &[u8], other: &[u8]) -> bool {
-    match (one, other) {
+const fn bytes_equal(left: &[u8], right: &[u8]) -> bool {
+    match (left, right) {
         ([], []) => true,
-        ([first, one @ ..], [second, other @ ..]) => *first == *second && bytes_equal(one, other),
+        ([first, left @ ..], [second, right @ ..]) => *first == *second && bytes_equal(left, right),
         _ => false,
     }
 }

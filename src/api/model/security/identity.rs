@@ -11,9 +11,9 @@ pub type Roles = BTreeSet<String>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Identity {
-    /// Who it is.
+    /// The caller's principal.
     pub principal: Principal,
-    /// What it has shown.
+    /// The kind of credential that it presented.
     pub method: Method,
     /// The issuer of its JWT, or its trust domain; otherwise empty.
     pub issuer: String,
@@ -96,7 +96,7 @@ impl Method {
 /// A caller, as a node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WhoAmI {
-    /// Who it is, and why.
+    /// Its principal, and how it was authenticated.
     pub identity: Identity,
     /// All rules that apply to it.
     pub held: Vec<EffectiveRule>,

@@ -80,17 +80,18 @@ impl FromStr for KeyRange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = "keys of etcd must be KEY, PREFIX*, [START,END) with START before END, or [START,)";
+        let syntax_error = "keys of etcd must be KEY, PREFIX*, [START,END) with START before END, or [START,)";
         let decode = |part: &str| percent_decode_str(part).collect::<Vec<u8>>();
         let range = if let Some(bounds) = text.strip_prefix('[') {
-            let (start, end) = bounds.strip_suffix(')').and_then(|bounds| bounds.split_once(',')).ok_or(wrong)?;
+            let (start, end) =
+                bounds.strip_suffix(')').and_then(|bounds| bounds.split_once(',')).ok_or(syntax_error)?;
             Self::new(&decode(start), decode(end).as_slice().max(ZERO))
         } else if let Some(prefix) = text.strip_suffix('*').map(decode) {
             Self::new(&prefix, prefix_end(&prefix).as_deref().unwrap_or(ZERO))
         } else {
             Self::new(&decode(text), &[])
         };
-        if text.is_empty() || range.is_empty() { Err(wrong.into()) } else { Ok(range) }
+        if text.is_empty() || range.is_empty() { Err(syntax_error.into()) } else { Ok(range) }
     }
 }
 
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_range_survives_its_text() {
+    fn every_range_round_trips_through_text() {
         let keys: [&[u8]; 10] = [b"", b"\0", b"a", b"b", b"a*", b"[a,b)", b"%41", b"a b\n", b"\xff", b"a\xff"];
         for range in keys.iter().flat_map(|key| keys.map(|end| KeyRange::new(key, end))) {
             assert_eq!(range.to_string().parse().ok(), Some(range).filter(|range| !range.is_empty()));
@@ -108,8 +109,8 @@ mod tests {
 
     #[test]
     fn ranges_cover_together_unless_there_is_a_gap() {
-        let held = ["[c,e)", "[a,c)", "e", "g*", "[x,)"].map(|text| text.parse::<KeyRange>().unwrap());
-        let is_covered = |text: &str| text.parse::<KeyRange>().unwrap().is_covered_by(held.iter().collect());
+        let granted = ["[c,e)", "[a,c)", "e", "g*", "[x,)"].map(|text| text.parse::<KeyRange>().unwrap());
+        let is_covered = |text: &str| text.parse::<KeyRange>().unwrap().is_covered_by(granted.iter().collect());
         assert!(["[a,e)", "[b,e%00)", "e", "gg*", "[y,)"].into_iter().all(is_covered));
         assert!(!["*", "e*", "f", "[a,h)", "h", "[w,)"].into_iter().any(is_covered));
         assert!(KeyRange::none().is_covered_by(vec![]));

@@ -26,7 +26,7 @@ const ROLE_PREFIX: &str = "role ";
 
 /// The namespace that holds etcd's keys. In the text of a rule it precedes a range of them.
 pub const ETCD_NAMESPACE: &str = "etcd";
-/// What precedes a range that may be changed, but not read.
+/// The prefix of a range that may be written, but not read.
 const ETCD_WRITE_ONLY: &str = "etcd-write-only";
 
 /// A resource type: a part of the store for which there are separate rules.
@@ -373,14 +373,14 @@ pub struct PolicyExplanation {
 
 /// Checks the text of a grantee. Errors: what is wrong with it.
 pub fn check_grantee(to: &str) -> Result<(), String> {
-    let wrong = || {
+    let invalid = || {
         format!("{to:?} must be service/NAME, person/NAME, service/*, person/*, or * for every authenticated caller")
     };
     match to {
         WILDCARD | "service/*" | "person/*" => Ok(()),
         to => match to.parse() {
             Ok(Principal::Service(_) | Principal::Person(_)) => Ok(()),
-            _ => Err(wrong()),
+            _ => Err(invalid()),
         },
     }
 }
@@ -410,7 +410,7 @@ fn denial_message(principal: &Principal, missing: &Rule) -> String {
     let Rule { permission, resource } = missing;
     let verb = permission.verb();
     let text = resource.to_string();
-    let what = match text.as_str() {
+    let subject = match text.as_str() {
         WILDCARD => "everything".to_owned(),
         text => shortened(text, MESSAGE_NAME_BYTES).escape_debug().to_string(),
     };
@@ -422,7 +422,7 @@ fn denial_message(principal: &Principal, missing: &Rule) -> String {
         }
         _ => "meshstore policy grant --help".into(),
     };
-    format!("{principal} may not {verb} {what}; its administrator can allow it: {command}")
+    format!("{principal} may not {verb} {subject}; its administrator can allow it: {command}")
 }
 
 #[doc(hidden)] // Released name.
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_its_text() {
+    fn a_rule_round_trips_through_text() {
         for text in [
             "admin *",
             "read config",
@@ -451,7 +451,7 @@ mod tests {
             assert_eq!(rule(text).to_string(), text);
         }
         assert_eq!(rule("read config:*").to_string(), "read config");
-        for (wrong, why) in [
+        for (invalid, expected) in [
             ("read", "a permission and a resource"),
             ("own config", "read, write or admin"),
             ("read configs", "one of messages, state"),
@@ -459,13 +459,13 @@ mod tests {
             ("read config:", "1 to 1024 bytes"),
             ("read config:a\nb", "1 to 1024 bytes"),
         ] {
-            assert!(wrong.parse::<Rule>().unwrap_err().contains(why), "{wrong}");
+            assert!(invalid.parse::<Rule>().unwrap_err().contains(expected), "{invalid}");
         }
     }
 
     #[test]
-    fn a_rule_covers_what_it_names_and_less() {
-        for (has, covered, not) in [
+    fn a_rule_covers_equal_and_narrower_rules() {
+        for (granted, covered, uncovered) in [
             ("admin *", "admin policy", None),
             ("write *", "write state:a", Some("admin cluster")),
             ("write state", "read state:a*", Some("write config")),
@@ -475,19 +475,22 @@ mod tests {
             ("read state:a", "read state:a", Some("read state:a*")),
             ("read lock:a*", "read lock:a", Some("read *")),
         ] {
-            assert!(rule(has).covers(&rule(covered)), "{has}: {covered}");
-            assert!(not.is_none_or(|not| !rule(has).covers(&rule(not))), "{has}: {not:?}");
+            assert!(rule(granted).covers(&rule(covered)), "{granted}: {covered}");
+            assert!(
+                uncovered.is_none_or(|uncovered| !rule(granted).covers(&rule(uncovered))),
+                "{granted}: {uncovered:?}"
+            );
         }
     }
 
     #[test]
-    fn a_refusal_says_what_would_be_needed() {
+    fn a_denial_names_the_required_grant() {
         let billing = Principal::Service("billing".into());
         let held = [rule("read *"), rule("write namespace:billing*")];
-        let may = |needed: &[Rule]| decide(&billing, &held, needed);
-        assert_eq!(may(&[rule("read config"), rule("write namespace:billing-1")]), Ok(()));
-        assert_eq!(may(&[]), Ok(()));
-        let denial = may(&[rule("read config"), rule("write namespace:orders")]).unwrap_err();
+        let check = |needed: &[Rule]| decide(&billing, &held, needed);
+        assert_eq!(check(&[rule("read config"), rule("write namespace:billing-1")]), Ok(()));
+        assert_eq!(check(&[]), Ok(()));
+        let denial = check(&[rule("read config"), rule("write namespace:orders")]).unwrap_err();
         assert_eq!(
             denial,
             "service/billing may not change namespace:orders; its administrator can allow it: meshstore policy grant \
@@ -495,7 +498,7 @@ mod tests {
         );
         for name in ["*", "a'; reboot '", "a\nb"] {
             let missing = Rule { permission: Permission::Write, resource: Resource::one(Surface::State, name) };
-            assert!(may(&[missing]).unwrap_err().ends_with("meshstore policy grant --help"), "{name}");
+            assert!(check(&[missing]).unwrap_err().ends_with("meshstore policy grant --help"), "{name}");
         }
     }
 
@@ -504,8 +507,8 @@ mod tests {
         for to in ["*", "service/*", "person/*", "service/billing", "person/ada@example.org"] {
             assert_eq!(check_grantee(to), Ok(()));
         }
-        for wrong in ["", "billing", "node/1", "node/*", "anonymous", "service/a*"] {
-            assert!(check_grantee(wrong).is_err(), "{wrong}");
+        for invalid in ["", "billing", "node/1", "node/*", "anonymous", "service/a*"] {
+            assert!(check_grantee(invalid).is_err(), "{invalid}");
         }
         assert_eq!(grantees(&Principal::Service("a".into())), ["service/a", "service/*", "*"]);
         assert_eq!("role writer".parse(), Ok(Granted::Role("writer".into())));

@@ -10,7 +10,7 @@ use std::{fmt, str::FromStr};
 
 /// The maximum length of a name, in bytes.
 const NAME_BYTES: usize = 128;
-/// How the token begins that a user gets for a password. Like the password, it may be sent without TLS.
+/// The prefix of the token that a user gets for a password. Like the password, it may be sent without TLS.
 pub const LOGIN_TOKEN_PREFIX: &str = "msl_";
 
 const ANONYMOUS: &str = "anonymous";
@@ -84,12 +84,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_principal_is_its_text() {
+    fn a_principal_round_trips_through_text() {
         for text in ["anonymous", "service/billing", "person/ada@example.org", "node/1", "node/18446744073709551615"] {
             assert_eq!(text.parse::<Principal>().unwrap().to_string(), text);
         }
-        let long = format!("service/{}", "x".repeat(NAME_BYTES + 1));
-        for wrong in [
+        let too_long = format!("service/{}", "x".repeat(NAME_BYTES + 1));
+        for invalid in [
             "",
             "billing",
             "service/",
@@ -103,9 +103,9 @@ mod tests {
             "node/01",
             "root/x",
             "Anonymous",
-            &long,
+            &too_long,
         ] {
-            assert!(wrong.parse::<Principal>().is_err(), "{wrong}");
+            assert!(invalid.parse::<Principal>().is_err(), "{invalid}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Feature levels, which gate rolling upgrades: a level says which data a program can read. The cluster uses a feature only once
+//! Feature levels, which gate rolling upgrades: a level defines which data a binary can read. The cluster uses a feature only once
 //! all members support its level; see `node::members::features`.
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use crate::{
 
 /// The scope with one record for each level that the cluster has reached.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::FEATURES, keyspace::NO_SCOPE);
-/// What each level introduced. Every program supports level 1, even those that do not know about levels.
+/// What each level introduced. Every binary supports level 1, even those that do not know about levels.
 pub const LEVELS: &[(u32, &str)] = &[
     (1, "everything before"),
     (LARGE_MESSAGES, "large messages and retention"),
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn every_level_says_what_it_brought() {
+    fn every_level_has_a_description() {
         let numbers: Vec<u32> = LEVELS.iter().map(|(number, _)| *number).collect();
         assert_eq!(numbers, (1..=LEVEL).collect::<Vec<_>>());
         assert_eq!(describe_level(LARGE_MESSAGES), "large messages and retention");

@@ -125,13 +125,13 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
 /// 0x00 0x01 marks the end of the part.
 pub fn escape(into: &mut Vec<u8>, part: &[u8]) {
     const CHUNK_BYTES: usize = 32;
-    // Without a branch for each byte: the numbers in a key have zeros at places that cannot be predicted.
+    // Without a branch for each byte: the numbers in a key have zeros at positions that cannot be predicted.
     for chunk in part.chunks(CHUNK_BYTES) {
         let mut escaped = [0xFF; 2 * CHUNK_BYTES];
         let mut length = 0;
         for byte in chunk {
-            if let Some(place) = escaped.get_mut(length) {
-                *place = *byte;
+            if let Some(slot) = escaped.get_mut(length) {
+                *slot = *byte;
             }
             length += 1 + usize::from(*byte == 0);
         }
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn prefix_end_is_the_first_string_behind_the_prefix() {
+    fn prefix_end_is_the_first_string_after_the_prefix() {
         assert_eq!(prefix_end(b"a"), Some(Bytes::from_static(b"b")));
         assert_eq!(prefix_end(b"a\xFF"), Some(Bytes::from_static(b"b")));
         assert_eq!(prefix_end(b"\xFF\xFF"), None);

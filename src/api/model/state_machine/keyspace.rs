@@ -136,7 +136,7 @@ pub const SUBSCRIPTIONS: Keyspace = 0x55;
 pub const PUBLICATIONS: Keyspace = 0x56;
 /// Counters of the messages that no consumer will get (i64): `cause u8 | mailbox`. The empty name counts all mailboxes.
 pub const DISCARDED_MAIL: Keyspace = 0x57;
-/// What is still to be done with the mail of renamed and removed nodes: `revision u64 BE | ordinal u32 BE`. Also the addresses
+/// Pending work on the mail of renamed and removed nodes: `revision u64 BE | ordinal u32 BE`. Also the addresses
 /// that they have left: `FF | address`.
 pub const MAIL_MOVES: Keyspace = 0x58;
 /// The services and settings of a running engine, by the id of its node. They reference its presence.

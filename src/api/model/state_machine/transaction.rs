@@ -30,9 +30,9 @@ impl Transaction {
         if self.then.iter().any(drops) && self.otherwise.is_empty() {
             return false;
         }
-        let frees = self.then.iter().any(|operation| operation.deletes() || operation.writes_retention());
+        let frees_space = self.then.iter().any(|operation| operation.deletes() || operation.writes_retention());
         let counts =
-            |operation: &&Operation| !(frees && (operation.writes_audit_trail() || operation.writes_retention()));
+            |operation: &&Operation| !(frees_space && (operation.writes_audit_trail() || operation.writes_retention()));
         self.then.iter().chain(&self.otherwise).filter(counts).any(Operation::grows)
     }
 }

@@ -42,9 +42,9 @@ impl<'de> de::Visitor<'de> for BytesVisitor {
 
     fn visit_borrowed_bytes<E>(self, bytes: &'de [u8]) -> Result<Bytes, E> {
         SOURCE.with_borrow(|source| {
-            let all = source.as_ptr_range();
+            let source_range = source.as_ptr_range();
             let part = bytes.as_ptr_range();
-            let shares = all.start <= part.start && part.end <= all.end;
+            let shares = source_range.start <= part.start && part.end <= source_range.end;
             Ok(if shares { source.slice_ref(bytes) } else { Bytes::copy_from_slice(bytes) })
         })
     }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_decoded_within_shared_bytes_is_part_of_them_and_else_a_copy() {
+    fn decoding_shares_the_source_buffer_and_otherwise_copies() {
         let two = Two { first: Bytes::from_static(b"first"), second: Bytes::new() };
         let encoded = Bytes::from(bincode::serde::encode_to_vec(&two, bincode::config::standard()).unwrap());
         let is_within = |part: &Bytes| encoded.as_ptr_range().contains(&part.as_ptr());
@@ -85,8 +85,8 @@ mod tests {
         assert!(shared == two && is_within(&shared.first));
         let copied = decode(&encoded);
         assert!(copied == two && !is_within(&copied.first));
-        let elsewhere = encoded.to_vec();
-        let copied = within(&encoded, || decode(&elsewhere));
+        let other_buffer = encoded.to_vec();
+        let copied = within(&encoded, || decode(&other_buffer));
         assert!(copied == two && !is_within(&copied.first));
     }
 }

@@ -240,28 +240,28 @@ impl Filter {
         text
     }
 
-    fn write(&self, into: &mut String) {
-        let list = |name: &str, filters: &[Self], into: &mut String| {
-            into.push_str(&format!("{{\"{name}\":["));
+    fn write(&self, output: &mut String) {
+        let list = |name: &str, filters: &[Self], output: &mut String| {
+            output.push_str(&format!("{{\"{name}\":["));
             for (at, filter) in filters.iter().enumerate() {
                 if at > 0 {
-                    into.push(',');
+                    output.push(',');
                 }
-                filter.write(into);
+                filter.write(output);
             }
-            into.push_str("]}");
+            output.push_str("]}");
         };
         match self {
-            Self::All(filters) => list("and", filters, into),
-            Self::Any(filters) => list("or", filters, into),
+            Self::All(filters) => list("and", filters, output),
+            Self::Any(filters) => list("or", filters, output),
             Self::Not(filter) => {
-                into.push_str("{\"not\":");
-                filter.write(into);
-                into.push('}');
+                output.push_str("{\"not\":");
+                filter.write(output);
+                output.push('}');
             }
             Self::Field(Comparison { field, operator, operand }) => {
                 let field = serde_json::Value::from(field.as_str());
-                into.push_str(&format!("{{\"field\":{field},\"operator\":\"{operator}\",\"value\":{operand}}}"));
+                output.push_str(&format!("{{\"field\":{field},\"operator\":\"{operator}\",\"value\":{operand}}}"));
             }
         }
     }
@@ -332,14 +332,14 @@ mod tests {
         let filter = Filter::parse(text).unwrap();
         let age = Filter::field("age", Operator::Gte, "18");
         let key = Filter::field("$key", Operator::StartsWith, "\"u:\"");
-        let not = Filter::field("a.b", Operator::In, "[1.0, 9007199254740993]").negated();
-        assert_eq!(filter, Filter::All(vec![age, key.or(not)]));
+        let negated = Filter::field("a.b", Operator::In, "[1.0, 9007199254740993]").negated();
+        assert_eq!(filter, Filter::All(vec![age, key.or(negated)]));
         assert_eq!(Filter::parse(&filter.to_json()).unwrap(), filter);
         assert!(Filter::parse("").unwrap().is_empty() && Filter::parse("[]").unwrap().is_empty());
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_place() {
+    fn an_invalid_filter_is_refused_with_its_path() {
         let condition = r#"{"field":"a","operator":"eq","value":1}"#;
         let deep = format!("{}{condition}{}", "{\"not\":".repeat(40), "}".repeat(40));
         let wide = format!("[{}]", vec![condition; 300].join(","));

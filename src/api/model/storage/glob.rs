@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_star_is_any_run() {
+    fn a_star_matches_any_substring() {
         for (pattern, key) in [
             ("", "a"),
             ("*", ""),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused() {
+    fn an_invalid_pattern_is_refused() {
         for pattern in ["\\", "a\\b", "*\\"] {
             assert!(matches!(Glob::parse(pattern), Err(Error::InvalidArgument { .. })), "{pattern}");
         }

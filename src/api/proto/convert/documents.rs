@@ -23,7 +23,7 @@ impl From<CollectionIndex> for v1::DocumentIndexStatus {
     fn from(index: CollectionIndex) -> Self {
         let CollectionIndex { spec, state, built } = index;
         let ready = state == IndexState::Ready;
-        let failed = if let IndexState::Failed(why) = state { why } else { String::new() };
+        let failed = if let IndexState::Failed(reason) = state { reason } else { String::new() };
         Self { index: Some(spec.into()), ready, failed, built }
     }
 }

@@ -153,7 +153,7 @@ impl From<v1::ShowLockResponse> for (Option<Holder>, u64) {
 mod tests {
     use super::*;
 
-    fn carried(fence: v1::Fence) -> Result<Option<Fence>> {
+    fn round_trip(fence: v1::Fence) -> Result<Option<Fence>> {
         let mut metadata = MetadataMap::new();
         metadata.insert_bin(FENCE, MetadataValue::from_bytes(&fence.encode_to_vec()));
         super::fence(&metadata)
@@ -166,13 +166,13 @@ mod tests {
         assert_eq!(super::fence(&metadata), Ok(None));
         metadata.insert_bin(FENCE, fence_header(&fence));
         assert_eq!(super::fence(&metadata), Ok(Some(fence)));
-        let field = |carried| match carried {
+        let field = |result| match result {
             Err(Error::InvalidArgument { field, .. }) => field,
             other => panic!("{other:?}"),
         };
-        assert_eq!(field(carried(v1::Fence { lock: String::new(), token: 1 })), "fence.lock");
-        assert_eq!(field(carried(v1::Fence { lock: "n".repeat(256), token: 1 })), "fence.lock");
-        assert_eq!(field(carried(v1::Fence { lock: "n".into(), token: 0 })), "fence.token");
+        assert_eq!(field(round_trip(v1::Fence { lock: String::new(), token: 1 })), "fence.lock");
+        assert_eq!(field(round_trip(v1::Fence { lock: "n".repeat(256), token: 1 })), "fence.lock");
+        assert_eq!(field(round_trip(v1::Fence { lock: "n".into(), token: 0 })), "fence.token");
         metadata.insert_bin(FENCE, MetadataValue::from_bytes(&[0xFF; 5]));
         assert_eq!(field(super::fence(&metadata)), "fence");
     }

@@ -295,7 +295,7 @@ mod tests {
     const HEADER: v1::ReadHeader = v1::ReadHeader { revision: 9, age_ms: 8, node_id: 7, ended_early: false };
 
     #[test]
-    fn answers_round_trip() {
+    fn responses_round_trip() {
         let message = Message {
             id: "i".into(),
             from: "f".into(),
@@ -338,25 +338,25 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_must_name_a_place_in_a_session() {
+    fn an_attempt_needs_a_valid_session_and_sequence() {
         let attempt = Attempt { session: 1, sequence: 2, answered_below: 2, attempt: 3, request: None };
         assert_eq!(Attempt::try_from(v1::Attempt::from(attempt)), Ok(attempt));
         let uncounted = v1::Attempt { attempt: 0, ..attempt.into() };
         assert_eq!(Attempt::try_from(uncounted).map(|attempt| attempt.attempt), Ok(1));
-        for (wrong, field) in [
+        for (invalid, field) in [
             (v1::Attempt { session: 0, ..attempt.into() }, "attempt.session"),
             (v1::Attempt { sequence: 0, answered_below: 0, ..attempt.into() }, "attempt.sequence"),
             (v1::Attempt { answered_below: 3, ..attempt.into() }, "attempt.answered_below"),
         ] {
-            let Err(Error::InvalidArgument { field: named, .. }) = Attempt::try_from(wrong) else {
-                panic!("{wrong:?}")
+            let Err(Error::InvalidArgument { field: reported_field, .. }) = Attempt::try_from(invalid) else {
+                panic!("{invalid:?}")
             };
-            assert_eq!(named, field);
+            assert_eq!(reported_field, field);
         }
     }
 
     #[test]
-    fn an_answer_without_its_parts_is_unexpected() {
+    fn a_response_with_missing_fields_is_unexpected() {
         let response = Stored::<Message>::try_from(v1::GetMessageResponse::default());
         assert!(matches!(response, Err(Error::Unexpected(_))));
         let response = <(String, Stored<Bytes>)>::try_from(v1::GetStateResponse::default());

@@ -59,11 +59,11 @@ pub fn with_notation(wire: Option<v1::Filter>, filter_json: &str) -> Option<v1::
 pub fn take_notation(wire: &mut Option<v1::Filter>) -> Result<String> {
     let is_notation =
         |wire: &mut v1::Filter| matches!(&wire.filter, Some(filter::Filter::Field(condition)) if is_matches(condition));
-    let taken = match wire {
+    let extracted = match wire {
         Some(v1::Filter { filter: Some(filter::Filter::All(list)) }) => list.filters.extract_if(.., is_notation).next(),
         _ => wire.take_if(is_notation),
     };
-    match taken.and_then(|taken| taken.filter) {
+    match extracted.and_then(|extracted| extracted.filter) {
         Some(filter::Filter::Field(v1::FieldCondition { field, .. })) if !field.is_empty() => {
             Err(Error::invalid("filter.field", field, "must be empty for the operator MATCHES"))
         }
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_is_refused_with_its_place() {
+    fn an_empty_filter_or_unknown_operator_is_refused_with_its_path() {
         let unknown =
             v1::FieldCondition { field: "a".into(), operator: 99, value_json: "1".into(), like_mongodb: false };
         let unknown = v1::Filter { filter: Some(filter::Filter::Field(unknown)) };

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn errors_name_the_missing_field() {
         let field = |request| match Transaction::try_from(request) {
             Err(Error::InvalidArgument { field, .. }) => field,
             other => panic!("{other:?}"),

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_survives_the_wire() {
+    fn watch_messages_round_trip() {
         let document = Document {
             id: "d".into(),
             json: "{}".into(),
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_survives_the_wire_and_is_checked() {
+    fn watch_requests_round_trip_and_are_validated() {
         let keys = [Keys::All, Keys::One("k".into()), Keys::Prefix("p".into())];
         let starts = [Start::Now, Start::After(0), Start::Current];
         for (keys, start) in keys.into_iter().zip(starts) {
@@ -351,18 +351,20 @@ mod tests {
                 assert_eq!(WatchRequest::try_from(v1::WatchRequest::from(request.clone())), Ok(request));
             }
         }
-        let whole = v1::WatchRequest { what: Some(Target::Topology.into()), ..v1::WatchRequest::default() };
-        let message = WatchRequest::try_from(whole.clone()).unwrap();
+        let valid = v1::WatchRequest { what: Some(Target::Topology.into()), ..v1::WatchRequest::default() };
+        let message = WatchRequest::try_from(valid.clone()).unwrap();
         assert_eq!((message.start, message.progress_ms, message.previous), (Start::Now, 5_000, true));
-        let kept = v1::ReadOptions { keep: true, ..v1::ReadOptions::default() };
-        for (wrong, named) in [
+        let keep_snapshot = v1::ReadOptions { keep: true, ..v1::ReadOptions::default() };
+        for (invalid, expected_field) in [
             (v1::WatchRequest::default(), "what"),
-            (v1::WatchRequest { progress_ms: 49, ..whole.clone() }, "progress_ms"),
-            (v1::WatchRequest { progress_ms: 60_001, ..whole.clone() }, "progress_ms"),
-            (v1::WatchRequest { read: Some(kept), ..whole.clone() }, "read"),
+            (v1::WatchRequest { progress_ms: 49, ..valid.clone() }, "progress_ms"),
+            (v1::WatchRequest { progress_ms: 60_001, ..valid.clone() }, "progress_ms"),
+            (v1::WatchRequest { read: Some(keep_snapshot), ..valid.clone() }, "read"),
         ] {
-            let Err(Error::InvalidArgument { field, .. }) = WatchRequest::try_from(wrong) else { panic!("{named}") };
-            assert_eq!(field, named);
+            let Err(Error::InvalidArgument { field, .. }) = WatchRequest::try_from(invalid) else {
+                panic!("{expected_field}")
+            };
+            assert_eq!(field, expected_field);
         }
     }
 }

@@ -165,8 +165,8 @@ impl Inner {
 
     /// Takes the next message from the buffer, which it fills if necessary.
     async fn receive(&self, wait: Duration) -> Result<Option<Delivery>> {
-        let began = Instant::now();
-        let left = || wait.saturating_sub(began.elapsed());
+        let started_at = Instant::now();
+        let remaining = || wait.saturating_sub(started_at.elapsed());
         // Another caller may be waiting for longer. A release in the background takes one round trip.
         let Ok(_receiving) = timeout(wait.max(MAX_HOLD), self.receiving.lock()).await else { return Ok(None) };
         if let Some(delivery) = self.state().take() {
@@ -175,13 +175,13 @@ impl Inner {
         self.release_if_due().await?;
         let window = self.state().next_window();
         loop {
-            let mut deliveries = self.consume(window, left().min(POLL)).await?.into_iter();
+            let mut deliveries = self.consume(window, remaining().min(POLL)).await?.into_iter();
             if let Some(first) = deliveries.next() {
                 self.state().begin_batch(first.claim_time(), deliveries.collect());
                 self.has_messages.notify_one();
                 return Ok(Some(first));
             }
-            if millis(left()) == 0 {
+            if millis(remaining()) == 0 {
                 return Ok(None);
             }
         }

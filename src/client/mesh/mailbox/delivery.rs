@@ -37,7 +37,7 @@ pub struct Delivery {
     mailbox: Arc<Mailbox>,
     claimed: ClaimedMessage,
     envelope: Envelope,
-    /// Shared by its clones, so that a runner does not settle what the handler has.
+    /// Shared by its clones, so that a runner does not settle a message that the handler has already settled.
     is_settled: Arc<AtomicBool>,
 }
 
@@ -98,7 +98,7 @@ impl Delivery {
         self.claimed.delivery_count
     }
 
-    /// For how long the claim lasted when the message was received.
+    /// The duration of the claim at the time when the message was received.
     pub fn claim_time(&self) -> Duration {
         Duration::from_millis(self.claimed.claim_ms)
     }
@@ -184,7 +184,7 @@ impl Delivery {
         self.settle(self.mailbox.nack([self.claim()], nack)).await
     }
 
-    /// Lets the claim last for `claim_time` from now.
+    /// Extends the claim to `claim_time` from now.
     pub async fn extend(&self, claim_time: Duration) -> Result<Written> {
         self.in_trace(self.mailbox.extend([self.claim()], Some(claim_time))).await
     }

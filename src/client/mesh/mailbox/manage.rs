@@ -92,7 +92,7 @@ impl Mailbox {
             mailbox: self.name.clone(),
             page: Some(page.into()),
         };
-        pages::whole(page, async |page| self.client.read(request(page)).await?.try_into()).await
+        pages::fill(page, async |page| self.client.read(request(page)).await?.try_into()).await
     }
 
     /// All dead letters, at one revision. They must fit into memory.

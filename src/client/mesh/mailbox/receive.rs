@@ -43,11 +43,11 @@ impl Mailbox {
         if max_messages == 0 {
             return Err(Error::invalid("max_messages", "0", "must be at least 1"));
         }
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
-            let left = wait.saturating_sub(began.elapsed());
-            let deliveries = self.poll(max_messages, left.min(POLL)).await?;
-            if !deliveries.is_empty() || millis(wait.saturating_sub(began.elapsed())) == 0 {
+            let remaining = wait.saturating_sub(started_at.elapsed());
+            let deliveries = self.poll(max_messages, remaining.min(POLL)).await?;
+            if !deliveries.is_empty() || millis(wait.saturating_sub(started_at.elapsed())) == 0 {
                 return Ok(deliveries);
             }
         }

@@ -19,7 +19,7 @@ use crate::{
 /// For how long after its timeout a request waits for the store to confirm that it was withdrawn.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// To whom a message or request goes. A string converts to [`Recipient::Mailbox`].
+/// The recipient of a message or request. A string converts to [`Recipient::Mailbox`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Recipient {
@@ -124,9 +124,9 @@ impl Mailbox {
         expires_at: Instant,
     ) -> Result<v1::RequestReplyResponse> {
         loop {
-            let left = expires_at.saturating_duration_since(Instant::now());
-            let wait = left.min(Duration::from_millis(limits::REQUEST_POLL_MS));
-            let encoded = v1::RequestReplyRequest { timeout_ms: millis(left).max(1), ..request.clone() }.encode();
+            let remaining = expires_at.saturating_duration_since(Instant::now());
+            let wait = remaining.min(Duration::from_millis(limits::REQUEST_POLL_MS));
+            let encoded = v1::RequestReplyRequest { timeout_ms: millis(remaining).max(1), ..request.clone() }.encode();
             let call = Call::new(&self.client, v1::RequestReplyRequest::METHOD.name, Preference::Leader);
             match call.with_wait(wait).run(&encoded).await.and_then(v1::RequestReplyRequest::decode) {
                 Ok(response) if response.state() == State::Pending => {}

@@ -18,7 +18,7 @@ use super::{Ack, Claim, Mail, MailReceipt, MailTransaction, Mailbox, Mailboxes, 
 pub struct Sent {
     /// The first revision at which the change is visible.
     pub revision: u64,
-    /// What became of each message that was to be sent.
+    /// The outcome of each message that was to be sent.
     pub messages: Vec<SentMessage>,
 }
 
@@ -28,7 +28,7 @@ pub struct Sent {
 pub struct Committed {
     /// The first revision at which the change is visible.
     pub revision: u64,
-    /// What became of each [`Mail`], in the same order.
+    /// The outcome of each [`Mail`], in the same order.
     pub receipts: Vec<MailReceipt>,
 }
 

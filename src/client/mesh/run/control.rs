@@ -1,4 +1,4 @@
-//! What the loops of a run share with each other and with the program: its status, and the signal to end.
+//! The state that the loops of a run share with each other and with the application: its status, and the stop signal.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,7 @@ use crate::Client;
 
 /// A run is degraded if the store is this late with a response.
 const OVERDUE: Duration = Duration::from_secs(2);
-/// A loop pauses for between this and twice this after an error.
+/// A loop pauses for one to two times this duration after an error.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Why a run has ended.
@@ -47,7 +47,7 @@ impl fmt::Display for StopReason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RunStatus {
-    /// It has not heard from the store yet.
+    /// It has had no response from the store yet.
     Starting,
     /// It works normally.
     Connected,
@@ -80,7 +80,7 @@ pub(super) struct Control {
     state: Mutex<State>,
     status: watch::Sender<RunStatus>,
     /// Whether joins or renewals fail.
-    is_cut_off: watch::Sender<bool>,
+    is_disconnected: watch::Sender<bool>,
     /// Set when the run begins to end.
     outcome: watch::Sender<Option<Result<StopReason>>>,
 }
@@ -111,7 +111,7 @@ impl Control {
             client,
             state: Mutex::default(),
             status,
-            is_cut_off: watch::Sender::new(false),
+            is_disconnected: watch::Sender::new(false),
             outcome: watch::Sender::new(None),
         }
     }
@@ -151,10 +151,10 @@ impl Control {
     }
 
     /// Waits for something, unless the run ends first. Errors: that of the run; `Refused` if it has ended without one.
-    pub(super) async fn unless_ending<T>(&self, waiting: impl Future<Output = T>) -> Result<T> {
+    pub(super) async fn unless_ending<T>(&self, future: impl Future<Output = T>) -> Result<T> {
         tokio::select! {
             biased;
-            done = waiting => Ok(done),
+            output = future => Ok(output),
             outcome = self.ending() => Err(Error::Refused(format!("the runner has ended: it was {}", outcome?))),
         }
     }
@@ -189,7 +189,7 @@ impl Control {
     }
 
     /// Records an error, and pauses. A lasting error of an activity that has never succeeded is a mistake in the program or its
-    /// permissions, and ends the run. Any other may be mended while the run waits.
+    /// permissions, and ends the run. Any other may be fixed while the run waits.
     ///
     /// While joins or renewals fail, only they are retried, so that a recovering store is not flooded with the engines' other calls.
     pub(super) async fn fail(&self, activity: Activity, error: Error) {
@@ -201,7 +201,7 @@ impl Control {
         self.pause().await;
         if activity != Activity::Membership {
             // The sender lives as long as `self`.
-            let _ = self.is_cut_off.subscribe().wait_for(|is_cut_off| !is_cut_off).await;
+            let _ = self.is_disconnected.subscribe().wait_for(|is_disconnected| !is_disconnected).await;
         }
     }
 
@@ -212,8 +212,10 @@ impl Control {
     fn update(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         change(&mut state);
-        let is_cut_off = state.problems.contains_key(&Activity::Membership);
-        self.is_cut_off.send_if_modified(|was_cut_off| std::mem::replace(was_cut_off, is_cut_off) != is_cut_off);
+        let is_disconnected = state.problems.contains_key(&Activity::Membership);
+        self.is_disconnected.send_if_modified(|was_disconnected| {
+            std::mem::replace(was_disconnected, is_disconnected) != is_disconnected
+        });
         self.status.send_if_modified(|status| {
             let next = match (&*status, state.problems.values().next().cloned()) {
                 (RunStatus::Ended(_), _) => return false,

@@ -1,4 +1,4 @@
-//! What a program has declared about its engine, and the loops that make the store agree.
+//! The desired state that an application has declared for its engine, and the loops that reconcile the store with it.
 //!
 //! Declaring is local, so it neither blocks nor fails during an outage. Each presence begins with the latest declarations. The store
 //! puts links and services ahead of bulk writes, so they do not wait for the state and the subscriptions here, either.
@@ -62,7 +62,7 @@ pub(super) async fn write(
 trait Writer: Sized {
     const ACTIVITY: Activity;
 
-    /// What the store refuses does not hold up the rest.
+    /// A write that the store refuses does not block the others.
     async fn write(&mut self, declared: &Declared) -> Result<()>;
 
     /// Calls `publish` with each version that the store has. Returns when the presence has ended.
@@ -87,7 +87,7 @@ trait Writer: Sized {
 /// Writes links and services.
 struct Reports<'a> {
     joined: &'a Joined,
-    /// What the store has; `None` after a write whose outcome is unknown.
+    /// The stored state; `None` after a write whose outcome is unknown.
     services: Option<Vec<Service>>,
     /// The version whose links were reported. Equal reports are repeated, since their peer may have joined the mesh meanwhile.
     links_version: u64,
@@ -126,7 +126,7 @@ impl Reports<'_> {
 /// Writes the node state and the subscriptions.
 struct Records<'a> {
     joined: &'a Joined,
-    /// What the store has; `None` after a write whose outcome is unknown.
+    /// The stored state; `None` after a write whose outcome is unknown.
     state_json: Option<String>,
     /// The subjects that the store may have, and those that it is known to have.
     attempted_subjects: BTreeSet<String>,

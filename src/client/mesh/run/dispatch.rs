@@ -18,7 +18,7 @@ use crate::{Delivery, Mailbox, mailbox::POLL};
 const MIN_TRANSIT_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_TRANSIT_INTERVAL: Duration = Duration::from_secs(1);
 /// For how long a run that ends waits for each of its last calls.
-pub(super) const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const FINAL_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Dispatcher {
     worker: Arc<Worker>,
@@ -45,7 +45,7 @@ impl Dispatcher {
 
     /// Consumes a mailbox until its fence or lease has ended, and returns that error. Cancel-safe.
     pub(super) async fn consume(&mut self, mailbox: &Mailbox) -> Error {
-        // At first, and after an error, a call that does not wait tells at once that the store is there.
+        // At first, and after an error, a call that does not wait confirms at once that the store is reachable.
         let mut wait = Duration::ZERO;
         loop {
             match self.step(mailbox, wait).await {
@@ -74,9 +74,10 @@ impl Dispatcher {
             return Ok(());
         }
         let deliveries = worker.control.monitor(Activity::Receiving, wait, mailbox.receive(free, wait)).await?;
-        let (transit, own): (Vec<_>, _) = deliveries.into_iter().partition(|next| *forwards && worker.is_transit(next));
+        let (transit, local): (Vec<_>, _) =
+            deliveries.into_iter().partition(|next| *forwards && worker.is_transit(next));
         let permits = iter::from_fn(|| Arc::clone(slots).try_acquire_owned().ok());
-        for (delivery, permit) in own.into_iter().zip(permits) {
+        for (delivery, permit) in local.into_iter().zip(permits) {
             let slot = Slot { _permit: Arc::new(permit) };
             handlers.spawn(Arc::clone(worker).handle(delivery, slot).with_current_subscriber());
         }
@@ -96,7 +97,7 @@ impl Dispatcher {
 
     /// Waits for the handlers of a run that ends.
     pub(super) async fn finish(mut self) {
-        let limit = self.worker.options.shutdown_timeout.saturating_add(FAREWELL_TIMEOUT);
+        let limit = self.worker.options.shutdown_timeout.saturating_add(FINAL_CALL_TIMEOUT);
         if timeout(limit, async { while self.handlers.join_next().await.is_some() {} }).await.is_err() {
             tracing::warn!("the store does not respond, so the last messages will be delivered again");
         }

@@ -20,7 +20,7 @@ use super::{
     cache::CacheFile,
     control::{Activity, Control},
     declarations::{self, Declared, Written},
-    dispatch::{Dispatcher, FAREWELL_TIMEOUT},
+    dispatch::{Dispatcher, FINAL_CALL_TIMEOUT},
     handling::{Handler, Worker},
     membership::{Joined, Membership},
     replica::Replica,
@@ -85,7 +85,7 @@ struct Shared {
     replica: Replica,
 }
 
-/// What ties records and writes to the current presence of a running engine.
+/// Ties records and writes to the current presence of a running engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PresenceLease {
@@ -220,7 +220,7 @@ impl EngineRunner {
     }
 
     /// The mailbox, for envelopes, publications and transactions. Its writes are refused once the current presence has ended, so get
-    /// it anew for each use. It waits while the engine joins.
+    /// it again for each use. It waits while the engine joins.
     ///
     /// Errors: `DeadlineExceeded`; as for [`ready`](Self::ready).
     pub async fn mailbox(&self) -> Result<Mailbox> {
@@ -339,7 +339,7 @@ impl Shared {
         tokio::select! {
             biased;
             _ = control.ending() => {}
-            () = self.stay(&membership, &mut dispatcher) => {}
+            () = self.stay_joined(&membership, &mut dispatcher) => {}
             never = replica.keep_cache() => match never {},
             never = follow => match never {},
         }
@@ -348,7 +348,7 @@ impl Shared {
     }
 
     /// Goes from presence to presence, until the run ends.
-    async fn stay(&self, membership: &Membership<'_>, dispatcher: &mut Option<Dispatcher>) {
+    async fn stay_joined(&self, membership: &Membership<'_>, dispatcher: &mut Option<Dispatcher>) {
         let mut previous = None;
         while !self.control.is_ending() {
             let declared = self.declared.borrow().clone();
@@ -373,7 +373,7 @@ impl Shared {
             self.joined.send_replace(None);
             self.written.send_replace(Written::default());
             previous = Some(joined);
-            membership.await_turn().await;
+            membership.wait_before_rejoin().await;
         }
     }
 
@@ -396,7 +396,10 @@ impl Shared {
         }
         self.replica.save().await;
         if let Some(joined) = self.joined.send_replace(None)
-            && !matches!(timeout(FAREWELL_TIMEOUT, lease::revoke(&self.control.client, joined.lease)).await, Ok(Ok(())))
+            && !matches!(
+                timeout(FINAL_CALL_TIMEOUT, lease::revoke(&self.control.client, joined.lease)).await,
+                Ok(Ok(()))
+            )
         {
             tracing::warn!("the engine could not leave, so its presence will expire");
         }

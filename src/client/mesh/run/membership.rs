@@ -52,7 +52,7 @@ impl Joined {
 pub(super) struct Membership<'a> {
     control: &'a Control,
     builder: &'a EngineBuilder,
-    /// What is the same in all joins.
+    /// The fields that all join requests share.
     template: v1::StartEngineRequest,
     started_at: Instant,
 }
@@ -135,7 +135,7 @@ impl<'a> Membership<'a> {
     }
 
     /// Waits for a random time before the next join.
-    pub(super) async fn await_turn(&self) {
+    pub(super) async fn wait_before_rejoin(&self) {
         self.control.degrade(Activity::Membership, "the presence has ended".into());
         sleep(self.control.client.shared.jitter.spread(REJOIN_JITTER) - REJOIN_JITTER).await;
     }

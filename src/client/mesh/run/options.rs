@@ -126,7 +126,7 @@ impl From<RunOptions> for EngineOptions {
 }
 
 impl EngineOptions {
-    /// Keeps the graph and the services in this file, and answers from it at the next start until the store responds.
+    /// Keeps the graph and the services in this file, and serves them from it at the next start until the store responds.
     pub fn cache(self, path: impl Into<PathBuf>) -> Self {
         Self { cache: Some(path.into()), ..self }
     }

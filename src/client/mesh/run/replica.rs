@@ -102,7 +102,7 @@ pub(super) struct Replica {
     latest: watch::Sender<Option<Result<Listed>>>,
     feed: GraphFeed,
     paths: Paths,
-    wanted: Notify,
+    requested: Notify,
     /// Held while the cache file is written. Whether the last write has failed.
     saving: Arc<Mutex<bool>>,
 }
@@ -110,17 +110,17 @@ pub(super) struct Replica {
 impl Replica {
     /// Begins with the content of the cache file, if there is one.
     pub(super) fn new(node: &str, cache: Option<CacheFile>) -> Self {
-        let (feed, paths) = Paths::fed(node);
+        let (feed, paths) = Paths::with_feed(node);
         let replica = Self {
             cache,
             latest: watch::Sender::new(None),
             feed,
             paths,
-            wanted: Notify::new(),
+            requested: Notify::new(),
             saving: Arc::default(),
         };
         if let Some(cache) = &replica.cache {
-            replica.wanted.notify_one();
+            replica.requested.notify_one();
             match cache.read() {
                 Ok(Some(Snapshot { graph, services, confirmed_at })) => {
                     replica.feed.set(graph);
@@ -149,7 +149,7 @@ impl Replica {
 
     /// Waits for the first graph, and reads the latest services.
     async fn read<T>(&self, control: &Control, read: impl Fn(&Listed) -> T) -> Result<T> {
-        self.wanted.notify_one();
+        self.requested.notify_one();
         let mut latest = self.latest.subscribe();
         let first = async {
             let latest = latest.wait_for(Option::is_some).await.ok()?;
@@ -189,7 +189,7 @@ impl Replica {
 
     /// Follows the mesh once it is wanted.
     pub(super) async fn follow(&self, control: &Control, mesh_id: &str, node_id: &str) -> Infallible {
-        self.wanted.notified().await;
+        self.requested.notified().await;
         let client = control.client.clone().with_read(ReadMode::Linearizable);
         loop {
             let listed = watch::Sender::new(None);

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_came_went_and_changed_is_counted_and_named() {
+    async fn added_removed_and_changed_keys_are_counted_and_listed() {
         let parts = |parts: &[&[(&str, u8)]]| -> VecDeque<Vec<(String, u8)>> {
             parts.iter().map(|part| part.iter().map(|(key, value)| ((*key).into(), *value)).collect()).collect()
         };

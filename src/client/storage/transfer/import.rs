@@ -71,7 +71,7 @@ pub async fn import<R: BufRead + Seek + Send>(
     // A file of another kind is reported as such, and not by its first syntax error.
     let total =
         check_result.map_err(|failure| match (failure, FileKind::Values.mistaken(&beginning(&mut *source))) {
-            (Failure::Line { number, .. }, Some(what)) => Failure::Line { number, what },
+            (Failure::Line { number, .. }, Some(problem)) => Failure::Line { number, what: problem },
             (failure, _) => failure,
         })?;
     let mut writer = Writer::new(storage, namespace, if_exists, total);
@@ -116,7 +116,7 @@ fn json_values<R: BufRead>(source: &mut R) -> Values<BufReader<Utf8<&mut R>>> {
 
 /// Checks a whole file, and returns how many values it contains. Errors: the first mistake, with its line.
 fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
-    let invalid = |number, what: &str| Failure::Line { number, what: what.into() };
+    let invalid = |number, problem: &str| Failure::Line { number, what: problem.into() };
     let mut reader = json_values(source);
     let mut values = 0;
     let mut is_first = true;
@@ -141,15 +141,15 @@ fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
                 return Err(invalid(number, "the last line of an export has no matching first line"));
             }
             ParsedLine::End(end) if end.values != values => {
-                let what = format!("the export should have {} values, but has {values}", end.values);
-                return Err(invalid(number, &what));
+                let problem = format!("the export should have {} values, but has {values}", end.values);
+                return Err(invalid(number, &problem));
             }
             ParsedLine::End(_) => ended = true,
             ParsedLine::Value(Expiring { write: entry, .. }) if is_export => {
                 if previous_key.as_ref().is_some_and(|previous_key| *previous_key >= entry.key) {
-                    let what = "the keys of an export must be in ascending order, and this one is not; to import a \
+                    let problem = "the keys of an export must be in ascending order, and this one is not; to import a \
                                 file that you have edited, remove its first and last line";
-                    return Err(invalid(number, what));
+                    return Err(invalid(number, problem));
                 }
                 previous_key = Some(entry.key);
                 values += 1;
@@ -170,13 +170,13 @@ fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
 }
 
 fn parse(text: &str, number: u64) -> Result<ParsedLine, Failure> {
-    line::parse(text).map_err(|error| Failure::Line { number: number + error.line - 1, what: error.what })
+    line::parse(text).map_err(|error| Failure::Line { number: number + error.line - 1, what: error.problem })
 }
 
 impl From<Unreadable> for Failure {
     fn from(unreadable: Unreadable) -> Self {
         match unreadable {
-            Unreadable::Wrong { line, what } => Self::Line { number: line, what },
+            Unreadable::Wrong { line, what: problem } => Self::Line { number: line, what: problem },
             Unreadable::File(error) => Self::File(error),
         }
     }
@@ -233,8 +233,8 @@ impl<'a> Writer<'a> {
         let mut results = written.map_err(|error| self.batch_failure(error, &lines))?;
         if results.iter().any(|result| result.error == SetResult::LOST) {
             // The batch was executed, but its results were lost. Writing it again has the same effect, and returns them.
-            let again = self.storage.set_expiring(entries, options).await;
-            results = again.map_err(|error| self.batch_failure(error, &lines))?;
+            let retried = self.storage.set_expiring(entries, options).await;
+            results = retried.map_err(|error| self.batch_failure(error, &lines))?;
         }
         let mut first_failure = None;
         for result in results {

@@ -105,20 +105,20 @@ fn to_json(value: &(impl Serialize + ?Sized)) -> String {
 pub(super) struct ParseError {
     /// The line within the text of the value, from 1.
     pub(super) line: u64,
-    pub(super) what: String,
+    pub(super) problem: String,
 }
 
 impl<S: Into<String>> From<S> for ParseError {
-    fn from(what: S) -> Self {
-        Self { line: 1, what: what.into() }
+    fn from(problem: S) -> Self {
+        Self { line: 1, problem: problem.into() }
     }
 }
 
 /// Parses one JSON object of a file, which is usually one line.
 pub(super) fn parse(line: &str) -> Result<ParsedLine, ParseError> {
     let parse_error = |error| {
-        let (line, what) = locate_error_in(line, &error);
-        ParseError { line, what }
+        let (line, problem) = locate_error_in(line, &error);
+        ParseError { line, problem }
     };
     // The first member decides which kind of line it is, so that errors are described in terms of that kind.
     let starts_with =
@@ -178,8 +178,8 @@ fn check(key: &str, value: &Value, metadata: Option<&str>) -> Result<(), String>
         ("the value", value.len(), limits::VALUE_BYTES),
         ("metadata", metadata.map_or(0, str::len), limits::ATTRIBUTES_BYTES),
     ];
-    if let Some((what, bytes, max)) = sizes.into_iter().find(|(_, bytes, max)| bytes > max) {
-        return Err(format!("{what} must be at most {max} bytes (given: {bytes})"));
+    if let Some((subject, bytes, max)) = sizes.into_iter().find(|(_, bytes, max)| bytes > max) {
+        return Err(format!("{subject} must be at most {max} bytes (given: {bytes})"));
     }
     match metadata {
         Some(metadata) if !metadata.trim_start().starts_with('{') => Err("metadata must be a JSON object".into()),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back_exactly() {
+    fn a_value_line_round_trips_exactly() {
         for (value, attributes) in [
             (Value::Json("null".into()), None),
             (Value::Json("{ \"a\": 90071992547409931, \"a\":1.0}".into()), Some("{\"x\": 1.0}")),
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn an_invalid_line_is_refused_with_the_reason() {
         let long = format!("{{\"key\":\"{}\",\"value\":1}}", "k".repeat(limits::KEY_BYTES + 1));
-        for (line, why) in [
+        for (line, expected) in [
             ("", "EOF"),
             ("[]", "expected"),
             ("{\"key\":\"a\"}", "one of the members"),
@@ -240,7 +240,7 @@ mod tests {
             (long.as_str(), "at most 1024 bytes"),
         ] {
             match parse(line) {
-                Err(ParseError { what, .. }) => assert!(what.contains(why), "{line}: {what}"),
+                Err(ParseError { problem, .. }) => assert!(problem.contains(expected), "{line}: {problem}"),
                 Ok(_) => panic!("{line} is a line"),
             }
         }

@@ -15,7 +15,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest response or file, in bytes.
 pub(super) const MAX_BYTES: u64 = 1 << 20;
 
-/// What an issuer says about itself by OpenID Connect discovery.
+/// An issuer's OpenID Connect discovery document.
 #[derive(Debug, Deserialize)]
 pub struct Discovery {
     issuer: String,
@@ -45,7 +45,7 @@ fn is_loopback(url: &Url) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-/// A client for the server of `url`, with the issuer's `ca` as it is now.
+/// A client for the server of `url`, with the current content of the issuer's `ca`.
 pub(in crate::security) fn client(config: &JwtIssuer, url: &str) -> Result<Client, String> {
     let url = check_url(url)?;
     // The implementation of TLS is chosen once for the whole process; an error says that this was done.
@@ -53,7 +53,7 @@ pub(in crate::security) fn client(config: &JwtIssuer, url: &str) -> Result<Clien
     let mut builder = Client::builder().timeout(TIMEOUT).redirect(Policy::none()).user_agent("meshstore");
     // For plain HTTP the machine needs no CAs of its own.
     if config.ca.is_some() || url.scheme() == "http" {
-        builder = builder.tls_certs_only(authorities(config)?);
+        builder = builder.tls_certs_only(ca_certificates(config)?);
     }
     if is_loopback(&url) {
         builder = builder.no_proxy();
@@ -61,7 +61,7 @@ pub(in crate::security) fn client(config: &JwtIssuer, url: &str) -> Result<Clien
     builder.build().map_err(|error| root_cause(&error))
 }
 
-pub(super) fn authorities(config: &JwtIssuer) -> Result<Vec<Certificate>, String> {
+pub(super) fn ca_certificates(config: &JwtIssuer) -> Result<Vec<Certificate>, String> {
     let Some(path) = &config.ca else { return Ok(Vec::new()) };
     let certificates = Certificate::from_pem_bundle(read("ca", path, MAX_BYTES)?.as_bytes()).ok();
     certificates.filter(|all| !all.is_empty()).ok_or_else(|| format!("there is no certificate in {}", path.display()))
@@ -107,7 +107,7 @@ pub(super) async fn get(config: &JwtIssuer, url: &str) -> Result<Vec<u8>, String
     };
     let response = blocking(prepare).await?.send().await.map_err(|error| format!("{url}: {}", root_cause(&error)))?;
     match response.status() {
-        StatusCode::OK => read_body(response).await.map_err(|why| format!("{url}: {why}")),
+        StatusCode::OK => read_body(response).await.map_err(|reason| format!("{url}: {reason}")),
         status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             Err(format!("{url} answers {status}: token_file must have a token that may read it"))
         }

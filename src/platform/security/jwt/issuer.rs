@@ -55,21 +55,21 @@ pub struct Issuer {
     pub(super) keys: ArcSwap<KeySet>,
     clock: Arc<dyn Clock>,
     discovery: ArcSwapOption<Discovery>,
-    fetch_wanted: Notify,
+    fetch_requested: Notify,
     last_fetch: watch::Sender<Option<Fetch>>,
     waiting: Semaphore,
 }
 
 /// A fetch that has ended.
 struct Fetch {
-    began: Instant,
+    started_at: Instant,
     problem: Option<String>,
 }
 
 impl Issuer {
     /// Reads the files, and fetches nothing. Errors: which file has which problem.
     pub(super) fn open(config: &JwtIssuer, settings: IssuerSettings, clock: &Arc<dyn Clock>) -> Result<Self, String> {
-        fetch::authorities(config)?;
+        fetch::ca_certificates(config)?;
         fetch::bearer_token(config)?;
         let mut keys = KeySet::default();
         if let KeySource::File(path) = &config.keys {
@@ -87,7 +87,7 @@ impl Issuer {
             keys: ArcSwap::from_pointee(keys),
             clock: Arc::clone(clock),
             discovery: ArcSwapOption::empty(),
-            fetch_wanted: Notify::new(),
+            fetch_requested: Notify::new(),
             last_fetch: watch::Sender::new(None),
             waiting: Semaphore::new(MAX_WAITING),
         })
@@ -97,8 +97,8 @@ impl Issuer {
     pub async fn discovery(&self) -> Result<Arc<Discovery>> {
         match self.discovery.load_full() {
             Some(known) => Ok(known),
-            None => self.discover().await.map_err(|why| {
-                tracing::warn!(issuer = self.config.issuer, "cannot get the discovery document: {why}");
+            None => self.discover().await.map_err(|reason| {
+                tracing::warn!(issuer = self.config.issuer, "cannot get the discovery document: {reason}");
                 self.unavailable("the node's log says why")
             }),
         }
@@ -117,15 +117,17 @@ impl Issuer {
 
     pub(super) fn verify(&self, token: &Jwt<'_>, keys: &KeySet) -> Result<()> {
         let issuer = &self.config.issuer;
-        let is_crowded = self.waiting.available_permits() == 0;
+        let is_queue_full = self.waiting.available_permits() == 0;
         let reason = match token.verify(&self.config, keys, self.clock.wall_ms()) {
             Ok(()) => return Ok(()),
             Err(Refusal::Invalid(reason)) => reason,
-            Err(Refusal::WrongSignature) if !is_crowded && (token.key_id().is_some() || self.problem().is_none()) => {
+            Err(Refusal::WrongSignature)
+                if !is_queue_full && (token.key_id().is_some() || self.problem().is_none()) =>
+            {
                 format!("the token's signature is wrong: it was changed, or {issuer} has not made it")
             }
             // The cause may name files and internal hosts, which is nothing for an unknown caller.
-            Err(_) if is_crowded || self.problem().is_some() => {
+            Err(_) if is_queue_full || self.problem().is_some() => {
                 return Err(self.unavailable(
                     "the token's key is not known here yet; `meshstore doctor` and the node's log say more",
                 ));
@@ -150,9 +152,9 @@ impl Issuer {
     pub(super) async fn await_fetch(&self) {
         let Ok(_waiting) = self.waiting.try_acquire() else { return };
         let arrived = Instant::now();
-        self.fetch_wanted.notify_one();
+        self.fetch_requested.notify_one();
         let mut fetches = self.last_fetch.subscribe();
-        let fetched = fetches.wait_for(|last| last.as_ref().is_some_and(|last| last.began >= arrived));
+        let fetched = fetches.wait_for(|last| last.as_ref().is_some_and(|last| last.started_at >= arrived));
         // After a timeout the token is judged by the keys at hand.
         let _ = timeout(WAIT_TIMEOUT, fetched).await;
     }
@@ -164,11 +166,11 @@ impl Issuer {
         }
     }
 
-    /// Keeps the keys current, and tells `changes` of new ones. Never returns.
+    /// Keeps the keys current, and notifies `changes` of new ones. Never returns.
     pub(super) async fn follow(&self, data_dir: &Path, changes: &watch::Sender<()>) {
         let copy = self.copy_in(data_dir);
         loop {
-            let began = Instant::now();
+            let started_at = Instant::now();
             if self.refresh(copy.as_deref()).await {
                 changes.send_replace(());
             }
@@ -177,20 +179,20 @@ impl Issuer {
                 _ if self.problem().is_some() => RETRY_INTERVAL,
                 _ => REFRESH_INTERVAL,
             };
-            let _ = timeout(interval, self.fetch_wanted.notified()).await;
-            sleep_until(began + MIN_INTERVAL).await;
+            let _ = timeout(interval, self.fetch_requested.notified()).await;
+            sleep_until(started_at + MIN_INTERVAL).await;
         }
     }
 
     /// Fetches the keys once. Returns whether they have changed.
     pub(super) async fn refresh(&self, copy: Option<&Path>) -> bool {
         let issuer = &self.config.issuer;
-        let began = Instant::now();
+        let started_at = Instant::now();
         let fetched =
             timeout(FETCH_TIMEOUT, self.fetch_keys(copy)).await.unwrap_or_else(|_| Err("no response in time".into()));
         let problem = fetched.as_ref().err().cloned();
-        if let Some(why) = problem.as_ref().filter(|_| problem != self.problem()) {
-            tracing::warn!(issuer, "cannot get the keys of an issuer, so the known ones stay in use: {why}");
+        if let Some(reason) = problem.as_ref().filter(|_| problem != self.problem()) {
+            tracing::warn!(issuer, "cannot get the keys of an issuer, so the known ones stay in use: {reason}");
         }
         let new_keys = fetched.ok().filter(|keys| *keys != **self.keys.load());
         let has_changed = new_keys.is_some();
@@ -198,7 +200,7 @@ impl Issuer {
             tracing::info!(issuer, keys = keys.0.len(), "new keys of an issuer are in use");
             self.keys.store(Arc::new(keys));
         }
-        self.last_fetch.send_replace(Some(Fetch { began, problem }));
+        self.last_fetch.send_replace(Some(Fetch { started_at, problem }));
         has_changed
     }
 
@@ -215,15 +217,15 @@ impl Issuer {
             KeySource::File(path) => return blocking(move || read_keys(&path)).await,
             KeySource::Url(url) => url,
             KeySource::Discovery => {
-                self.discover().await.or_else(|why| self.discovery.load_full().ok_or(why))?.jwks_uri.clone()
+                self.discover().await.or_else(|reason| self.discovery.load_full().ok_or(reason))?.jwks_uri.clone()
             }
         };
         let json = fetch::get(&self.config, &url).await?;
-        let keys = KeySet::parse(&json).map_err(|why| format!("{url} {why}"))?;
+        let keys = KeySet::parse(&json).map_err(|reason| format!("{url} {reason}"))?;
         if let Some(copy) = copy.map(Path::to_owned) {
             let saved = blocking(move || save(&copy, &json).map_err(|error| format!("{}: {error}", copy.display())));
-            if let Err(why) = saved.await {
-                tracing::warn!("cannot save the keys of an issuer for the next start: {why}");
+            if let Err(reason) = saved.await {
+                tracing::warn!("cannot save the keys of an issuer for the next start: {reason}");
             }
         }
         Ok(keys)
@@ -250,14 +252,17 @@ impl Issuer {
         self.last_fetch.borrow().as_ref()?.problem.clone()
     }
 
-    fn unavailable(&self, why: &str) -> Error {
-        Error::Unavailable { reason: format!("the issuer {} cannot be asked: {why}", self.config.issuer), leader: None }
+    fn unavailable(&self, reason: &str) -> Error {
+        Error::Unavailable {
+            reason: format!("the issuer {} cannot be asked: {reason}", self.config.issuer),
+            leader: None,
+        }
     }
 }
 
 fn read_keys(path: &Path) -> Result<KeySet, String> {
     KeySet::parse(read("jwks_file", path, fetch::MAX_BYTES)?.as_bytes())
-        .map_err(|why| format!("{} {why}", path.display()))
+        .map_err(|reason| format!("{} {reason}", path.display()))
 }
 
 fn save(path: &Path, json: &[u8]) -> io::Result<()> {

@@ -104,7 +104,7 @@ impl Key {
     }
 
     pub(super) fn verifies(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
-        if self.algorithm.is_some_and(|only| only != algorithm) {
+        if self.algorithm.is_some_and(|required| required != algorithm) {
             return false;
         }
         let key = match (&self.material, algorithm) {

@@ -74,7 +74,7 @@ impl Issuers {
         let open = |config: &JwtIssuer| {
             Issuer::open(config, auth.issuers.get(&config.issuer).cloned().unwrap_or_default(), clock)
                 .map(Arc::new)
-                .map_err(|why| format!("the issuer {} cannot be used: {why}", config.issuer))
+                .map_err(|reason| format!("the issuer {} cannot be used: {reason}", config.issuer))
         };
         Ok(Self { all: configs.iter().map(open).collect::<Result<_, _>>()?, verified: Cache::new(MAX_VERIFIED) })
     }
@@ -155,7 +155,7 @@ impl Security {
         }
     }
 
-    /// Fetches the keys of all issuers once. [`Self::report`] says how that went.
+    /// Fetches the keys of all issuers once. [`Self::report`] has the outcome.
     pub async fn fetch_keys(&self) {
         join_all(self.issuers.all.iter().map(|issuer| issuer.refresh(None))).await;
     }

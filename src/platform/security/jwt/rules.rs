@@ -37,7 +37,7 @@ pub(super) fn identity(token: &Jwt<'_>, config: &JwtIssuer, settings: &IssuerSet
             mismatches.insert(unmet);
             continue;
         }
-        let refused = |why: String| format!("the token's {claim} {} is refused: {why}", quoted(value));
+        let refused = |reason: String| format!("the token's {claim} {} is refused: {reason}", quoted(value));
         let principal = principal.map_err(refused)?;
         if is_email(claim) {
             check_email_verified(token, settings).map_err(refused)?;

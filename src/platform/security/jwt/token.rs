@@ -70,24 +70,24 @@ impl<'a> Jwt<'a> {
 
     /// Checks the header `typ` (RFC 8725, 3.11). `accepted` is empty if any type but that of a refresh token is.
     pub(super) fn check_type(&self, accepted: &[String]) -> Result<(), String> {
-        let given = self.header.get("typ").and_then(Value::as_str);
+        let actual = self.header.get("typ").and_then(Value::as_str);
         // Keycloak has the type in a claim.
-        let mut types = given.into_iter().chain(self.text("typ")).map(media_subtype);
+        let mut types = actual.into_iter().chain(self.text("typ")).map(media_subtype);
         if types.any(|name| REFRESH_TYPES.contains(&name.as_str())) {
             return Err("the token is a refresh token: exchange it at its issuer for an access token".into());
         }
-        let is_given = |name: &String| Some(media_subtype(name)) == given.map(media_subtype);
-        if accepted.is_empty() || accepted.iter().any(is_given) {
+        let matches_type = |name: &String| Some(media_subtype(name)) == actual.map(media_subtype);
+        if accepted.is_empty() || accepted.iter().any(matches_type) {
             return Ok(());
         }
-        let given = given.map_or_else(|| "missing".into(), quoted);
-        Err(format!("the token's type (typ) is {given}, but token_type requires {}", accepted.join(" or ")))
+        let actual = actual.map_or_else(|| "missing".into(), quoted);
+        Err(format!("the token's type (typ) is {actual}, but token_type requires {}", accepted.join(" or ")))
     }
 
     /// Checks algorithm, signature, issuer, times and audience.
     pub(super) fn verify(&self, config: &JwtIssuer, keys: &KeySet, now_ms: u64) -> Result<(), Refusal> {
         let algorithm = self.algorithm(config).map_err(Refusal::Invalid)?;
-        // The claims come first, so that an old token is told that it has expired, and causes no search for its retired key.
+        // The claims come first, so that an old token is refused as expired, and causes no search for its retired key.
         self.check_claims(config, now_ms).map_err(Refusal::Invalid)?;
         let id = self.key_id();
         let mut candidates =
@@ -102,8 +102,8 @@ impl<'a> Jwt<'a> {
     }
 
     fn algorithm(&self, config: &JwtIssuer) -> Result<Algorithm, String> {
-        let given = self.header.get("alg").unwrap_or(&Value::Null);
-        let name = given.as_str().unwrap_or("none");
+        let actual = self.header.get("alg").unwrap_or(&Value::Null);
+        let name = actual.as_str().unwrap_or("none");
         if name.eq_ignore_ascii_case("none") {
             return Err("the token is not signed (its algorithm is none)".into());
         }
@@ -113,7 +113,7 @@ impl<'a> Jwt<'a> {
         if self.header.contains_key("crit") {
             return Err("the token has critical extensions (crit), and none is supported".into());
         }
-        let algorithm = Algorithm::deserialize(given).ok().filter(|algorithm| config.algorithms.contains(algorithm));
+        let algorithm = Algorithm::deserialize(actual).ok().filter(|algorithm| config.algorithms.contains(algorithm));
         algorithm.ok_or_else(|| {
             format!(
                 "the token's algorithm {} is not accepted: have its issuer sign with one of {:?}",
@@ -145,9 +145,12 @@ impl<'a> Jwt<'a> {
             return Err("the token is bound to a key (cnf), which is not supported: ask for a bearer token".into());
         }
         let audiences = self.texts("aud");
-        if !config.audiences.iter().any(|ours| audiences.contains(ours)) {
-            let ours = config.audiences.join(" or ");
-            return Err(format!("the token is not for the audience {ours}, but for {}", quoted(&audiences.join(", "))));
+        if !config.audiences.iter().any(|accepted| audiences.contains(accepted)) {
+            let accepted = config.audiences.join(" or ");
+            return Err(format!(
+                "the token is not for the audience {accepted}, but for {}",
+                quoted(&audiences.join(", "))
+            ));
         }
         Ok(())
     }
@@ -166,8 +169,8 @@ impl<'a> Jwt<'a> {
     /// A claim that is a string or a list of strings.
     pub(super) fn texts(&self, name: &str) -> Vec<String> {
         match self.claim(name) {
-            Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).map(Into::into).collect(),
-            Some(Value::String(one)) => vec![one.clone()],
+            Some(Value::Array(items)) => items.iter().filter_map(Value::as_str).map(Into::into).collect(),
+            Some(Value::String(text)) => vec![text.clone()],
             _ => Vec::new(),
         }
     }

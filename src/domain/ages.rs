@@ -39,7 +39,7 @@ struct Mark {
 }
 
 /// Shared by the jobs that delete by age: it gives them [`Ages`], and is the sweep that stores the marks which they need. The
-/// default has no log time, and goes by timestamps alone.
+/// default has no log time, and relies on timestamps alone.
 #[derive(Clone, Default)]
 pub struct AgeMarks {
     log_time_ms: Option<Arc<dyn Fn() -> u64 + Send + Sync>>,
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_a_day_of_marks_every_write_has_most_of_its_age() {
+    fn thinned_marks_preserve_most_of_the_age_of_every_write() {
         let mut marks = Vec::new();
         for second in 1..=86_400 {
             marks.push(Mark { revision: second, log_time_ms: second * 1_000 });

@@ -148,7 +148,7 @@ impl Ledger {
             return None;
         }
         let Some(last) = &self.last else { return Some(Due::Backup) };
-        // A trial goes before the next backup, or frequent backups would leave no time for it. But a trial that keeps failing
+        // A trial runs before the next backup, or frequent backups would leave no time for it. But a trial that keeps failing
         // must not block backups for ever.
         let trial_window_ms = self.every_ms.saturating_mul(2).max(MIN_TRIAL_WINDOW_MS);
         let is_in_trial_window = is_within(now_ms, last.at_ms, trial_window_ms);
@@ -166,7 +166,7 @@ impl Ledger {
         let newest_ms = self.last.as_ref().map_or(self.since_ms, |last| last.at_ms);
         let age_ms = now_ms.saturating_sub(newest_ms);
         let age = age_ms / 60_000;
-        let every = self.every_ms / 60_000;
+        let interval_minutes = self.every_ms / 60_000;
         let max_age_ms = self.every_ms.saturating_mul(2);
         let overdue_message = match (&self.last, &self.failed) {
             (None, Some(_)) if age_ms > max_age_ms.min(FIRST_BACKUP_GRACE_MS) => {
@@ -177,8 +177,11 @@ impl Ledger {
             _ => None,
         };
         if let Some(late) = overdue_message.filter(|_| self.every_ms > 0) {
-            let why = self.failed.as_ref().map(|failed| format!(": node {}: {}", failed.node, failed.why));
-            return Some(format!("{late}; one should be made every {every} min{}", why.unwrap_or_default()));
+            let reason = self.failed.as_ref().map(|failed| format!(": node {}: {}", failed.node, failed.why));
+            return Some(format!(
+                "{late}; one should be made every {interval_minutes} min{}",
+                reason.unwrap_or_default()
+            ));
         }
         let trial = self.trial.as_ref()?;
         let verdict = match (trial.has_failed(), trial.was_hindered()) {
@@ -241,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ledger_says_what_is_due() {
+    fn the_ledger_determines_when_a_backup_or_trial_is_due() {
         let tried = |made| Some(Trial { made, ..Trial::default() });
         let failed = |times, at| Some(Failures { times, at_ms: at * HOUR_MS, ..Failures::default() });
         assert_eq!(Ledger { every_ms: 1, ..Ledger::default() }.due(7, 0), Some(Due::Backup), "the first at once");
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_late_or_cannot_be_restored_is_an_alarm() {
+    fn a_late_or_unrestorable_backup_raises_an_alarm() {
         assert_eq!(ledger().alarm(148 * HOUR_MS), None);
         let late =
             Ledger { failed: Some(Failures { node: 2, why: "no room".into(), ..Failures::default() }), ..ledger() };
@@ -272,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_backup_is_late_soon_if_it_fails() {
+    fn a_failing_first_backup_is_soon_overdue() {
         let failed = Some(Failures { node: 1, why: "node 3 does not answer".into(), ..Failures::default() });
         let none = Ledger { last: None, made: 0, ..ledger() };
         assert_eq!((none.alarm(11 * 60_000), none.alarm(49 * HOUR_MS).is_some()), (None, true));
@@ -283,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hindered_trial_is_repeated_after_the_next_backup() {
+    fn a_trial_that_could_not_run_is_repeated_after_the_next_backup() {
         let trial = Some(Trial { made: 1, problem: "no room".into(), ..Trial::default() });
         assert_eq!(Ledger { trial: trial.clone(), ..ledger() }.due(101 * HOUR_MS, 7), None);
         assert_eq!(Ledger { trial, made: 2, ..ledger() }.due(101 * HOUR_MS, 7), Some(Due::Trial));

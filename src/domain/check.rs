@@ -26,7 +26,7 @@ pub(super) fn check_count(field: &str, count: usize, max: usize) -> Result<()> {
 }
 
 /// Checks that a list has 1 to `max` items. Errors: `InvalidArgument` naming `field`.
-pub(super) fn check_some(field: &str, count: usize, max: usize) -> Result<()> {
+pub(super) fn check_nonempty_count(field: &str, count: usize, max: usize) -> Result<()> {
     if count == 0 {
         Err(Error::invalid(field, "", "there must be at least one"))
     } else {

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_covers_what_a_list_shows() {
+    fn a_delete_covers_the_same_entries_as_a_list() {
         let range = |first, last| match delete("g", Indexes { first, last }).unwrap().transaction.then.as_slice() {
             [Operation::DeleteRange { start, end }] => Some((start.as_bytes().clone(), end.clone())),
             _ => None,
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_refused() {
+    fn invalid_arguments_are_refused() {
         let field = |write: Result<Write>| match write {
             Err(Error::InvalidArgument { field, .. }) => field,
             other => panic!("{other:?}"),

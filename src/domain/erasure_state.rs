@@ -80,7 +80,7 @@ impl Stage {
 /// What was asked for. Frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// The principal who asked.
+    /// The principal that requested it.
     pub by: String,
     /// The targets that keep their past: those of histories, or `topology`.
     pub keep: Vec<String>,
@@ -168,7 +168,7 @@ impl Erasure {
         self.record.mod_revision
     }
 
-    pub(crate) fn keeps(&self, scope: ScopeId) -> bool {
+    pub(crate) fn retains(&self, scope: ScopeId) -> bool {
         self.stored.kept_scopes.contains(&scope)
     }
 

@@ -143,10 +143,10 @@ fn depth(text: &str) -> usize {
 
 /// Whether two JSON texts are equal apart from white space between tokens.
 pub fn is_same(one: &str, other: &str) -> bool {
-    one == other || without_space(one).eq(without_space(other))
+    one == other || without_whitespace(one).eq(without_whitespace(other))
 }
 
-fn without_space(text: &str) -> impl Iterator<Item = u8> + '_ {
+fn without_whitespace(text: &str) -> impl Iterator<Item = u8> + '_ {
     let mut quoted = false;
     let mut escaped = false;
     text.bytes().filter(move |byte| {
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_merged_by_their_members_and_these_are_kept_as_they_were() {
+    fn objects_are_merged_by_member_and_values_keep_their_text() {
         let merged = merge("m", r#"{"b": 1.0, "a": {"x": 9007199254740993}, "c":null}"#, r#"{"b":[ ],"d":""}"#);
         assert_eq!(merged.unwrap(), r#"{"a":{"x": 9007199254740993},"b":[ ],"c":null,"d":""}"#);
         for no_object in ["[]", "1", "null", "\"{}\"", "{", "{}{}"] {
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn one_json_value_is_taken() {
+    fn a_single_json_value_is_accepted() {
         let huge = "123456789012345678901234567890";
         for text in [
             "null",
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn anything_but_a_single_json_value_is_refused() {
         for text in [
             "",
             " ",

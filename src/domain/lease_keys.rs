@@ -34,7 +34,7 @@ pub fn show(view: &View, id: u64, now_ms: u64) -> Result<(Lease, Vec<AttachedKey
     Ok((find(view, id, now_ms)?.ok_or_else(|| missing(id))?, describe_keys(view, id, keys(view, id)?)?))
 }
 
-/// Adds to a write what updates the counters of the leases that it attaches records to. Errors: `NotFound` for a lease; `Refused`
+/// Extends `write` to update the counters of the leases that it attaches records to. Errors: `NotFound` for a lease; `Refused`
 /// if a lease would hold too much.
 pub fn update_counters(view: &View, mut write: Write) -> Result<Write> {
     let mut operations = Vec::new();
@@ -68,20 +68,20 @@ fn recount_for_writes(view: &View, lease: u64, writes: &[Operation]) -> Result<C
     for key in &referrers {
         added.remove(key);
     }
-    let more = added.len();
-    check_and_set_counter(view, lease, referrers, more)
+    let added_count = added.len();
+    check_and_set_counter(view, lease, referrers, added_count)
 }
 
-/// Sets the counter to what is attached now, and `more`. If another write attaches something to this lease in between, the guard
-/// fails and the call is decided again. So a decision that depends on what is attached is safe, too.
-pub(crate) fn recount(view: &View, lease: u64, more: usize) -> Result<CounterUpdate> {
-    check_and_set_counter(view, lease, keys(view, lease)?, more)
+/// Sets the counter to what is attached now, and `added_count`. If another write attaches something to this lease in between, the
+/// guard fails and the call is decided again. So a decision that depends on what is attached is safe, too.
+pub(crate) fn recount(view: &View, lease: u64, added_count: usize) -> Result<CounterUpdate> {
+    check_and_set_counter(view, lease, keys(view, lease)?, added_count)
 }
 
-/// Checks that `more` keys fit alongside `referrers`, which [`keys`] returned, and sets the counter.
-fn check_and_set_counter(view: &View, lease: u64, referrers: Vec<Key>, more: usize) -> Result<CounterUpdate> {
+/// Checks that `added_count` keys fit alongside `referrers`, which [`keys`] returned, and sets the counter.
+fn check_and_set_counter(view: &View, lease: u64, referrers: Vec<Key>, added_count: usize) -> Result<CounterUpdate> {
     let refuse = |text: String| Err(Error::Refused(format!("{text}: take another lease")));
-    if referrers.len() + more > MAX_REFERRERS {
+    if referrers.len() + added_count > MAX_REFERRERS {
         return refuse(format!(
             "{referrers} keys have been attached to lease {lease}, of {MAX_REFERRERS} allowed, including those in namespaces \
              that were cleared or deleted",
@@ -90,15 +90,15 @@ fn check_and_set_counter(view: &View, lease: u64, referrers: Vec<Key>, more: usi
     }
     let oversized_weight = weight::oversized_weight(view, &referrers)?;
     let mut attached = referrers.len();
-    if attached + more > limits::LEASE_KEYS {
+    if attached + added_count > limits::LEASE_KEYS {
         // Keys in dropped namespaces do not count. Finding them reads the namespaces, so it is done only when it matters.
         attached = describe_keys(view, lease, referrers)?.len();
     }
-    if attached + more > limits::LEASE_KEYS {
+    if attached + added_count > limits::LEASE_KEYS {
         let max = limits::LEASE_KEYS;
         return refuse(format!("at most {max} keys can be attached to a lease, and lease {lease} has {attached}"));
     }
-    set_counter(view, lease, attached + more + oversized_weight)
+    set_counter(view, lease, attached + added_count + oversized_weight)
 }
 
 /// The names by which callers know these keys. Values in dropped namespaces are left out.
@@ -153,14 +153,14 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_is_told_from_an_entry_of_its_queue() {
+    fn a_lock_is_distinguished_from_an_entry_of_its_queue() {
         let describe = |key: &[u8]| describe_lock(&crate::lock::SCOPE.key(key));
         assert_eq!(describe(b"n\0\x01"), Some(AttachedKey::Lock("n".into())));
         assert_eq!(describe(b"n\0\x01\0\0\0\0\0\0\0\x05\0\0\0\0"), Some(AttachedKey::WaitsFor("n".into())));
     }
 
     #[test]
-    fn what_is_attached_is_counted_and_bounded() {
+    fn attachments_are_counted_and_bounded() {
         let value =
             |bytes| Write::always(vec![Operation::Put { key: reference(1).key, put: Put::value(vec![0; bytes]) }]);
         let attached = value(limits::LEASED_VALUE_BYTES).attached_to(7).unwrap();
@@ -168,9 +168,9 @@ mod tests {
         let Some(Operation::Put { put, .. }) = attached.transaction.then.first() else { panic!("{attached:?}") };
         assert_eq!(put.references, [reference(7)]);
         assert!(matches!(value(limits::LEASED_VALUE_BYTES + 1).attached_to(7), Err(Error::InvalidArgument { .. })));
-        let not = value(limits::VALUE_BYTES).attached_to(0).unwrap();
-        assert!(not.attached.is_empty());
-        assert_eq!(update_counters(&Pairs::default().view(1), not.clone()), Ok(not));
+        let detached = value(limits::VALUE_BYTES).attached_to(0).unwrap();
+        assert!(detached.attached.is_empty());
+        assert_eq!(update_counters(&Pairs::default().view(1), detached.clone()), Ok(detached));
         assert_eq!(update_counters(&Pairs::default().view(1), attached), Err(missing(7)));
     }
 }

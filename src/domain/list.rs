@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_is_closed_early_when_it_is_heavy() {
+    fn a_page_ends_early_at_its_byte_limit() {
         let pairs = states(4, limits::VALUE_BYTES);
         let first = page(&pairs, 10, "");
         assert_eq!(first.items, ["k0000", "k0001", "k0002"]);
@@ -276,9 +276,9 @@ mod tests {
 
     #[test]
     fn the_limit_is_bounded() {
-        let with = |limit| state::list("", &PageRequest { limit, cursor: String::new() });
-        assert!(with(1_000).is_ok());
-        assert!(matches!(with(1_001), Err(Error::InvalidArgument { field, .. }) if field == "limit"));
+        let with_limit = |limit| state::list("", &PageRequest { limit, cursor: String::new() });
+        assert!(with_limit(1_000).is_ok());
+        assert!(matches!(with_limit(1_001), Err(Error::InvalidArgument { field, .. }) if field == "limit"));
     }
 
     #[test]
@@ -347,21 +347,21 @@ mod tests {
     fn a_cursor_of_another_revision_is_refused() {
         let pairs = states(3, 1);
         let request = PageRequest { limit: 1, cursor: page(&pairs, 1, "").next_cursor };
-        let answer = state::list("", &request).unwrap().read(&pairs.view(6));
-        assert!(matches!(answer, Err(Error::InvalidArgument { field, .. }) if field == "cursor"));
+        let result = state::list("", &request).unwrap().read(&pairs.view(6));
+        assert!(matches!(result, Err(Error::InvalidArgument { field, .. }) if field == "cursor"));
     }
 
     #[test]
     fn a_forged_position_does_not_leave_the_range() {
         let pairs = states(30, 1);
-        let honest = state::list("k001", &PageRequest { limit: 1, ..Default::default() }).unwrap();
+        let genuine = state::list("k001", &PageRequest { limit: 1, ..Default::default() }).unwrap();
         for (position, expected) in [("a", 10), ("k0018", 1), ("z", 0)] {
-            let cursor = Cursor { revision: 7, fingerprint: honest_fingerprint("k001"), position: position.into() };
+            let cursor = Cursor { revision: 7, fingerprint: genuine_fingerprint("k001"), position: position.into() };
             let request = PageRequest { limit: 0, cursor: cursor.encode() };
             let page = state::list("k001", &request).unwrap().read(&pairs.view(7)).unwrap();
             assert_eq!(page.items.len(), expected, "{position}");
         }
-        assert_eq!(honest.revision(), None);
+        assert_eq!(genuine.revision(), None);
     }
 
     #[test]
@@ -371,7 +371,7 @@ mod tests {
         assert!(rule(&URL_SAFE_NO_PAD.encode(sealed)).contains("unchanged"));
     }
 
-    fn honest_fingerprint(prefix: &str) -> u64 {
+    fn genuine_fingerprint(prefix: &str) -> u64 {
         xxh3_64(&codec::encode_payload(&(meshstore_api::model::keyspace::STATE, prefix)))
     }
 

@@ -88,27 +88,27 @@ mod tests {
     use super::*;
     use crate::Write;
 
-    fn meaning(outcome: Outcome) -> Result<WriteResult> {
+    fn result_of(outcome: Outcome) -> Result<WriteResult> {
         let key = ScopeId::new(0x11, 0).key(b"k");
         let missing = Error::NotFound { kind: "state", name: "k".into() };
         Write::if_exists(key, vec![], missing).meaning.translate(outcome, Some(7))
     }
 
     #[test]
-    fn every_outcome_has_its_meaning() {
+    fn every_outcome_maps_to_a_result() {
         let applied = |succeeded| Outcome::Applied { revision: 3, succeeded, results: vec![] };
         let missing = Error::NotFound { kind: "state", name: "k".into() };
         let done = Ok(WriteResult { revision: 3, succeeded: true });
-        assert_eq!(meaning(applied(true)), done);
-        assert_eq!(meaning(applied(false)), Err(missing.clone()));
-        assert_eq!(meaning(Outcome::AppliedEarlier { revision: 3, succeeded: true }), done);
-        assert_eq!(meaning(Outcome::AppliedEarlier { revision: 3, succeeded: false }), Err(missing));
-        assert!(matches!(meaning(Outcome::Raced), Err(Error::Conflict(_))));
+        assert_eq!(result_of(applied(true)), done);
+        assert_eq!(result_of(applied(false)), Err(missing.clone()));
+        assert_eq!(result_of(Outcome::AppliedEarlier { revision: 3, succeeded: true }), done);
+        assert_eq!(result_of(Outcome::AppliedEarlier { revision: 3, succeeded: false }), Err(missing));
+        assert!(matches!(result_of(Outcome::Raced), Err(Error::Conflict(_))));
         let refused = Outcome::Refused { revision: 3, refusal: Refusal::Layer("no".into()) };
-        assert_eq!(meaning(refused), Err(Error::Refused("no".into())));
+        assert_eq!(result_of(refused), Err(Error::Refused("no".into())));
         let used = Outcome::Refused { revision: 3, refusal: Refusal::NumberUsed { sequence: 4 } };
-        assert!(matches!(meaning(used), Err(Error::InvalidArgument { field, .. }) if field == "attempt.sequence"));
-        assert_eq!(meaning(Outcome::SessionExpired), Err(Error::SessionExpired { session: 7 }));
+        assert!(matches!(result_of(used), Err(Error::InvalidArgument { field, .. }) if field == "attempt.sequence"));
+        assert_eq!(result_of(Outcome::SessionExpired), Err(Error::SessionExpired { session: 7 }));
         assert_eq!(Write::always(vec![]).meaning.translate(applied(true), None), done);
         let compared = Write::compared(vec![], vec![]).meaning;
         assert_eq!(compared.translate(applied(false), None), Ok(WriteResult { revision: 3, succeeded: false }));

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn records_have_the_names_that_callers_gave() {
+    fn records_are_described_by_their_user_visible_names() {
         let named = |keyspace, bytes: &[u8]| describe_key(&ScopeId::new(keyspace, 0).key(bytes));
         assert_eq!(named(keyspace::STATE, "Zürich".as_bytes()), "state Zürich");
         assert_eq!(named(keyspace::LEASES, &42u64.to_be_bytes()), "lease 42");

@@ -72,13 +72,13 @@ impl Chunks {
 
     /// The whole response. Errors: `Refused` if it exceeds the budget.
     pub fn join(mut self, view: &View, budget: &mut ResponseBudget) -> Result<RangeResponse> {
-        let mut whole = RangeResponse::default();
+        let mut joined = RangeResponse::default();
         while let Some(chunk) = self.read(view)? {
             chunk.kvs.iter().try_for_each(|found| budget.reserve(found))?;
-            whole.kvs.extend(chunk.kvs);
-            whole = RangeResponse { kvs: whole.kvs, ..chunk };
+            joined.kvs.extend(chunk.kvs);
+            joined = RangeResponse { kvs: joined.kvs, ..chunk };
         }
-        Ok(whole)
+        Ok(joined)
     }
 
     /// Reads the next chunk from the first view or a later one. After an error the position is unchanged.
@@ -101,14 +101,14 @@ impl Chunks {
             let records = view.records_without_entries(scope, &self.next_key, self.end.as_deref(), batch)?;
             for (key, record) in &records {
                 let mut found = keys::decode(&view, key, record)?;
-                let is_wanted = matches_revision_filters(&self.request, &found);
-                if self.request.count_only || is_wanted && self.left == 0 {
+                let is_selected = matches_revision_filters(&self.request, &found);
+                if self.request.count_only || is_selected && self.left == 0 {
                     let rest = self.counts.count(&view, scope, &key.user_bytes(), self.end.as_deref())?;
                     let more = !self.request.count_only;
                     return Ok(Some(RangeResponse { kvs, more, count: last.count + rest, ..last }));
                 }
                 last.count += 1;
-                if !is_wanted {
+                if !is_selected {
                     continue;
                 }
                 if self.request.keys_only {

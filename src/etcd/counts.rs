@@ -1,4 +1,5 @@
-//! Counts the keys of a range. etcd tells with each page how many are left, so without the last count a list would take quadratic time.
+//! Counts the keys of a range. etcd reports with each page how many are left, so without the last count a list would take
+//! quadratic time.
 
 use std::{
     collections::VecDeque,

@@ -52,7 +52,7 @@ pub fn reconcile(view: &View, meshes: &Meshes, zone: Option<&str>) -> Result<Wri
         return Ok(Write::default());
     }
     let mut write = namespace.write(view, guards, operations)?;
-    history::keep_in(&mut write, view, &namespace)?;
+    history::ensure_started(&mut write, view, &namespace)?;
     Ok(write)
 }
 
@@ -61,19 +61,19 @@ fn changes(
     view: &View,
     namespace: &Raw,
     node_id: &str,
-    mut wanted: BTreeMap<Vec<u8>, String>,
+    mut desired: BTreeMap<Vec<u8>, String>,
 ) -> Result<Vec<Operation>> {
     let reference = engine::reference(node_id);
     let mut operations = Vec::new();
     for key in view.referrers_in(&reference.key, namespace.scope(), None, limits::NODE_SERVICES)? {
         let name = key.user_bytes();
-        match wanted.get(name.as_ref()).zip(view.record(&key)?) {
-            Some((value, record)) if raw::value(view, &record)? == value => drop(wanted.remove(name.as_ref())),
+        match desired.get(name.as_ref()).zip(view.record(&key)?) {
+            Some((value, record)) if raw::value(view, &record)? == value => drop(desired.remove(name.as_ref())),
             Some(_) => {}
             None => operations.push(Operation::Delete { key }),
         }
     }
-    for (key, value) in wanted {
+    for (key, value) in desired {
         let mut operation = namespace.put(&key, value.into(), PRINCIPAL, 0);
         if let Operation::Put { put, .. } = &mut operation {
             put.references.push(reference.clone());

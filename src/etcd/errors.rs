@@ -104,7 +104,7 @@ pub fn status(error: &Error) -> Status {
         Error::Unavailable { .. } | Error::TooStale { .. } => NO_LEADER,
         // The only response by which etcd says that a write may have been applied.
         Error::Unknown(_) | Error::DeadlineExceeded { .. } => TIMED_OUT,
-        Error::PermissionDenied(why) if why == LOGIN_REQUIRED => USER_EMPTY,
+        Error::PermissionDenied(detail) if detail == LOGIN_REQUIRED => USER_EMPTY,
         Error::PermissionDenied(_) => PERMISSION_DENIED,
         Error::Unauthenticated(_) => INVALID_TOKEN,
         other => return Status::new(Status::from(other.clone()).code(), other.to_string()),

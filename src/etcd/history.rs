@@ -84,7 +84,7 @@ pub(crate) fn changes<'c>(
 }
 
 /// Makes a write begin the history of the keys, unless they have one or a member does not know histories.
-pub(crate) fn keep_in(write: &mut Write, view: &View, namespace: &Raw) -> Result<()> {
+pub(crate) fn ensure_started(write: &mut Write, view: &View, namespace: &Raw) -> Result<()> {
     if DiskHistory::of(view, namespace.scope())?.is_some() || !view.has_reached(features::HISTORY)? {
         return Ok(());
     }
@@ -129,7 +129,7 @@ pub fn on_disk(view: &View) -> Result<Option<DiskHistory>> {
 
 /// The oldest revision from which a watch can start, as far as the state tells.
 pub(crate) fn oldest_event(view: &View) -> Result<u64> {
-    Ok(compacted(view)?.max(on_disk(view)?.map_or(0, |kept| kept.start.revision + 1)))
+    Ok(compacted(view)?.max(on_disk(view)?.map_or(0, |history| history.start.revision + 1)))
 }
 
 /// Checks that clients may read a revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`].
@@ -146,7 +146,7 @@ pub(crate) fn view_at(view: &View, revision: u64) -> Result<View> {
     if revision >= view.revision() {
         return Ok(view.clone());
     }
-    on_disk(view)?.filter(|kept| kept.start.revision <= revision).ok_or(COMPACTED)?;
+    on_disk(view)?.filter(|history| history.start.revision <= revision).ok_or(COMPACTED)?;
     Past::view(view.clone(), revision, |_| None)
 }
 
@@ -217,6 +217,6 @@ pub fn compact(view: &View, revision: i64) -> Result<Write> {
 
 /// Whether changes before a revision are still stored.
 pub fn stores_changes_before(view: &View, revision: u64) -> Result<bool> {
-    let Some(kept) = on_disk(view)? else { return Ok(false) };
-    Ok(kept.first_change_from(view, 0)?.is_some_and(|first| first.revision < revision))
+    let Some(history) = on_disk(view)? else { return Ok(false) };
+    Ok(history.first_change_from(view, 0)?.is_some_and(|first| first.revision < revision))
 }

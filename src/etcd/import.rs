@@ -50,7 +50,7 @@ pub fn decide(view: &View, principal: &str, request: &ImportRequest) -> Result<O
         }
     }
     write.transaction.then.insert(0, Operation::RaiseRevision { to: revision + 1 });
-    let history_limits = history::on_disk(view)?.map(|kept| kept.limits).unwrap_or_default();
+    let history_limits = history::on_disk(view)?.map(|history| history.limits).unwrap_or_default();
     history::begin_in(&mut write, view, &namespace, history_limits, None)?;
     Ok(Some(write))
 }

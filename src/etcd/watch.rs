@@ -226,8 +226,8 @@ impl Watches {
 
     /// The records that the watches have to hear of, if the keys are in `values`: the namespace's, and one interest for each watch.
     pub fn interests(&self, values: Option<ScopeId>) -> Vec<Interest> {
-        let of_keys = self.by_id.values().filter_map(|watch| Some(watch.span.interest(values?)));
-        of_keys.chain([Interest::Key(raw::record_key(NAMESPACE))]).collect()
+        let key_interests = self.by_id.values().filter_map(|watch| Some(watch.span.interest(values?)));
+        key_interests.chain([Interest::Key(raw::record_key(NAMESPACE))]).collect()
     }
 
     /// Whether a watch holds events back until it has reached the revision of its creation.
@@ -251,8 +251,8 @@ impl Watches {
     /// available revision.
     pub fn end_before(&mut self, missed: u64, oldest: u64) {
         self.flush_all();
-        let behind: Vec<_> = self.by_id.extract_if(.., |_, watch| watch.position < missed).collect();
-        behind.into_iter().for_each(|(id, _)| self.cancel_as_compacted(id, oldest));
+        let lagging: Vec<_> = self.by_id.extract_if(.., |_, watch| watch.position < missed).collect();
+        lagging.into_iter().for_each(|(id, _)| self.cancel_as_compacted(id, oldest));
     }
 
     /// Queues the events of the next commit for all watches. `values` is the scope of the keys, and is updated if the commit

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_number_as_the_id_of_the_document_itself_gets_a_note() {
+    fn only_a_numeric_top_level_id_gets_a_note() {
         for document in [r#"{"_id":-12}"#, r#"{"a":{"_id":1}, "_id" : {"$numberLong": "-12"}}"#] {
             assert_eq!(note_numeric(document), Some(note("-12")), "{document}");
         }

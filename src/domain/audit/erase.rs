@@ -16,15 +16,16 @@ use crate::{
     erasure_state::{Erasure, Progress},
 };
 
-/// Nodes record reads about a second late. So what is recorded up to this long after the erasure began goes, too.
-const LATE_MS: u64 = 3_000;
+/// Nodes record reads about a second late. So what is recorded up to this long after the erasure began is deleted too.
+const RECORDING_DELAY_MS: u64 = 3_000;
 
 pub(crate) fn step(view: &View, erasure: &Erasure, ages: &Ages) -> Result<Progress> {
     let begun = erasure.begun();
-    let has_ended = ages.age_ms(begun.revision, begun.at_ms) > LATE_MS;
+    let has_ended = ages.age_ms(begun.revision, begun.at_ms) > RECORDING_DELAY_MS;
     // In either direction, since a clock may have been corrected after the erasure began.
-    let is_later =
-        |record: &Record| record.mod_revision > begun.revision && record.created_at_ms.abs_diff(begun.at_ms) > LATE_MS;
+    let is_later = |record: &Record| {
+        record.mod_revision > begun.revision && record.created_at_ms.abs_diff(begun.at_ms) > RECORDING_DELAY_MS
+    };
     let oldest = view.records(RECORDS, &[], None, 1)?.pop();
     if oldest.is_none_or(|(_, oldest)| is_later(&oldest)) {
         return Ok(if has_ended { Progress::Done } else { Progress::Wait });
@@ -37,7 +38,7 @@ pub(crate) fn step(view: &View, erasure: &Erasure, ages: &Ages) -> Result<Progre
     })
 }
 
-/// Records who has had the trail deleted, since the record of that call went with it.
+/// Records who requested the deletion of the trail, since the record of that call was deleted with it.
 pub(crate) fn record_of(erasure: &Erasure) -> Operation {
     let principal = erasure.order().by.clone();
     let filter = r#"{"audit":true}"#.into();

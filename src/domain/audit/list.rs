@@ -15,7 +15,7 @@ use meshstore_core::View;
 
 use super::{
     POSITION_BYTES, RECORDS, SEALS, decode_position, encode_position, entries,
-    seal::{StoredSeal, first_kept},
+    seal::{StoredSeal, first_retained},
 };
 use crate::{
     check,
@@ -85,7 +85,7 @@ impl List {
             return self.read_backward(view, self.after.is_some().then_some(after));
         }
         // A position consists of the record's key and the number of the entry in the record.
-        let mut start = after.get(..POSITION_BYTES).unwrap_or_default().to_vec().max(first_kept(view)?);
+        let mut start = after.get(..POSITION_BYTES).unwrap_or_default().to_vec().max(first_retained(view)?);
         let mut items = Vec::new();
         let mut bytes = 0;
         let mut examined = 0;
@@ -126,7 +126,7 @@ impl List {
         let mut items = Vec::new();
         let mut bytes = 0;
         let mut examined = 0;
-        let start = first_kept(view)?;
+        let start = first_retained(view)?;
         loop {
             end = end.map(|end| self.skip_sealed_ranges_backward(view, &start, end)).transpose()?;
             let records = view.records_back(RECORDS, &start, end.as_deref(), READ_BATCH)?;

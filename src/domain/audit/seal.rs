@@ -164,7 +164,7 @@ pub(super) fn last(view: &View) -> Result<Bytes> {
 
 /// The position before which the retention has deleted all records. A forged mark could hide records, so it counts only if
 /// the seal that it names is marked as deleted.
-pub(super) fn first_kept(view: &View) -> Result<Vec<u8>> {
+pub(super) fn first_retained(view: &View) -> Result<Vec<u8>> {
     let (dropped, _) = read_mark(view, DROPPED)?;
     let is_confirmed = StoredSeal::read(view, &dropped)?.is_some_and(|seal| seal.dropped);
     Ok(if is_confirmed { successor(&dropped) } else { Vec::new() })

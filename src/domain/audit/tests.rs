@@ -119,7 +119,7 @@ fn trail() -> Store {
 }
 
 #[test]
-fn what_is_stored_has_exactly_these_bytes() {
+fn stored_records_have_exactly_these_bytes() {
     let entry = Entry {
         service: "s".into(),
         operation: "o".into(),
@@ -171,7 +171,7 @@ fn an_audited_write_counts_its_changes_and_hides_the_audit_result() {
 }
 
 #[test]
-fn a_long_text_is_cut_between_characters() {
+fn a_long_text_is_truncated_at_a_character_boundary() {
     assert_eq!(truncate("{}"), "{}");
     let long = truncate(&"ä".repeat(400));
     assert!(long.len() <= TEXT_BYTES && long.ends_with("ä…"), "{long}");
@@ -203,7 +203,7 @@ fn entries_are_filtered() {
 }
 
 #[test]
-fn a_trail_that_nobody_touched_is_whole() {
+fn an_untouched_trail_passes_verification() {
     let store = trail();
     let found = store.verify();
     assert_eq!((found.seals, found.operations, found.unsealed, found.flaws.len()), (1, 153, 1, 0), "{found:?}");
@@ -214,7 +214,7 @@ fn a_trail_that_nobody_touched_is_whole() {
 }
 
 #[test]
-fn what_was_altered_removed_or_added_is_named() {
+fn verification_names_altered_removed_and_added_records() {
     let key = |revision| RECORDS.key(&encode_position(revision, 0));
     let other = |revision| {
         let Operation::PutStamped { put, .. } = record(vec![Entry { count: 9, ..entry(2) }]) else { panic!() };
@@ -239,7 +239,7 @@ fn what_was_altered_removed_or_added_is_named() {
 }
 
 #[test]
-fn a_seal_that_was_removed_or_made_anew_is_noticed() {
+fn a_removed_or_recomputed_seal_is_detected() {
     let mut store = trail();
     store.run_sweep(0);
     store.apply(vec![record(vec![entry(201)])]);
@@ -259,7 +259,7 @@ fn a_seal_that_was_removed_or_made_anew_is_noticed() {
 }
 
 #[test]
-fn what_is_too_old_or_too_much_goes_and_the_rest_can_be_verified() {
+fn retention_by_age_or_size_leaves_a_verifiable_trail() {
     // In this store every record has the time 10, whatever its entries say.
     let mut store = trail();
     store.run_sweep(DAY_MS + 9);
@@ -278,7 +278,7 @@ fn what_is_too_old_or_too_much_goes_and_the_rest_can_be_verified() {
 }
 
 #[test]
-fn old_records_go_although_new_ones_never_stop() {
+fn old_records_are_deleted_under_continuous_writes() {
     let mut store = Store { bytes: 1_001, ..trail() };
     let mut seals = Seals::new(RULES);
     for n in 201..221 {
@@ -308,7 +308,7 @@ fn one_page_reaches_any_time_from_either_end() {
 }
 
 #[test]
-fn a_forged_mark_of_the_retention_hides_nothing() {
+fn a_forged_retention_mark_hides_no_records() {
     let mut store = trail();
     let put = Put::value(seal::last(&store.view()).unwrap());
     store.apply(vec![Operation::Put { key: MARKS.key(b"dropped"), put }]);

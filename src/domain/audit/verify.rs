@@ -22,7 +22,7 @@ use crate::list::{Cursor, fingerprint, successor};
 
 /// How many seals are read at once, and how many are checked in one part.
 const READ_BATCH: usize = 10;
-const SEALS_IN_PART: u64 = 1_000;
+const SEALS_PER_PART: u64 = 1_000;
 /// A part also ends after this many entries.
 const MAX_EXAMINED: u64 = 20_000;
 /// How many unexpected records are looked for in the range of a seal.
@@ -105,7 +105,7 @@ impl Part {
                 report.check_tail(view, &previous)?;
                 return Ok(report.0);
             }
-            if report.0.seals >= SEALS_IN_PART || report.0.operations >= MAX_EXAMINED {
+            if report.0.seals >= SEALS_PER_PART || report.0.operations >= MAX_EXAMINED {
                 let revision = view.revision();
                 let fingerprint = cursor_fingerprint();
                 let position = previous.position.into();
@@ -120,8 +120,8 @@ impl Part {
 struct Report(AuditVerification);
 
 impl Report {
-    fn add_flaw(&mut self, id: RecordId, what: impl Into<String>) {
-        self.0.flaws.push(Flaw { record: id.to_string(), what: what.into() });
+    fn add_flaw(&mut self, id: RecordId, description: impl Into<String>) {
+        self.0.flaws.push(Flaw { record: id.to_string(), what: description.into() });
     }
 
     /// Checks a seal and the records that it covers.

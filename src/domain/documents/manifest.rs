@@ -207,10 +207,10 @@ impl Manifest {
                 Ok(Self { warnings, ..manifest })
             }
             (_, all) => {
-                let more = all.len().saturating_sub(MAX_REPORTED);
+                let omitted = all.len().saturating_sub(MAX_REPORTED);
                 let mut rules: Vec<String> = all.iter().take(MAX_REPORTED).cloned().collect();
-                if more > 0 {
-                    rules.push(format!("and {more} more"));
+                if omitted > 0 {
+                    rules.push(format!("and {omitted} more"));
                 }
                 Err(invalid(rules.join("; ")))
             }
@@ -336,7 +336,7 @@ fn depends_on_core(spec: &Map<String, Value>) -> bool {
     let is_core = |dependency: &Value| match dependency {
         Value::String(name) => name == CORE_DEPENDENCY,
         Value::Object(members) => {
-            ["name", "service"].iter().any(|name| members.get(*name).is_some_and(|it| it == CORE_DEPENDENCY))
+            ["name", "service"].iter().any(|name| members.get(*name).is_some_and(|value| value == CORE_DEPENDENCY))
         }
         _ => false,
     };
@@ -547,7 +547,7 @@ spec:
     }
 
     #[test]
-    fn endpoints_that_are_left_out_are_only_warned_of() {
+    fn missing_endpoints_only_cause_a_warning() {
         let text = LIBRARY.replace(r#"endpoints: {health: 8081, grpc: "8080"}"#, "# no ports yet");
         let manifest = Manifest::parse(&text, true).unwrap();
         assert_eq!(manifest.collections, Manifest::parse(LIBRARY, true).unwrap().collections);
@@ -555,7 +555,7 @@ spec:
     }
 
     #[test]
-    fn what_is_wrong_is_told_all_at_once() {
+    fn all_errors_are_reported_together() {
         let all = invalid(
             r#"{"kind": "Deployment", "metadata": {"name": "a.b"}, "spec": {"endpoints": {"grpc": 0},
             "dataRequirements": {"collections": [{"name": "x/y", "ttl": 1, "indexes": [{"fields": [], "type": "hash"}]},
@@ -585,7 +585,7 @@ spec:
     }
 
     #[test]
-    fn what_is_odd_is_warned_of_and_what_is_unknown_refused_if_strict() {
+    fn oddities_cause_warnings_and_strict_mode_refuses_unknown_members() {
         let text = LIBRARY
             .replace("2.4.1", "one")
             .replace("service: aol-core", "service: other")
@@ -599,7 +599,7 @@ spec:
         assert!(invalid("[1, 2", false).contains("must be YAML or JSON"));
         assert!(invalid("- 1", false).contains("must be an object"));
         assert!(invalid(&"x".repeat(MAX_BYTES + 1), false).contains("at most"));
-        for (version, is) in [
+        for (version, is_valid) in [
             ("1.0.0", true),
             ("0.1.2-rc.1+b7", true),
             ("1.0", false),
@@ -607,7 +607,7 @@ spec:
             ("1.0.0-", false),
             ("v1.0.0", false),
         ] {
-            assert_eq!(is_version(version), is, "{version}");
+            assert_eq!(is_version(version), is_valid, "{version}");
         }
     }
 

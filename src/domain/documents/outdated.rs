@@ -24,7 +24,7 @@ const STEP_DOCUMENTS: usize = 128;
 /// A step rewrites no further document after this many bytes.
 const STEP_BYTES: usize = 256 << 10;
 
-/// Goes through collections in the order of their scopes, which a swap of their names does not change.
+/// Scans collections in the order of their scopes, which a swap of their names does not change.
 #[derive(Default)]
 pub(crate) struct OutdatedDocuments {
     /// The collections up to this one are clean.
@@ -68,7 +68,7 @@ fn migrated(view: &View, erasure: &Erasure) -> Result<Vec<Collection>> {
     let mut migrated = Vec::new();
     for (key, record) in view.records(collection::SCOPE, &[], None, usize::MAX)? {
         let collection = Collection::open(view, &String::from_utf8_lossy(&key.user_bytes()), record)?;
-        if collection.discards_since(0) && !erasure.keeps(collection.documents()) {
+        if collection.discards_since(0) && !erasure.retains(collection.documents()) {
             migrated.push(collection);
         }
     }
@@ -76,7 +76,7 @@ fn migrated(view: &View, erasure: &Erasure) -> Result<Vec<Collection>> {
     Ok(migrated)
 }
 
-/// What may hold up the rewrite.
+/// Describes what may block the rewrite.
 pub(crate) fn obstacles(view: &View, erasure: &Erasure) -> Result<Vec<String>> {
     let obstacle = |collection: &Collection| match (collection.pending_migration(), collection.settings().max_bytes) {
         (Some(_), _) => Some(format!("{} has a migration under way", collection.name())),

@@ -62,7 +62,7 @@ impl Sweep for Erase {
         })
     }
 
-    /// What was seen clean stays clean, whoever has led meanwhile.
+    /// Data that was found clean stays clean, even across leader changes.
     fn begin_anew(&mut self) {}
 }
 
@@ -75,13 +75,13 @@ impl Erase {
     fn work(&mut self, context: &SweepContext<'_>, view: &View, erasure: &Erasure) -> Result<Progress> {
         match erasure.stage() {
             Stage::Documents => self.documents.step(view, erasure),
-            Stage::Histories => history::erase(view, erasure.until(), |scope| erasure.keeps(scope)),
+            Stage::Histories => history::erase(view, erasure.until(), |scope| erasure.retains(scope)),
             Stage::Versions => self.versions.step(context, view, erasure),
             Stage::Orphans => match self.cleanups.step(view, erasure)? {
                 Progress::Done => self.orphans.step(context, view),
                 progress => Ok(progress),
             },
-            Stage::Topology if erasure.keeps(topology::history::scope()) => Ok(Progress::Done),
+            Stage::Topology if erasure.retains(topology::history::scope()) => Ok(Progress::Done),
             Stage::Topology => self.topology.step(view, erasure.until()),
             Stage::Messages => self.reclaim_contents(view),
             Stage::Audit if erasure.order().audit => {

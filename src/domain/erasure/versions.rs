@@ -29,7 +29,7 @@ impl OlderVersions {
             None => self.scopes.insert(namespace::all_scopes(view)?),
         };
         let is_clean = |scope: &mut ScopeId| {
-            erasure.keeps(*scope) || (context.account)(ScopeId::new(keyspace::HISTORY, scope.scope)).count == 0
+            erasure.retains(*scope) || (context.account)(ScopeId::new(keyspace::HISTORY, scope.scope)).count == 0
         };
         while scopes.pop_if(is_clean).is_some() {}
         let Some(&scope) = scopes.last() else { return Ok(Progress::Done) };

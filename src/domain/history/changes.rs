@@ -44,9 +44,9 @@ pub fn changes(
 
     let mut page = Page { items: Vec::new(), next_cursor: String::new(), revision: view.revision() };
     let mut bytes = 0;
-    while let Some(kept) = history.last_change_of(view, &key, until)? {
-        until = kept.revision - 1;
-        let Some(change) = translate(view, &mut subscription, kept)? else { continue };
+    while let Some(recorded) = history.last_change_of(view, &key, until)? {
+        until = recorded.revision - 1;
+        let Some(change) = translate(view, &mut subscription, recorded)? else { continue };
         bytes += change.change.bytes() + change.principal.len() + OVERHEAD_BYTES;
         if page.items.len() == limit || !page.items.is_empty() && bytes > limits::LIST_BYTES {
             page.next_cursor = Cursor { revision: change.revision, fingerprint, position: Default::default() }.encode();
@@ -76,9 +76,9 @@ pub(super) fn subscribe(view: &View, actor: &Actor, target: &HistoryTarget) -> R
 }
 
 /// `None` if watchers of the target did not see the change: the store rewrote a document, or the target had another name then.
-fn translate(view: &View, subscription: &mut Subscription, kept: KeptChange) -> Result<Option<PastChange>> {
-    let new = kept.new_record(view)?;
-    let KeptChange { key, revision, at_ms, principal, old, .. } = kept;
+fn translate(view: &View, subscription: &mut Subscription, recorded: KeptChange) -> Result<Option<PastChange>> {
+    let new = recorded.new_record(view)?;
+    let KeptChange { key, revision, at_ms, principal, old, .. } = recorded;
     match subscription.resolve(&Past::view(view.clone(), revision, |_| None)?) {
         Err(Error::NotFound { .. }) => return Ok(None),
         resolved => resolved?,

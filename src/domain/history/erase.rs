@@ -9,7 +9,7 @@ use meshstore_core::{
 use super::{compact_in, holds_definitions, trim::oldest_start_defined_in};
 use crate::{Write, erasure_state::Progress};
 
-pub(crate) fn erase(view: &View, until: u64, is_kept: impl Fn(ScopeId) -> bool) -> Result<Progress> {
+pub(crate) fn erase(view: &View, until: u64, is_retained: impl Fn(ScopeId) -> bool) -> Result<Progress> {
     let mut too_long = Vec::new();
     let mut has_garbage = false;
     for (key, record) in view.records(history::SCOPE, &[], None, usize::MAX)? {
@@ -26,7 +26,7 @@ pub(crate) fn erase(view: &View, until: u64, is_kept: impl Fn(ScopeId) -> bool) 
     for History { scope, start, .. } in History::all(view)? {
         if start.revision < until
             && !holds_definitions(scope)
-            && !is_kept(scope)
+            && !is_retained(scope)
             && too_long.len() < limits::PAGE_DEFAULT
         {
             too_long.push(scope);

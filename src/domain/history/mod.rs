@@ -72,7 +72,7 @@ impl Location {
 
     /// Errors: `NotFound`.
     fn history(&self, view: &View, actor: &Actor, target: &HistoryTarget) -> Result<History> {
-        let kept = match target {
+        let retained = match target {
             HistoryTarget::Namespace(name) => of_namespace(view, name)?,
             HistoryTarget::Collection(name) => {
                 let name = actor.full_name(name)?;
@@ -82,18 +82,18 @@ impl Location {
                 let named = view
                     .record(&key)?
                     .map(|record| Start { revision: record.create_revision, at_ms: record.created_at_ms });
-                since_last_swap(view, self.records, &key, scope_in)?.map(|kept| match named {
-                    Some(start) if start.revision > kept.start.revision => History { start, ..kept },
-                    _ => kept,
+                since_last_swap(view, self.records, &key, scope_in)?.map(|retained| match named {
+                    Some(start) if start.revision > retained.start.revision => History { start, ..retained },
+                    _ => retained,
                 })
             }
             _ => History::of(view, self.records)?,
         };
-        kept.ok_or_else(|| Error::NotFound { kind: kind::HISTORY, name: target.to_string() })
+        retained.ok_or_else(|| Error::NotFound { kind: kind::HISTORY, name: target.to_string() })
     }
 }
 
-/// The scopes of a target, whoever asks. Errors: `InvalidArgument`, `NotFound`.
+/// The scopes of a target, without an access check. Errors: `InvalidArgument`, `NotFound`.
 pub(crate) fn scopes_of(view: &View, target: &HistoryTarget) -> Result<Vec<ScopeId>> {
     let actor = Actor::new(&Principal::Anonymous, "")?.by_rule();
     Ok(Location::find(view, &actor, target, Permission::Read)?.scopes())
@@ -112,18 +112,18 @@ fn since_last_swap(
     definition: &Key,
     scope_in: impl Fn(Record) -> Result<ScopeId>,
 ) -> Result<Option<History>> {
-    let Some(kept) = History::of(view, scope)? else { return Ok(None) };
-    let Some(definitions) = History::of(view, definition.scope())? else { return Ok(Some(kept)) };
+    let Some(history) = History::of(view, scope)? else { return Ok(None) };
+    let Some(definitions) = History::of(view, definition.scope())? else { return Ok(Some(history)) };
     let mut until = view.revision();
     while let Some(change) = definitions.last_change_of(view, definition, until)?
-        && let Some(old) = change.old.filter(|_| change.revision > kept.start.revision)
+        && let Some(old) = change.old.filter(|_| change.revision > history.start.revision)
     {
         if scope_in(old)? != scope {
-            return Ok(Some(History { start: Start { revision: change.revision, at_ms: change.at_ms }, ..kept }));
+            return Ok(Some(History { start: Start { revision: change.revision, at_ms: change.at_ms }, ..history }));
         }
         until = change.revision - 1;
     }
-    Ok(Some(kept))
+    Ok(Some(history))
 }
 
 /// The scope with the definition that leads to a scope.
@@ -233,8 +233,8 @@ pub fn show(view: &View, actor: &Actor, target: &HistoryTarget) -> Result<Histor
 /// A revision that shows a target as it was at a time. Errors: those of [`show`]; `InvalidArgument` if its history begins later.
 pub fn revision_at(view: &View, actor: &Actor, target: &HistoryTarget, at_ms: u64) -> Result<u64> {
     let location = Location::find(view, actor, target, Permission::Read)?;
-    let kept = show(view, actor, target)?;
-    let Some(mut revision) = kept.revision_at(view, at_ms)? else {
+    let retained = show(view, actor, target)?;
+    let Some(mut revision) = retained.revision_at(view, at_ms)? else {
         let rule = format!("is before the history of {target} begins; see `meshstore history show {target}`");
         return Err(Error::invalid("at_ms", at_ms.to_string(), rule));
     };
@@ -245,7 +245,7 @@ pub fn revision_at(view: &View, actor: &Actor, target: &HistoryTarget, at_ms: u6
             revision = revision.min(history.revision_at(view, at_ms)?.unwrap_or(before_start));
         }
     }
-    Ok(revision.max(kept.start.revision))
+    Ok(revision.max(retained.start.revision))
 }
 
 /// The histories from which a watch of these scopes can continue after a revision; `None` if one is missing, or too short.

@@ -22,7 +22,7 @@ use super::{definitions_of, holds_definitions};
 use crate::ages::{AgeMarks, Ages};
 
 /// The pause after a pass that found nothing to drop.
-const REST_MS: u64 = 1_000;
+const IDLE_PAUSE_MS: u64 = 1_000;
 
 /// Goes round the histories, with at most one proposal for each in a pass.
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Sweep for Trim {
         if self.first_revisions.len() > limits::SCOPES as usize {
             self.first_revisions.clear();
         }
-        Ok(if std::mem::take(&mut self.has_backlog) { Step::Next } else { Step::Rest(REST_MS) })
+        Ok(if std::mem::take(&mut self.has_backlog) { Step::Next } else { Step::Rest(IDLE_PAUSE_MS) })
     }
 
     fn begin_anew(&mut self) {
@@ -139,6 +139,7 @@ impl Trim {
 
 /// The earliest start of the histories that need these definitions; `None` if there is none.
 pub(super) fn oldest_start_defined_in(view: &View, definitions: ScopeId) -> Result<Option<u64>> {
-    let needing = History::all(view)?.into_iter().filter(|history| definitions_of(history.scope) == Some(definitions));
-    Ok(needing.map(|history| history.start.revision).min())
+    let dependents =
+        History::all(view)?.into_iter().filter(|history| definitions_of(history.scope) == Some(definitions));
+    Ok(dependents.map(|history| history.start.revision).min())
 }

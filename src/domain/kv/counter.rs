@@ -44,10 +44,10 @@ pub struct Increment<'a> {
 ///
 /// Errors: `InvalidArgument`; `Refused` if the value is not a number, or the sum has too many digits.
 pub fn increment(view: &View, principal: &str, request: &Increment<'_>) -> Result<Write> {
-    let Increment { namespace, key: name, by, ttl_ms } = *request;
+    let Increment { namespace, key: name, by: delta, ttl_ms } = *request;
     check_key(name)?;
-    json::check("by", by)?;
-    let by = Number::parse(by).ok_or_else(|| Error::invalid("by", by, "must be a number"))?;
+    json::check("by", delta)?;
+    let delta = Number::parse(delta).ok_or_else(|| Error::invalid("by", delta, "must be a number"))?;
     let ttl_ms = (ttl_ms > 0).then(|| check_ttl(ttl_ms)).transpose()?;
     let Creation { namespace, mut guards, mut operations } = for_writing(view, namespace)?;
     let key = namespace.value_key(name);
@@ -55,15 +55,15 @@ pub fn increment(view: &View, principal: &str, request: &Increment<'_>) -> Resul
     guards.push(unchanged(&key, record.as_ref()));
 
     let refused =
-        |why| Error::Refused(format!("{} cannot be incremented: {why}", display_name(namespace.name(), name)));
+        |reason| Error::Refused(format!("{} cannot be incremented: {reason}", display_name(namespace.name(), name)));
     let (before, expiry) = match &record {
         Some(record) => {
             let number = text(view, record)?.and_then(|text| Number::parse(std::str::from_utf8(&text).ok()?));
             (number.ok_or_else(|| refused("it is not a number"))?, Expiry::of(view, &key, record)?)
         }
-        None => (by.zero(), ttl_ms.map_or(Expiry::Never, Expiry::AfterCommit)),
+        None => (delta.zero(), ttl_ms.map_or(Expiry::Never, Expiry::AfterCommit)),
     };
-    let sum = before.plus(&by).and_then(|sum| sum.rounded_like([&before, &by]).to_json(Spelling::LikeOperands));
+    let sum = before.plus(&delta).and_then(|sum| sum.rounded_like([&before, &delta]).to_json(Spelling::LikeOperands));
     let sum = Value::Json(
         sum.filter(|sum| sum.len() <= MAX_SUM_BYTES).ok_or_else(|| refused("the sum would have too many digits"))?,
     );

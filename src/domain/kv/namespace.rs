@@ -412,7 +412,7 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
     let mut operations = Vec::new();
     let mut clear = |mut namespace: Namespace| {
         guards.push(namespace.guard());
-        let kept = History::of(view, namespace.values())?;
+        let old_history = History::of(view, namespace.values())?;
         guards.push(history::guard(view, namespace.values())?);
         operations.extend(namespace.drop_scopes(&mut scopes));
         let values = scopes.create()?;
@@ -420,7 +420,7 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
         namespace.stored = StoredNamespace { values, attributes, ..namespace.stored };
         namespace.since = 0;
         operations.extend(namespace.set_scopes());
-        if let Some(History { limits, .. }) = kept {
+        if let Some(History { limits, .. }) = old_history {
             operations.extend(history::begin(namespace.values(), limits, None));
             operations.extend(history::begin(namespace.attributes(), limits, None));
             if namespace.name == ETCD_NAMESPACE {

@@ -45,7 +45,7 @@ pub fn get_entry(view: &View, namespace: &str, key: &str, attributes: bool, as_o
         let past = Past::view(view.clone(), revision, |_| None);
         match past.and_then(|past| get_entry(&past, namespace.name(), key, attributes, None)) {
             Err(Error::ViewTooOld { .. }) => {}
-            answer => return answer,
+            result => return result,
         }
     }
     let record_key = namespace.value_key(key);

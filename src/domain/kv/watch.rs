@@ -61,8 +61,8 @@ impl WatchedNamespace {
 
     /// The namespace's record, and the watched keys in its scopes.
     pub(crate) fn interests(&self, filter: &Filter) -> Vec<Interest> {
-        let of_content = self.scopes().into_iter().filter(|scope| *scope != NAMESPACES);
-        of_content.map(|scope| filter.interest(scope)).chain([Interest::Key(self.record_key.clone())]).collect()
+        let content_scopes = self.scopes().into_iter().filter(|scope| *scope != NAMESPACES);
+        content_scopes.map(|scope| filter.interest(scope)).chain([Interest::Key(self.record_key.clone())]).collect()
     }
 
     /// Takes the namespace's state from a view.

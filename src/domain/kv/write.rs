@@ -407,8 +407,9 @@ pub fn update_attributes(
     if let Some(expected) = if_revision {
         let revision = view.record(&namespace.attributes_key(name))?.map_or(0, |record| record.mod_revision);
         if revision != expected {
-            let what = format!("the metadata of {} (it has revision {revision})", display_name(namespace.name(), name));
-            return Err(Error::ConditionFailed(what));
+            let subject =
+                format!("the metadata of {} (it has revision {revision})", display_name(namespace.name(), name));
+            return Err(Error::ConditionFailed(subject));
         }
     }
     let exists = Compare::Exists { key: key.clone(), exists: true };

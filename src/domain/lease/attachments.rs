@@ -125,11 +125,11 @@ pub(super) fn counts_more_than(view: &View, lease: u64, count: usize) -> Result<
     Ok(counter.is_some_and(|record| record.value.as_ref() > encode_count(count).as_slice()))
 }
 
-/// Adds `more` to the counter blindly, with a guard that it stays within `limit`. `None` if it would not, or if there is no counter
-/// yet.
-pub(crate) fn try_increment(view: &View, lease: u64, more: usize, limit: usize) -> Result<Option<CounterUpdate>> {
+/// Adds `added` to the counter blindly, with a guard that it stays within `limit`. `None` if it would not, or if there is no
+/// counter yet.
+pub(crate) fn try_increment(view: &View, lease: u64, added: usize, limit: usize) -> Result<Option<CounterUpdate>> {
     let key = COUNTERS.key(&lease.to_be_bytes());
-    let Some(max) = limit.checked_sub(more) else { return Ok(None) };
+    let Some(max) = limit.checked_sub(added) else { return Ok(None) };
     // The numbers are not negative, so their big-endian bytes have the same order.
     if view.record(&key)?.is_none_or(|record| record.value.as_ref() > encode_count(max).as_slice()) {
         return Ok(None);
@@ -138,7 +138,7 @@ pub(crate) fn try_increment(view: &View, lease: u64, more: usize, limit: usize) 
     let guard = Compare::Value { key: key.clone(), relation: Relation::LessOrEqual, to };
     let add = Operation::Add {
         key,
-        delta: i64::try_from(more).unwrap_or(i64::MAX),
+        delta: i64::try_from(added).unwrap_or(i64::MAX),
         min: 0,
         max: i64::try_from(limit).unwrap_or(i64::MAX),
     };
@@ -172,7 +172,7 @@ mod tests {
     use crate::testing::Pairs;
 
     #[test]
-    fn a_counter_is_added_to_as_long_as_it_says_that_there_is_room() {
+    fn a_counter_is_incremented_while_it_is_within_the_limit() {
         let mut pairs = Pairs::default();
         let attached = |count: usize| Operation::Put {
             key: COUNTERS.key(&7u64.to_be_bytes()),

@@ -37,7 +37,7 @@ pub(super) use weight::count_by_weight;
 
 use super::{
     Write,
-    check::check_some,
+    check::check_nonempty_count,
     large_deletion,
     list::{Pager, Range, records},
 };
@@ -140,7 +140,7 @@ fn put(key: Key, stored: &StoredLease, references: Vec<Reference>) -> Operation 
 
 /// Resets the remaining time of leases to their full time to live. Errors: `InvalidArgument`; `NotFound` if none of them exists.
 pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Renewals)> {
-    check_some("ids", ids.len(), limits::LEASES)?;
+    check_nonempty_count("ids", ids.len(), limits::LEASES)?;
     let mut guards = vec![];
     let mut operations = vec![];
     let mut response = Renewals::default();
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_revoked_only_if_it_is_the_one_that_was_seen() {
+    fn a_lease_is_revoked_only_if_it_is_the_one_that_was_read() {
         let mut store = Pairs::default();
         assert!(matches!(revoke(&store.view(1), 7), Err(Error::NotFound { .. })), "it may be granted in a moment");
         store.put(create(&store.view(1), "ada", 7, true, 60_000).unwrap());

@@ -3,8 +3,8 @@
 //! This uses the counter of [`attachments`](super::attachments), but a key counts as its size in [`limits::ETCD_LEASE_UNIT_BYTES`],
 //! rounded up. So the counter remains an upper bound of the keys, and everything attached can be deleted in one transaction.
 //!
-//! The bound leaves little room for what the native API may add to the same lease: large attributes, and more keys. A lease with
-//! too much of both cannot be revoked, and expires in parts.
+//! The bound leaves little headroom for what the native API may add to the same lease: large attributes, and more keys. A lease
+//! with too much of both cannot be revoked, and expires in parts.
 
 use std::collections::BTreeMap;
 

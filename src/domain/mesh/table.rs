@@ -125,9 +125,9 @@ pub(super) fn json_item(view: &View, key: String, record: Record) -> Result<(Str
 }
 
 /// Decodes a text that was checked when it was written. If it is not UTF-8, the node is broken.
-pub(super) fn text(view: &View, what: &str, bytes: Bytes) -> Result<String> {
+pub(super) fn text(view: &View, subject: &str, bytes: Bytes) -> Result<String> {
     String::from_utf8(bytes.into())
-        .map_err(|error| view.fault(Fault::bug(format!("a stored {what} is not UTF-8: {error}"))))
+        .map_err(|error| view.fault(Fault::bug(format!("a stored {subject} is not UTF-8: {error}"))))
 }
 
 #[cfg(test)]
@@ -138,8 +138,8 @@ mod tests {
     };
     use crate::testing::Pairs;
 
-    fn field<T: std::fmt::Debug>(answer: Result<T>) -> String {
-        match answer {
+    fn field<T: std::fmt::Debug>(result: Result<T>) -> String {
+        match result {
             Err(Error::InvalidArgument { field, .. }) => field,
             other => panic!("{other:?}"),
         }
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn the_error_for_a_missing_record_names_it() {
         let view = Pairs::default().view(1);
         let missing = |kind| Error::NotFound { kind, name: "x".into() };
         assert_eq!(state::get(&view, "x"), Err(missing("state")));

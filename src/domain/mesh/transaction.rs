@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_what_its_changes_are_one_by_one() {
+    fn a_transaction_concatenates_the_operations_of_its_changes() {
         let state = |key: &str| RecordId::State(key.into());
         let prepared = write(
             Transaction::default()
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_place() {
+    fn an_invalid_transaction_is_refused_with_the_location_of_the_error() {
         let one = || Transaction::default().put_state("a", "1");
         assert_eq!(refused(one().put_state("", "")).0, "changes[1].key");
         assert_eq!(

@@ -106,7 +106,7 @@ fn system_roles() -> impl Iterator<Item = Role> {
 }
 
 fn decode_role(view: &View, key: &Key, record: &Record) -> Result<Role> {
-    let corrupt = |why: String| view.fault(Fault::bug(format!("the role {key} cannot be read: {why}")));
+    let corrupt = |reason: String| view.fault(Fault::bug(format!("the role {key} cannot be read: {reason}")));
     let StoredRole { description, rules } =
         codec::decode(Kind::Role, &record.value).map_err(|error| corrupt(error.to_string()))?;
     let rules = rules.iter().map(|rule| rule.parse()).collect::<Result<_, _>>().map_err(corrupt)?;
@@ -116,11 +116,11 @@ fn decode_role(view: &View, key: &Key, record: &Record) -> Result<Role> {
 }
 
 fn decode_grant(view: &View, key: &Key, record: &Record) -> Result<PolicyGrant> {
-    let corrupt = |why: &str| view.fault(Fault::bug(format!("the grant {key} cannot be read: {why}")));
+    let corrupt = |problem: &str| view.fault(Fault::bug(format!("the grant {key} cannot be read: {problem}")));
     let bytes = key.user_bytes();
     let names = bytes.strip_prefix(GRANT_PREFIX).and_then(key::unescape);
     let (to, granted) = names.ok_or_else(|| corrupt("its key is malformed"))?;
-    let granted = String::from_utf8_lossy(granted).parse().map_err(|why: String| corrupt(&why))?;
+    let granted = String::from_utf8_lossy(granted).parse().map_err(|problem: String| corrupt(&problem))?;
     let StoredGrant { reason, granted_by, ttl_ms } =
         codec::decode(Kind::PolicyGrant, &record.value).map_err(|error| corrupt(&error.to_string()))?;
     let to = String::from_utf8_lossy(&to).into_owned();
@@ -149,7 +149,7 @@ pub fn roles(view: &View) -> Result<Vec<Role>> {
 /// Errors: `InvalidArgument`; `Refused` for a role that always exists, or if there are too many.
 pub fn put_role(view: &View, role: &Role) -> Result<Write> {
     let put = store_role(view, role)?;
-    check::check_some("rules", role.rules.len(), ROLE_BYTES)?;
+    check::check_nonempty_count("rules", role.rules.len(), ROLE_BYTES)?;
     Ok(Write::always(vec![put]))
 }
 
@@ -398,7 +398,8 @@ mod tests {
             "read topology by grant",
         ];
         assert_eq!(rules(&store, &billing()), all);
-        let page = |who: &str| grants(who, &PageRequest::default()).unwrap().read(&store.view(9)).unwrap().items;
+        let page =
+            |principal: &str| grants(principal, &PageRequest::default()).unwrap().read(&store.view(9)).unwrap().items;
         assert_eq!(page("service/billing").len(), 2);
         assert_eq!(page("").len(), 6);
         assert_eq!(page("service/billing")[0].granted_by, "person/admin");
@@ -409,13 +410,13 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_granted_is_refused() {
+    fn invalid_roles_and_grants_are_refused() {
         let view = Pairs::default().view(9);
         let role = |name: &str, rules: &[&str]| {
             let rules = rules.iter().map(|rule| rule.parse().unwrap()).collect();
             put_role(&view, &Role { name: name.into(), rules, ..Role::default() }).map(drop)
         };
-        let invalid = |field: &str, answer: Result<()>| match answer {
+        let invalid = |field: &str, result: Result<()>| match result {
             Err(Error::InvalidArgument { field: named, .. }) => assert_eq!(named, field),
             other => panic!("{field}: {other:?}"),
         };

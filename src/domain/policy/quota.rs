@@ -44,18 +44,18 @@ fn decode(view: &View, key: &Key, record: &Record) -> Result<Quota> {
     let StoredQuota { calls_per_second, max_documents, max_bytes } =
         codec::decode(Kind::Quota, &record.value).map_err(corrupt)?;
     let bytes = key.user_bytes();
-    let of = String::from_utf8_lossy(bytes.strip_prefix(QUOTA_PREFIX).unwrap_or_default()).into_owned();
-    Ok(Quota { of, calls_per_second, max_documents, max_bytes })
+    let owner = String::from_utf8_lossy(bytes.strip_prefix(QUOTA_PREFIX).unwrap_or_default()).into_owned();
+    Ok(Quota { of: owner, calls_per_second, max_documents, max_bytes })
 }
 
 /// Sets or replaces a quota. Errors: `InvalidArgument`; `Refused` if there are too many.
 pub fn put(view: &View, quota: &Quota) -> Result<Write> {
-    let Quota { of, calls_per_second, max_documents, max_bytes } = quota.clone();
-    check_grantee_name(&of)?;
+    let Quota { of: owner, calls_per_second, max_documents, max_bytes } = quota.clone();
+    check_grantee_name(&owner)?;
     if (calls_per_second, max_documents, max_bytes) == (0, 0, 0) {
         return Err(Error::invalid("quota", "", "must limit something; to remove the quota, delete it"));
     }
-    let key = quota_key(&of);
+    let key = quota_key(&owner);
     if view.record(&key)?.is_none() && all(view)?.len() >= MAX_QUOTAS {
         return Err(Error::Refused(format!("there are {MAX_QUOTAS} quotas, which is the limit; delete some first")));
     }

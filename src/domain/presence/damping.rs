@@ -17,7 +17,7 @@ use meshstore_core::View;
 use meshstore_store::codec;
 use serde::{Deserialize, Serialize};
 
-use super::links::differs_much;
+use super::links::differs_significantly;
 use crate::Write;
 
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::LINK_FLAPS, keyspace::NO_SCOPE);
@@ -76,20 +76,20 @@ impl Flaps {
         Ok(Self { by_peer: stored.clone(), stored, mod_revision: record.mod_revision })
     }
 
-    /// Takes note of a report, and returns the one for the graph, which now has `shown`. `now_ms`: log time.
-    pub(super) fn filter(&mut self, peer: &str, shown: Option<&Link>, reported: Link, now_ms: u64) -> Link {
+    /// Records a report, and returns the one for the graph, which now has `published`. `now_ms`: log time.
+    pub(super) fn filter(&mut self, peer: &str, published: Option<&Link>, reported: Link, now_ms: u64) -> Link {
         let was_damped = self.by_peer.get(peer).is_some_and(|flap| flap.is_damped);
         let withheld = self.by_peer.get(peer).and_then(|flap| flap.withheld).map(Link::from);
-        if !reported.up && withheld.as_ref().or(shown).is_some_and(|last| last.up) {
+        if !reported.up && withheld.as_ref().or(published).is_some_and(|last| last.up) {
             let flap = self.by_peer.entry(peer.into()).or_default();
             let penalty = (flap.penalty_at(now_ms) + 1.0).min(MAX_PENALTY);
             *flap = Flap { penalty, at_ms: now_ms, is_damped: was_damped || penalty > DAMP_ABOVE, withheld: None };
         }
         let Some(flap) = self.by_peer.get_mut(peer).filter(|_| was_damped) else { return reported };
-        if reported.up && withheld.is_none_or(|withheld| differs_much(&withheld, &reported)) {
+        if reported.up && withheld.is_none_or(|withheld| differs_significantly(&withheld, &reported)) {
             flap.withheld = Some(Withheld { latency_us: reported.latency_us, loss: reported.loss });
         }
-        shown.copied().unwrap_or_else(Link::down)
+        published.copied().unwrap_or_else(Link::down)
     }
 
     /// Ends the damping of the links that have been stable for long enough, and returns their withheld reports.
@@ -131,15 +131,15 @@ mod tests {
 
     /// How often the graph changes during 100 flaps with this period.
     fn changes(flaps: &mut Flaps, period_ms: u64) -> usize {
-        let mut shown = Link::up();
+        let mut published = Link::up();
         let mut changes = 0;
         for (step, reported) in (0..200).zip([Link::down(), Link::up()].into_iter().cycle()) {
             let now_ms = step * period_ms / 2;
             assert!(flaps.release(now_ms).is_empty());
-            let next = flaps.filter("b", Some(&shown), reported, now_ms);
+            let next = flaps.filter("b", Some(&published), reported, now_ms);
             assert!(reported.up || !next.up, "down is never withheld");
-            changes += usize::from(next != shown);
-            shown = next;
+            changes += usize::from(next != published);
+            published = next;
         }
         changes
     }

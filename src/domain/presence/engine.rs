@@ -16,7 +16,7 @@ use meshstore_store::codec;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Join, Newcomer, Reporter,
+    Join, Joiner, Reporter,
     last_presence::{LastPresence, Process},
     links,
 };
@@ -128,7 +128,7 @@ impl Start {
         if !reports.is_empty() {
             records.push(links::put(view, node, reports)?);
         }
-        let mut write = super::replace(view, &stored, &self.join, Newcomer { principal, lease_id, process, records })?;
+        let mut write = super::replace(view, &stored, &self.join, Joiner { principal, lease_id, process, records })?;
         write.guards.push(LastPresence::guard(last.as_ref(), &node.id));
         Ok((write, stored.value))
     }

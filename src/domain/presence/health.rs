@@ -21,7 +21,7 @@ use crate::{
     topology::{address, item},
 };
 
-/// What the state does not tell.
+/// What the observing node knows beyond the replicated state.
 #[derive(Clone, Copy, Debug)]
 pub struct Observer {
     /// Milliseconds since 1970.

@@ -133,10 +133,10 @@ fn decide(view: &View, reporter: &Reporter, reported: &Links, damp_at_ms: Option
 }
 
 impl Reports {
-    /// Adds to a write that those of the new reports are stored that differ much from these.
+    /// Extends `write` to store the new reports that differ significantly from these.
     pub(super) fn update(mut self, view: &View, write: &mut Write, node: &Node, mut new: Links) -> Result<()> {
         write.guards.push(Compare::written_at(key(&node.id), self.mod_revision));
-        new.retain(|peer, link| self.links.get(peer).is_none_or(|stored| differs_much(stored, link)));
+        new.retain(|peer, link| self.links.get(peer).is_none_or(|stored| differs_significantly(stored, link)));
         if !new.is_empty() {
             self.links.append(&mut new);
             write.transaction.then.push(put(view, node, self.links)?);
@@ -168,7 +168,7 @@ fn is_in_mesh_of(view: &View, node: &Node, peer: &str) -> Result<bool> {
     Ok(node_id_in_mesh(view, &node.mesh_id, peer)?.is_some())
 }
 
-pub(super) fn differs_much(stored: &Link, reported: &Link) -> bool {
+pub(super) fn differs_significantly(stored: &Link, reported: &Link) -> bool {
     let latency_differs = match (stored.latency_us, reported.latency_us) {
         (Some(stored), Some(reported)) => {
             stored.abs_diff(reported) > (stored / LATENCY_TOLERANCE_DIVISOR).max(LATENCY_TOLERANCE_US)
@@ -205,13 +205,14 @@ mod tests {
     #[test]
     fn only_large_differences_are_stored() {
         let at = |latency_us| Link { latency_us: Some(latency_us), ..Link::up() };
-        assert!(!differs_much(&at(7_000), &at(7_700)) && !differs_much(&at(7_000), &at(6_300)));
-        assert!(differs_much(&at(7_000), &at(7_701)) && differs_much(&at(7_000), &at(6_299)));
-        assert!(!differs_much(&at(50), &at(150)) && differs_much(&at(50), &at(151)));
-        assert!(differs_much(&at(0), &Link::up()) && differs_much(&Link::up(), &at(0)));
+        assert!(!differs_significantly(&at(7_000), &at(7_700)) && !differs_significantly(&at(7_000), &at(6_300)));
+        assert!(differs_significantly(&at(7_000), &at(7_701)) && differs_significantly(&at(7_000), &at(6_299)));
+        assert!(!differs_significantly(&at(50), &at(150)) && differs_significantly(&at(50), &at(151)));
+        assert!(differs_significantly(&at(0), &Link::up()) && differs_significantly(&Link::up(), &at(0)));
         assert!(
-            !differs_much(&Link::up(), &Link::up().loss(0.01)) && differs_much(&Link::up(), &Link::up().loss(0.02))
+            !differs_significantly(&Link::up(), &Link::up().loss(0.01))
+                && differs_significantly(&Link::up(), &Link::up().loss(0.02))
         );
-        assert!(differs_much(&Link::up(), &Link::down()));
+        assert!(differs_significantly(&Link::up(), &Link::down()));
     }
 }

@@ -161,8 +161,8 @@ fn node_at(view: &View, field: &str, address: &str) -> Result<Stored<Node>> {
 /// Errors: `InvalidArgument`; `NotFound` for the mesh or the node; `Conflict` if the id of the lease is taken.
 pub fn join(view: &View, principal: &str, lease_id: u64, request: &Join) -> Result<(Write, Node)> {
     let node = request.find_node(view)?;
-    let newcomer = Newcomer { principal, lease_id, process: Process::default(), records: Vec::new() };
-    Ok((replace(view, &node, request, newcomer)?, node.value))
+    let joiner = Joiner { principal, lease_id, process: Process::default(), records: Vec::new() };
+    Ok((replace(view, &node, request, joiner)?, node.value))
 }
 
 impl Join {
@@ -179,7 +179,7 @@ impl Join {
 }
 
 /// The process that joins.
-struct Newcomer<'a> {
+struct Joiner<'a> {
     principal: &'a str,
     lease_id: u64,
     process: Process,
@@ -188,8 +188,8 @@ struct Newcomer<'a> {
 }
 
 /// Replaces the presence of a node, if it has one, with that of a newcomer.
-fn replace(view: &View, node: &Stored<Node>, request: &Join, newcomer: Newcomer<'_>) -> Result<Write> {
-    let Newcomer { principal, lease_id, process, records } = newcomer;
+fn replace(view: &View, node: &Stored<Node>, request: &Join, joiner: Joiner<'_>) -> Result<Write> {
+    let Joiner { principal, lease_id, process, records } = joiner;
     let Stored { value: node, mod_revision, .. } = node;
     let earlier = find(view, &node.id)?;
 

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn every_operator_means_what_it_says() {
+    fn every_operator_is_evaluated_correctly() {
         let value =
             r#"{"n":5,"big":9007199254740993,"t":"abc","e":"é","b":true,"z":null,"l":[1,"x",null,[2]],"o":{"a":1}}"#;
         for (field, operator, operand) in [
@@ -369,17 +369,23 @@ mod tests {
             let document = Document { key: "k", value: Some(r#"{"a":1,"b":2}"#), attributes: None };
             Matcher::compile(&Filter::parse(text).unwrap()).unwrap().matches(&document)
         };
-        let yes = r#"{"field":"a","operator":"eq","value":1}"#;
-        let no = r#"{"field":"b","operator":"eq","value":1}"#;
+        let matching = r#"{"field":"a","operator":"eq","value":1}"#;
+        let non_matching = r#"{"field":"b","operator":"eq","value":1}"#;
         let missing = r#"{"field":"c","operator":"eq","value":1}"#;
-        assert!(matches("[]") && matches(yes) && !matches(no));
-        assert!(matches(&format!("[{yes},{{\"not\":{no}}}]")) && !matches(&format!("[{yes},{no}]")));
-        assert!(matches(&format!("{{\"or\":[{no},{yes}]}}")) && !matches(&format!("{{\"or\":[{no},{missing}]}}")));
+        assert!(matches("[]") && matches(matching) && !matches(non_matching));
+        assert!(
+            matches(&format!("[{matching},{{\"not\":{non_matching}}}]"))
+                && !matches(&format!("[{matching},{non_matching}]"))
+        );
+        assert!(
+            matches(&format!("{{\"or\":[{non_matching},{matching}]}}"))
+                && !matches(&format!("{{\"or\":[{non_matching},{missing}]}}"))
+        );
         assert!(matches(&format!("{{\"not\":{missing}}}")), "not turns round whatever it holds");
     }
 
     #[test]
-    fn bytes_have_a_key_only() {
+    fn a_binary_value_matches_only_by_its_key() {
         let document = Document { key: "k", value: None, attributes: None };
         let matches = |text: &str| Matcher::compile(&Filter::parse(text).unwrap()).unwrap().matches(&document);
         assert!(matches(r#"{"field":"$key","operator":"eq","value":"k"}"#));
@@ -388,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operand_that_makes_no_sense_is_refused_with_its_place() {
+    fn an_invalid_operand_is_refused_with_its_location() {
         let many = format!("[{}]", vec!["1"; limits::FILTER_LIST + 1].join(","));
         for (operator, operand) in [
             ("gt", "null"),

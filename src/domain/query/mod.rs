@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_field_is_found_where_its_path_leads() {
+    fn a_field_is_resolved_by_its_path() {
         let document = Document {
             key: "k",
             value: Some(r#"{"a":{"b":[1,{"c":"x"}],"":0,"d.e":2,"\u0066":3},"a2":null,"$x":4,"0":5}"#),
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_field_is_refused() {
+    fn an_invalid_field_name_is_refused() {
         let long = "a".repeat(limits::FIELD_BYTES + 1);
         for name in ["", ".", "a.", ".a", "a..b", "a\\", "a\\b", "$", "$keys", "$key.a", "$value.", "$metadata.", &long]
         {

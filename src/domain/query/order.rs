@@ -143,7 +143,7 @@ impl Decoder<'_> {
         let mut text = Vec::with_capacity(self.rest.len());
         loop {
             let byte = self.byte()?;
-            // The byte after a zero tells an escaped zero from the terminator.
+            // The byte after a zero distinguishes an escaped zero from the terminator.
             if byte == 0 && self.byte()? == 1 {
                 return Some(text);
             }
@@ -310,7 +310,7 @@ mod tests {
     ];
 
     #[test]
-    fn bytes_are_ordered_as_values_are() {
+    fn the_encoding_preserves_the_order_of_values() {
         for (low, high) in ASCENDING.iter().zip(ASCENDING.iter().skip(1)) {
             assert!(encoded(low, false, None) < encoded(high, false, None), "{low} {high}");
             assert!(encoded(low, true, None) > encoded(high, true, None), "{low} {high}");

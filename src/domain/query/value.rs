@@ -232,9 +232,9 @@ mod tests {
         let space = || prop::sample::select(vec!["", "", " ", "\n\t\r "]);
         prop::sample::select(scalars.to_vec()).prop_map(String::from).prop_recursive(4, 24, 4, move |inner| {
             let names = ["a", "b", "0", "1", r"\u0061", r#"a\""#, "", "a longer name"];
-            let item = (space(), inner, space()).prop_map(|(before, item, behind)| format!("{before}{item}{behind}"));
+            let item = (space(), inner, space()).prop_map(|(before, item, after)| format!("{before}{item}{after}"));
             let member = (space(), prop::sample::select(names.to_vec()), space(), item.clone());
-            let member = member.prop_map(|(before, name, behind, value)| format!("{before}\"{name}\"{behind}:{value}"));
+            let member = member.prop_map(|(before, name, after, value)| format!("{before}\"{name}\"{after}:{value}"));
             prop_oneof![
                 (space(), prop::collection::vec(item, 0..4))
                     .prop_map(|(space, items)| format!("[{space}{}]", items.join(","))),

@@ -89,7 +89,7 @@ pub(super) fn check_accepts_version(contract: &Contract) -> Result<()> {
         let id = &contract.id;
         let current = contract.status.name();
         let advice = match contract.status {
-            ContractStatus::PendingReview => review::how_review_ends(contract),
+            ContractStatus::PendingReview => review::describe_review_options(contract),
             _ => "this status is final".into(),
         };
         return Err(Error::Refused(format!("the contract {id} is {current} and cannot get a new version: {advice}")));
@@ -104,7 +104,7 @@ pub(super) fn check_transition(contract: &Contract, status: ContractStatus) -> R
     }
     let next: Vec<&str> = contract.status.next().iter().map(|status| status.name()).collect();
     let advice = match (contract.status, next.is_empty()) {
-        (ContractStatus::PendingReview, _) => review::how_review_ends(contract),
+        (ContractStatus::PendingReview, _) => review::describe_review_options(contract),
         (_, true) => "this status is final".into(),
         (_, false) => format!("it may become {}", next.join(" or ")),
     };
@@ -294,10 +294,10 @@ fn check_breaking(changes: &[Change], allowed: bool) -> Result<bool> {
         }
     };
     let listed: Vec<String> = breaking.iter().take(MAX_LISTED).map(describe).collect();
-    let more = breaking.len().saturating_sub(MAX_LISTED);
-    let more = if more == 0 { String::new() } else { format!(", and {more} more") };
+    let omitted = breaking.len().saturating_sub(MAX_LISTED);
+    let omitted = if omitted == 0 { String::new() } else { format!(", and {omitted} more") };
     Err(Error::Refused(format!(
-        "the new version breaks consumers of the old one: {}{more}; if they all agree, allow it (`--allow-breaking`)",
+        "the new version breaks consumers of the old one: {}{omitted}; if they all agree, allow it (`--allow-breaking`)",
         listed.join(", ")
     )))
 }

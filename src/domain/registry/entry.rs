@@ -365,7 +365,7 @@ impl Item for ApprovalRequest {
 
     fn initialize(&mut self, stamp: &Stamp) -> Result<()> {
         self.approvers = review::split_names(&self.approvers, "");
-        check::check_some("approvers", self.approvers.len(), MAX_REVIEWERS)?;
+        check::check_nonempty_count("approvers", self.approvers.len(), MAX_REVIEWERS)?;
         check::check_length("notes", self.notes.len(), TEXT_BYTES)?;
         self.id = stamp.id.clone();
         self.created_at_ms = stamp.now_ms;
@@ -386,8 +386,8 @@ impl Action<ApprovalRequest> for ApprovalAction {
         let now_ms = stamp.now_ms;
         if !request.approvers.contains(by) {
             let approvers = request.approvers.join(", ");
-            let why = format!("{by} is not an approver of the request {id}; the approvers are: {approvers}");
-            return Err(Error::PermissionDenied(why));
+            let message = format!("{by} is not an approver of the request {id}; the approvers are: {approvers}");
+            return Err(Error::PermissionDenied(message));
         }
         if request.status != ApprovalStatus::Pending {
             let current = serde_json::to_string(&request.status).unwrap_or_default();

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_a_type_are_read_as_ever() {
+    fn typed_members_parse_normally_and_untyped_ones_keep_their_digits() {
         let sent =
             format!(r#"{{"duration_ms":1.50,"row_count":7,"sample_errors":[{{"value":{LONG}}}],"error_rate":0.10}}"#);
         let record: ValidationRecord = parsed("validations", &sent).unwrap();

@@ -25,16 +25,16 @@ use crate::{check, registry::contract};
 /// Who has rejected the contract, if nobody has approved it since.
 fn rejected_by(contract: &Contract) -> Option<&str> {
     let review = contract.review.as_ref().filter(|review| !review.approved)?;
-    let by = if review.decided_by.is_empty() { &review.rejected_by } else { &review.decided_by };
-    Some(by.as_str()).filter(|by| !by.is_empty())
+    let rejector = if review.decided_by.is_empty() { &review.rejected_by } else { &review.decided_by };
+    Some(rejector.as_str()).filter(|rejector| !rejector.is_empty())
 }
 
 /// Checks a change of the status without a review. Errors: `Refused` if a rejected contract would become active.
 pub(super) fn check_not_rejected(stamp: &Stamp, contract: &Contract, status: ContractStatus) -> Result<()> {
     let becomes_active = status == ContractStatus::Active && contract.status != status;
-    match rejected_by(contract).filter(|by| becomes_active && *by != stamp.by) {
-        Some(by) => Err(Error::Refused(format!(
-            "{by} has rejected the contract {}: have it reviewed again (`meshstore registry submit`)",
+    match rejected_by(contract).filter(|rejector| becomes_active && *rejector != stamp.by) {
+        Some(rejector) => Err(Error::Refused(format!(
+            "{rejector} has rejected the contract {}: have it reviewed again (`meshstore registry submit`)",
             contract.id
         ))),
         None => Ok(()),
@@ -51,18 +51,18 @@ pub(super) fn split_names(names: &[String], team: &str) -> Vec<String> {
 }
 
 /// Describes how the review of a contract can end, for error messages.
-pub(super) fn how_review_ends(contract: &Contract) -> String {
+pub(super) fn describe_review_options(contract: &Contract) -> String {
     let reviewers = "a reviewer must approve or reject it first";
     match contract.review.as_ref().map(|review| review.submitted_by.as_str()) {
         None | Some("") => reviewers.into(),
-        Some(by) => format!("{reviewers}, or {by}, who submitted it, must make it a draft again"),
+        Some(submitter) => format!("{reviewers}, or {submitter}, who submitted it, must make it a draft again"),
     }
 }
 
-/// Whether somebody submitted the contract for the present review.
-pub(super) fn is_submitter(contract: &Contract, by: &str) -> bool {
+/// Whether a principal submitted the contract for the present review.
+pub(super) fn is_submitter(contract: &Contract, principal: &str) -> bool {
     let submitted_by = contract.review.as_ref().map(|review| review.submitted_by.as_str());
-    contract.status == ContractStatus::PendingReview && submitted_by == Some(by)
+    contract.status == ContractStatus::PendingReview && submitted_by == Some(principal)
 }
 
 /// Withdraws a contract from review, and makes it a draft again. An earlier rejection remains.
@@ -74,13 +74,13 @@ pub(super) fn withdraw(contract: &mut Contract) {
 /// Submits a draft for review. Errors: `InvalidArgument`; `Refused` if it is not a draft.
 pub(super) fn submit(stamp: &Stamp, contract: &mut Contract, reviewers: &[String], message: &str) -> Result<()> {
     let reviewers = split_names(reviewers, &contract.owner);
-    check::check_some("reviewers", reviewers.len(), MAX_REVIEWERS)?;
+    check::check_nonempty_count("reviewers", reviewers.len(), MAX_REVIEWERS)?;
     check::check_length("message", message.len(), TEXT_BYTES)?;
     if !matches!(contract.status, ContractStatus::Proposed | ContractStatus::Draft) {
         let id = &contract.id;
         let current = contract.status.name();
         let advice = match contract.status {
-            ContractStatus::PendingReview => how_review_ends(contract),
+            ContractStatus::PendingReview => describe_review_options(contract),
             _ => "only a draft can be reviewed".into(),
         };
         return Err(Error::Refused(format!("the contract {id} is {current}: {advice}")));
@@ -102,13 +102,13 @@ pub(super) fn submit(stamp: &Stamp, contract: &mut Contract, reviewers: &[String
     Ok(())
 }
 
-/// Whether somebody made the current version, or submitted it for review.
-fn is_author(work: &mut UnitOfWork<'_>, contract: &Contract, by: &str) -> Result<bool> {
-    if contract.review.as_ref().is_some_and(|review| review.submitted_by == by) {
+/// Whether a principal created the current version, or submitted it for review.
+fn is_author(work: &mut UnitOfWork<'_>, contract: &Contract, principal: &str) -> Result<bool> {
+    if contract.review.as_ref().is_some_and(|review| review.submitted_by == principal) {
         return Ok(true);
     }
     let id = version_id(&contract.id, &contract.version);
-    Ok(work.get::<ContractVersion>(Repository::Versions, &id)?.is_some_and(|version| version.created_by == by))
+    Ok(work.get::<ContractVersion>(Repository::Versions, &id)?.is_some_and(|version| version.created_by == principal))
 }
 
 /// Approves or rejects a contract under review. Errors: `InvalidArgument`; `Refused`; `PermissionDenied`.
@@ -154,9 +154,9 @@ pub(super) fn decide(
     Ok(())
 }
 
-fn self_approval_error(rejected_by: &str, by: &str, id: &str) -> Error {
+fn self_approval_error(rejected_by: &str, principal: &str, id: &str) -> Error {
     Error::PermissionDenied(format!(
-        "{rejected_by} has rejected the contract {id}, and {by} is its author: somebody else must approve it"
+        "{rejected_by} has rejected the contract {id}, and {principal} is its author: somebody else must approve it"
     ))
 }
 
@@ -189,8 +189,9 @@ pub(super) fn activate(work: &mut UnitOfWork<'_>, stamp: &Stamp, request: &Appro
     if let Some(rejector) = rejected_by(&contract).map(str::to_owned) {
         let mut others = 0;
         for approval in &request.approvals {
-            let by = &approval.approver;
-            let is_other = *by == rejector || (*by != request.requested_by && !is_author(work, &contract, by)?);
+            let approver = &approval.approver;
+            let is_other =
+                *approver == rejector || (*approver != request.requested_by && !is_author(work, &contract, approver)?);
             others += usize::from(is_other);
         }
         if others == 0 {
@@ -208,8 +209,8 @@ pub(super) fn record_rejection(work: &mut UnitOfWork<'_>, stamp: &Stamp, request
     if !matches!(contract.status, ContractStatus::Proposed | ContractStatus::Draft) {
         return Ok(());
     }
-    let why = request.rejections.last().map_or("", |rejection| rejection.reason.as_str());
-    contract.review = Some(to_review(stamp, request, false, why));
+    let reason = request.rejections.last().map_or("", |rejection| rejection.reason.as_str());
+    contract.review = Some(to_review(stamp, request, false, reason));
     save(work, stamp, contract)
 }
 

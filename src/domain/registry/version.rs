@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_three_numbers_and_grow() {
+    fn versions_have_three_numbers_and_must_increase() {
         assert_eq!(parse("1.20.3"), Some([1, 20, 3]));
         for none in
             ["", "1", "1.2", "1.2.3.4", "v1.2.3", "1.2.x", "1.02.3", "1.2.3-beta", "1..3", "99999999999999999999.0.0"]

@@ -1,6 +1,6 @@
 //! Backfill: processes existing records in the background, for online index builds and migrations of collections.
 //!
-//! Each step goes through a limited number of records, in order of their keys, and makes one transaction. It updates the records
+//! Each step scans a limited number of records, in order of their keys, and makes one transaction. It updates the records
 //! that need it, and stores how far the work has come. The transaction is guarded by the definition, the progress, and each
 //! record that it updates. So it does not matter who makes a step or how often, and a new leader continues where the last one
 //! stopped.
@@ -36,7 +36,7 @@ const PAUSE_MS: u64 = 1_000;
 const PROGRESS_BATCH: usize = 64;
 /// How many records are read at once.
 const READ_BATCH: usize = 32;
-/// How many records a step goes through, and how many of them it may update.
+/// How many records a step scans, and how many of them it may update.
 const MAX_RECORDS: usize = 2_048;
 const MAX_UPDATES: usize = 256;
 /// Size limits of a step, for the records read and the index entries written. The last record may exceed them.
@@ -58,7 +58,7 @@ pub(crate) struct Violation {
     /// The key of the progress record.
     pub(crate) progress: Key,
     /// The reason.
-    pub(crate) why: String,
+    pub(crate) reason: String,
 }
 
 /// A namespace or collection whose records need processing, for an index or a migration.
@@ -82,7 +82,7 @@ pub(crate) trait BackfillTarget: Sized {
         record: &Record,
     ) -> Result<std::result::Result<Option<Operation>, Violation>>;
     /// Aborts the index build or migration because a record violates it.
-    fn give_up(&self, view: &View, violation: Violation) -> Result<(Vec<Compare>, Vec<Operation>)>;
+    fn abort(&self, view: &View, violation: Violation) -> Result<(Vec<Compare>, Vec<Operation>)>;
     /// Stores the progress: the number of processed records and the last key, or no key if all are done.
     fn save_progress(
         &self,
@@ -233,7 +233,7 @@ impl Batch {
                 let update = match target.process(view, &key, &record)? {
                     Ok(update) => update,
                     Err(violation) => {
-                        let (compares, operations) = target.give_up(view, violation)?;
+                        let (compares, operations) = target.abort(view, violation)?;
                         self.compares.extend(compares);
                         self.operations = operations;
                         return Ok(());

@@ -30,8 +30,8 @@ pub(crate) fn count<S: Searchable>(
     let paths: Vec<_> = indexes.iter().map(|index| IndexPath::new(index, conjuncts, None)).collect();
     let best = paths.iter().map(IndexPath::selectivity).max();
     let mut narrowest = paths.iter().filter(|path| path.constrained_fields > 0 && Some(path.selectivity()) == best);
-    let suited = narrowest.find_map(|path| Some((path, EntryFilter::new(source, view, path.index)?)));
-    let Some((path, mut filter)) = suited else { return Ok(None) };
+    let covering = narrowest.find_map(|path| Some((path, EntryFilter::new(source, view, path.index)?)));
+    let Some((path, mut filter)) = covering else { return Ok(None) };
     let paging = Paging::all();
     let explanation = Explanation { access: path.access(false), ..Explanation::default() };
     let mut executor = Executor::new(source, view, &paging, explanation);

@@ -57,7 +57,7 @@ impl<'f, S: Searchable> EntryFilter<'f, S> {
         })
     }
 
-    /// Whether the record of an entry matches; `None` if the entry does not tell.
+    /// Whether the record of an entry matches; `None` if the entry is not enough to decide.
     pub(super) fn matches(&mut self, IndexEntry { entry_key, record_key, .. }: &IndexEntry) -> Option<bool> {
         // No encoding is a prefix of another, so equal bytes are equal values.
         let is_repeated = !self.last_encoded.is_empty() && entry_key.starts_with(&self.last_encoded);

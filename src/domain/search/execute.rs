@@ -213,7 +213,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
         self.source.matches(self.view, key, record)
     }
 
-    /// Whether the record of an entry matches the filter; `None` if the entry does not tell.
+    /// Whether the record of an entry matches the filter; `None` if the entry is not enough to decide.
     pub(super) fn examine_entry(
         &mut self,
         filter: &mut EntryFilter<'_, S>,

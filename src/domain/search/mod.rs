@@ -14,7 +14,7 @@
 //!   its key; a sorted query whose sort fields were changed has to begin again.
 //! * **Memory**: a page that must be sorted keeps only keys and sort fields ([`sort`]). If those of its own records, and of the
 //!   ones that its offset skips, exceed [`limits::SORT_BYTES`], the search is refused with advice.
-//! * **Time**: for every few kilobytes that its filter goes through, the search checks whether the caller still waits. So an
+//! * **Time**: for every few kilobytes that its filter processes, the search checks whether the caller still waits. So an
 //!   abandoned search ends soon, and a view can tell from the number of checks how much work was done.
 //!
 //! Invariants of an index: each record that it covers has at least one entry in it. The entries depend on the record alone, and are
@@ -71,7 +71,7 @@ pub(super) struct SearchIndex {
     pub(super) by: Vec<By>,
     /// Whether a record may have several entries in it, not counting marks.
     pub(super) multikey: bool,
-    /// Whether it has marks; `None` if nobody has looked.
+    /// Whether it has marks; `None` if that has not been checked.
     pub(super) has_marks: Option<bool>,
 }
 
@@ -94,7 +94,7 @@ pub(super) trait Searchable {
     fn filter_cost(&self) -> usize;
     /// The fields of an index on which the filter can be evaluated, and [`Field::Key`] if it needs the key; `None` if it needs more.
     fn fields_for_filter<'i>(&'i self, view: &View, index: &'i SearchIndex) -> Option<Vec<&'i Field>>;
-    /// Whether the record with these fields matches the filter; `None` if they do not tell.
+    /// Whether the record with these fields matches the filter; `None` if they are not enough to decide.
     fn matches_fields(&self, fields: &IndexedFields<'_>) -> Option<bool>;
     /// Whether a record matches the filter.
     fn matches(&self, view: &View, key: &Key, record: &Record) -> Result<bool>;

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_ahead_gives_way_to_the_memory_limit_without_leaving_a_gap() {
+    fn read_ahead_respects_the_memory_limit_without_leaving_a_gap() {
         let mut first = TopK::new(1, 100);
         for entry in [entry(1, 3), entry(2, 3), entry(3, 3), entry(4, 1_000)] {
             first.push(entry).unwrap();

@@ -74,9 +74,9 @@ fn write(store: &mut Store, write: Write) -> Result<bool> {
 fn sweep(store: &mut Store, sweep: &mut impl Sweep) -> usize {
     let mut proposed = 0;
     for _ in 0..100_000 {
-        let sight =
+        let context =
             SweepContext { view: &|| Ok(view(store)), wall_ms: store.wall_ms, account: &|scope| store.account(scope) };
-        match sweep.step(&sight).unwrap() {
+        match sweep.step(&context).unwrap() {
             Step::Rest(_) => return proposed,
             Step::Next => {}
             Step::Propose(compares, transaction) => {
@@ -127,7 +127,7 @@ fn store_large(store: &mut Store, id: u128, message: Message, chunks: u32) -> Re
 }
 
 #[test]
-fn an_upload_that_nobody_ends_expires_and_is_reclaimed() {
+fn an_abandoned_upload_expires_and_is_reclaimed() {
     let mut store = Store::new();
     let mut reclaim = Reclaim::default();
     store_large(&mut store, 1, message("kept", "t", 1), 3).unwrap();
@@ -152,7 +152,7 @@ fn an_upload_that_nobody_ends_expires_and_is_reclaimed() {
 }
 
 #[test]
-fn a_message_is_not_finished_before_all_its_bytes_are_there() {
+fn a_message_cannot_be_finished_before_all_its_bytes_arrive() {
     let mut store = Store::new();
     let mut assembly = upload(&mut store, 1, message("m", "t", 1), 2, 3).unwrap();
     assembly.take(chunk(2)).unwrap();
@@ -166,7 +166,7 @@ fn a_message_is_not_finished_before_all_its_bytes_are_there() {
 }
 
 #[test]
-fn only_so_many_uploads_are_open() {
+fn the_number_of_open_uploads_is_limited() {
     let mut store = Store::new();
     let announced = UploadHeader { message: message("m", "t", 1), size: 2 << 20, chunks: 2, crc32c: None };
     for id in 0..limits::OPEN_UPLOADS {
@@ -182,7 +182,7 @@ fn only_so_many_uploads_are_open() {
 
 /// A message of 64 MiB is more than one transaction may delete. Still it disappears at once; its chunks follow in parts.
 #[test]
-fn the_largest_message_goes_in_parts() {
+fn the_largest_message_is_deleted_in_batches() {
     let mut store = Store::new();
     let mut reclaim = Reclaim::default();
     store_large(&mut store, 1, message("m", "t", 1), 128).unwrap();
@@ -213,7 +213,7 @@ fn rule(store: &mut Store, mailbox: &str, max_age_ms: Option<u64>, max_count: Op
 }
 
 #[test]
-fn the_rule_of_all_holds_for_those_without_one() {
+fn the_default_rule_applies_to_mailboxes_without_their_own() {
     let mut store = Store::new();
     let mut trim = Trim::default();
     for mailbox in ["a", "a\0", "a\0b", "b", "\u{10ffff}"] {
@@ -256,7 +256,7 @@ fn messages_age_from_when_they_were_stored_last() {
 }
 
 #[test]
-fn age_and_count_hold_together() {
+fn age_and_count_limits_apply_together() {
     let mut store = Store::new();
     let mut trim = Trim::default();
     rule(&mut store, "t", Some(10_000), Some(150));
@@ -268,7 +268,7 @@ fn age_and_count_hold_together() {
 }
 
 #[test]
-fn the_messages_that_arrived_first_go_whatever_their_timestamps() {
+fn messages_are_trimmed_in_arrival_order_regardless_of_timestamps() {
     let mut store = Store::new();
     let mut trim = Trim::default();
     rule(&mut store, "t", None, Some(4));
@@ -280,7 +280,7 @@ fn the_messages_that_arrived_first_go_whatever_their_timestamps() {
     write(&mut store, message::delete("t70").unwrap()).unwrap();
     sweep(&mut store, &mut trim);
     assert_eq!(timestamps(&store, "t"), [-1, 0, 10, 50]);
-    // More must go than it remembers.
+    // More must be deleted than it remembers.
     fill(&mut store, "t", [8, 7, 6]);
     sweep(&mut store, &mut trim);
     assert_eq!(timestamps(&store, "t"), [-1, 6, 7, 8]);
@@ -315,8 +315,8 @@ fn a_full_mailbox_is_not_read_again_for_each_new_message() {
     let reads = Arc::new(AtomicUsize::new(0));
     let counting = || Box::new(Counting(Frozen(store.pairs.clone()), Arc::clone(&reads)));
     let view = || Ok(View::new(store.state.meta().revision, counting()));
-    let sight = SweepContext { view: &view, wall_ms: 0, account: &|scope| store.account(scope) };
-    assert!((0..20).any(|_| matches!(trim.step(&sight).unwrap(), Step::Propose(..))));
+    let context = SweepContext { view: &view, wall_ms: 0, account: &|scope| store.account(scope) };
+    assert!((0..20).any(|_| matches!(trim.step(&context).unwrap(), Step::Propose(..))));
     assert_eq!(reads.load(Relaxed), 1);
 }
 
@@ -356,7 +356,7 @@ fn reads_of_idle_sweep(store: &Store, trim: &mut Trim) -> usize {
 }
 
 #[test]
-fn messages_are_not_read_for_their_age_before_one_can_be_too_old() {
+fn ages_are_not_checked_before_any_message_can_have_expired() {
     let mut store = Store::new();
     let mut trim = Trim::default();
     store.wall_ms = 1_000_000;
@@ -406,7 +406,7 @@ fn many_small_mailboxes_share_transactions() {
 }
 
 #[test]
-fn a_message_from_the_future_goes_when_the_log_has_seen_its_age() {
+fn a_message_with_a_future_timestamp_expires_by_log_time() {
     const YEAR_MS: u64 = 365 * 86_400_000;
     let mut store = Store::new();
     let log_time_ms = Arc::new(AtomicU64::new(0));
@@ -438,7 +438,7 @@ fn a_message_from_the_future_goes_when_the_log_has_seen_its_age() {
 }
 
 #[test]
-fn a_message_that_no_pass_has_seen_goes_in_time_even_if_the_clock_was_set_back() {
+fn an_unscanned_message_expires_on_time_even_if_the_clock_was_set_back() {
     let mut store = Store::new();
     let mut trim = Trim::default();
     store.wall_ms = 1_000_000;
@@ -461,15 +461,15 @@ const ONE_STEP: i64 = 998;
 
 /// `sweep` fails if a proposal loses a race.
 #[test]
-fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {
+fn a_receiver_that_consumes_the_oldest_messages_does_not_stall_trimming() {
     let mut store = Store::new();
     let mut trim = Trim::default();
     fill(&mut store, "t", 0..ONE_STEP);
     rule(&mut store, "t", None, Some(ONE_STEP as u64 - 10));
     // The pass begins, and counts the messages.
     for _ in 0..2 {
-        let sight = SweepContext { view: &|| Ok(view(&store)), wall_ms: 0, account: &|scope| store.account(scope) };
-        assert_eq!(trim.step(&sight).unwrap(), Step::Next);
+        let context = SweepContext { view: &|| Ok(view(&store)), wall_ms: 0, account: &|scope| store.account(scope) };
+        assert_eq!(trim.step(&context).unwrap(), Step::Next);
     }
     write(&mut store, message::delete("t0").unwrap()).unwrap();
     sweep(&mut store, &mut trim);
@@ -478,7 +478,7 @@ fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {
 
 /// If the receiver removes messages during a pass over the mailbox, the pass must not delete more messages because of that.
 #[test]
-fn no_more_go_than_were_too_many() {
+fn trimming_deletes_no_more_than_the_excess() {
     let mut store = Store::new();
     let mut trim = Trim::default();
     fill(&mut store, "t", 0..ONE_STEP);
@@ -516,7 +516,7 @@ fn no_more_go_than_were_too_many() {
 }
 
 #[test]
-fn mail_that_stays_gets_its_list_entries_in_the_second_pass() {
+fn remaining_mail_gets_its_list_entries_in_the_second_pass() {
     let mut store = Store::default();
     fill(&mut store, "t", [2]);
     let mail = [3, 1].map(|timestamp| message(&timestamp.to_string(), "t", timestamp).into());

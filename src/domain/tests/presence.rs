@@ -128,7 +128,7 @@ fn a_failure_has_exactly_these_bytes() {
 }
 
 #[test]
-fn the_head_keeps_its_older_form_until_a_change_passes_one_that_waits() {
+fn the_head_keeps_its_old_format_until_a_change_passes_a_pending_one() {
     let mut lab = Lab::new();
     let head = key(0x15, b"head");
     let first = lab.apply("m", &["a"], Cause::ApplyUnconfirmed(1_000));
@@ -149,7 +149,7 @@ fn the_head_keeps_its_older_form_until_a_change_passes_one_that_waits() {
 }
 
 #[test]
-fn an_overtaken_decision_changes_nothing() {
+fn a_write_that_loses_a_race_changes_nothing() {
     let mut lab = Lab::new();
     // It would leave the lease of the faster join alive.
     let slower_join = lab.join(1);
@@ -170,7 +170,7 @@ fn an_overtaken_decision_changes_nothing() {
 }
 
 #[test]
-fn a_rename_ends_a_presence_that_it_has_not_seen() {
+fn a_rename_also_ends_a_presence_created_concurrently() {
     let mut lab = Lab::new();
     let rename = lab.rename();
     lab.commit(lab.join(1));

@@ -41,7 +41,7 @@ impl Ids for Numbered {
 
 /// A change with numbers in place of nodes and regions; they count everything that ever existed.
 #[derive(Clone, Debug)]
-enum Wish {
+enum Intent {
     Join { name: u8, region: Option<usize> },
     Leave { node: usize },
     Rename { node: usize, name: u8 },
@@ -52,20 +52,20 @@ enum Wish {
     DeleteRegion { region: usize },
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
+fn intent_strategy() -> impl Strategy<Value = Intent> {
     let node = 0..8usize;
     let name = 0..6u8;
     let region = 0..4usize;
     let ends = || (0..8usize, 0..8usize);
     prop_oneof![
-        3 => (name.clone(), prop::option::of(region.clone())).prop_map(|(name, region)| Wish::Join { name, region }),
-        2 => node.clone().prop_map(|node| Wish::Leave { node }),
-        1 => (node.clone(), name.clone()).prop_map(|(node, name)| Wish::Rename { node, name }),
-        2 => (node, prop::option::of(region.clone())).prop_map(|(node, region)| Wish::Move { node, region }),
-        6 => ends().prop_map(|ends| Wish::AddRoute { ends }),
-        1 => ends().prop_map(|ends| Wish::DeleteRoute { ends }),
-        1 => name.prop_map(|name| Wish::AddRegion { name }),
-        1 => region.prop_map(|region| Wish::DeleteRegion { region }),
+        3 => (name.clone(), prop::option::of(region.clone())).prop_map(|(name, region)| Intent::Join { name, region }),
+        2 => node.clone().prop_map(|node| Intent::Leave { node }),
+        1 => (node.clone(), name.clone()).prop_map(|(node, name)| Intent::Rename { node, name }),
+        2 => (node, prop::option::of(region.clone())).prop_map(|(node, region)| Intent::Move { node, region }),
+        6 => ends().prop_map(|ends| Intent::AddRoute { ends }),
+        1 => ends().prop_map(|ends| Intent::DeleteRoute { ends }),
+        1 => name.prop_map(|name| Intent::AddRegion { name }),
+        1 => region.prop_map(|region| Intent::DeleteRegion { region }),
     ]
 }
 
@@ -98,7 +98,7 @@ impl Mesh {
     }
 
     /// Turns a change into a write, based on this view. `None`: there is nothing to change.
-    fn decide(&mut self, view: &View, wish: &Wish) -> Result<Option<Write>> {
+    fn decide(&mut self, view: &View, intent: &Intent) -> Result<Option<Write>> {
         let mut draft = Draft::open(view)?;
         let Self { ids, mesh, nodes, regions, .. } = self;
         let node = |number: usize| nodes[number % nodes.len()].clone();
@@ -106,35 +106,35 @@ impl Mesh {
             0 => String::new(),
             count => regions[number % count].clone(),
         };
-        match wish {
-            Wish::Join { name, region: of } => {
-                let region_id = of.map(region).unwrap_or_default();
+        match intent {
+            Intent::Join { name, region: region_number } => {
+                let region_id = region_number.map(region).unwrap_or_default();
                 let ip_address = "10.0.0.2".to_owned();
                 let node = NewNode { name: format!("n{name}"), region_id, ip_address, ..NewNode::default() };
                 let joined = change::join_mesh(&mut draft, ids, mesh, node)?;
                 nodes.push(joined);
             }
-            Wish::Leave { node: number } => change::remove_node(&mut draft, mesh, &node(*number))?,
-            Wish::Rename { node: number, name } => {
+            Intent::Leave { node: number } => change::remove_node(&mut draft, mesh, &node(*number))?,
+            Intent::Rename { node: number, name } => {
                 let renamed = NodeChange { name: Some(format!("n{name}")), ..NodeChange::default() };
                 change::modify_node(&mut draft, mesh, &node(*number), renamed)?;
             }
-            Wish::Move { node: number, region: to } => {
+            Intent::Move { node: number, region: to } => {
                 let moved = NodeChange { region_id: Some(to.map(region).unwrap_or_default()), ..NodeChange::default() };
                 change::modify_node(&mut draft, mesh, &node(*number), moved)?;
             }
-            Wish::AddRoute { ends: (from, to) } => {
+            Intent::AddRoute { ends: (from, to) } => {
                 let ends = (node(*from), node(*to));
                 change::create_route(&mut draft, ids, mesh, &ends.0, &ends.1, RouteChange::default())?;
             }
-            Wish::DeleteRoute { ends: (from, to) } => {
+            Intent::DeleteRoute { ends: (from, to) } => {
                 let ends = (node(*from), node(*to));
                 change::remove_route(&mut draft, mesh, &ends.0, &ends.1)?;
             }
-            Wish::AddRegion { name } => {
+            Intent::AddRegion { name } => {
                 regions.push(change::add_region(&mut draft, ids, format!("r{name}"), RegionChange::default())?);
             }
-            Wish::DeleteRegion { region: number } => change::delete_region(&mut draft, &region(*number))?,
+            Intent::DeleteRegion { region: number } => change::delete_region(&mut draft, &region(*number))?,
         }
         draft.finish(Note::default(), Cause::Edit)
     }
@@ -155,18 +155,18 @@ impl Mesh {
     /// Checks that everything that is referenced exists, and that names are unique.
     fn check(&self) {
         let view = self.view();
-        let shown = read::topology(&view, &self.mesh).unwrap();
-        let members: BTreeSet<&str> = shown.nodes.iter().map(|node| node.id.as_str()).collect();
-        let names: BTreeSet<&str> = shown.nodes.iter().map(|node| node.name.as_str()).collect();
-        assert_eq!((members.len(), names.len()), (shown.nodes.len(), shown.nodes.len()), "a name is there twice");
-        for route in &shown.routes {
+        let reported = read::topology(&view, &self.mesh).unwrap();
+        let members: BTreeSet<&str> = reported.nodes.iter().map(|node| node.id.as_str()).collect();
+        let names: BTreeSet<&str> = reported.nodes.iter().map(|node| node.name.as_str()).collect();
+        assert_eq!((members.len(), names.len()), (reported.nodes.len(), reported.nodes.len()), "a name is there twice");
+        for route in &reported.routes {
             let ends = [route.source_node_id.as_str(), route.target_node_id.as_str()];
             assert!(ends.iter().all(|end| members.contains(end)), "{route:?} leads to a node that is not there");
         }
         let ends: BTreeSet<_> =
-            shown.routes.iter().map(|route| (&route.source_node_id, &route.target_node_id)).collect();
-        assert_eq!(ends.len(), shown.routes.len(), "a route is there twice");
-        for id in shown.nodes.iter().filter_map(|node| node.region_id.as_ref()) {
+            reported.routes.iter().map(|route| (&route.source_node_id, &route.target_node_id)).collect();
+        assert_eq!(ends.len(), reported.routes.len(), "a route is there twice");
+        for id in reported.nodes.iter().filter_map(|node| node.region_id.as_ref()) {
             let region = read::get(&view, "region_id", ItemKind::Region, id).unwrap();
             assert!(matches!(&region.value, Item::Region(region) if region.id == *id));
         }
@@ -178,13 +178,13 @@ proptest! {
 
     #[test]
     fn conflicting_changes_leave_nothing_dangling(
-        wishes in prop::collection::vec((wish(), 0..5usize, prop::bool::weighted(0.8)), 1..40),
+        intents in prop::collection::vec((intent_strategy(), 0..5usize, prop::bool::weighted(0.8)), 1..40),
     ) {
         let mut mesh = Mesh::new();
         let mut seen = vec![mesh.view()];
-        for (wish, ago, guarded) in wishes {
+        for (intent, ago, guarded) in intents {
             let was = &seen[seen.len() - 1 - ago.min(seen.len() - 1)];
-            let mut decided = mesh.decide(was, &wish);
+            let mut decided = mesh.decide(was, &intent);
             loop {
                 let write = match decided {
                     Ok(Some(write)) => write,
@@ -194,7 +194,7 @@ proptest! {
                 let guards = if guarded { write.guards } else { vec![] };
                 match mesh.propose(Write { guards, ..write }) {
                     Ok(()) => break,
-                    Err(()) => decided = mesh.decide(&mesh.view(), &wish),
+                    Err(()) => decided = mesh.decide(&mesh.view(), &intent),
                 }
             }
             mesh.check();

@@ -1,7 +1,7 @@
 //! Which revision of the topology each node of a mesh has applied.
 //!
 //! Reports are blind writes to a record of their own, so they neither wait for changes of the topology nor delay them. A report
-//! that a revision could *not* be applied replaces that record, and keeps what it said. So the node's next report ends the
+//! that a revision could *not* be applied replaces that record, and keeps its content. So the node's next report ends the
 //! failure, and a node never has more than one record to be deleted with it.
 
 use bytes::Bytes;

@@ -42,7 +42,7 @@ pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, keep: KeepExi
             None => drop(change::add_region(draft, ids, name, region_change).map_err(locate)?),
         }
     }
-    // Nodes that are to go are deleted first, so that their names become free.
+    // Removed nodes are deleted first, so that their names become free.
     let names: BTreeSet<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     for node in draft.nodes_of(&mesh_id)? {
         if !keep.nodes && !names.contains(node.name.as_str()) {

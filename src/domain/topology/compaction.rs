@@ -90,7 +90,7 @@ pub(crate) fn obstacle(view: &View, until: u64) -> Result<Option<String>> {
     Ok(pending.map(|(revision, _)| format!("the change of revision {revision} waits for its confirmation")))
 }
 
-/// The last change of a mesh may be a removal, whose entry goes. Its nodes must still apply that to count as converged.
+/// The last change of a mesh may be a removal, whose entry is deleted. Its nodes must still apply that to count as converged.
 fn note_last_change(view: &View, mesh_id: &str, floor: u64) -> Result<Option<Operation>> {
     let last = match history::last_change_of(view, mesh_id) {
         Err(Error::NotFound { .. }) => return Ok(None),

@@ -59,7 +59,7 @@ pub fn pending_for(view: &View, mesh_id: &str) -> Result<Option<(u64, Pending)>>
 pub fn confirm(view: &View, revision: u64, note: Note) -> Result<Write> {
     let waiting = find_waiting(view, revision)?;
     if view.record(&waiting.timer_key())?.is_none() {
-        return Err(Error::Refused(format!("{}, and is being rolled back", too_late(waiting.revision))));
+        return Err(Error::Refused(format!("{}, and is being rolled back", too_late_message(waiting.revision))));
     }
     let write = Draft::open_anyway(view)?.finish(note, Cause::Confirm(waiting.revision))?;
     let mut write = write.ok_or_else(|| corrupt(view, &waiting.timer_key(), &"its change does not wait"))?;
@@ -124,7 +124,7 @@ fn undo(view: &View, waiting: &Waiting, note: Note) -> Result<Option<Write>> {
     draft.finish(note, Cause::Unconfirmed(waiting.pending.before))
 }
 
-fn too_late(revision: u64) -> String {
+fn too_late_message(revision: u64) -> String {
     format!("the change at revision {revision} was not confirmed in time")
 }
 
@@ -157,7 +157,7 @@ fn describe_end(view: &View, revision: u64) -> Result<String> {
         None => format!("no change of the topology was made at revision {revision}"),
         Some(Resolution { change: Cause::ApplyUnconfirmed(_), end: Some((at, end)) }) => match end {
             Cause::Confirm(_) => format!("the change at revision {revision} was confirmed at revision {at}"),
-            Cause::Unconfirmed(_) => format!("{}, and was rolled back at revision {at}", too_late(revision)),
+            Cause::Unconfirmed(_) => format!("{}, and was rolled back at revision {at}", too_late_message(revision)),
             _ => format!("the change at revision {revision} was undone at revision {at}, before it was confirmed"),
         },
         Some(_) => format!("the change at revision {revision} needs no confirmation"),

@@ -312,18 +312,18 @@ impl<'v> Draft<'v> {
         Ok(nodes(found.into_iter().collect()).pop())
     }
 
-    fn find(&self, wanted: &ScopedName) -> Result<Option<Item>> {
-        if let Some(id) = self.names.get(wanted) {
+    fn find(&self, scoped_name: &ScopedName) -> Result<Option<Item>> {
+        if let Some(id) = self.names.get(scoped_name) {
             return self.item(id);
         }
-        let owner = match (&wanted.mesh_id, item::unique_names(wanted.kind)) {
-            (Some(mesh_id), _) => read::node_id_in_mesh(self.view, mesh_id, &wanted.name)?,
-            (None, Some(index)) => self.view.owner(index, wanted.name.as_bytes())?.as_ref().map(item::id_of),
+        let owner = match (&scoped_name.mesh_id, item::unique_names(scoped_name.kind)) {
+            (Some(mesh_id), _) => read::node_id_in_mesh(self.view, mesh_id, &scoped_name.name)?,
+            (None, Some(index)) => self.view.owner(index, scoped_name.name.as_bytes())?.as_ref().map(item::id_of),
             (None, None) => None,
         };
         let Some(owner) = owner else { return Ok(None) };
         // The draft may have renamed it.
-        Ok(self.item(&owner)?.filter(|item| ScopedName::of(item).as_ref() == Some(wanted)))
+        Ok(self.item(&owner)?.filter(|item| ScopedName::of(item).as_ref() == Some(scoped_name)))
     }
 
     /// The mesh with this name.
@@ -336,9 +336,9 @@ impl<'v> Draft<'v> {
 
     /// The items that an index lists under a key, corrected by what the draft has changed. `belongs` says whether an item still
     /// belongs there.
-    fn items_in_index(&self, index: u32, under: &str, belongs: impl Fn(&Item) -> bool) -> Result<Vec<Item>> {
+    fn items_in_index(&self, index: u32, parent_id: &str, belongs: impl Fn(&Item) -> bool) -> Result<Vec<Item>> {
         let mut found = BTreeMap::new();
-        for id in item::ids_under(self.view, index, under, READ_BATCH)? {
+        for id in item::ids_under(self.view, index, parent_id, READ_BATCH)? {
             if let Some(item) = self.item(&id)?.filter(&belongs) {
                 found.insert(id, item);
             }
@@ -537,9 +537,9 @@ fn check_deletes(edits: &[Edit]) -> Result<()> {
 fn check_rollback_fits(edits: &[Edit]) -> Result<()> {
     let inverse: Vec<Edit> =
         edits.iter().map(|edit| Edit { before: edit.after.clone(), after: edit.before.clone() }).collect();
-    let too_large = |why: String| {
+    let too_large = |reason: String| {
         Error::Refused(format!(
-            "a change of this size could not be rolled back at once if it is not confirmed ({why}); split it into \
+            "a change of this size could not be rolled back at once if it is not confirmed ({reason}); split it into \
              smaller changes, or make it without a time limit for the confirmation"
         ))
     };

@@ -250,8 +250,8 @@ pub(super) fn resolution(view: &View, revision: u64) -> Result<Option<Resolution
     let previous = earlier.first().map(|(key, record)| entry(view, key, record)).transpose()?;
     // The change was decided on a revision from the previous change on, and its rollback names that revision.
     let decided_on = previous.map_or(0, |previous| previous.revision)..revision;
-    let ends_it = |cause: &Cause| match cause {
-        Cause::Confirm(of) => *of == revision,
+    let resolves_change = |cause: &Cause| match cause {
+        Cause::Confirm(target) => *target == revision,
         Cause::Unconfirmed(before) => decided_on.contains(before),
         Cause::Rollback(_) => true,
         Cause::Edit | Cause::Apply | Cause::ApplyUnconfirmed(_) => false,
@@ -261,7 +261,7 @@ pub(super) fn resolution(view: &View, revision: u64) -> Result<Option<Resolution
     for_each_entry(view, revision.saturating_sub(1), view.revision(), |entry| {
         if entry.revision == revision {
             change = Some(entry.change.cause);
-        } else if end.is_none() && ends_it(&entry.change.cause) {
+        } else if end.is_none() && resolves_change(&entry.change.cause) {
             end = Some((entry.revision, entry.change.cause));
         }
     })?;

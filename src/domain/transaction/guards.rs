@@ -37,8 +37,8 @@ impl GuardSet {
         let differs = |key: &&Key| {
             let records = self.records.get(*key);
             let exists = self.exists.get(*key);
-            records.zip(other.records.get(*key)).is_some_and(|(ours, theirs)| ours != theirs)
-                || exists.zip(other.exists.get(*key)).is_some_and(|(ours, theirs)| ours != theirs)
+            records.zip(other.records.get(*key)).is_some_and(|(left, right)| left != right)
+                || exists.zip(other.exists.get(*key)).is_some_and(|(left, right)| left != right)
         };
         match other.records.keys().chain(other.exists.keys()).find(differs) {
             Some(key) => Err(key.clone()),

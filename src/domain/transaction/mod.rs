@@ -150,8 +150,8 @@ impl Transaction {
                 Ok(rebased) => self.pending = Arc::new(rebased),
                 Err(_) if revision < self.base_revision => return Err(stale_cursor()),
                 Err(refusal) => {
-                    let why = refusal::describe(&refusal);
-                    let text = format!("its writes conflict with what others have changed since it began: {why}");
+                    let reason = refusal::describe(&refusal);
+                    let text = format!("its writes conflict with what others have changed since it began: {reason}");
                     return Err(Error::TransactionAborted(text));
                 }
             }
@@ -460,8 +460,8 @@ impl Transaction {
         within(compares, limits::COMPARES, "depend on")
     }
 
-    fn aborted(&self, what: &str) -> Error {
-        Error::TransactionAborted(format!("{what} after revision {}", self.revision))
+    fn aborted(&self, reason: &str) -> Error {
+        Error::TransactionAborted(format!("{reason} after revision {}", self.revision))
     }
 
     fn conflict_on(&self, key: &Key) -> Error {

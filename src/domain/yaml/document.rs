@@ -33,8 +33,8 @@ enum Content {
 /// Parses a text. Errors: why it is not valid YAML, with the position; also if YAML would silently read something else than
 /// was meant, because of an [odd space](super::spaces) or of `NaN` or a comment in JSON.
 pub fn document(text: &str) -> Result<Node, String> {
-    if let Some(why) = json::almost_json(text) {
-        return Err(why);
+    if let Some(reason) = json::almost_json(text) {
+        return Err(reason);
     }
     let document = parse(text);
     super::spaces::check(text, document.as_ref().ok())?;
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_json_lacks_does_not_become_a_string() {
+    fn a_value_that_json_cannot_represent_does_not_become_a_string() {
         assert!(document(r#"{"a": [1, NaN]}"#).unwrap_err().starts_with("found NaN"));
         assert!(document("{\"a\": [1, // one\n 2]}").unwrap_err().starts_with("found a comment"));
         assert!(document("a: .nan").unwrap_err().starts_with(".nan is not a finite number"));
@@ -219,9 +219,9 @@ mod tests {
     #[test]
     fn nodes_know_their_line_and_column() {
         let document = document("nodes:\n- name: a\n- name: b\n  port: x\n").unwrap();
-        let place = |path: &str| document.place(path.split('.').map(str::to_owned));
-        assert_eq!(place("nodes.1.port"), (4, 9));
-        assert_eq!(place("nodes.0.address"), (2, 3));
-        assert_eq!(place("routes"), (1, 1));
+        let position = |path: &str| document.place(path.split('.').map(str::to_owned));
+        assert_eq!(position("nodes.1.port"), (4, 9));
+        assert_eq!(position("nodes.0.address"), (2, 3));
+        assert_eq!(position("routes"), (1, 1));
     }
 }

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_in_front_are_kept() {
+    fn leading_zeros_are_kept() {
         let text = "{mode: 007, zip: 01234, zero: 0, half: 0.5, small: -07}";
         let value = json!({ "mode": "007", "zip": "01234", "zero": 0, "half": 0.5, "small": "-07" });
         assert_eq!(read(text).unwrap(), value);
@@ -79,8 +79,8 @@ mod tests {
     #[test]
     fn syntax_errors_give_their_position_in_one_line() {
         for (text, part) in [("a: 1\nb: [c\n", "line"), ("a: 1\na: 2\n", "a appears twice, at line 2, column 1")] {
-            let why = read(text).unwrap_err();
-            assert!(why.contains(part) && !why.contains('\n'), "{why}");
+            let reason = read(text).unwrap_err();
+            assert!(reason.contains(part) && !reason.contains('\n'), "{reason}");
         }
     }
 }

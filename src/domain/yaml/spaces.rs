@@ -43,8 +43,8 @@ mod tests {
     }
 
     #[test]
-    fn a_space_that_changes_the_structure_is_named() {
-        for (text, place) in [
+    fn a_space_that_changes_the_structure_is_reported() {
+        for (text, position) in [
             ("mesh:\n  name:~lab\n  open: true\n", "line 2, column 8"),
             ("mesh:\n  name:~lab\n", "line 2, column 8"),
             ("about: 10~km\nvalue:\n  x: 1\n~~y: 2\n", "line 4, column 1"),
@@ -52,8 +52,11 @@ mod tests {
             ("port: 9443~\n", "line 1, column 11"),
             ("{\"a\":~1}", "line 1, column 6"),
         ] {
-            let why = read(text).unwrap_err();
-            assert!(why.starts_with("found a no-break space (U+00A0") && why.ends_with(place), "{text}: {why}");
+            let reason = read(text).unwrap_err();
+            assert!(
+                reason.starts_with("found a no-break space (U+00A0") && reason.ends_with(position),
+                "{text}: {reason}"
+            );
         }
     }
 

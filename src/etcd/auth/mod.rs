@@ -25,7 +25,7 @@ pub fn write_rules(key: &[u8], range_end: &[u8], reads_previous: bool) -> Vec<Ru
     [Rule { permission: Permission::Write, resource }].into_iter().chain(read).collect()
 }
 
-/// The rule that everybody has who is logged in, or need not be.
+/// The rule for every caller that is logged in, or does not need to be.
 pub fn any_user_rule() -> Rule {
     Rule { permission: Permission::Read, resource: Resource::etcd_keys(KeyRange::none()) }
 }
@@ -33,11 +33,11 @@ pub fn any_user_rule() -> Rule {
 /// What a transaction needs, whichever branches are taken.
 pub fn txn_rules(txn: &TxnRequest) -> Vec<Rule> {
     let requests = txn.success.iter().chain(&txn.failure).filter_map(|operation| operation.request.as_ref());
-    let of_requests = requests.flat_map(|request| match request {
+    let request_rules = requests.flat_map(|request| match request {
         Request::RequestRange(range) => vec![read_rule(&range.key, &range.range_end)],
         Request::RequestPut(put) => write_rules(&put.key, &[], put.prev_kv),
         Request::RequestDeleteRange(delete) => write_rules(&delete.key, &delete.range_end, delete.prev_kv),
         Request::RequestTxn(nested) => txn_rules(nested),
     });
-    txn.compare.iter().map(|compare| read_rule(&compare.key, &compare.range_end)).chain(of_requests).collect()
+    txn.compare.iter().map(|compare| read_rule(&compare.key, &compare.range_end)).chain(request_rules).collect()
 }

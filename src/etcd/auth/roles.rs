@@ -29,7 +29,7 @@ pub fn policy_name(name: &str) -> String {
     format!("{PREFIX}{name}")
 }
 
-/// What a user gets who is given a role.
+/// What a user is granted with a role.
 pub fn granted(name: &str) -> Granted {
     Granted::Role(if name == ROOT { ADMIN.into() } else { policy_name(name) })
 }

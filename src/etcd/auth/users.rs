@@ -31,12 +31,13 @@ fn grants(view: &View, name: &str) -> Result<Vec<PolicyGrant>> {
 }
 
 /// Leaves a permanent grant of the same as it is.
-fn grant(view: &View, by: &str, name: &str, granted: Granted) -> Result<Vec<Operation>> {
+fn grant(view: &View, grantor: &str, name: &str, granted: Granted) -> Result<Vec<Operation>> {
     if grants(view, name)?.iter().any(|grant| grant.granted == granted && grant.ttl_ms == 0) {
         return Ok(vec![]);
     }
     let to = users::principal(name)?.to_string();
-    let grant = PolicyGrant { to, granted, reason: REASON.into(), granted_by: by.into(), granted_at_ms: 0, ttl_ms: 0 };
+    let grant =
+        PolicyGrant { to, granted, reason: REASON.into(), granted_by: grantor.into(), granted_at_ms: 0, ttl_ms: 0 };
     Ok(policy::grant(view, &grant)?.map(|write| write.transaction.then).unwrap_or_default())
 }
 
@@ -55,7 +56,7 @@ pub fn roles(view: &View, name: &str) -> Result<Vec<String>> {
 }
 
 /// Creates a user, who may use leases.
-pub fn add(view: &View, by: &str, name: &str, user: &User) -> Result<Vec<Operation>> {
+pub fn add(view: &View, grantor: &str, name: &str, user: &User) -> Result<Vec<Operation>> {
     if name.is_empty() {
         return Err(USER_EMPTY.into());
     }
@@ -63,7 +64,7 @@ pub fn add(view: &View, by: &str, name: &str, user: &User) -> Result<Vec<Operati
         return Err(USER_EXISTS.into());
     }
     let leases = Rule { permission: Permission::Write, resource: Resource::all(Surface::Leases) };
-    let mut operations = grant(view, by, name, Granted::Rule(leases))?;
+    let mut operations = grant(view, grantor, name, Granted::Rule(leases))?;
     operations.push(users::put(view, name, user)?);
     Ok(operations)
 }
@@ -90,12 +91,12 @@ pub fn delete(view: &View, name: &str) -> Result<Vec<Operation>> {
 }
 
 /// Gives a user a role. `root` need not exist.
-pub fn grant_role(view: &View, by: &str, name: &str, role: &str) -> Result<Vec<Operation>> {
+pub fn grant_role(view: &View, grantor: &str, name: &str, role: &str) -> Result<Vec<Operation>> {
     require(view, name)?;
     if role != ROOT {
         roles::require(view, role)?;
     }
-    grant(view, by, name, roles::granted(role))
+    grant(view, grantor, name, roles::granted(role))
 }
 
 /// Takes a role from a user.
@@ -103,7 +104,7 @@ pub fn revoke_role(view: &View, name: &str, role: &str) -> Result<Vec<Operation>
     if name == ROOT && role == ROOT && users::is_login_required(view)? {
         return Err(INVALID_AUTH_MANAGEMENT.into());
     }
-    if !roles(view, name)?.iter().any(|own| own == role) {
+    if !roles(view, name)?.iter().any(|held| held == role) {
         return Err(ROLE_NOT_GRANTED.into());
     }
     revoke(name, &roles::granted(role))

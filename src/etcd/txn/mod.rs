@@ -94,7 +94,7 @@ pub fn decide_within(
         return Ok((None, response));
     }
     let mut write = namespace.write(view, keys.into_guards(), operations)?.if_full(NO_SPACE.into());
-    history::keep_in(&mut write, view, &namespace)?;
+    history::ensure_started(&mut write, view, &namespace)?;
     Ok((Some(write), response))
 }
 
@@ -105,7 +105,7 @@ pub fn overwrite(view: &View, principal: &str, put: &PutRequest) -> Result<Write
     let before = put.prev_kv.then(|| Operation::Get { key: namespace.scope().key(&put.key) });
     let put = namespace.put(&put.key, put.value.clone(), principal, put.lease.cast_unsigned());
     let mut write = namespace.write(view, Vec::new(), before.into_iter().chain([put]).collect())?;
-    history::keep_in(&mut write, view, &namespace)?;
+    history::ensure_started(&mut write, view, &namespace)?;
     Ok(write.if_full(NO_SPACE.into()))
 }
 

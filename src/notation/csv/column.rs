@@ -12,11 +12,10 @@ use serde_json::Value;
 
 use super::{
     dates::{self, DateOrder},
-    escape,
+    display_text, escape,
     numbers::{self, DecimalMark},
     options::{OptionNames, ReadOptions},
     paths::{self, Step},
-    shown,
 };
 use crate::syntax::quote;
 
@@ -205,7 +204,7 @@ impl Column {
         }
     }
 
-    /// Decides the types and conventions of all columns. What the others agree on holds for one that does not tell.
+    /// Decides the types and conventions of all columns. An ambiguous column gets the convention that the others agree on.
     pub(super) fn decide_all(columns: &mut [Self], separator: char, notes: &mut Vec<String>) -> Result<(), String> {
         let with_texts = columns.iter().filter(|column| column.texts > 0);
         let text_lists: HashSet<String> = with_texts.filter_map(|column| paths::element_name(&column.path)).collect();
@@ -219,8 +218,8 @@ impl Column {
             notes.extend(column.note_list_as_thousands(separator));
             if let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &column.dates {
                 let option = column.names.dates;
-                let why = format!("may have the day or the month first: set {option} to day-first or month-first");
-                return Err(column.describe(*line, text, &why));
+                let reason = format!("may have the day or the month first: set {option} to day-first or month-first");
+                return Err(column.describe(*line, text, &reason));
             }
         }
         Ok(())
@@ -234,20 +233,20 @@ impl Column {
         let is_in_text_list = paths::element_name(&self.path).is_some_and(|list| text_lists.contains(&list));
         if self.texts == 0 && self.literals > 0 && is_in_text_list {
             self.make_text();
-            let why =
+            let reason =
                 format!("is text, like other elements of its list; a schema or {} sets the type", self.names.types);
-            return Some(format!("the column {} {why}", shown(&self.name)));
+            return Some(format!("the column {} {reason}", display_text(&self.name)));
         }
         if self.texts == 0 && self.literals > 0 {
             if let Some(example) = &self.first_python_literal {
                 return Some(self.note_type(example, "is read as a list or dict of Python"));
             }
-            let why = "is read as a number, but may be a code or have lost digits";
-            return Some(self.note_type(self.first_doubtful_number.as_ref()?, why));
+            let reason = "is read as a number, but may be a code or have lost digits";
+            return Some(self.note_type(self.first_doubtful_number.as_ref()?, reason));
         }
         self.make_text();
         let example @ Example { text, .. } = self.first_text.as_ref()?;
-        let why = if self.literals >= self.texts {
+        let reason = if self.literals >= self.texts {
             "makes the whole column text"
         } else if dates::looks_local(text) {
             "looks like a date, but stays text"
@@ -256,7 +255,7 @@ impl Column {
         } else {
             return None;
         };
-        Some(self.note_type(example, why))
+        Some(self.note_type(example, reason))
     }
 
     fn make_text(&mut self) {
@@ -281,27 +280,31 @@ impl Column {
         let strong: Vec<DecimalMark> = strong.collect();
         if separator != ';' && unanimous(strong.iter()) == Some(&DecimalMark::Point) {
             for column in columns.iter_mut().filter(|column| is_weak(column)) {
-                let why = "may be a list, and stays text, since other columns have decimal points";
-                notes.extend(column.possible_list().map(|example| column.note_type(example, why)));
+                let reason = "may be a list, and stays text, since other columns have decimal points";
+                notes.extend(column.possible_list().map(|example| column.note_type(example, reason)));
                 column.make_text();
             }
         }
         let common = unanimous(columns.iter().filter_map(|column| column.decimal.proven));
-        let witness = columns.iter().find(|column| strong.is_empty() && is_weak(column));
-        let Some(witness) = witness else { return Ok(common) };
+        let weak_column = columns.iter().find(|column| strong.is_empty() && is_weak(column));
+        let Some(weak_column) = weak_column else { return Ok(common) };
         for column in columns.iter().filter(|column| column.decimal.proven.is_none()) {
             let Some(Example { line, text }) = column.decimal.ambiguous.as_ref() else { continue };
             let Some(thousands) = numbers::parse(text, DecimalMark::Comma).filter(|_| text.contains('.')) else {
                 continue;
             };
             let option = column.names.decimal;
-            let doubt = format!("the commas in the column {} may be decimal marks or make lists", shown(&witness.name));
+            let ambiguity = format!(
+                "the commas in the column {} may be decimal marks or make lists",
+                display_text(&weak_column.name)
+            );
             if separator != ';' {
-                let why = format!("may be a fraction or thousands, since {doubt}: set {option} to point or comma");
-                return Err(column.describe(*line, text, &why));
+                let reason =
+                    format!("may be a fraction or thousands, since {ambiguity}: set {option} to point or comma");
+                return Err(column.describe(*line, text, &reason));
             }
-            let why = format!("is read as {thousands}, but {doubt}; {option} names the decimal mark");
-            notes.push(column.describe(*line, text, &why));
+            let reason = format!("is read as {thousands}, but {ambiguity}; {option} names the decimal mark");
+            notes.push(column.describe(*line, text, &reason));
         }
         Ok(common)
     }
@@ -313,8 +316,8 @@ impl Column {
         Some(self.note_type(example, &format!("is read as {number}, but may be a list")))
     }
 
-    fn note_type(&self, Example { line, text }: &Example, why: &str) -> String {
-        self.describe(*line, text, &format!("{why}; a schema or {} sets the type", self.names.types))
+    fn note_type(&self, Example { line, text }: &Example, reason: &str) -> String {
+        self.describe(*line, text, &format!("{reason}; a schema or {} sets the type", self.names.types))
     }
 
     /// Takes the mark of the other columns, unless this one has its own. Returns a note if that decides a cell against the custom
@@ -327,22 +330,22 @@ impl Column {
         let Example { line, text } = self.decimal.ambiguous.as_ref()?;
         let number = numbers::parse(text, mark)?;
         let is_unusual = (mark == DecimalMark::Comma) != (separator == ';');
-        let why =
+        let reason =
             format!("is read as {number}, by the decimal mark of other columns; {} names another", self.names.decimal);
-        (is_unusual && separator != ',').then(|| self.describe(*line, text, &why))
+        (is_unusual && separator != ',').then(|| self.describe(*line, text, &reason))
     }
 
-    /// If no cell tells, `1,234` is a fraction between semicolons, and `1.234` is one elsewhere.
+    /// If no cell is decisive, `1,234` is a fraction between semicolons, and `1.234` is one elsewhere.
     fn assume_decimal_mark(&mut self, separator: char) -> Result<Option<String>, String> {
         let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &self.decimal else { return Ok(None) };
         let option = self.names.decimal;
         let mark = if text.contains(',') { DecimalMark::Comma } else { DecimalMark::Point };
         if (mark == DecimalMark::Comma) != (separator == ';') || self.kind == Type::Integer {
-            let why = format!("may be a fraction or thousands: set {option} to point or comma");
-            return Err(self.describe(*line, text, &why));
+            let reason = format!("may be a fraction or thousands: set {option} to point or comma");
+            return Err(self.describe(*line, text, &reason));
         }
-        let why = format!("is read as a fraction, not as thousands; {option} names the decimal mark");
-        let note = self.describe(*line, text, &why);
+        let reason = format!("is read as a fraction, not as thousands; {option} names the decimal mark");
+        let note = self.describe(*line, text, &reason);
         self.decimal.proven = Some(mark);
         Ok((separator != ',').then_some(note))
     }
@@ -357,7 +360,7 @@ impl Column {
         match cell.trim() {
             "" => Ok(None),
             "null" => Ok(Some("null".into())),
-            _ => self.convert(&cell).map(Some).map_err(|why| self.describe(line, &cell, &why)),
+            _ => self.convert(&cell).map(Some).map_err(|reason| self.describe(line, &cell, &reason)),
         }
     }
 
@@ -404,8 +407,8 @@ impl Column {
         Ok(converted?)
     }
 
-    pub(super) fn describe(&self, line: u64, cell: &str, why: &str) -> String {
-        format!("line {line}, column {}: {} {why}", shown(&self.name), shown(cell))
+    pub(super) fn describe(&self, line: u64, cell: &str, reason: &str) -> String {
+        format!("line {line}, column {}: {} {reason}", display_text(&self.name), display_text(cell))
     }
 }
 

@@ -4,8 +4,8 @@ use encoding_rs::WINDOWS_1252;
 use meshstore_api::model::text_file;
 
 use super::{
+    display_text,
     options::{Encoding, ReadOptions},
-    shown,
 };
 
 /// Refuses the files of Excel, LibreOffice and Numbers, by their first bytes.
@@ -28,11 +28,11 @@ pub(super) fn decode(bytes: Vec<u8>, options: &ReadOptions, notes: &mut Vec<Stri
         return if is_malformed { Err(format!("is not in the encoding {}", used.name())) } else { Ok(text.into()) };
     }
     if std::str::from_utf8(&bytes).is_ok() || !looks_western(&bytes) {
-        return text_file::text(bytes).map_err(|why| format!("{why}, or name its encoding with {option}"));
+        return text_file::text(bytes).map_err(|reason| format!("{reason}, or name its encoding with {option}"));
     }
     let (text, _) = WINDOWS_1252.decode_without_bom_handling(&bytes);
     let mut words = text.split(|char: char| char.is_ascii() && !char.is_ascii_alphabetic());
-    let sample = shown(words.find(|word| !word.is_ascii()).unwrap_or_default());
+    let sample = display_text(words.find(|word| !word.is_ascii()).unwrap_or_default());
     notes.push(format!("is not UTF-8, and is read as windows-1252; if {sample} is wrong, set {option}"));
     Ok(text.into())
 }

@@ -5,10 +5,9 @@ use std::path::Path;
 use meshstore_api::model::{file_kind::FileKind, text_file};
 
 use super::{
-    encoding, numbers,
+    display_text, encoding, numbers,
     options::{Limits, ReadOptions},
     records::{Position, Record, Records},
-    shown,
 };
 use crate::syntax::{group, pattern};
 
@@ -24,13 +23,13 @@ pub fn is_table(path: &str, head: &[u8], has_table_options: bool) -> Result<bool
         return Ok(false);
     }
     let extension = Path::new(path).extension().unwrap_or_default().to_string_lossy().to_lowercase();
-    let is_our_table = pattern!(r"^_id[,;\t\r\n]").is_match(&text);
-    if has_table_options || ["csv", "tsv"].contains(&extension.as_str()) || is_our_table {
+    let is_own_export = pattern!(r"^_id[,;\t\r\n]").is_match(&text);
+    if has_table_options || ["csv", "tsv"].contains(&extension.as_str()) || is_own_export {
         return Ok(true);
     }
     let has_json = text.lines().any(|line| line.trim_start().starts_with(['{', '[']));
     match FileKind::Documents.mistaken(&text) {
-        Some(why) if !text.starts_with("sep=") => Err(why),
+        Some(reason) if !text.starts_with("sep=") => Err(reason),
         _ => Ok(!has_json && looks_like_table(&text)),
     }
 }
@@ -61,10 +60,10 @@ fn sample(text: &str, separator: char, limits: Limits) -> Vec<Record<'_>> {
 
 /// The largest number of rows that have equally many cells, and more than one.
 fn regular_rows(rows: &[Record]) -> usize {
-    rows.iter().filter(|row| row.cells.len() > 1).map(|row| count_alike(rows, row)).max().unwrap_or(0)
+    rows.iter().filter(|row| row.cells.len() > 1).map(|row| count_similar(rows, row)).max().unwrap_or(0)
 }
 
-fn count_alike(rows: &[Record], row: &Record) -> usize {
+fn count_similar(rows: &[Record], row: &Record) -> usize {
     rows.iter().filter(|other| other.cells.len() == row.cells.len()).count()
 }
 
@@ -89,7 +88,7 @@ pub(super) fn header<'t>(
         return Err(format!(
             "line {line} has the number {}, so it may not be the header: add a row with the names of the columns, or \
              name its line with {option}",
-            shown(number)
+            display_text(number)
         ));
     }
     if titles > 0 {
@@ -109,7 +108,7 @@ fn is_series(rows: &[Record]) -> bool {
 /// How many rows stand above the header: those that are much narrower than the table, or narrower and set apart from it.
 fn count_titles(rows: &[Record]) -> usize {
     let width = |row: &Record| row.filled().count();
-    let widest = rows.iter().filter(|row| count_alike(rows, row) > 1).map(width).max().unwrap_or(0);
+    let widest = rows.iter().filter(|row| count_similar(rows, row) > 1).map(width).max().unwrap_or(0);
     let narrower = rows.iter().take_while(|row| width(row) < widest).count();
     match rows.get(..=narrower) {
         Some([.., above, header]) if header.line > above.end.line && width(above) <= 2 => narrower,

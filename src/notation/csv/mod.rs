@@ -32,6 +32,6 @@ pub use self::{
 };
 
 /// A cell or a name in a message.
-fn shown(text: &str) -> String {
+fn display_text(text: &str) -> String {
     format!("\"{}\"", cell(&visible(text)))
 }

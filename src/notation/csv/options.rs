@@ -1,4 +1,4 @@
-//! The options that say what a table itself does not tell. Each is parsed from the text that a user gives.
+//! The options for what cannot be inferred from a table itself. Each is parsed from the text that a user gives.
 
 use std::str::FromStr;
 

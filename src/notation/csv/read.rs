@@ -7,11 +7,10 @@ use std::{
 
 use super::{
     column::{Column, Type, Types},
-    encoding, escape, layout,
+    display_text, encoding, escape, layout,
     options::{Limits, ReadOptions},
     paths::{self, Step},
     records::{Position, Record, Records},
-    shown,
 };
 use crate::{
     Document, ids,
@@ -55,7 +54,7 @@ impl Header {
             return None;
         }
         *self.titles.first_mut()? = Some(INDEX.into());
-        Some(format!("the first column has no name, and fills the field {}", shown(INDEX)))
+        Some(format!("the first column has no name, and fills the field {}", display_text(INDEX)))
     }
 }
 
@@ -123,8 +122,8 @@ impl<'o> Sheet<'o> {
         for row in rows.iter() {
             json_bytes += document(&row?, &columns)?.len();
             if json_bytes > rows.limits.json_bytes {
-                let most = rows.limits.json_bytes >> 20;
-                return Err(format!("has more than {most} MiB of documents: split it, or import it with the CLI"));
+                let max_mib = rows.limits.json_bytes >> 20;
+                return Err(format!("has more than {max_mib} MiB of documents: split it, or import it with the CLI"));
             }
         }
         Ok(Reader { rows, columns, count, notes })
@@ -163,7 +162,7 @@ fn columns(
 ) -> Result<Vec<Column>, String> {
     let titles: HashSet<&String> = header.titles.iter().flatten().collect();
     if let Some(chosen) = options.types.iter().find(|chosen| !titles.contains(&chosen.title)) {
-        return Err(format!("has no column {}, which {} names", shown(&chosen.title), options.names.types));
+        return Err(format!("has no column {}, which {} names", display_text(&chosen.title), options.names.types));
     }
     let chosen: HashMap<&String, &Type> = options.types.iter().map(|chosen| (&chosen.title, &chosen.kind)).collect();
     let unfilled_fields: HashMap<String, &String> =
@@ -171,15 +170,19 @@ fn columns(
     let named = || header.titles.iter().enumerate().filter_map(|(index, title)| Some((index, title.as_ref()?)));
     let mut names = Vec::new();
     for (_, title) in named() {
-        let meant = unfilled_fields.get(&folded(title)).filter(|_| !declared.contains_key(title));
-        notes.extend(meant.map(|name| format!("the column {} fills the field {}", shown(title), shown(name))));
-        names.push(meant.copied().unwrap_or(title));
+        let intended_field = unfilled_fields.get(&folded(title)).filter(|_| !declared.contains_key(title));
+        notes.extend(
+            intended_field
+                .map(|name| format!("the column {} fills the field {}", display_text(title), display_text(name))),
+        );
+        names.push(intended_field.copied().unwrap_or(title));
     }
-    let paths = paths::parse_all(&names, MAX_DEPTH)
-        .map_err(|name| format!("line {}: the name {} has more than {MAX_DEPTH} parts", header.line, shown(name)))?;
+    let paths = paths::parse_all(&names, MAX_DEPTH).map_err(|name| {
+        format!("line {}: the name {} has more than {MAX_DEPTH} parts", header.line, display_text(name))
+    })?;
     let mut seen = HashSet::new();
     if let Some((name, _)) = names.iter().zip(&paths).find(|(_, path)| !seen.insert(*path)) {
-        return Err(format!("line {}: two columns are named {}; rename one", header.line, shown(name)));
+        return Err(format!("line {}: two columns are named {}; rename one", header.line, display_text(name)));
     }
     let mut columns = Vec::new();
     for (((index, title), name), path) in named().zip(names).zip(paths) {
@@ -199,8 +202,8 @@ fn folded(name: &str) -> String {
 fn check_width(row: &Record, header: &Header) -> Result<(), String> {
     let line = row.line;
     if let Some(missing) = header.titles.iter().skip(row.cells.len()).flatten().next() {
-        let last = shown(row.filled().last().unwrap_or_default());
-        return Err(format!("line {line} ends after {last}, without a cell for the column {}", shown(missing)));
+        let last = display_text(row.filled().last().unwrap_or_default());
+        return Err(format!("line {line} ends after {last}, without a cell for the column {}", display_text(missing)));
     }
     let has_name =
         |index: usize| index == 0 && header.has_row_numbers || header.titles.get(index).is_some_and(Option::is_some);
@@ -208,7 +211,7 @@ fn check_width(row: &Record, header: &Header) -> Result<(), String> {
         Some((index, cell)) => Err(format!(
             "line {line}: {} is in column {}, which has no name in line {}; name the column, or put quotes around \
              cells that contain the separator",
-            shown(cell),
+            display_text(cell),
             index + 1,
             header.line
         )),

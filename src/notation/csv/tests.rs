@@ -45,9 +45,9 @@ fn examples() -> Examples {
     serde_json::from_str(include_str!("examples.json")).unwrap()
 }
 
-fn options(given: &BTreeMap<String, String>) -> ReadOptions {
+fn options(provided: &BTreeMap<String, String>) -> ReadOptions {
     let mut options = ReadOptions::default();
-    for (name, text) in given {
+    for (name, text) in provided {
         match name.as_str() {
             "separator" => options.separator = Some(text.parse().unwrap()),
             "encoding" => options.encoding = Some(text.parse().unwrap()),
@@ -76,7 +76,7 @@ fn written(documents: &[String], dialect: Dialect) -> Vec<String> {
     writer.header().into_iter().chain(documents.iter().map(|document| writer.row(document))).collect()
 }
 
-fn assert_comes_back(original: &[String]) {
+fn assert_round_trips(original: &[String]) {
     for dialect in DIALECTS {
         let table = written(original, dialect).join("\n");
         assert_eq!(
@@ -92,7 +92,7 @@ fn tables_are_read_or_refused() {
     for (name, example) in examples().read {
         let bytes: Vec<u8> = example.text.bytes().chain(example.bytes.chars().map(|char| char as u8)).collect();
         match read(bytes, &json!({ "fields": example.fields }).to_string(), &options(&example.options)) {
-            Err(why) => assert!(example.error.is_some_and(|part| why.contains(&part)), "{name}: {why}"),
+            Err(reason) => assert!(example.error.is_some_and(|part| reason.contains(&part)), "{name}: {reason}"),
             Ok(reader) => {
                 let notes = &reader.notes;
                 assert_eq!(notes.len(), example.notes.len(), "{name}: {notes:?}");
@@ -108,7 +108,7 @@ fn tables_are_written() {
     for (name, example) in examples().write {
         let dialect = DIALECTS.into_iter().find(|dialect| dialect.separator == example.separator).unwrap();
         assert_eq!(written(&example.documents, dialect), example.lines, "{name}");
-        assert_comes_back(&example.documents);
+        assert_round_trips(&example.documents);
     }
 }
 
@@ -124,15 +124,15 @@ fn a_table_beyond_the_limits_is_refused() {
 }
 
 #[test]
-fn any_two_values_in_a_column_and_any_name_come_back() {
+fn any_two_values_in_a_column_and_any_name_round_trip() {
     let values = examples().delicate;
     for one in &values {
         for other in &values {
-            assert_comes_back(&[format!(r#"{{"_id":"a","v":{one}}}"#), format!(r#"{{"_id":"b","v":{other}}}"#)]);
+            assert_round_trips(&[format!(r#"{{"_id":"a","v":{one}}}"#), format!(r#"{{"_id":"b","v":{other}}}"#)]);
         }
         if one.starts_with('"') {
-            assert_comes_back(&[format!(r#"{{"_id":{one},{one}:{{{one}:1}}}}"#)]);
-            assert_comes_back(&[format!(r#"{{"_id":"a",{one}:1}}"#)]);
+            assert_round_trips(&[format!(r#"{{"_id":{one},{one}:{{{one}:1}}}}"#)]);
+            assert_round_trips(&[format!(r#"{{"_id":"a",{one}:1}}"#)]);
         }
     }
 }

@@ -168,7 +168,7 @@ impl<'t> Parser<'t> {
         let literal = self.take(pattern!(r#"^("(\\.|[^"\\\n])*"|'(\\.|[^'\\\n])*')"#));
         let literal = literal.ok_or_else(|| self.error("this string has no closing quote"))?;
         self.check_length()?;
-        unescape(literal.get(1..literal.len() - 1).unwrap_or_default()).map_err(|why| self.error(&why))
+        unescape(literal.get(1..literal.len() - 1).unwrap_or_default()).map_err(|reason| self.error(&reason))
     }
 
     fn regex(&mut self) -> Result<RegularExpression, String> {
@@ -177,7 +177,7 @@ impl<'t> Parser<'t> {
             .and_then(|literal| literal.get(1..)?.rsplit_once('/'))
             .ok_or_else(|| self.error("this regular expression has no closing /"))?;
         self.check_length()?;
-        RegularExpression::new(source, flags).map_err(|why| self.error(&why))
+        RegularExpression::new(source, flags).map_err(|reason| self.error(&reason))
     }
 
     fn word_or_call(&mut self) -> Result<String, String> {
@@ -192,9 +192,9 @@ impl<'t> Parser<'t> {
             "True" | "False" | "None" => Err(format!("{word} is not a value: write true, false or null")),
             _ => number(word).ok_or_else(|| format!("{word} is not a value: put text in quotes")),
         };
-        json.map_err(|why| {
+        json.map_err(|reason| {
             self.rest = start;
-            self.error(&why)
+            self.error(&reason)
         })
     }
 
@@ -256,16 +256,16 @@ impl<'t> Parser<'t> {
         self.text.len() - self.rest.len()
     }
 
-    fn expected(&self, what: &str) -> String {
+    fn expected(&self, description: &str) -> String {
         let found = self.rest.chars().next().map(|char| lookalike::described(char).unwrap_or_else(|| char.into()));
-        self.error(&format!("expected {what}, found {}", found.as_deref().unwrap_or("the end")))
+        self.error(&format!("expected {description}, found {}", found.as_deref().unwrap_or("the end")))
     }
 
-    fn error(&self, why: &str) -> String {
+    fn error(&self, reason: &str) -> String {
         let (before, _) = self.text.split_at(self.offset());
         let line = before.split('\n').count();
         let column = before.chars().rev().take_while(|char| *char != '\n').count() + 1;
-        format!("line {line}, column {column}: {why}")
+        format!("line {line}, column {column}: {reason}")
     }
 }
 
@@ -324,29 +324,31 @@ fn call(name: &str, arguments: &[String]) -> Result<String, String> {
     let texts: Vec<String> =
         arguments.iter().map(|json| serde_json::from_str(json).unwrap_or_else(|_| json.clone())).collect();
     let only = if let [text] = texts.as_slice() { text.as_str() } else { "" };
-    let takes = |what: &str| format!("{name} takes {what}");
+    let usage_error = |description: &str| format!("{name} takes {description}");
     match name {
         "ObjectId" if pattern!("^[0-9a-fA-F]{24}$").is_match(only) => Ok(quote(&only.to_lowercase())),
-        "ObjectId" => Err(takes("24 hexadecimal digits in quotes")),
-        "UUID" => uuid(only).ok_or_else(|| takes("32 hexadecimal digits in quotes")),
+        "ObjectId" => Err(usage_error("24 hexadecimal digits in quotes")),
+        "UUID" => uuid(only).ok_or_else(|| usage_error("32 hexadecimal digits in quotes")),
         "ISODate" | "Date" => {
             let instant = match arguments {
                 [] => Some(RealClock.wall_ms().to_string()),
                 [ms] if pattern!("^-?[0-9]+$").is_match(ms) => Some(ms.clone()),
                 _ => instant(name, only),
             };
-            let instant = instant.ok_or_else(|| takes("a date like '2026-01-31' or '2026-01-31T12:00:00Z'"))?;
+            let instant = instant.ok_or_else(|| usage_error("a date like '2026-01-31' or '2026-01-31T12:00:00Z'"))?;
             Ok(format!(r#"{{"$date":{instant}}}"#))
         }
         "NumberInt" | "NumberLong" | "Int32" | "Long" => {
-            number(only).filter(|json| !json.contains(['.', 'e', 'E'])).ok_or_else(|| takes("a whole number"))
+            number(only).filter(|json| !json.contains(['.', 'e', 'E'])).ok_or_else(|| usage_error("a whole number"))
         }
-        "NumberDecimal" | "Decimal128" | "Double" => number(only).ok_or_else(|| takes("a number")),
+        "NumberDecimal" | "Decimal128" | "Double" => number(only).ok_or_else(|| usage_error("a number")),
         "RegExp" => match texts.as_slice() {
-            _ if arguments.iter().any(|json| !json.starts_with('"')) => Err(takes("a pattern and flags in quotes")),
+            _ if arguments.iter().any(|json| !json.starts_with('"')) => {
+                Err(usage_error("a pattern and flags in quotes"))
+            }
             [source] => Ok(RegularExpression::new(source, "")?.to_json()),
             [source, flags] => Ok(RegularExpression::new(source, flags)?.to_json()),
-            _ => Err(takes("a pattern and flags in quotes")),
+            _ => Err(usage_error("a pattern and flags in quotes")),
         },
         _ if name.starts_with("db.") => Err(format!("write only what stands between the brackets of {name}()")),
         _ => Err(format!(
@@ -398,10 +400,10 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn syntax_errors_are_described() {
         for (typed, part) in examples("mistakes") {
-            let why = to_json(&typed).unwrap_err();
-            assert!(why.contains(&part), "{typed}: {why}");
+            let reason = to_json(&typed).unwrap_err();
+            assert!(reason.contains(&part), "{typed}: {reason}");
         }
         assert!(to_json(&"[".repeat(100_000)).unwrap_err().contains("nested more than"));
         assert!(to_json(&format!("[{}]", "1,".repeat(MAX_BYTES))).unwrap_err().contains("longer than 2 MiB"));
@@ -415,12 +417,12 @@ mod tests {
             assert_eq!(Documents::new(text).collect::<Result<Vec<_>, _>>().unwrap(), expected, "{text}");
         }
         assert_eq!(Documents::new(" [ ] ").count(), 0);
-        for (text, why) in [
+        for (text, reason) in [
             ("[{} {}]", "line 1, column 5: expected a comma or ], found {"),
             ("[{},", "line 1, column 5: expected a value, found the end"),
             ("{}\n{a: b} {}", "line 2, column 5: b is not a value: put text in quotes"),
         ] {
-            assert_eq!(Documents::new(text).last(), Some(Err(why.into())), "{text}");
+            assert_eq!(Documents::new(text).last(), Some(Err(reason.into())), "{text}");
         }
     }
 }

@@ -99,9 +99,13 @@ impl Actor {
     pub fn new(principal: &Principal, requested: &str) -> Result<Self> {
         let text = principal.to_string();
         let service = match (principal, requested) {
-            (Principal::Service(own), requested) if requested.is_empty() || requested == own => Some(own.as_str()),
-            (Principal::Service(own), requested) => {
-                return Err(Error::PermissionDenied(format!("service/{own} cannot act as the service {requested}")));
+            (Principal::Service(own_service), requested) if requested.is_empty() || requested == own_service => {
+                Some(own_service.as_str())
+            }
+            (Principal::Service(own_service), requested) => {
+                return Err(Error::PermissionDenied(format!(
+                    "service/{own_service} cannot act as the service {requested}"
+                )));
             }
             (_, "") => None,
             (_, requested) => Some(collection::check_name_part("service", requested)?),
@@ -163,8 +167,8 @@ impl Actor {
             return Err(Error::invalid("service", "", "must name the service that owns the collections"));
         };
         match self.service() {
-            Some(own) if own != owner => {
-                Err(Error::PermissionDenied(format!("{own} may not change all collections of {owner}")))
+            Some(own_service) if own_service != owner => {
+                Err(Error::PermissionDenied(format!("{own_service} may not change all collections of {owner}")))
             }
             _ => Ok(Self { service: Some(collection::check_name_part("service", owner)?.into()), ..self }),
         }
@@ -175,7 +179,7 @@ impl Actor {
         self.service.as_deref()
     }
 
-    /// Who makes the call.
+    /// The caller.
     pub(super) fn principal(&self) -> Principal {
         self.principal.parse().unwrap_or(Principal::Anonymous)
     }
@@ -190,7 +194,7 @@ impl Actor {
     pub fn allowed_by(&self, collection: &str) -> &'static str {
         match &self.service {
             None => "operator",
-            Some(own) if collection.split_once('.').is_some_and(|(owner, _)| owner == own) => "owner",
+            Some(service) if collection.split_once('.').is_some_and(|(owner, _)| owner == service) => "owner",
             Some(_) => "grant",
         }
     }
@@ -249,7 +253,7 @@ pub(super) fn grant_key(collection: &str, service: &str) -> Key {
 }
 
 fn decode_grant(view: &View, key: &Key, record: &Record) -> Result<Grant> {
-    let corrupt = |why: String| view.fault(Fault::bug(format!("the grant {key} cannot be read: {why}")));
+    let corrupt = |problem: String| view.fault(Fault::bug(format!("the grant {key} cannot be read: {problem}")));
     let (collection, service) =
         parse_user_key(&key.user_bytes()).ok_or_else(|| corrupt("its key is malformed".into()))?;
     let stored: StoredGrant = codec::decode(Kind::Grant, &record.value).map_err(|error| corrupt(error.to_string()))?;
@@ -289,7 +293,7 @@ pub(super) fn owner(name: &str) -> &str {
 /// Opens a collection (by its full name) on which the actor has this permission, and returns the guard on the grant if one is
 /// needed.
 ///
-/// Errors: `PermissionDenied`; `NotFound`, which only those with the permission are told.
+/// Errors: `PermissionDenied`; `NotFound`, which is reported only to callers with the permission.
 pub(crate) fn open_for(
     view: &View,
     actor: &Actor,
@@ -331,17 +335,17 @@ pub(super) fn check_indirect(view: &View, actor: &Actor, name: &str, required: P
 
 /// Whether the actor may administer a collection (by its full name).
 pub(super) fn administers(view: &View, actor: &Actor, name: &str) -> Result<bool> {
-    may_indirectly(view, actor, name, Permission::Admin)
+    has_indirect_permission(view, actor, name, Permission::Admin)
 }
 
 /// Whether a principal may read a collection (by its full name), so that an error may name it.
 pub(crate) fn may_read(view: &View, principal: &str, name: &str) -> Result<bool> {
     let Ok(principal) = principal.parse() else { return Ok(false) };
     let Ok(actor) = Actor::new(&principal, "") else { return Ok(false) };
-    may_indirectly(view, &actor, name, Permission::Read)
+    has_indirect_permission(view, &actor, name, Permission::Read)
 }
 
-fn may_indirectly(view: &View, actor: &Actor, name: &str, required: Permission) -> Result<bool> {
+fn has_indirect_permission(view: &View, actor: &Actor, name: &str, required: Permission) -> Result<bool> {
     match check_indirect(view, actor, name, required) {
         Err(Error::PermissionDenied(_)) => Ok(false),
         checked => checked.map(|_| true),
@@ -353,8 +357,8 @@ pub(super) fn has_permission(view: &View, actor: &Actor, collection: &str, permi
     let required = Rule { permission, resource: Resource::one(Surface::Collections, collection) };
     let principal = &actor.principal();
     let mut permissions = policy::rules_with_roles(view.for_permissions(), principal, &actor.roles)?;
-    if let Principal::Service(own) = principal {
-        permissions.extend(service_permissions(view, own, &required.resource)?);
+    if let Principal::Service(service) = principal {
+        permissions.extend(service_permissions(view, service, &required.resource)?);
     }
     Ok(permissions.iter().any(|effective| effective.rule.covers(&required)))
 }
@@ -400,22 +404,22 @@ pub fn grant(view: &View, actor: &Actor, grant: &Grant) -> Result<Write> {
     check_grantee(service)?;
     check::check_length("reason", reason.len(), MAX_REASON_BYTES)?;
     check::check_ttl(*ttl_ms)?;
-    let (found, grant_guard) = open_for(view, actor, &actor.full_name(collection)?, Permission::Admin)?;
-    let mut guards = vec![found.guard()];
+    let (target, grant_guard) = open_for(view, actor, &actor.full_name(collection)?, Permission::Admin)?;
+    let mut guards = vec![target.guard()];
     guards.extend(grant_guard);
     if actor.service() == Some(service.as_str()) {
         return Err(Error::invalid("service", service, "cannot grant itself anything"));
     }
-    let start = key_prefix(found.name());
+    let start = key_prefix(target.name());
     let existing = view.records(SCOPE, &start, prefix_end(&start).as_deref(), MAX_GRANTS)?;
-    if existing.len() >= MAX_GRANTS && view.record(&grant_key(found.name(), service))?.is_none() {
-        let name = found.name();
+    if existing.len() >= MAX_GRANTS && view.record(&grant_key(target.name(), service))?.is_none() {
+        let name = target.name();
         return Err(Error::Refused(format!(
             "{name} already has {MAX_GRANTS} grants, which is the limit; revoke some first"
         )));
     }
-    if found.owner() == service {
-        return Err(Error::invalid("service", service, format!("owns {}, and needs no grant", found.name())));
+    if target.owner() == service {
+        return Err(Error::invalid("service", service, format!("owns {}, and needs no grant", target.name())));
     }
     let stored = StoredGrant {
         permission: (*permission).into(),
@@ -425,12 +429,12 @@ pub fn grant(view: &View, actor: &Actor, grant: &Grant) -> Result<Write> {
     };
     let put = Put {
         ttl_ms: (*ttl_ms > 0).then_some(*ttl_ms),
-        references: vec![found.reference()],
+        references: vec![target.reference()],
         ..Put::value(codec::encode(Kind::Grant, &stored))
     };
-    let put = Operation::Put { key: grant_key(found.name(), service), put };
+    let put = Operation::Put { key: grant_key(target.name(), service), put };
     // The grant settles the service's request for access, if there is one.
-    Ok(Write::guarded(guards, vec![put, requests::delete(found.name(), service)]))
+    Ok(Write::guarded(guards, vec![put, requests::delete(target.name(), service)]))
 }
 
 /// Copies the grants of a collection that is renamed; they expire when they would have. The originals are deleted with the old
@@ -460,12 +464,12 @@ pub(super) fn copy_grants(view: &View, actor: &Actor, old_name: &str, renamed: &
 /// `PermissionDenied`.
 pub fn revoke_grant(view: &View, actor: &Actor, name: &str, service: &str) -> Result<Write> {
     check_grantee(service)?;
-    let (found, grant_guard) = open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
-    let mut guards = vec![found.guard()];
+    let (target, grant_guard) = open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
+    let mut guards = vec![target.guard()];
     guards.extend(grant_guard);
-    let key = grant_key(found.name(), service);
+    let key = grant_key(target.name(), service);
     match view.record(&key)? {
-        None => Err(Error::NotFound { kind: kind::GRANT, name: format!("{service} on {}", found.name()) }),
+        None => Err(Error::NotFound { kind: kind::GRANT, name: format!("{service} on {}", target.name()) }),
         Some(record) => {
             guards.push(Compare::written_at(key.clone(), record.mod_revision));
             Ok(Write::guarded(guards, vec![Operation::Delete { key }]))

@@ -47,7 +47,8 @@ fn request_key(collection: &str, service: &str) -> Key {
 }
 
 fn decode_request(view: &View, key: &Key, record: &Record) -> Result<AccessRequest> {
-    let corrupt = |why: String| view.fault(Fault::bug(format!("the access request {key} cannot be read: {why}")));
+    let corrupt =
+        |problem: String| view.fault(Fault::bug(format!("the access request {key} cannot be read: {problem}")));
     let (collection, service) =
         access::parse_user_key(&key.user_bytes()).ok_or_else(|| corrupt("its key is malformed".into()))?;
     let stored = codec::decode(Kind::AccessRequest, &record.value);
@@ -179,9 +180,9 @@ pub fn requests(actor: &Actor, owner: &str, denied: bool, page: &PageRequest) ->
     let owner = match (actor.service(), owner) {
         (Some(service), "") => service,
         (Some(service), owner) if owner != service => {
-            let why =
+            let reason =
                 format!("{service} can see the access requests for its own collections, but not for those of {owner}");
-            return Err(Error::PermissionDenied(why));
+            return Err(Error::PermissionDenied(reason));
         }
         (_, owner) => owner,
     };

@@ -170,7 +170,7 @@ impl RowFilter {
     }
 
     /// Whether the row filter matches a document.
-    pub(in crate::documents) fn sees(&self, document: &Document<'_>) -> bool {
+    pub(in crate::documents) fn can_see(&self, document: &Document<'_>) -> bool {
         self.matcher.matches(document)
     }
 
@@ -178,8 +178,9 @@ impl RowFilter {
     pub(in crate::documents) fn fill_owner(&self, text: &str) -> Result<String> {
         let Path::Member(path) = path::parse("schema.ownerField", &self.field)? else { return Ok(text.into()) };
         let mut tree = Tree::text(text);
-        let invalid =
-            |why| Error::invalid(format!("document.{}", self.field), "", format!("cannot be set to the caller: {why}"));
+        let invalid = |reason| {
+            Error::invalid(format!("document.{}", self.field), "", format!("cannot be set to the caller: {reason}"))
+        };
         if tree.get_mut(&path).map_err(invalid)?.is_none() {
             *tree.get_or_create(&path).map_err(invalid)? = Tree::text(json!(self.name).to_string());
         }
@@ -190,7 +191,7 @@ impl RowFilter {
     pub(in crate::documents) fn check(&self, document: &Document<'_>) -> Result<()> {
         // A field with several values names no single owner.
         let path = path::parse("schema.ownerField", &self.field)?;
-        if matches!(path.values(document).as_slice(), [Some(Value::Text(_))]) && self.sees(document) {
+        if matches!(path.values(document).as_slice(), [Some(Value::Text(_))]) && self.can_see(document) {
             return Ok(());
         }
         let Self { name, field, .. } = self;
@@ -204,18 +205,18 @@ mod tests {
     use crate::documents::json::path::Metadata;
 
     /// Who owns a document with this text in its owner field, depending on who inserted it.
-    fn owners(field: &str, says: &str, owner: &str) -> Vec<String> {
-        let text = json!({ "by": says }).to_string();
+    fn owners(field: &str, field_value: &str, owner: &str) -> Vec<String> {
+        let text = json!({ "by": field_value }).to_string();
         let document = Document { id: "a", text: &text, metadata: Metadata { owner, ..Metadata::default() } };
         let principal =
             ["service/bob", "person/bob", "person/bob@x.org", "service/bob@x.org", "service/eve", "person/eve"];
-        let sees = |principal: &&str| RowFilter::new(field, &principal.parse().unwrap()).unwrap().sees(&document);
-        principal.into_iter().filter(sees).map(str::to_owned).collect()
+        let can_see = |principal: &&str| RowFilter::new(field, &principal.parse().unwrap()).unwrap().can_see(&document);
+        principal.into_iter().filter(can_see).map(str::to_owned).collect()
     }
 
     #[test]
     fn an_owner_is_identified_by_kind_and_name() {
-        for (says, owner, whose) in [
+        for (field_value, owner, expected) in [
             ("person/bob", "shop", "person/bob"),
             ("service/bob", "person/bob", "service/bob"),
             ("bob", "person/bob", "person/bob"),
@@ -225,7 +226,7 @@ mod tests {
             ("bob@x.org", "shop", "person/bob@x.org"),
             ("service/bob@x.org", "shop", "service/bob@x.org"),
         ] {
-            assert_eq!(owners("by", says, owner), [whose], "{says} {owner}");
+            assert_eq!(owners("by", field_value, owner), [expected], "{field_value} {owner}");
         }
         assert_eq!(owners(OWNER, "eve", "bob"), ["service/bob"]);
         assert_eq!(owners(OWNER, "eve", "person/bob"), ["person/bob"]);

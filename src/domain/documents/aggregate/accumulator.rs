@@ -87,17 +87,17 @@ impl Accumulator {
         buffer.clear();
         match (self, value) {
             (Self::First(first), _) if !first.is_empty() => {}
-            (Self::First(kept) | Self::Last(kept), value) => value.unwrap_or(&NULL).clone_into(kept),
+            (Self::First(current) | Self::Last(current), value) => value.unwrap_or(&NULL).clone_into(current),
             (_, None) | (Self::Extreme { .. }, Some("null")) => {}
             (Self::Sum(sum) | Self::Average(sum), Some(value)) => sum.add(value)?,
             // Most values are no new minimum or maximum. For short numbers that is known without building a key.
-            (Self::Extreme { wins, value: kept, .. }, Some(value))
-                if compare_short(value, kept).is_some_and(|order| order != *wins) => {}
-            (Self::Extreme { wins, key, value: kept }, Some(value)) => {
+            (Self::Extreme { wins, value: current, .. }, Some(value))
+                if compare_short(value, current).is_some_and(|order| order != *wins) => {}
+            (Self::Extreme { wins, key, value: current }, Some(value)) => {
                 key::append_json(value, types, buffer);
-                if kept.is_empty() || buffer.as_slice().cmp(key) == *wins {
+                if current.is_empty() || buffer.as_slice().cmp(key) == *wins {
                     key.clone_from(buffer);
-                    value.clone_into(kept);
+                    value.clone_into(current);
                 }
             }
             (Self::List(list), Some(value)) => list.element(value)?,

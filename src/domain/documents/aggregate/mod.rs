@@ -1,6 +1,6 @@
 //! Aggregation: MongoDB's pipelines, run on one view.
 //!
-//! The `$match` stages at the front are a find: they get its planner, its permissions and its row filter. Each document that is
+//! The leading `$match` stages are a find: they get its planner, its permissions and its row filter. Each document that is
 //! found is pushed through the other [stages](stage). Only `$group` and `$sort` keep anything, within a [budget].
 //!
 //! * Documents and values stay JSON texts ([`row`]), so numbers keep their digits, and only what a stage names is parsed.

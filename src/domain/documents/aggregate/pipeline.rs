@@ -38,7 +38,7 @@ const MAX_COUNT: u64 = i64::MAX.cast_unsigned();
 
 /// A parsed pipeline.
 pub(super) struct Pipeline {
-    /// The `$match` stages at its front.
+    /// Its leading `$match` stages.
     pub(super) filter: Matcher,
     /// Set if the other stages need only the first documents of an order, which an index may have.
     pub(super) top: Option<Top>,
@@ -85,7 +85,7 @@ impl Pipeline {
                     }
                 }
                 "$sort" => {
-                    let count = wanted(written.iter().skip(position + 1));
+                    let count = max_consumed(written.iter().skip(position + 1));
                     let stage = Sort::parse(location, operand, &input, count)?;
                     if stages.is_empty() {
                         let order = Order::parse(&stage.fields())?;
@@ -151,7 +151,7 @@ fn split(text: &str) -> Result<Vec<StageText<'_>>> {
 }
 
 /// How many documents these stages take at most.
-fn wanted<'s>(stages: impl Iterator<Item = &'s StageText<'s>>) -> u64 {
+fn max_consumed<'s>(stages: impl Iterator<Item = &'s StageText<'s>>) -> u64 {
     let mut count = 0u64;
     for StageText { name, operand, .. } in stages {
         match (name.as_str(), number(operand)) {

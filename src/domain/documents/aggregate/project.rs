@@ -51,13 +51,13 @@ impl Project {
         // The id may be kept or left out in either kind of projection.
         let deciding = || fields.0.iter().filter(|(name, rule)| name != ID || !matches!(rule, Rule::Keep | Rule::Drop));
         let drops = deciding().any(|(_, rule)| rule.any(|rule| matches!(rule, Rule::Drop)));
-        let keeps = deciding().any(|(_, rule)| rule.any(|rule| !matches!(rule, Rule::Drop)));
-        if drops && keeps {
+        let is_inclusion = deciding().any(|(_, rule)| rule.any(|rule| !matches!(rule, Rule::Drop)));
+        if drops && is_inclusion {
             let rule =
                 "must either leave fields out, or keep and compute fields; only _id can be left out in both cases";
             return Err(Error::invalid(location, "", rule));
         }
-        let is_exclusion = drops || !keeps && matches!(fields.get(ID), Some(Rule::Drop));
+        let is_exclusion = drops || !is_inclusion && matches!(fields.get(ID), Some(Rule::Drop));
         if fields.get(ID).is_none() {
             fields.0.push((ID.into(), Rule::Keep));
         }
@@ -123,11 +123,11 @@ impl Stage for Project {
 impl Fields {
     /// Adds the rules of an object, which is at `prefix`. `{"a": {"b": 1}}` is the same as `{"a.b": 1}`.
     fn parse(&mut self, location: &str, text: &str, prefix: &[Segment], input: &Input) -> Result<()> {
-        let named = members(location, text)?;
-        if named.is_empty() {
+        let entries = members(location, text)?;
+        if entries.is_empty() {
             return Err(Error::invalid(location, "", "must name at least one field"));
         }
-        for (name, text) in named {
+        for (name, text) in entries {
             let location = format!("{location}.{name}");
             let path = [prefix, &path::segments(&location, &name)?].concat();
             if path.len() > MAX_DEPTH {
@@ -166,7 +166,7 @@ impl Fields {
     }
 
     fn get(&self, name: &str) -> Option<&Rule> {
-        self.0.iter().find(|(named, _)| named == name).map(|(_, rule)| rule)
+        self.0.iter().find(|(field_name, _)| field_name == name).map(|(_, rule)| rule)
     }
 
     fn computes(&self) -> bool {

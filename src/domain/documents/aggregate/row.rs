@@ -26,7 +26,7 @@ pub(super) struct Row<'a> {
     pub(super) document: Document<'a>,
     /// The text is scanned once, however many members are read.
     members: OnceCell<Vec<Member<'a>>>,
-    /// The members as `$unwind` has passed them on, which spares the scan. They do not point into this document's text.
+    /// The members as `$unwind` has passed them on, which avoids the scan. They do not point into this document's text.
     known_members: Option<&'a [Member<'a>]>,
 }
 

@@ -21,9 +21,9 @@ use crate::{
 pub(super) struct Sort {
     criteria: Vec<Criterion>,
     /// How many documents the following stages take at most.
-    wanted: u64,
+    limit: u64,
     /// By their keys, which end with the number of their arrival.
-    kept: BTreeMap<Vec<u8>, KeptRow>,
+    rows: BTreeMap<Vec<u8>, OwnedRow>,
     arrivals: u64,
 }
 
@@ -34,7 +34,7 @@ struct Criterion {
 }
 
 /// A copy of a [`Row`].
-struct KeptRow {
+struct OwnedRow {
     id: Box<str>,
     text: Box<str>,
     owner: Box<str>,
@@ -44,10 +44,10 @@ struct KeptRow {
 
 impl Sort {
     /// Errors: `InvalidArgument` naming `location`.
-    pub(super) fn parse(location: &str, text: &str, input: &Input, wanted: u64) -> Result<Self> {
+    pub(super) fn parse(location: &str, text: &str, input: &Input, limit: u64) -> Result<Self> {
         let mut criteria = Vec::new();
         let fields = members(location, text)?;
-        check::check_some(location, fields.len(), limits::SORT_FIELDS)?;
+        check::check_nonempty_count(location, fields.len(), limits::SORT_FIELDS)?;
         for (name, direction) in fields {
             let location = format!("{location}.{name}");
             let path = input.path(&location, &name)?;
@@ -58,12 +58,13 @@ impl Sort {
             };
             criteria.push(Criterion { types: input.types_at(&path), path, descending });
         }
-        Ok(Self { criteria, wanted, kept: BTreeMap::new(), arrivals: 0 })
+        Ok(Self { criteria, limit, rows: BTreeMap::new(), arrivals: 0 })
     }
 
     /// Its fields, as a find names them.
     pub(super) fn fields(&self) -> Vec<SortField> {
-        let field = |by: &Criterion| SortField { field: by.path.to_string(), descending: by.descending };
+        let field =
+            |criterion: &Criterion| SortField { field: criterion.path.to_string(), descending: criterion.descending };
         self.criteria.iter().map(field).collect()
     }
 }
@@ -92,7 +93,7 @@ impl Criterion {
     }
 }
 
-impl KeptRow {
+impl OwnedRow {
     fn new(row: &Row<'_>) -> Self {
         let Document { id, text, metadata } = row.document;
         let Metadata { created_at_ms, updated_at_ms, revision, owner, .. } = metadata;
@@ -115,24 +116,24 @@ impl Stage for Sort {
         let mut key: Vec<u8> = self.criteria.iter().flat_map(|criterion| criterion.key(&row.document)).collect();
         key.extend(self.arrivals.to_be_bytes());
         self.arrivals += 1;
-        if self.arrivals > self.wanted {
-            let Some(last) = self.kept.last_entry().filter(|last| key < *last.key()) else { return Ok(Flow::Continue) };
+        if self.arrivals > self.limit {
+            let Some(last) = self.rows.last_entry().filter(|last| key < *last.key()) else { return Ok(Flow::Continue) };
             let (key, displaced) = last.remove_entry();
             next.budget.release(displaced.bytes(&key));
         }
-        let kept = KeptRow::new(row);
-        next.budget.hold(kept.bytes(&key))?;
-        self.kept.insert(key, kept);
+        let owned = OwnedRow::new(row);
+        next.budget.hold(owned.bytes(&key))?;
+        self.rows.insert(key, owned);
         Ok(Flow::Continue)
     }
 
     fn finish(&mut self, next: &mut Next<'_>) -> Result<()> {
         let mut flow = Flow::Continue;
-        for (key, kept) in mem::take(&mut self.kept) {
+        for (key, owned) in mem::take(&mut self.rows) {
             if flow == Flow::Continue {
-                flow = next.push(&kept.row())?;
+                flow = next.push(&owned.row())?;
             }
-            next.budget.release(kept.bytes(&key));
+            next.budget.release(owned.bytes(&key));
         }
         Ok(())
     }

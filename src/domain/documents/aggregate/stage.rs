@@ -17,7 +17,7 @@ use crate::{
     query::value::Segment,
 };
 
-/// Whether more documents are wanted.
+/// Whether the next stage needs more documents.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
     Continue,
@@ -65,7 +65,7 @@ impl Next<'_> {
     }
 }
 
-/// `$match`, where it is not at the front.
+/// A `$match` that is not among the leading stages.
 pub(super) struct Match {
     matcher: Matcher,
     cost: usize,

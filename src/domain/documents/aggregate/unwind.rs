@@ -68,11 +68,11 @@ impl Unwind {
         rest.iter().try_fold(find_member(row.members(), first.name())?, member)
     }
 
-    /// Passes a document on with another text, and with the position of its element if that is wanted.
+    /// Passes a document on with another text, and with the position of its element if that is requested.
     fn pass(&self, row: &Row<'_>, mut tree: Tree, position: Option<usize>, next: &mut Next<'_>) -> Result<Flow> {
         if let Some(index) = &self.index {
             let position = position.map_or(NULL.into(), |position| position.to_string());
-            *tree.get_or_create_through_null(index).map_err(|why| self.unreachable(&why))? = Tree::text(position);
+            *tree.get_or_create_through_null(index).map_err(|reason| self.unreachable(&reason))? = Tree::text(position);
         }
         let text = tree.to_text();
         drop(tree);
@@ -106,8 +106,8 @@ impl Unwind {
         Ok(Flow::Continue)
     }
 
-    fn unreachable(&self, why: &PathError) -> Error {
-        Error::invalid(&self.location, "", format!("cannot write a field: {why}"))
+    fn unreachable(&self, reason: &PathError) -> Error {
+        Error::invalid(&self.location, "", format!("cannot write a field: {reason}"))
     }
 }
 
@@ -121,7 +121,7 @@ impl Stage for Unwind {
         };
         if self.keeps_empty && JsonScanner(list).elements().next().is_none() {
             let mut tree = Tree::text(text);
-            tree.remove(&self.path).map_err(|why| self.unreachable(&why))?;
+            tree.remove(&self.path).map_err(|reason| self.unreachable(&reason))?;
             return self.pass(row, tree, None, next);
         }
         self.pass_each(row, list, next)

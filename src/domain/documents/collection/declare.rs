@@ -354,18 +354,18 @@ fn target_indexes(
         return Ok(None);
     }
     let mut specs = index::check_all(declaration.indexes.as_deref().unwrap_or_default())?;
-    let lacks = |specs: &[IndexSpec], name: &str| !specs.iter().any(|spec| spec.name == name);
+    let is_missing = |specs: &[IndexSpec], name: &str| !specs.iter().any(|spec| spec.name == name);
     if let Some(old_schema_indexes) = old_schema_indexes.as_ref().filter(|_| !exactly || declaration.indexes.is_none())
     {
         // Existing indexes stay, except those that only the previous schema required.
         for spec in collection.indexes.iter().map(index::Index::spec) {
-            if lacks(&specs, &spec.name) && lacks(old_schema_indexes, &spec.name) {
+            if is_missing(&specs, &spec.name) && is_missing(old_schema_indexes, &spec.name) {
                 specs.push(spec);
             }
         }
     }
     for spec in required {
-        if lacks(&specs, &spec.name) {
+        if is_missing(&specs, &spec.name) {
             specs.push(spec);
         }
     }

@@ -139,11 +139,11 @@ pub fn size_history(
             Some(found) => found.indexes.iter().map(|index| index.declared_at_ms(view)).collect::<Result<_>>()?,
             None => vec![],
         };
-        let kept_ms = retention::retention_ms(view, &collection.name)?;
+        let retention_ms = retention::retention_ms(view, &collection.name)?;
         let size_in = |sample| past_size(sample, &collection.name).filter(|_| with_history);
         let day_ago = size_in(&day);
         let week_ago = size_in(&week);
-        Ok(CollectionSize { collection, indexed_at_ms, day_ago, week_ago, kept_ms })
+        Ok(CollectionSize { collection, indexed_at_ms, day_ago, week_ago, kept_ms: retention_ms })
     };
     collections.into_iter().map(size).collect()
 }
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_samples_are_kept_and_no_more() {
+    fn only_the_newest_samples_are_retained() {
         let mut pairs = Pairs::default();
         for day in 1..=MAX_SAMPLES as u64 + 5 {
             let write = sample(&pairs.view(1), day * DAY_MS, vec![]).unwrap();

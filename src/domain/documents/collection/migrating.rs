@@ -269,8 +269,9 @@ impl CollectionBatch<'_> {
         let steps = Steps::new(&target.steps)?;
         collection.shapes.check_capacity(name, &steps)?;
         let required = schema.as_deref().map(Schema::indexes).unwrap_or_default();
-        let lacks = |spec: &IndexSpec| !target.indexes.iter().any(|one| one.name == spec.name);
-        let specs: Vec<IndexSpec> = target.indexes.iter().cloned().chain(required.into_iter().filter(lacks)).collect();
+        let is_missing = |spec: &IndexSpec| !target.indexes.iter().any(|one| one.name == spec.name);
+        let specs: Vec<IndexSpec> =
+            target.indexes.iter().cloned().chain(required.into_iter().filter(is_missing)).collect();
         let specs = index::check_all(&specs)?;
         let index_rules = index::IndexRules::for_schema(self.view, schema.as_deref())?;
         let index::MigrationIndexes { dropped, added: indexes } =

@@ -139,7 +139,8 @@ impl Collection {
 
     /// Decodes the record of a collection.
     pub(crate) fn open(view: &View, name: &str, record: Record) -> Result<Self> {
-        let corrupt = |why: String| view.fault(Fault::bug(format!("the collection {name:?} cannot be read: {why}")));
+        let corrupt =
+            |reason: String| view.fault(Fault::bug(format!("the collection {name:?} cannot be read: {reason}")));
         let CollectionV4 { collection, shape, shapes, next } =
             CollectionV4::decode(&record.value).map_err(|error| corrupt(error.to_string()))?;
         let CollectionV3 { collection: stored, texts, schema, relations } = collection;
@@ -407,7 +408,7 @@ impl List {
             let (info, documents) = collection.describe_for(view, &self.actor)?;
             let index_bytes = |index: &document::CollectionIndex| {
                 let fields: usize = index.spec.fields.iter().map(|field| field.field.len()).sum();
-                let failed = if let IndexState::Failed(why) = &index.state { why.len() } else { 0 };
+                let failed = if let IndexState::Failed(reason) = &index.state { reason.len() } else { 0 };
                 index.spec.name.len() + index.spec.filter.len() + fields + failed
             };
             let indexes: usize = info.indexes.iter().map(index_bytes).sum();

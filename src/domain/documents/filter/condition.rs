@@ -107,7 +107,7 @@ pub(super) enum ElementTest {
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     pub(super) regex: Regex,
-    /// Whether it has a `$`, which also matches in front of a newline that ends the text.
+    /// Whether it has a `$`, which also matches before a newline that ends the text.
     pub(super) has_end_anchor: bool,
 }
 

@@ -24,7 +24,7 @@ impl Matcher {
     /// The fields of an index that hold all that the filter looks at; `None` if the index lacks one.
     pub(in crate::documents) fn fields_in<'i>(&self, index: &'i SearchIndex) -> Option<Vec<&'i Field>> {
         let mut fields = Vec::new();
-        let lacks_one = self.root.any_field(&mut |path, _| {
+        let has_uncovered_field = self.root.any_field(&mut |path, _| {
             let field = match path {
                 Path::Id => Some(&Field::Key),
                 Path::Builtin(_) => None,
@@ -33,11 +33,11 @@ impl Matcher {
             fields.extend(field);
             field.is_none()
         });
-        (!lacks_one && self.text.is_none()).then_some(fields)
+        (!has_uncovered_field && self.text.is_none()).then_some(fields)
     }
 
-    /// Whether the document with these fields matches; `None` if they do not tell. `datetimes`: the fields that the schema declares
-    /// as such.
+    /// Whether the document with these fields matches; `None` if they are not enough to decide. `datetimes`: the fields that the
+    /// schema declares as such.
     pub(in crate::documents) fn matches_fields(
         &self,
         fields: &IndexedFields<'_>,
@@ -61,7 +61,7 @@ impl Node {
             Self::Not(node) => verdict(node).map(|matches| !matches),
             Self::Field(Path::Builtin(_), _) => None,
             Self::Field(Path::Id, conditions) => {
-                Some(hold(conditions, Some(Value::Text(Cow::Borrowed(fields.key))), false))
+                Some(all_hold(conditions, Some(Value::Text(Cow::Borrowed(fields.key))), false))
             }
             Self::Field(Path::Member(path), conditions) => {
                 let (field, IndexedValue::Whole(value)) = fields.iter().find(|(field, _)| is_field_of(field, path))?
@@ -77,9 +77,9 @@ impl Node {
                     Value::Text(text) => Value::Text(Cow::Borrowed(text.as_ref())),
                     value => value.clone(),
                 };
-                let matches = hold(conditions, Some(borrowed), is_datetime);
+                let matches = all_hold(conditions, Some(borrowed), is_datetime);
                 let may_be_missing = matches!(value, Value::Null);
-                (!may_be_missing || hold(conditions, None, is_datetime) == matches).then_some(matches)
+                (!may_be_missing || all_hold(conditions, None, is_datetime) == matches).then_some(matches)
             }
         }
     }
@@ -99,7 +99,7 @@ fn combine(verdicts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Opti
 }
 
 /// Whether all conditions hold for a value that is no list; `None`: it is missing.
-fn hold(conditions: &[Condition], value: Option<Value<'_>>, is_datetime: bool) -> bool {
+fn all_hold(conditions: &[Condition], value: Option<Value<'_>>, is_datetime: bool) -> bool {
     let found = [FoundValue { value, expands_lists: true }];
     conditions.iter().all(|condition| condition.matches(&found, is_datetime))
 }

@@ -165,10 +165,10 @@ impl Matcher {
 
     /// Whether every document that it matches is also matched by `other`. False if that is not evident.
     pub(super) fn implies(&self, other: &Self) -> bool {
-        let mine = self.root.conjunction();
-        let theirs = other.root.conjunction();
+        let own_conjuncts = self.root.conjunction();
+        let other_conjuncts = other.root.conjunction();
         // Compared as they were written: a query that wants to use a partial index repeats the index's filter.
-        theirs.iter().all(|node| mine.iter().any(|own| format!("{own:?}") == format!("{node:?}")))
+        other_conjuncts.iter().all(|node| own_conjuncts.iter().any(|own| format!("{own:?}") == format!("{node:?}")))
     }
 
     /// The fields that it has conditions on.

@@ -455,9 +455,9 @@ fn parse_regex(text: &str, options: Option<&str>, location: &str) -> Result<Patt
         }
     }
     let regex = builder.build().map_err(|error| {
-        let why = error.to_string();
-        let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
-        Error::invalid(location, &pattern, format!("must be a regular expression without look-around: {why}"))
+        let reason = error.to_string();
+        let reason = reason.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
+        Error::invalid(location, &pattern, format!("must be a regular expression without look-around: {reason}"))
     })?;
     Ok(Pattern { regex, has_end_anchor: has_end_anchor(&pattern) })
 }

@@ -13,7 +13,7 @@ const TEXT: &str = r#"{"n":5,"big":9007199254740993,"t":"abc","z":null,"l":[1,"x
         "items":[{"sku":"a","n":1},{"sku":"b","n":5}],"o":{"a":1},"ll":[[1]],"line":"the end\n","two":{"a":1,"b":2}}"#;
 
 #[test]
-fn every_operator_finds_what_mongodb_says() {
+fn every_operator_matches_what_mongodb_matches() {
     for filter in [
         "",
         "{}",
@@ -58,7 +58,7 @@ fn every_operator_finds_what_mongodb_says() {
 }
 
 #[test]
-fn no_operator_finds_what_mongodb_does_not() {
+fn no_operator_matches_what_mongodb_rejects() {
     for filter in [
         r#"{"n":"5"}"#,
         r#"{"n":{"$gt":"4"}}"#,
@@ -90,7 +90,7 @@ fn no_operator_finds_what_mongodb_does_not() {
 }
 
 #[test]
-fn what_is_no_filter_is_refused_with_its_place() {
+fn an_invalid_filter_is_refused_with_its_location() {
     let many = format!("{{\"$or\":[{}]}}", vec![r#"{"a":1}"#; limits::FILTER_CONDITIONS + 1].join(","));
     let deep = format!("{}{{}}{}", r#"{"$not":"#.repeat(70), "}".repeat(70));
     let long = format!(r#"{{"a":{{"$regex":"{}"}}}}"#, "x".repeat(MAX_PATTERN_BYTES + 1));
@@ -134,7 +134,7 @@ fn what_is_no_filter_is_refused_with_its_place() {
 }
 
 #[test]
-fn what_an_index_can_serve_is_found() {
+fn indexable_conditions_are_extracted() {
     let fields = |filter: &str| {
         let tests = Matcher::parse(filter).unwrap().conjuncts(&[]);
         tests.iter().map(|test| test.field.to_string()).collect::<Vec<_>>()
@@ -155,7 +155,7 @@ fn a_filter_that_repeats_another_implies_it() {
 }
 
 #[test]
-fn datetimes_are_compared_by_when_they_are() {
+fn datetimes_are_compared_as_instants() {
     let datetimes = [path::segments("f", "at").unwrap()];
     let matches = |at: &str, filter: &str, datetimes: &[Vec<Segment>]| {
         let text = format!(r#"{{"at":"{at}"}}"#);
@@ -181,7 +181,7 @@ fn datetimes_are_compared_by_when_they_are() {
 }
 
 #[test]
-fn the_element_that_a_filter_has_found_is_known() {
+fn a_filter_reports_the_position_of_the_matched_element() {
     let text = r#"{"l":[{"n":1},{"n":5,"t":"x"},{"n":5}],"p":[3,4,5],"q":[0,0,0]}"#;
     let element = |filter: &str, list: &str| {
         let document = Document { id: "d1", text, metadata: Metadata::default() };
@@ -226,7 +226,7 @@ fn conditions_for_legacy_indexes_miss_no_document() {
 }
 
 #[test]
-fn a_date_with_a_type_mark_is_compared_by_time_only_inside_of_extended_json() {
+fn a_marked_date_is_compared_as_an_instant_only_in_extended_json() {
     let date = r#""2026\u002d01-01T00:00:00.000001Z""#;
     let typed = format!(r#"{{"$date":{date}}}"#);
     let holds = |filter: &str, text: &str| {

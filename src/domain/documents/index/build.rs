@@ -32,7 +32,7 @@ pub(in crate::documents) fn checked_entries<'i>(
 ) -> Result<std::result::Result<Vec<Entry>, Violation>> {
     let mut entries = Vec::new();
     for index in indexes {
-        let violation = |why| Ok(Err(Violation { progress: index.progress_key(), why }));
+        let violation = |reason| Ok(Err(Violation { progress: index.progress_key(), reason }));
         let first_new = entries.len();
         match index.add_entries(document, &mut entries) {
             Err(Error::InvalidArgument { rule, .. }) => return violation(format!("a document {rule}")),
@@ -91,8 +91,8 @@ impl BackfillTarget for Collection {
         Ok(Ok(reindexed(key, record, entries)))
     }
 
-    fn give_up(&self, view: &View, violation: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        let Violation { progress, why: failed } = violation;
+    fn abort(&self, view: &View, violation: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
+        let Violation { progress, reason: failed } = violation;
         let missing = || view.fault(Fault::bug(format!("the record {progress} is of no index")));
         let index = self.indexes.iter().find(|index| index.progress_key() == progress).ok_or_else(missing)?;
         tracing::warn!(collection = self.name(), index = index.definition.name, "an index cannot be built");

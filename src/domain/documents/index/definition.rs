@@ -28,7 +28,7 @@ pub(in crate::documents) struct Definition {
     /// The scope of its unique entries; 0: it is not unique.
     pub(super) unique: u32,
     pub(super) fields: Vec<IndexedField>,
-    /// JSON, or empty; with [`CURRENT_RULES_MARK`] in front if that applies.
+    /// JSON, or empty; prefixed with [`CURRENT_RULES_MARK`] if that applies.
     pub(super) filter: String,
     /// Whether it could not be built.
     pub(super) failed: bool,
@@ -37,7 +37,7 @@ pub(in crate::documents) struct Definition {
 /// Frozen (in kind `Collection`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct IndexedField {
-    /// The field's name, with `$date.` in front if the index orders its datetimes.
+    /// The field's name, prefixed with `$date.` if the index orders its datetimes.
     field: String,
     pub(super) descending: bool,
 }

@@ -99,10 +99,10 @@ pub(in crate::documents) fn is_multikey(document: &Document<'_>, path: &Path) ->
     let values = path.values(document);
     values.len() > 1
         || values.iter().flatten().any(|value| matches!(value, Value::List(_)))
-        || matches!(path, Path::Member(path) if crosses_a_list(document.text, path))
+        || matches!(path, Path::Member(path) if traverses_list(document.text, path))
 }
 
-fn crosses_a_list(text: &str, path: &[Segment]) -> bool {
+fn traverses_list(text: &str, path: &[Segment]) -> bool {
     (1..path.len()).any(|end| {
         let prefix = path.get(..end).and_then(|prefix| value::find(text, prefix));
         prefix.is_some_and(|prefix| prefix.trim_start().starts_with('['))
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_equal_and_nothing_else_is_the_same() {
+    fn only_equal_values_share_a_canonical_encoding() {
         let key_of = |text: &str| canonical(&Value::read(text).unwrap());
         for (one, other) in [("1", "1.0"), ("[1,{}]", "[1.0, {}]"), (r#"{"a":1,"b":[2]}"#, r#"{"b":[2.0],"a":1}"#)] {
             assert_eq!(key_of(one), key_of(other), "{one} {other}");
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_index_holds_of_lists() {
+    fn lists_are_expanded_into_index_components() {
         let count = |text: &str, path: &str| {
             let path = parse("f", path).unwrap();
             (components(&document(text), &path, None).0.len(), is_multikey(&document(text), &path))
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_ordered_by_its_least_or_greatest_element() {
+    fn a_list_sorts_by_its_min_or_max_element() {
         let order = |text: &str, descending| sort_key(&document(text), &parse("f", "a").unwrap(), descending);
         let ascending = [r#"{"a":[]}"#, "{}", r#"{"a":-1}"#, r#"{"a":[7,0]}"#, r#"{"a":1}"#, r#"{"a":"x"}"#];
         for pair in ascending.windows(2) {

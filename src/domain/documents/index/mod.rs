@@ -8,7 +8,7 @@
 //!
 //! **Entries.** A field has an entry for every value under its path, and for every element of a value that is a list
 //! ([`key::components`]); an index on several fields has one for every combination. So one rule holds whatever a filter asks:
-//! of every document that matches, some entry is within the ranges that the plan goes through. A document with a list in an
+//! of every document that matches, some entry is within the ranges that the plan scans. A document with a list in an
 //! indexed field also has the mark [`MULTIKEY_MARK`] among its entries, and one whose value was too long and therefore cut
 //! has the mark [`TRUNCATED_MARK`]. An index with such marks gives no sort order, and with [`MULTIKEY_MARK`] a range is
 //! narrowed by one of its bounds only, since different elements may satisfy each.
@@ -232,7 +232,7 @@ impl Index {
 
     fn progress(&self, view: &View) -> Result<Progress> {
         let name = &self.definition.name;
-        let corrupt = |why: String| view.fault(Fault::bug(format!("the index {name:?} cannot be read: {why}")));
+        let corrupt = |reason: String| view.fault(Fault::bug(format!("the index {name:?} cannot be read: {reason}")));
         let decode = |record: Record| {
             codec::decode(Kind::CollectionIndex, &record.value).map_err(|error| corrupt(error.to_string()))
         };

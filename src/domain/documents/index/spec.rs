@@ -35,7 +35,7 @@ fn normalize(spec: &IndexSpec, position: usize) -> Result<IndexSpec> {
     let location = format!("indexes[{position}]");
     let IndexSpec { name, fields, unique, filter, text } = spec;
     let max_fields = if text.is_some() { text::MAX_FIELDS } else { limits::INDEX_FIELDS };
-    check::check_some(&format!("{location}.fields"), fields.len(), max_fields)?;
+    check::check_nonempty_count(&format!("{location}.fields"), fields.len(), max_fields)?;
     let mut seen = Vec::new();
     for SortField { field, .. } in fields {
         let location = format!("{location}.fields");

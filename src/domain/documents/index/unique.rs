@@ -1,4 +1,4 @@
-//! Says which values of a unique index were taken. They are decoded from the entry, which is all that the core reports.
+//! Reports the duplicate values of a unique index violation. They are decoded from the entry, which is all that the core reports.
 
 use meshstore_api::{
     Error,
@@ -39,10 +39,15 @@ impl UniqueIndex {
     }
 }
 
-/// The error for an entry that the document `holder` has in the unique index with this scope. The index is not among `known`, and
-/// the entry is `None`, if the caller may not see them.
-pub(crate) fn duplicate_error(known: &[UniqueIndex], scope: u32, entry: Option<&[u8]>, holder: &str) -> Error {
-    let Some(index) = known.iter().find(|index| index.scope == scope) else {
+/// The error for an entry that the document `holder` has in the unique index with this scope. The index is not among
+/// `visible_indexes`, and the entry is `None`, if the caller may not see them.
+pub(crate) fn duplicate_error(
+    visible_indexes: &[UniqueIndex],
+    scope: u32,
+    entry: Option<&[u8]>,
+    holder: &str,
+) -> Error {
+    let Some(index) = visible_indexes.iter().find(|index| index.scope == scope) else {
         let name = format!("{holder}, which has the same in the unique index of its collection");
         return Error::AlreadyExists { kind: kind::DOCUMENT, name };
     };

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn members_count_in_their_order() {
+    fn member_order_matters_when_objects_are_compared() {
         assert!(order_json(r#"{"a":1,"b":[2]}"#, r#" {"a": 1.0, "b":[2.0]}"#).is_eq());
         assert!(order_json(r#"{"a":1,"b":2}"#, r#"{"b":2,"a":1}"#).is_ne());
         assert!(order_json(r#"{"a":1,"a":2}"#, r#"{"a":2}"#).is_eq());

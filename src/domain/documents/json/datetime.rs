@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datetime_has_one_spelling() {
+    fn a_datetime_has_one_normalized_form() {
         for spelling in [
             "2025-11-22T00:00:00Z",
             "2025-11-22t00:00:00z",
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_is_a_datetime_or_its_beginning() {
+    fn a_bound_is_a_datetime_or_a_prefix_of_one() {
         let datetime = "2025-11-22T10:30:05.125+02:00";
         for bound in
             ["2025", "2025-11", "2025-11-22", "2025-11-22T10", "2025-11-22T10:30", "2025-11-22T10:30:05", datetime]
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn every_spelling_of_a_datetime_is_around_it() {
+    fn string_bounds_enclose_a_datetime_in_any_offset() {
         let (low, high) = string_bounds(&text("2025-11-22T00:00:00Z")).unwrap();
         let low = into_string(low);
         let high = into_string(high);

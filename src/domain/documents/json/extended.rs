@@ -110,7 +110,7 @@ pub(crate) fn to_plain_json<'t>(location: &str, text: &'t str) -> Result<Cow<'t,
 /// Like [`to_plain_json`], for a document. Values that have no plain form stay as they are.
 pub(crate) fn to_plain_document(text: &str) -> Result<Cow<'_, str>> {
     replace_values("document", text, |location, text| match convert_value(location, text) {
-        Err(_) if is_beyond_json(text) => Ok(Some(text.into())),
+        Err(_) if is_bson_only(text) => Ok(Some(text.into())),
         converted => converted,
     })
 }
@@ -127,7 +127,7 @@ pub(crate) fn unwrap_marked_dates<'t>(location: &str, text: &'t str) -> Result<C
 }
 
 /// Whether a value that cannot be converted is one that MongoDB has, and no mistake.
-fn is_beyond_json(text: &str) -> bool {
+fn is_bson_only(text: &str) -> bool {
     only_member(text).is_some_and(|(name, inner)| match name.as_str() {
         "$numberDouble" | "$numberDecimal" => [r#""NaN""#, r#""Infinity""#, r#""-Infinity""#].contains(&inner),
         DATE => parse_unix_ms(inner).is_some(),
@@ -184,8 +184,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_json_has_no_type_for_becomes_a_plain_value() {
-        for (text, becomes) in [
+    fn extended_json_types_become_plain_values() {
+        for (text, expected) in [
             (
                 r#"{"_id":{"$oid":"5f2b"},"n":{"$numberLong":"9007199254740993"}}"#,
                 r#"{"_id":"5f2b","n":9007199254740993}"#,
@@ -200,12 +200,12 @@ mod tests {
             (r#"{"a":{"$date":"2025-11-22T00:00:00Z","b":1}}"#, r#"{"a":{"$date":"2025-11-22T00:00:00Z","b":1}}"#),
             (r#"{"a":"$oid"}"#, r#"{"a":"$oid"}"#),
         ] {
-            assert_eq!(to_plain_json("document", text).unwrap(), becomes, "{text}");
+            assert_eq!(to_plain_json("document", text).unwrap(), expected, "{text}");
         }
     }
 
     #[test]
-    fn a_value_in_a_step_has_all_digits() {
+    fn exact_numbers_are_unwrapped_with_all_digits() {
         let value = serde_json::json!({ "a": [{ "$number": "1.10" }, { "$number": "x" }, { "$number": "1", "b": 2 }], "$number": "\"}" });
         let json = unwrap_exact_numbers(&value).unwrap();
         assert!(json.contains(r#"[1.10,{"$number":"x"},{"$number":"1","b":2}]"#), "{json}");
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_none_is_refused_with_its_place() {
+    fn invalid_extended_json_is_refused_with_its_location() {
         for (text, location) in [
             (r#"{"at":{"$date":"2025-11-22"}}"#, "document.at.$date"),
             (r#"{"l":[{"$numberDouble":"NaN"}]}"#, "document.l[0].$numberDouble"),

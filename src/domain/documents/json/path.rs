@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_goes_through_lists_as_mongodb_does() {
+    fn a_path_traverses_lists_as_in_mongodb() {
         let text = r#"{"a":{"b":1},"l":[{"b":1},{"c":2},{"b":[3,4]},5],"m":[[{"b":9}],7],"e":[],"n":{"0":"x"}}"#;
         for (path, found) in [
             ("a.b", vec!["1"]),
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_of_numbers_takes_no_longer_for_being_ambiguous() {
+    fn an_ambiguous_numeric_path_does_not_slow_traversal() {
         let levels = 31;
         let text = r#"{"0":["#.repeat(levels) + "7" + &"]}".repeat(levels);
         let path = ["0"; 32].join(".");

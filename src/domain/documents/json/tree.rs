@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_changed_stays_as_it_was_sent() {
+    fn unchanged_values_keep_their_original_text() {
         let mut tree = Tree::text(r#"{ "n": 1.0,"a": {"b": [1, {"c":90071992547409931}]},"n2":  1e2 }"#);
         *tree.get_or_create(&path("a.b.1.d")).unwrap() = Tree::text("true");
         *tree.get_or_create(&path("x.y")).unwrap() = Tree::text("\"é\"");
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_leads_nowhere_is_told() {
+    fn an_unreachable_path_is_an_error_and_changes_nothing() {
         let mut tree = Tree::text(r#"{"n":1,"l":[1]}"#);
         assert_eq!(tree.get_or_create(&path("n.x")).err(), Some(PathError::NotAContainer));
         assert_eq!(tree.get_or_create(&path("l.x")).err(), Some(PathError::NotAnIndex("x".into())));

@@ -49,7 +49,7 @@ impl Draft {
         let names: Vec<&str> = schema.into_iter().flat_map(|schema| schema.fields.keys()).map(String::as_str).collect();
         let hint = match names.get(..MAX_LISTED_FIELDS).unwrap_or(&names) {
             [] => String::new(),
-            some => format!("; its schema names {}", some.join(", ")),
+            fields => format!("; its schema names {}", fields.join(", ")),
         };
         Err(Error::Refused(format!("{} has no field {field}{hint}", self.name)))
     }

@@ -30,7 +30,7 @@ use crate::{
 /// The background job that validates and reindexes the documents of migrating collections.
 pub type Migrate = backfill::Build<MigratingCollection>;
 
-/// A collection whose documents the job goes through.
+/// A collection whose documents the job scans.
 pub struct MigratingCollection {
     service: String,
     head: Head,
@@ -94,7 +94,7 @@ impl BackfillTarget for MigratingCollection {
         record: &Record,
     ) -> Result<std::result::Result<Option<Operation>, Violation>> {
         let Some(collection) = &self.collection else { return Ok(Ok(None)) };
-        let violation = |why| Ok(Err(Violation { progress: key.clone(), why }));
+        let violation = |reason| Ok(Err(Violation { progress: key.clone(), reason }));
         self.oldest_shape.set(self.oldest_shape.get().min(collection.shape_of(view, key, record)?));
         let decoded = collection.decode(view, key, record)?;
         let document = decoded.document(record);
@@ -115,7 +115,7 @@ impl BackfillTarget for MigratingCollection {
             let new = collection.pending_migration().into_iter().flat_map(|next| &next.indexes);
             match checked_entries(view, key, &decoded.id, new, &migrated.document(&document))? {
                 Ok(new) => entries.extend(new),
-                Err(Violation { why, .. }) => return violation(format!("{why} (in {})", self.name)),
+                Err(Violation { reason, .. }) => return violation(format!("{reason} (in {})", self.name)),
             }
         }
         let links = migrating::all_links(collection.links_of(decoded.text()), migrated);
@@ -139,8 +139,8 @@ impl BackfillTarget for MigratingCollection {
         Ok(Ok(Some(Operation::Put { key: key.clone(), put: Put { entries, references, ..Put::value(value) } })))
     }
 
-    fn give_up(&self, view: &View, Violation { why, .. }: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        abort(view, &self.service, self.head.clone(), &why)
+    fn abort(&self, view: &View, Violation { reason, .. }: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
+        abort(view, &self.service, self.head.clone(), &reason)
     }
 
     fn save_progress(
@@ -180,13 +180,13 @@ fn commit(view: &View, service: &str, work: Work) -> Result<(Vec<Compare>, Vec<O
 }
 
 /// Aborts a migration: the collections stay as they were.
-pub(super) fn abort(view: &View, service: &str, head: Head, why: &str) -> Result<(Vec<Compare>, Vec<Operation>)> {
+pub(super) fn abort(view: &View, service: &str, head: Head, reason: &str) -> Result<(Vec<Compare>, Vec<Operation>)> {
     let Head { applied, work: Some(work) } = head else {
         return Err(Error::Unexpected(format!("no migration of {service} is under way")));
     };
     let (migration, _) = StoredMigration::find(view, service, work.version)?;
     tracing::warn!(service, migration = work.version, "a migration failed or was cancelled");
-    let migration = StoredMigration { failed: why.into(), ..migration };
+    let migration = StoredMigration { failed: reason.into(), ..migration };
     finish(view, service, applied, work, migration, |collection, scopes, _| Ok(collection.abort_migration(scopes)))
 }
 

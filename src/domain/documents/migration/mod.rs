@@ -341,7 +341,7 @@ pub fn undo(view: &View, actor: &Actor, version: u64, rules: Rules) -> Result<(W
     Ok((write, planned))
 }
 
-/// Carries out a plan in one transaction if no documents are affected, and else begins the job that goes through them.
+/// Carries out a plan in one transaction if no documents are affected, and otherwise begins the job that scans them.
 fn execute_plan(
     view: &View,
     actor: &Actor,
@@ -436,7 +436,7 @@ pub fn list(view: &View, actor: &Actor, version: u64) -> Result<(Vec<Migration>,
         if bytes >= limits::PAGE_BYTES {
             return Ok((found, true));
         }
-        let corrupt = |why: String| view.fault(Fault::bug(format!("the record {key} cannot be read: {why}")));
+        let corrupt = |reason: String| view.fault(Fault::bug(format!("the record {key} cannot be read: {reason}")));
         let migration: StoredMigration =
             codec::decode(Kind::Migration, &record.value).map_err(|error| corrupt(error.to_string()))?;
         let user = key.user_bytes();

@@ -38,7 +38,7 @@ impl Plan {
         let mut plan = Self { context, ..Self::default() };
         for (index, change) in changes.iter().enumerate() {
             let planned = plan.add(view, actor, change).map_err(|error| match error {
-                Error::Refused(why) => Error::Refused(format!("change {}: {why}", index + 1)),
+                Error::Refused(reason) => Error::Refused(format!("change {}: {reason}", index + 1)),
                 Error::InvalidArgument { field, value, rule } => {
                     Error::InvalidArgument { field: format!("change {}: {field}", index + 1), value, rule }
                 }

@@ -246,8 +246,8 @@ impl<'s> Documents<'s> {
         self.matcher.matches(document) && self.text.is_none_or(has_phrases)
     }
 
-    /// Whether the caller sees the document with this id.
-    fn sees(&self, view: &View, id: &[u8]) -> Result<bool> {
+    /// Whether the caller can see the document with this id.
+    fn can_see(&self, view: &View, id: &[u8]) -> Result<bool> {
         let Some(row_filter) = self.row_filter else { return Ok(true) };
         let key = self.collection.documents().key(id);
         let Some(record) = view.record(&key)? else { return Ok(false) };
@@ -478,7 +478,7 @@ pub fn get_document(
     let Some(record) = view.record(&key)? else { return Err(not_found(&collection, id)) };
     let decoded = collection.decode(view, &key, &record)?;
     match row_filter {
-        Some(row_filter) if !row_filter.sees(&decoded.document(&record)) => Err(not_found(&collection, id)),
+        Some(row_filter) if !row_filter.can_see(&decoded.document(&record)) => Err(not_found(&collection, id)),
         _ => Ok(decoded.into_response(&record, &projection)),
     }
 }
@@ -549,7 +549,7 @@ pub fn misfits(view: &View, actor: &Actor, name: &str, after: &str) -> Result<(u
     let mut last = String::new();
     for (key, record) in records {
         let decoded = collection.decode(view, &key, &record)?;
-        found.extend(schema.misfit(&decoded.document(&record)));
+        found.extend(schema.first_violation(&decoded.document(&record)));
         last = decoded.id;
     }
     let next = if count == limits::PAGE_MAX { last } else { String::new() };

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_answered_or_left_out() {
+    fn fields_are_included_or_excluded() {
         assert_eq!(project(&[], &[]), r#"{"_id":"x\"y","a":1.0, "b":{"c":[{"d":1,"e":2},3,{"e":4}],"f":5} }"#);
         assert_eq!(project(&["a"], &[]), r#"{"_id":"x\"y","a":1.0}"#);
         assert_eq!(project(&["a", "nothing"], &["_id"]), r#"{"a":1.0}"#);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_projection_is_refused() {
+    fn an_invalid_projection_is_refused() {
         let refused = |include: &[&str], exclude: &[&str]| {
             let names = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
             Projection::parse(&names(include), &names(exclude)).is_err()

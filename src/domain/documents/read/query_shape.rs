@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_has_one_shape_whatever_it_asks_for() {
+    fn the_shape_of_a_filter_does_not_depend_on_its_operands() {
         for (filter, shape) in [
             ("", ""),
             (" {} ", ""),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_index_that_is_wanted_serves_equality_first() {
+    fn the_suggested_index_puts_equality_fields_first() {
         let suggested_index = |filter: &str, sort: &[SortField]| of_sort(&suggested_index(filter, sort));
         let by_time = [SortField::descending("at")];
         assert_eq!(suggested_index(r#"{"customer_id":7}"#, &[]), "customer_id");

@@ -2,7 +2,7 @@
 //!
 //! A field that refers to documents adds the documents that it names; `collection.field` adds those that refer to the found
 //! document by that field. They are in the member `_related`, under the name by which they were requested. They count towards
-//! the size of the document, so a page ends in front of the first one that does not fit with its related documents.
+//! the size of the document, so a page ends before the first one that does not fit with its related documents.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -68,7 +68,7 @@ fn resolve_join<'n>(view: &View, actor: &Actor, collection: &Collection, name: &
         let row_filter = row_level::row_filter(view, actor, &other)?;
         return Ok(Join { name, other, row_filter, relation: relation.clone(), is_reverse: false });
     }
-    // `orders.user_id`, or with the service in front: `shop.orders.user_id`.
+    // `orders.user_id`, or prefixed with the service: `shop.orders.user_id`.
     let mut sources = schema::direct_referrers(view, collection.name())?;
     sources.push(collection.name().to_owned());
     for source in sources {

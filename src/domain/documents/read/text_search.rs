@@ -84,8 +84,8 @@ impl Documents<'_> {
             let name = self.collection.name();
             Error::Refused(format!("{name} has no text index, which $text needs; declare one on the fields to search"))
         })?;
-        let sees = |id: &Bytes| self.sees(view, id);
-        let ranking = index.search(view, text_query, self.row_filter.map(|_| &sees as _))?;
+        let can_see = |id: &Bytes| self.can_see(view, id);
+        let ranking = index.search(view, text_query, self.row_filter.map(|_| &can_see as _))?;
         Ok(Some(TextResult { index, ranking }))
     }
 

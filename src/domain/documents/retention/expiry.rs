@@ -168,7 +168,7 @@ impl Scanner<'_> {
         record: &Record,
     ) -> Result<std::result::Result<ExpiredDocument, String>> {
         let mut bytes = record.value.len();
-        let mut going = BTreeMap::from([(key.clone(), self.document_to_delete(collection, key, record)?)]);
+        let mut to_delete = BTreeMap::from([(key.clone(), self.document_to_delete(collection, key, record)?)]);
         if !self.collections.is_empty() {
             let cascade = match schema::cascade_set(self.view, &self.collections, key)? {
                 Ok(cascade) => cascade,
@@ -182,10 +182,15 @@ impl Scanner<'_> {
                     return Ok(Err(format!("more than {MAX_CASCADE_BYTES} bytes go with {}", id(key))));
                 }
                 let one = self.document_to_delete(source, &other, &record)?;
-                going.insert(other, one);
+                to_delete.insert(other, one);
             }
         }
-        Ok(Ok(ExpiredDocument { key: key.clone(), going, bytes, collection_revision: collection.revision() }))
+        Ok(Ok(ExpiredDocument {
+            key: key.clone(),
+            going: to_delete,
+            bytes,
+            collection_revision: collection.revision(),
+        }))
     }
 
     fn document_to_delete(&self, collection: &Collection, key: &Key, record: &Record) -> Result<DocumentToDelete> {
@@ -337,7 +342,7 @@ fn select_batch(
     let mut batch = Batch { roots: vec![], revisions: BTreeMap::new(), consumed: 0 };
     let mut bytes = 0;
     let revisions = |due: &ExpiredDocument| -> BTreeMap<Key, u64> {
-        due.going.iter().map(|(key, going)| (key.clone(), going.revision)).collect()
+        due.going.iter().map(|(key, document)| (key.clone(), document.revision)).collect()
     };
     for expired in due {
         if batch.roots.len() >= limit || batch.revisions.len() >= MAX_BATCH || bytes >= MAX_BATCH_BYTES {
@@ -363,10 +368,10 @@ fn select_batch(
 impl Batch {
     /// The transaction that deletes the batch, and adds it to the counts of the policy.
     fn write(&self, view: &View, current: &Policy, collection: &Collection, scanner: &Scanner<'_>) -> Result<Deletion> {
-        let taken = self.consumed;
+        let consumed = self.consumed;
         let deleted = self.revisions.len() as u64;
         let Some(mut write) = write::expire(view, collection.clone(), &self.roots)? else {
-            return Ok(Deletion { write: None, taken, deleted: 0, held_by: String::new() });
+            return Ok(Deletion { write: None, taken: consumed, deleted: 0, held_by: String::new() });
         };
         let mut after = current.clone();
         after.retained.deleted += deleted;
@@ -384,6 +389,6 @@ impl Batch {
         }
         write.guards.push(current.guard());
         write.transaction.then.push(after.put(collection));
-        Ok(Deletion { write: Some(write), taken, deleted, held_by: String::new() })
+        Ok(Deletion { write: Some(write), taken: consumed, deleted, held_by: String::new() })
     }
 }

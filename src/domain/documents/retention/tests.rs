@@ -92,7 +92,7 @@ fn invalid_policies_are_refused() {
 }
 
 #[test]
-fn a_date_is_understood_however_it_is_written() {
+fn dates_are_recognised_in_every_supported_format() {
     let old = NOW_MS - 30 * DAY_MS;
     let new = NOW_MS - 30 * DAY_MS + 1_000;
     let mut pairs = store(&[

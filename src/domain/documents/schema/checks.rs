@@ -105,17 +105,17 @@ impl Check {
     ///
     /// Errors: `InvalidArgument`.
     pub(super) fn new(position: usize, declaration: &Rule, filter_json: &str, fields: &Fields) -> Result<Self> {
-        let Rule { name, that, filter } = declaration;
+        let Rule { name, that: expression, filter } = declaration;
         let location = format!("schema.checks[{position}]");
-        let (text, kind) = match (that.as_str(), filter) {
+        let (text, kind) = match (expression.as_str(), filter) {
             ("", Some(_)) => {
                 let matcher = Matcher::parse_stored(filter_json)
                     .and_then(Matcher::without_text)
                     .map_err(|error| prefix_error(&location, error))?;
                 (filter_json.to_owned(), CheckKind::Filter(matcher))
             }
-            (that, None) if !that.is_empty() => {
-                (that.to_owned(), parse_comparison(&format!("{location}.that"), that, fields)?)
+            (expression, None) if !expression.is_empty() => {
+                (expression.to_owned(), parse_comparison(&format!("{location}.that"), expression, fields)?)
             }
             _ => return Err(Error::invalid(location, "", "must have either `that` or `filter`")),
         };
@@ -138,7 +138,7 @@ impl Check {
         match &self.kind {
             CheckKind::Filter(matcher) => {
                 matcher.check_dates(|path| schema.holds_dates(path)).map_err(|error| prefix_error(&location, error))?;
-                match matcher.paths().into_iter().find(|path| !schema.can_have(path)) {
+                match matcher.paths().into_iter().find(|path| !schema.allows_field(path)) {
                     Some(path) => Err(Error::invalid(format!("{location}.filter"), path.to_string(), UNKNOWN_FIELD)),
                     None => Ok(()),
                 }
@@ -150,7 +150,7 @@ impl Check {
                     if !schema.declares(field) && !is_plausible_field_name(&field.to_string()) {
                         return Err(invalid(EXPECTED_COMPARISON.into()));
                     }
-                    if !schema.can_have(field) {
+                    if !schema.allows_field(field) {
                         return Err(invalid(format!("{field} {UNKNOWN_FIELD}; write a string in quotes")));
                     }
                 }
@@ -346,7 +346,7 @@ impl Schema {
     }
 
     /// Whether documents with this schema can have a field.
-    pub(in crate::documents) fn can_have(&self, path: &Path) -> bool {
+    pub(in crate::documents) fn allows_field(&self, path: &Path) -> bool {
         let Path::Member(segments) = path else { return true };
         let has_same_top_level_name = |field: &String| field.split('.').next() == segments.first().map(Segment::name);
         !self.declared.closed || self.declared.fields.keys().any(has_same_top_level_name)
@@ -395,18 +395,18 @@ mod tests {
 
     use super::*;
 
-    fn schema(that: &str) -> Schema {
+    fn schema(expression: &str) -> Schema {
         let fields = json!({
             "age": {"type": "integer"}, "state": {"type": "string"}, "open": {"type": "boolean"}, "at": {"type": "datetime"},
             "day": {"type": "date"}, "ends_at": {"type": "datetime"}, "start date": {}, "any": {},
         });
-        let text = json!({ "closed": true, "fields": fields, "checks": [{ "that": that }] }).to_string();
+        let text = json!({ "closed": true, "fields": fields, "checks": [{ "that": expression }] }).to_string();
         Schema::read(&text).unwrap()
     }
 
     #[test]
-    fn constants_count() {
-        for (that, good, bad) in [
+    fn checks_compare_fields_with_constants() {
+        for (expression, good, bad) in [
             ("age >= 18", r#"{"age":18}"#, r#"{"age":17}"#),
             ("18 <= age", r#"{"age":18}"#, r#"{"age":17}"#),
             ("age<100000000000000000000", r#"{"age":99999999999999999999}"#, r#"{"age":100000000000000000000}"#),
@@ -424,18 +424,19 @@ mod tests {
             ),
             ("start date <= any", r#"{"start date":1,"any":1}"#, r#"{"start date":2,"any":1}"#),
         ] {
-            let schema = schema(that);
+            let schema = schema(expression);
             schema.check_consistent(None).unwrap();
-            let misfit = |text: &str| schema.misfit(&Document { id: "a", text, metadata: Default::default() });
-            assert_eq!(misfit(good), None, "{that}");
-            assert_eq!(misfit("{}"), None, "{that}: nothing is there");
-            assert!(misfit(bad).unwrap().rule.contains(that), "{that}");
+            let violation =
+                |text: &str| schema.first_violation(&Document { id: "a", text, metadata: Default::default() });
+            assert_eq!(violation(good), None, "{expression}");
+            assert_eq!(violation("{}"), None, "{expression}: nothing is there");
+            assert!(violation(bad).unwrap().rule.contains(expression), "{expression}");
         }
     }
 
     #[test]
-    fn what_is_no_rule_is_refused_when_it_is_declared_and_read_when_it_is_stored() {
-        for that in [
+    fn an_invalid_check_is_refused_when_declared_but_loads_when_stored() {
+        for expression in [
             "age > 1 and age < 5",
             "1 < age < 5",
             "length(state) > 3",
@@ -454,24 +455,24 @@ mod tests {
             "1 < 2",
             "'open' = 'open",
         ] {
-            let schema = schema(that);
+            let schema = schema(expression);
             let refused = schema.check_consistent(None).unwrap_err();
             assert!(
                 matches!(&refused, Error::InvalidArgument { field, .. } if field == "schema.checks[0].that"),
-                "{that}: {refused}"
+                "{expression}: {refused}"
             );
             // A check that is already part of the stored schema is accepted.
             schema.check_consistent(Some(&schema)).unwrap();
         }
-        let open = |that: &str| {
-            Schema::read(&json!({ "checks": [{ "that": that }] }).to_string()).unwrap().check_consistent(None)
+        let open = |expression: &str| {
+            Schema::read(&json!({ "checks": [{ "that": expression }] }).to_string()).unwrap().check_consistent(None)
         };
         assert!(open("price (EUR) <= the limit").is_ok() && open("1st_place <= 2nd_place").is_ok());
         assert!(open("a > 1 and a < 5").is_err() && open("length(a) > 3").is_err() && open("at > 31.12.2023").is_err());
     }
 
     #[test]
-    fn a_filter_asks_for_what_is_there() {
+    fn a_check_filter_must_use_declared_fields_and_valid_dates() {
         let check = |filter: serde_json::Value| {
             let fields = json!({ "at": { "type": "datetime" } });
             let text = json!({ "closed": true, "fields": fields, "checks": [{ "filter": filter }] }).to_string();

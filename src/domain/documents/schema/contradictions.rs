@@ -26,8 +26,8 @@ impl Schema {
                 .or_else(|| empty_range(rules, field))
                 .or_else(|| invalid_listed_value(rules, field));
             let contradiction = contradiction.or_else(|| self.conflict_with_other_fields(name, rules));
-            if let Some((rule, why)) = contradiction {
-                return Err(Error::invalid(format!("schema.fields.{name}.{rule}"), "", why));
+            if let Some((rule, reason)) = contradiction {
+                return Err(Error::invalid(format!("schema.fields.{name}.{rule}"), "", reason));
             }
         }
         for (location, name) in [("schema.primaryKey", primary_key), ("schema.ownerField", owner_field)] {
@@ -151,13 +151,14 @@ fn invalid_listed_value(rules: &FieldRules, field: &Field) -> Option<Contradicti
         let value = value::read(text).ok().filter(|value| !value.is_null())?;
         field.violation(&value, text)
     };
-    if let Some(why) = field.rule_json("default").filter(|_| rules.generated_default().is_none()).and_then(violation) {
-        return Some(("default", why));
+    if let Some(reason) = field.rule_json("default").filter(|_| rules.generated_default().is_none()).and_then(violation)
+    {
+        return Some(("default", reason));
     }
     if rules.values.as_ref()?.is_empty() {
         return Some(("enum", "must contain at least one value".into()));
     }
     let values: Vec<&RawValue> = serde_json::from_str(field.rule_json("enum")?).ok()?;
-    let why = values.into_iter().find_map(|value| violation(value.get()))?;
-    Some(("enum", format!("contains a value that the other rules do not allow: {why}")))
+    let reason = values.into_iter().find_map(|value| violation(value.get()))?;
+    Some(("enum", format!("contains a value that the other rules do not allow: {reason}")))
 }

@@ -211,7 +211,7 @@ impl Schema {
     }
 
     /// Adds the default values to a new document. A null stays, unless its field must have a value.
-    /// `generated_id` tells it from the other documents of its call. Errors:
+    /// `generated_id` distinguishes it from the other documents of its call. Errors:
     /// `InvalidArgument` if the primary key has no usable value.
     pub(super) fn apply_defaults(
         &self,
@@ -241,8 +241,9 @@ impl Schema {
             if name == primary_key {
                 default_key = Some(value_of(&json));
             }
-            let invalid =
-                |why| Error::invalid(format!("document.{name}"), "", format!("cannot be set to its default: {why}"));
+            let invalid = |reason| {
+                Error::invalid(format!("document.{name}"), "", format!("cannot be set to its default: {reason}"))
+            };
             *tree.get_or_create_through_null(&path::segments("schema", name)?).map_err(invalid)? = Tree::text(json);
         }
         let id = match primary_key.as_str() {
@@ -266,7 +267,7 @@ impl Schema {
     }
 
     /// The first rule that a document breaks, if any.
-    pub(super) fn misfit(&self, document: &Document<'_>) -> Option<Misfit> {
+    pub(super) fn first_violation(&self, document: &Document<'_>) -> Option<Misfit> {
         self.validate(document).err()
     }
 
@@ -288,7 +289,7 @@ impl Schema {
         let members = if has_number_rules { Tree::members(document.text).unwrap_or_default() } else { vec![] };
         let members = members.into_iter().collect();
         if let Some((name, rule)) =
-            self.fields.iter().find_map(|field| Some((&field.name, field.misfit(&value, &members)?)))
+            self.fields.iter().find_map(|field| Some((&field.name, field.first_violation(&value, &members)?)))
         {
             return violation(name, rule);
         }
@@ -328,7 +329,7 @@ impl Schema {
                 );
                 Ok(vec![])
             }
-            Err(misfit) => Err(misfit),
+            Err(violation) => Err(violation),
         }
     }
 
@@ -363,8 +364,9 @@ impl Schema {
 /// this migration introduces.
 pub(super) fn violation_error(collection: &str, Misfit { id, field, rule }: Misfit, migration: Option<u64>) -> Error {
     let location = if field.is_empty() { "document".into() } else { format!("document.{field}") };
-    let why = migration.map(|version| format!(", whose schema migration {version} is changing")).unwrap_or_default();
-    Error::invalid(location, "", format!("{rule} (in document {id} of {collection}{why})"))
+    let migration_note =
+        migration.map(|version| format!(", whose schema migration {version} is changing")).unwrap_or_default();
+    Error::invalid(location, "", format!("{rule} (in document {id} of {collection}{migration_note})"))
 }
 
 /// The references of a document while its collection is migrated: those before and those after. Where the two differ, the

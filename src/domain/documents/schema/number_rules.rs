@@ -63,10 +63,10 @@ impl Bound {
 
     /// The message for a number beyond the bound.
     fn message(&self, number: &str) -> String {
-        let than = if self.is_upper { "greater than" } else { "less than" };
-        let also = if self.is_exclusive { " or equal to" } else { "" };
+        let comparison = if self.is_upper { "greater than" } else { "less than" };
+        let or_equal = if self.is_exclusive { " or equal to" } else { "" };
         let bound = if self.is_upper { "maximum" } else { "minimum" };
-        format!("{number} is {than}{also} the {bound} of {}", self.text)
+        format!("{number} is {comparison}{or_equal} the {bound} of {}", self.text)
     }
 }
 
@@ -75,7 +75,7 @@ impl NumberRules {
     pub(super) fn read(rules: &str) -> Self {
         let mut number_rules = Self::default();
         let members = Tree::members(rules).unwrap_or_default();
-        let has = |name: &str| members.iter().any(|(known, _)| known == name);
+        let has_member = |name: &str| members.iter().any(|(known, _)| known == name);
         for (name, text) in &members {
             match name.as_str() {
                 "type" => number_rules.integer_only = text.contains("\"integer\"") && !text.contains("\"number\""),
@@ -85,7 +85,7 @@ impl NumberRules {
                 }
                 "const" => number_rules.values.extend(Value::read(text).map(Value::into_owned)),
                 // With `prefixItems`, `items` only applies to the remaining elements.
-                "items" if !has("prefixItems") => number_rules.items = Some(Box::new(Self::read(text))),
+                "items" if !has_member("prefixItems") => number_rules.items = Some(Box::new(Self::read(text))),
                 "properties" => {
                     let inner = Tree::members(text).unwrap_or_default();
                     let inner = inner.into_iter().map(|(name, text)| (vec![Segment::named(name)], Self::read(text)));
@@ -127,7 +127,7 @@ impl NumberRules {
         if !self.values.is_empty() && !self.values.iter().any(|known| known.equals(&value)) {
             return violation(format!("{text} is not one of the allowed values"));
         }
-        let within = |Violation { rule, location }: Violation, name: &str| Violation {
+        let nest_under = |Violation { rule, location }: Violation, name: &str| Violation {
             rule,
             location: format!("/{name}{location}"),
         };
@@ -136,12 +136,12 @@ impl NumberRules {
                 let elements: Vec<&RawValue> = serde_json::from_str(list).ok()?;
                 let mut elements = elements.into_iter().enumerate();
                 elements.find_map(|(position, element)| {
-                    Some(within(items.violation(element.get())?, &position.to_string()))
+                    Some(nest_under(items.violation(element.get())?, &position.to_string()))
                 })
             }
             (Value::Object(object), _) => self.members.iter().find_map(|(path, number_rules)| {
                 let violation = number_rules.violation(value::find(object, path)?)?;
-                Some(within(violation, path.first().map_or("", Segment::name)))
+                Some(nest_under(violation, path.first().map_or("", Segment::name)))
             }),
             _ => None,
         }
@@ -174,11 +174,13 @@ mod tests {
         let schema = Schema::read(&format!(r#"{{"fields":{{"n":{rules}}}}}"#)).unwrap();
         schema.check_consistent(None).unwrap();
         let text = format!(r#"{{"n": {value} }}"#);
-        schema.misfit(&Document { id: "a", text: &text, metadata: Default::default() }).map(|misfit| misfit.rule)
+        schema
+            .first_violation(&Document { id: "a", text: &text, metadata: Default::default() })
+            .map(|violation| violation.rule)
     }
 
     #[test]
-    fn all_digits_of_a_number_count() {
+    fn number_rules_use_all_digits() {
         for (rules, good, bad) in [
             (r#"{"maximum":100000000000000000000}"#, "100000000000000000000.0", "100000000000000000001"),
             (r#"{"maximum":9999999999999999.99}"#, "9999999999999999.99", "10000000000000000.01"),
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_held_against_each_other_with_all_digits() {
+    fn bounds_are_compared_with_each_other_exactly() {
         let check =
             |rules: &str| Schema::read(&format!(r#"{{"fields":{{"n":{rules}}}}}"#)).unwrap().check_consistent(None);
         assert!(check(r#"{"minimum":10000000000000000.02,"maximum":10000000000000000.01}"#).is_err());

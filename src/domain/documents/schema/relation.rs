@@ -262,7 +262,7 @@ fn remove_references(
             continue;
         }
         let path = crate::documents::json::path::segments("schema", &relation.field)?;
-        let refused = |why| Error::Refused(format!("{}: {why}", relation.field));
+        let refused = |reason| Error::Refused(format!("{}: {reason}", relation.field));
         let node = tree.get_or_create(&path).map_err(refused)?;
         match (value.as_array(), node.list_mut().map_err(refused)?) {
             (Some(elements), Some(remaining)) => {

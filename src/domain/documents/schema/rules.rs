@@ -178,7 +178,7 @@ impl Field {
 
     /// The rule that its value in a document breaks, if any. `members` are the texts of the document's members. A missing
     /// value counts as null.
-    pub(super) fn misfit(&self, document: &Value, members: &BTreeMap<String, &str>) -> Option<String> {
+    pub(super) fn first_violation(&self, document: &Value, members: &BTreeMap<String, &str>) -> Option<String> {
         if let Some((parent, _)) = self.name.rsplit_once('.') {
             let mut names = String::new();
             for name in parent.split('.') {

@@ -9,11 +9,11 @@ use serde::{
 use serde_json::{Map, Number, Value};
 
 /// A value that is parsed member by member. `serde_json` itself gives a special meaning to objects with a certain member name
-/// (that of its `RawValue`), so the validator would see something else than what is stored.
+/// (that of its `RawValue`), so the validator would not see the document as it is stored.
 struct Plain(Value);
 
 impl<'de> Deserialize<'de> for Plain {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct PlainVisitor;
         impl<'de> Visitor<'de> for PlainVisitor {
             type Value = Value;
@@ -62,7 +62,7 @@ impl<'de> Deserialize<'de> for Plain {
                 Ok(members.into())
             }
         }
-        from.deserialize_any(PlainVisitor).map(Self)
+        deserializer.deserialize_any(PlainVisitor).map(Self)
     }
 }
 
@@ -76,13 +76,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_read_is_what_is_stored() {
+    fn the_validator_sees_a_document_as_it_is_stored() {
         let text = r#"{"a":[1,-2,0.5,null,true,"x"],"o":{"$serde_json::private::RawValue":"\"admin\""}}"#;
         let value = read(text).unwrap();
         assert_eq!(value["o"]["$serde_json::private::RawValue"], "\"admin\"");
         assert_eq!(value["a"].as_array().unwrap().len(), 6);
-        for beyond in [r#"{"a":1e999}"#, r#"{"a":"\ud800"}"#] {
-            assert!(read(beyond).is_err(), "{beyond}");
+        for unrepresentable in [r#"{"a":1e999}"#, r#"{"a":"\ud800"}"#] {
+            assert!(read(unrepresentable).is_err(), "{unrepresentable}");
         }
     }
 }

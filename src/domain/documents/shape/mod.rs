@@ -71,12 +71,12 @@ pub(super) enum Step {
     Update {
         filter: Value,
         update: Value,
-        #[serde(default, skip_serializing_if = "Rules::are_early")]
+        #[serde(default, skip_serializing_if = "Rules::is_legacy")]
         rules: Rules,
     },
 }
 
-/// By which rules the filter and the update of a step are read. A step keeps its rules for as long as it is stored.
+/// The rules by which the filter and the update of a step are interpreted. A step keeps its rules for as long as it is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rules {
     /// The rules of [`legacy`]. They apply to steps that name none, which every program can read.
@@ -90,7 +90,7 @@ pub enum Rules {
 }
 
 impl Rules {
-    fn are_early(&self) -> bool {
+    fn is_legacy(&self) -> bool {
         *self == Self::Early
     }
 }

@@ -10,7 +10,7 @@ fn apply(steps: Json, document: &str) -> Result<String, Misfit> {
 }
 
 #[test]
-fn every_step_does_what_it_says() {
+fn every_kind_of_step_transforms_a_document() {
     let change = |using: Json| json!([{"change": {"field": "a", "using": using}}]);
     let fill = |using: Json| json!([{"fill": {"field": "b", "using": using}}]);
     for (steps, before, after) in [
@@ -42,7 +42,7 @@ fn every_step_does_what_it_says() {
 }
 
 #[test]
-fn what_cannot_be_done_to_a_document_names_it_and_the_field() {
+fn a_failed_step_names_the_document_and_the_field() {
     let change = |using: Json| json!([{"change": {"field": "a", "using": using}}]);
     for (steps, document, field, rule) in [
         (json!([{"rename": {"from": "a", "to": "b"}}]), r#"{"a":1,"b":2}"#, "b", "already"),
@@ -58,14 +58,14 @@ fn what_cannot_be_done_to_a_document_names_it_and_the_field() {
         ),
         (json!([{"fill": {"field": "a.b", "using": {"value": 1}}}]), r#"{"a":1}"#, "a.b", "cannot be reached"),
     ] {
-        let misfit = apply(steps, document).unwrap_err();
-        assert_eq!((misfit.id.as_str(), misfit.field.as_str()), ("d7", field), "{misfit:?}");
-        assert!(misfit.rule.contains(rule), "{misfit:?}");
+        let violation = apply(steps, document).unwrap_err();
+        assert_eq!((violation.id.as_str(), violation.field.as_str()), ("d7", field), "{violation:?}");
+        assert!(violation.rule.contains(rule), "{violation:?}");
     }
 }
 
 #[test]
-fn what_is_no_step_is_refused() {
+fn an_invalid_step_is_refused() {
     for steps in [
         json!([{"rename": {"from": "_id", "to": "b"}}]),
         json!([{"drop": {"field": "a..b"}}]),
@@ -80,7 +80,7 @@ fn what_is_no_step_is_refused() {
 }
 
 #[test]
-fn a_document_goes_through_what_came_since_it_was_written() {
+fn a_document_is_upgraded_by_the_steps_since_it_was_written() {
     let steps = |field: &str| Steps::new(&[Step::Fill { field: field.into(), using: Using::Value(1.into()) }]).unwrap();
     let shapes = Shapes::default().after(&steps("a"), 0).after(&steps("b"), 0);
     let read = |shapes: &Shapes, shape| {

@@ -10,9 +10,9 @@ use super::{COLLECTION, Store, shop};
 use crate::documents::{collection, write};
 
 /// Whether a document can be inserted into a collection with this check.
-fn accepts(that: &str, document: &Json) -> bool {
+fn accepts(expression: &str, document: &Json) -> bool {
     let mut store = Store::default();
-    let schema = json!({ "checks": [{ "that": that }] }).to_string();
+    let schema = json!({ "checks": [{ "that": expression }] }).to_string();
     let declaration = Declaration { schema: Some(schema), ..Declaration::default() };
     let (write, _) =
         collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false).unwrap();
@@ -22,7 +22,7 @@ fn accepts(that: &str, document: &Json) -> bool {
     match inserts {
         Ok(_) => true,
         Err(Error::InvalidArgument { field, .. }) if field == "document.checks[0]" => false,
-        Err(error) => panic!("{that}: {error}"),
+        Err(error) => panic!("{expression}: {error}"),
     }
 }
 
@@ -33,7 +33,7 @@ fn list_of(values: &[Json]) -> Json {
 
 #[test]
 fn a_single_value_is_compared_with_every_value_in_a_list() {
-    for that in ["items.price >= 0", "0 <= items.price", "items.price >= floor", "floor <= items.price"] {
+    for expression in ["items.price >= 0", "0 <= items.price", "items.price >= floor", "floor <= items.price"] {
         for (items, is_valid) in [
             (json!([{ "price": 1 }, { "price": 0 }]), true),
             (json!([{ "price": 1 }, { "price": -5 }]), false),
@@ -43,7 +43,7 @@ fn a_single_value_is_compared_with_every_value_in_a_list() {
             (json!([{}, { "price": null }, { "price": -5 }]), false),
             (json!([]), true),
         ] {
-            assert_eq!(accepts(that, &json!({ "floor": 0, "items": items })), is_valid, "{that}: {items}");
+            assert_eq!(accepts(expression, &json!({ "floor": 0, "items": items })), is_valid, "{expression}: {items}");
         }
     }
     assert!(accepts("items.price >= floor", &json!({ "floor": null, "items": [{ "price": -5 }] })));
@@ -75,7 +75,7 @@ fn a_position_selects_one_element() {
 }
 
 #[test]
-fn different_lists_are_compared_each_with_each() {
+fn different_lists_are_compared_in_all_pairs() {
     let values = [json!(1), json!(2), json!(3), json!("2")];
     let mut lists = Vec::new();
     for first in &values {
@@ -83,14 +83,14 @@ fn different_lists_are_compared_each_with_each() {
             lists.push([first.clone(), second.clone()]);
         }
     }
-    for that in ["a.n < b.n", "a.n <= b.n", "a.n > b.n", "a.n >= b.n", "a.n = b.n", "a.n != b.n"] {
+    for expression in ["a.n < b.n", "a.n <= b.n", "a.n > b.n", "a.n >= b.n", "a.n = b.n", "a.n != b.n"] {
         let accepts_pair =
-            |left: &Json, right: &Json| accepts(that, &json!({ "a": { "n": left }, "b": { "n": right } }));
+            |left: &Json, right: &Json| accepts(expression, &json!({ "a": { "n": left }, "b": { "n": right } }));
         for left in &lists {
             for right in &lists {
                 let expected = left.iter().all(|one| right.iter().all(|other| accepts_pair(one, other)));
                 let document = json!({ "a": list_of(left), "b": list_of(right) });
-                assert_eq!(accepts(that, &document), expected, "{that}: {document}");
+                assert_eq!(accepts(expression, &document), expected, "{expression}: {document}");
             }
         }
     }

@@ -21,7 +21,7 @@ use crate::documents::{
 };
 
 #[test]
-fn a_declaration_says_how_a_collection_is_to_be() {
+fn a_declaration_defines_the_desired_state_of_a_collection() {
     let mut store = Store::new(&[IndexSpec::ascending("a")]);
     store.insert("one", &json!({"a": 1}));
     let declared = store.declare(&[IndexSpec::ascending("a"), IndexSpec::ascending("b")]);
@@ -74,7 +74,7 @@ fn a_declaration_says_how_a_collection_is_to_be() {
 }
 
 #[test]
-fn others_may_do_what_was_granted_to_them() {
+fn other_services_have_only_the_permissions_granted_to_them() {
     let mut store = Store::new(&[]);
     store.insert("one", &json!({"a": 1}));
     let reader = Actor::new(&Principal::Service("reader".into()), "").unwrap();
@@ -97,19 +97,22 @@ fn others_may_do_what_was_granted_to_them() {
     };
     allow(&mut store, Permission::Read);
     assert_eq!(find(&store).unwrap().documents.len(), 1);
-    let why = delete(&store).unwrap_err().to_string();
-    assert!(why.contains("reader may not change the collection shop.things: its grant allows only read"), "{why}");
+    let reason = delete(&store).unwrap_err().to_string();
+    assert!(
+        reason.contains("reader may not change the collection shop.things: its grant allows only read"),
+        "{reason}"
+    );
     let others = Grant { collection: "shop.things".into(), service: "third".into(), ..grant(Permission::Read) };
     assert!(matches!(access::grant(&view(&store), &reader, &others), Err(Error::PermissionDenied(_))));
     allow(&mut store, Permission::Admin);
     assert!(delete(&store).unwrap().0.is_some());
     assert!(access::grant(&view(&store), &reader, &others).is_ok());
-    let itself = Grant { collection: "shop.things".into(), service: "reader".into(), ..grant(Permission::Admin) };
-    assert_eq!(wrong_field(access::grant(&view(&store), &reader, &itself)), "service");
+    let self_grant = Grant { collection: "shop.things".into(), service: "reader".into(), ..grant(Permission::Admin) };
+    assert_eq!(wrong_field(access::grant(&view(&store), &reader, &self_grant)), "service");
     store.0.put(access::revoke_grant(&view(&store), &shop(), COLLECTION, "reader").unwrap());
     assert!(matches!(find(&store), Err(Error::PermissionDenied(_))));
-    let gone = access::revoke_grant(&view(&store), &shop(), COLLECTION, "reader");
-    assert!(matches!(gone, Err(Error::NotFound { kind: "grant", .. })));
+    let revoked = access::revoke_grant(&view(&store), &shop(), COLLECTION, "reader");
+    assert!(matches!(revoked, Err(Error::NotFound { kind: "grant", .. })));
     let own = Grant { service: "shop".into(), ..grant(Permission::Read) };
     assert_eq!(wrong_field(access::grant(&view(&store), &shop(), &own)), "service");
 }
@@ -127,7 +130,7 @@ fn a_service_cannot_act_as_another() {
 }
 
 #[test]
-fn what_is_stored_has_exactly_these_bytes() {
+fn stored_records_have_exactly_these_bytes() {
     let mut store = Store::default();
     let value = |store: &Store, keyspace, scope, key: &[u8]| {
         let record = store.0.view(9).record(&ScopeId::new(keyspace, scope).key(key)).unwrap().unwrap();
@@ -165,7 +168,7 @@ fn what_is_stored_has_exactly_these_bytes() {
 }
 
 #[test]
-fn a_bound_that_differs_in_its_last_digit_is_another() {
+fn changing_the_last_digit_of_a_bound_changes_the_schema() {
     let mut store = Store::new(&[]);
     let mut declare = |maximum: &str| {
         let schema = Some(format!(r#"{{"fields": {{"n": {{"maximum": {maximum}}}}}}}"#));

@@ -24,13 +24,13 @@ impl Source for ReportingSource {
         self.0.fault(fault)
     }
 
-    fn searched(&self, _: &str, how: &Explanation) {
-        self.1.send(how.values_examined).unwrap();
+    fn searched(&self, _: &str, explanation: &Explanation) {
+        self.1.send(explanation.values_examined).unwrap();
     }
 }
 
 #[test]
-fn a_count_reads_only_what_the_index_finds_and_cannot_decide() {
+fn a_count_reads_only_candidates_that_the_index_cannot_decide() {
     let mut store = Store::new(&[IndexSpec::ascending("n")]);
     let many = limits::INDEX_PICKED as u64 + 100;
     let document = |n: u64| NewDocument { json: json!({"n": n, "odd": n % 2}).to_string(), id: n.to_string() };

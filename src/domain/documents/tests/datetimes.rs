@@ -103,9 +103,9 @@ fn a_partial_index_built_by_legacy_rules_is_not_used() {
     let filter = json!({ "a.b": { "$ne": null } });
     let index = || [IndexSpec::ascending("n").only(filter.to_string())];
     let uses = |store: &Store| {
-        let mut wanted = filter.clone();
-        wanted["n"] = json!(1);
-        matches!(explain(store, &wanted, &[]).access, Access::Index { .. })
+        let mut query_filter = filter.clone();
+        query_filter["n"] = json!(1);
+        matches!(explain(store, &query_filter, &[]).access, Access::Index { .. })
     };
     store.declare(&index());
     store.insert("d", &json!({ "a": [], "n": 1 }));
@@ -129,7 +129,7 @@ fn comparing_a_date_field_with_a_malformed_date_is_refused() {
     store.insert("a", &json!({ "at": "2024-10-05T10:00:00Z", "day": "2024-10-05", "note": "2024-10-05" }));
     store.insert("b", &json!({ "at": "2026-12-20T10:00:00Z", "day": "2026-12-20", "note": "2026-12-20" }));
     let view = store.0.view(9);
-    let field = |answer: Result<(), Error>| match answer {
+    let field = |result: Result<(), Error>| match result {
         Err(Error::InvalidArgument { field, .. }) => field,
         other => panic!("{other:?}"),
     };
@@ -182,7 +182,7 @@ fn comparing_a_date_field_with_a_malformed_date_is_refused() {
 }
 
 #[test]
-fn documents_that_lack_what_is_unique_are_no_duplicates() {
+fn documents_without_the_unique_fields_are_not_duplicates() {
     let store = Store::new(&[
         IndexSpec::ascending("email").unique(),
         IndexSpec::of([SortField::ascending("a"), SortField::descending("b")]).unique(),
@@ -193,8 +193,8 @@ fn documents_that_lack_what_is_unique_are_no_duplicates() {
         let documents: Vec<NewDocument> = documents.iter().enumerate().map(document).collect();
         super::write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &documents, false)
     };
-    let lacking = [json!({}), json!({}), json!({ "email": null, "a": null }), json!({ "a": 1 })];
-    assert!(insert(&lacking).is_ok());
-    let twice = insert(&[json!({ "a": 1 }), json!({ "a": 1, "b": null })]);
-    assert!(matches!(twice, Err(meshstore_api::Error::AlreadyExists { .. })), "{twice:?}");
+    let incomplete = [json!({}), json!({}), json!({ "email": null, "a": null }), json!({ "a": 1 })];
+    assert!(insert(&incomplete).is_ok());
+    let duplicate = insert(&[json!({ "a": 1 }), json!({ "a": 1, "b": null })]);
+    assert!(matches!(duplicate, Err(meshstore_api::Error::AlreadyExists { .. })), "{duplicate:?}");
 }

@@ -93,7 +93,7 @@ fn a_paused_migration_is_completed_from_a_cursor_that_was_moved() {
 }
 
 #[test]
-fn samples_lose_only_the_collections_that_are_gone() {
+fn erasure_removes_only_dropped_collections_from_samples() {
     let mut store = Store::new(&[]);
     let sizes = ["shop.gone", "shop.things"].map(|name| (name.to_owned(), Account::default()));
     store.0.put(growth::sample(&store.0.view(9), 0, sizes.to_vec()).unwrap());
@@ -103,7 +103,7 @@ fn samples_lose_only_the_collections_that_are_gone() {
 }
 
 #[test]
-fn a_retention_policy_loses_its_example() {
+fn erasure_removes_the_example_from_a_retention_policy() {
     let mut store = Store::new(&[]);
     let keep = DocumentRetention { after_ms: 1_000, field: String::new(), archive: false };
     store.0.put(retention::set(&store.0.view(9), &shop(), COLLECTION, &keep).unwrap());
@@ -115,7 +115,7 @@ fn a_retention_policy_loses_its_example() {
 }
 
 #[test]
-fn the_cursor_that_a_finished_backfill_of_queues_has_left_is_deleted() {
+fn the_cursor_of_a_finished_queue_backfill_is_deleted() {
     let mut store = Store::default();
     let scope = ScopeId::new(keyspace::QUEUE_BACKFILL, keyspace::NO_SCOPE);
     let put = |key: &[u8], value: &'static str| Operation::Put { key: scope.key(key), put: Put::value(value) };

@@ -70,7 +70,7 @@ impl Store {
 }
 
 #[test]
-fn all_documents_change_at_once_or_none() {
+fn a_migration_changes_all_documents_atomically() {
     let mut store = Store::new(&[IndexSpec::ascending("mail").unique(), IndexSpec::ascending("n")]);
     for n in 0..5 {
         store.insert(
@@ -176,7 +176,7 @@ fn writes_during_a_migration_must_fit_both_schemas() {
 }
 
 #[test]
-fn one_that_fails_or_is_cancelled_leaves_all_as_it_was() {
+fn a_failed_or_cancelled_migration_changes_nothing() {
     let mut store = Store::new(&[IndexSpec::ascending("n")]);
     for n in ["1", "2", "many"] {
         store.insert(&format!("d{n}"), &json!({ "n": n }));
@@ -201,7 +201,7 @@ fn one_that_fails_or_is_cancelled_leaves_all_as_it_was() {
     store.begin(&new(1, &up, &json!([]))).unwrap();
     store.step();
     let steer =
-        |store: &mut Store, how| migration::steer(&store.0.view(9), &shop(), how).map(|write| store.0.put(write));
+        |store: &mut Store, action| migration::steer(&store.0.view(9), &shop(), action).map(|write| store.0.put(write));
     steer(&mut store, Steer::Pause).unwrap();
     assert!(!store.step(), "it stands still");
     assert_eq!(store.last().state, MigrationState::Paused);
@@ -215,7 +215,7 @@ fn one_that_fails_or_is_cancelled_leaves_all_as_it_was() {
 }
 
 #[test]
-fn one_that_was_undone_is_not_in_effect_because_a_later_one_is() {
+fn an_undone_migration_stays_undone_after_a_later_one() {
     let mut store = Store::new(&[]);
     let add = |name: &str| json!([{ "addIndex": { "collection": COLLECTION, "fields": [name], "name": name } }]);
     let drop = json!([{ "dropIndex": { "collection": COLLECTION, "name": "a" } }]);
@@ -242,9 +242,9 @@ fn changed(document: &mut Json, change: &Json) {
     } else if let Some(one) = change.get("dropField") {
         members.remove(&text(&one["field"]));
     } else if let Some(one) = change.get("addField") {
-        let there = members.entry(text(&one["field"])).or_insert(Json::Null);
-        if there.is_null() {
-            *there = one["using"]["value"].clone();
+        let existing = members.entry(text(&one["field"])).or_insert(Json::Null);
+        if existing.is_null() {
+            *existing = one["using"]["value"].clone();
         }
     } else {
         match members.entry("l").or_insert_with(|| json!({})) {
@@ -317,7 +317,7 @@ proptest! {
 }
 
 #[test]
-fn what_is_stored_has_exactly_these_bytes() {
+fn stored_records_have_exactly_these_bytes() {
     let mut store = Store::new(&[IndexSpec::ascending("n")]);
     store.insert("d", &json!({ "n": "1" }));
     store.insert("e", &json!({ "n": "2" }));
@@ -439,7 +439,7 @@ down:
 }
 
 #[test]
-fn an_update_compares_datetimes_by_when_they_are() {
+fn an_update_compares_datetimes_as_instants() {
     let mut store = Store::new(&[IndexSpec::ascending("old")]);
     let schema = "{setSchema: {collection: things, schema: {fields: {at: {type: datetime}}}}}";
     store.apply_migration(1, &format!("{{up: [{schema}], down: []}}")).unwrap();

@@ -125,8 +125,8 @@ fn explain(store: &Store, filter: &Json, sort: &[&str]) -> Explanation {
     store.pages(&query).1
 }
 
-fn wrong_field<T: std::fmt::Debug>(answer: meshstore_api::Result<T>) -> String {
-    match answer {
+fn wrong_field<T: std::fmt::Debug>(result: meshstore_api::Result<T>) -> String {
+    match result {
         Err(Error::InvalidArgument { field, .. }) => field,
         other => panic!("{other:?}"),
     }
@@ -190,12 +190,12 @@ fn condition() -> impl Strategy<Value = Json> {
         scalar().prop_map(|c| json!({ "$elemMatch": { "c": c } })),
         scalar().prop_map(|inner| json!({ "$elemMatch": { "$elemMatch": { "$eq": inner } } })),
     ];
-    let of_value = (prop::sample::select(FIELDS.to_vec()), prop_oneof![1 => value(), 2 => operators])
+    let value_condition = (prop::sample::select(FIELDS.to_vec()), prop_oneof![1 => value(), 2 => operators])
         .prop_map(|(field, condition)| json!({ field: condition }));
-    let of_id = (prop::sample::select(vec!["$gt", "$gte", "$lt", "$eq"]), "d[0-9]{0,2}")
+    let id_condition = (prop::sample::select(vec!["$gt", "$gte", "$lt", "$eq"]), "d[0-9]{0,2}")
         .prop_map(|(name, id)| json!({ "_id": { name: id } }));
     let listed_ids = prop::collection::vec("d[0-2]?[0-9]", 0..20).prop_map(|ids| json!({ "_id": { "$in": ids } }));
-    prop_oneof![10 => of_value, 1 => of_id, 1 => listed_ids]
+    prop_oneof![10 => value_condition, 1 => id_condition, 1 => listed_ids]
 }
 
 fn filter() -> impl Strategy<Value = Json> {

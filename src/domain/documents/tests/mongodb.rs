@@ -62,7 +62,7 @@ fn check(mismatches: &[String], count: usize) {
 }
 
 #[test]
-fn filters_let_through_what_was_recorded() {
+fn filters_match_the_recorded_results() {
     let indexes = ["a", "a.b", "a.b.c", "a.0", "items.sku"].map(IndexSpec::ascending);
     let plain = store(&[]);
     let indexed = store(&indexes);
@@ -70,18 +70,18 @@ fn filters_let_through_what_was_recorded() {
     let mut count = 0;
     for line in lines("filter") {
         let filter = part(line, "filter").unwrap();
-        let finds = read::<String>(line, "finds");
+        let recorded = read::<String>(line, "finds");
         count += 1;
-        for (how, store) in [("without an index", &plain), ("with indexes", &indexed)] {
+        for (variant, store) in [("without an index", &plain), ("with indexes", &indexed)] {
             let query = DocumentQuery { filter: filter.to_string(), limit: Some(100), ..DocumentQuery::default() };
-            let mut wanted: Vec<char> = finds.chars().collect();
-            wanted.sort_unstable();
-            let wanted: String = wanted.into_iter().collect();
+            let mut expected: Vec<char> = recorded.chars().collect();
+            expected.sort_unstable();
+            let expected: String = expected.into_iter().collect();
             match search(&shop(), COLLECTION, &query).and_then(|search| search.read(&store.0.view(9))) {
                 Ok(found) => {
                     let found: String = found.documents.into_iter().map(|document| document.id).collect();
-                    if found != wanted {
-                        mismatches.push(format!("{how}: {filter} finds {found}, not {wanted}"));
+                    if found != expected {
+                        mismatches.push(format!("{variant}: {filter} finds {found}, not {expected}"));
                     }
                 }
                 Err(error) => mismatches.push(format!("{filter}: {error}")),
@@ -92,7 +92,7 @@ fn filters_let_through_what_was_recorded() {
 }
 
 #[test]
-fn sorts_give_the_order_that_was_recorded() {
+fn sorts_match_the_recorded_results() {
     let indexes = ["price", "sku", "tags"].map(IndexSpec::ascending);
     let plain = store(&[]);
     let indexed = store(&indexes);
@@ -100,7 +100,7 @@ fn sorts_give_the_order_that_was_recorded() {
     let mut count = 0;
     for line in lines("sort") {
         let sort = read::<Vec<String>>(line, "sort");
-        let finds = read::<String>(line, "finds");
+        let recorded = read::<String>(line, "finds");
         count += 1;
         let by = |name: &String| match name.strip_prefix('-') {
             Some(name) => SortField::descending(name),
@@ -110,8 +110,8 @@ fn sorts_give_the_order_that_was_recorded() {
             let filter = json!({ "_id": { "$in": ["R", "S", "T", "U", "V", "W"] } }).to_string();
             let query = DocumentQuery { filter, sort: sort.iter().map(by).collect(), ..DocumentQuery::default() };
             let found = store.pages(&query).0.concat();
-            if found != finds {
-                mismatches.push(format!("{sort:?} gives {found}, not {finds}"));
+            if found != recorded {
+                mismatches.push(format!("{sort:?} gives {found}, not {recorded}"));
             }
         }
     }
@@ -119,37 +119,38 @@ fn sorts_give_the_order_that_was_recorded() {
 }
 
 #[test]
-fn projections_show_what_was_recorded() {
+fn projections_match_the_recorded_results() {
     let store = store(&[]);
     let mut mismatches = Vec::new();
     let mut count = 0;
     for line in lines("shows") {
         let include = read(line, "include");
         let exclude = read(line, "exclude");
-        let of = read::<String>(line, "of");
-        let shows = read::<Json>(line, "shows");
+        let input = read::<String>(line, "of");
+        let expected = read::<Json>(line, "shows");
         count += 1;
         let query =
-            DocumentQuery { filter: json!({ "_id": of }).to_string(), include, exclude, ..DocumentQuery::default() };
+            DocumentQuery { filter: json!({ "_id": input }).to_string(), include, exclude, ..DocumentQuery::default() };
         let found = search(&shop(), COLLECTION, &query).unwrap().read(&store.0.view(9)).unwrap();
         let actual: Json = serde_json::from_str(&found.documents[0].json).unwrap();
-        if !is_same(&actual, &shows) {
-            mismatches.push(format!("{:?} {:?} of {of} shows {actual}, not {shows}", query.include, query.exclude));
+        if !is_same(&actual, &expected) {
+            mismatches
+                .push(format!("{:?} {:?} of {input} shows {actual}, not {expected}", query.include, query.exclude));
         }
     }
     check(&mismatches, count);
 }
 
 #[test]
-fn updates_make_what_was_recorded() {
+fn updates_match_the_recorded_results() {
     let mut mismatches = Vec::new();
     let mut count = 0;
     for line in lines("update") {
-        let of = read::<String>(line, "of");
-        let becomes = read::<Option<Json>>(line, "becomes");
+        let input = read::<String>(line, "of");
+        let expected = read::<Option<Json>>(line, "becomes");
         count += 1;
         let mut store = Store::new(&[]);
-        let (id, before) = documents().find(|(id, _)| *id == of).unwrap();
+        let (id, before) = documents().find(|(id, _)| *id == input).unwrap();
         insert(&mut store, id, before);
         let filter = part(line, "where").unwrap_or("{}").to_owned();
         let update = part(line, "update").unwrap().to_owned();
@@ -161,10 +162,10 @@ fn updates_make_what_was_recorded() {
             after.as_object_mut().unwrap().remove("_id");
             after
         });
-        match (&after, &becomes) {
+        match (&after, &expected) {
             (Err(_), None) => {}
-            (Ok(after), Some(becomes)) if is_same(after, becomes) => {}
-            _ => mismatches.push(format!("{} of {} makes {after:?}, not {becomes:?}", modification.update, before)),
+            (Ok(after), Some(expected)) if is_same(after, expected) => {}
+            _ => mismatches.push(format!("{} of {} makes {after:?}, not {expected:?}", modification.update, before)),
         }
     }
     check(&mismatches, count);
@@ -183,7 +184,7 @@ fn in_defined_order(results: &str, pipeline: &[Json]) -> Json {
 }
 
 #[test]
-fn pipelines_give_what_was_recorded() {
+fn pipelines_match_the_recorded_results() {
     let mut mismatches = Vec::new();
     let mut count = 0;
     for indexes in [&[][..], &["qty", "at", "region", "mixed", "items.n"].map(IndexSpec::ascending)] {
@@ -198,10 +199,10 @@ fn pipelines_give_what_was_recorded() {
             let page =
                 Aggregation::new(&shop(), COLLECTION, pipeline.into(), "").unwrap().read(&store.0.view(9)).unwrap();
             let actual = in_defined_order(&format!("[{}]", page.documents.join(",")), &stages);
-            let wanted =
+            let expected =
                 in_defined_order(&extended::to_plain_json("gives", part(line, "gives").unwrap()).unwrap(), &stages);
-            if !is_same(&actual, &wanted) {
-                mismatches.push(format!("with {} indexes {pipeline} gives {actual}, not {wanted}", indexes.len()));
+            if !is_same(&actual, &expected) {
+                mismatches.push(format!("with {} indexes {pipeline} gives {actual}, not {expected}", indexes.len()));
             }
         }
     }

@@ -108,8 +108,9 @@ fn any(values: &[(Option<&Json>, bool)], holds: &dyn Fn(&Json) -> bool) -> bool 
 
 fn operator(name: &str, operand: &Json, values: &[(Option<&Json>, bool)]) -> bool {
     let existing = || values.iter().filter_map(|(value, _)| *value);
-    let relates = |wanted: &dyn Fn(Ordering) -> bool| any(values, &|value| relate(value, operand).is_some_and(wanted));
-    let among = |value: &Json| operand.as_array().unwrap().iter().any(|one| equal(one, value));
+    let relates =
+        |accepts: &dyn Fn(Ordering) -> bool| any(values, &|value| relate(value, operand).is_some_and(accepts));
+    let is_listed = |value: &Json| operand.as_array().unwrap().iter().any(|one| equal(one, value));
     match name {
         "$eq" => any(values, &|value| equal(value, operand)),
         "$ne" => !any(values, &|value| equal(value, operand)),
@@ -117,8 +118,8 @@ fn operator(name: &str, operand: &Json, values: &[(Option<&Json>, bool)]) -> boo
         "$gte" => relates(&|order| order.is_ge()),
         "$lt" => relates(&|order| order.is_lt()),
         "$lte" => relates(&|order| order.is_le()),
-        "$in" => any(values, &among),
-        "$nin" => !any(values, &among),
+        "$in" => any(values, &is_listed),
+        "$nin" => !any(values, &is_listed),
         "$exists" => existing().next().is_some() == operand.as_bool().unwrap(),
         "$size" => {
             let size = operand.as_u64().unwrap() as usize;
@@ -210,9 +211,9 @@ fn sorted_by<'a>(document: &'a Json, path: &str, descending: bool) -> Option<&'a
 
 /// The expected result of a query: all ids, in order.
 pub(super) fn found(documents: &[(String, Json)], filter: &Json, sort: &[SortField]) -> Vec<String> {
-    let mut wanted: Vec<&(String, Json)> =
+    let mut matching: Vec<&(String, Json)> =
         documents.iter().filter(|(id, document)| matches(id, document, filter)).collect();
-    wanted.sort_by(|(left_id, left), (right_id, right)| {
+    matching.sort_by(|(left_id, left), (right_id, right)| {
         for SortField { field, descending } in sort {
             let order = match field.as_str() {
                 "_id" => left_id.cmp(right_id),
@@ -227,7 +228,7 @@ pub(super) fn found(documents: &[(String, Json)], filter: &Json, sort: &[SortFie
         }
         left_id.cmp(right_id)
     });
-    wanted.into_iter().map(|(id, _)| id.clone()).collect()
+    matching.into_iter().map(|(id, _)| id.clone()).collect()
 }
 
 /// The value under a path, which is to be changed. Errors: another value is in the way.
@@ -275,7 +276,7 @@ pub(super) fn updated(mut document: Json, operator: &str, path: &str, operand: &
     }
     let existing = get_mut(&mut document, &path, false)?.cloned();
     let list = || existing.clone().map_or(Ok(vec![]), |existing| existing.as_array().cloned().ok_or(()));
-    let becomes = match (operator, &existing) {
+    let new_value = match (operator, &existing) {
         ("$set", _) | ("$inc" | "$min" | "$max", None) => operand.clone(),
         ("$inc", Some(existing)) => (existing.as_i64().ok_or(())? + operand.as_i64().unwrap()).into(),
         ("$min", Some(existing)) if update_order(operand, existing).is_ge() => return Ok(document),
@@ -289,14 +290,14 @@ pub(super) fn updated(mut document: Json, operator: &str, path: &str, operand: &
         ("$pull", _) => list()?.into_iter().filter(|one| !equal(one, operand)).collect::<Vec<_>>().into(),
         (other, _) => panic!("{other} is not known here"),
     };
-    *get_mut(&mut document, &path, true)?.unwrap() = becomes;
+    *get_mut(&mut document, &path, true)?.unwrap() = new_value;
     Ok(document)
 }
 
 /// The included part of a value: only the paths, or all except them.
-pub(super) fn projected(value: &Json, paths: &[Vec<&str>], only: bool) -> Option<Json> {
+pub(super) fn projected(value: &Json, paths: &[Vec<&str>], is_inclusion: bool) -> Option<Json> {
     if paths.is_empty() || paths.iter().any(Vec::is_empty) {
-        return (paths.is_empty() != only).then(|| value.clone());
+        return (paths.is_empty() != is_inclusion).then(|| value.clone());
     }
     match value {
         Json::Object(members) => {
@@ -305,16 +306,16 @@ pub(super) fn projected(value: &Json, paths: &[Vec<&str>], only: bool) -> Option
             };
             let left = members
                 .iter()
-                .filter_map(|(name, member)| Some((name.clone(), projected(member, &below(name), only)?)));
+                .filter_map(|(name, member)| Some((name.clone(), projected(member, &below(name), is_inclusion)?)));
             Some(Json::Object(left.collect()))
         }
         Json::Array(elements) => {
             let left = elements.iter().filter_map(|element| match element {
-                Json::Object(_) | Json::Array(_) => projected(element, paths, only),
-                scalar => (!only).then(|| scalar.clone()),
+                Json::Object(_) | Json::Array(_) => projected(element, paths, is_inclusion),
+                scalar => (!is_inclusion).then(|| scalar.clone()),
             });
             Some(left.collect::<Vec<_>>().into())
         }
-        scalar => (!only).then(|| scalar.clone()),
+        scalar => (!is_inclusion).then(|| scalar.clone()),
     }
 }

@@ -21,7 +21,7 @@ fn run(pipeline: &Json, values: &[Option<Json>], indexes: &[IndexSpec]) -> Aggre
 }
 
 #[test]
-fn an_index_spares_reading_all_documents() {
+fn an_index_avoids_a_full_scan() {
     let values: Vec<_> = (0..100).map(|n| Some(json!(-n))).collect();
     let page = run(&json!([{ "$sort": { "a": 1 } }, { "$limit": 1 }]), &values, &[IndexSpec::ascending("a")]);
     assert_eq!(page.documents, [r#"{"_id":"d99","a":-99,"b":1}"#]);

@@ -37,7 +37,7 @@ fn cars() -> Store {
 }
 
 #[test]
-fn cars_are_found_as_an_evaluator_finds_them() {
+fn queries_on_the_cars_data_agree_with_a_naive_evaluator() {
     let store = cars();
     let documents: Vec<(String, Json)> = store.all();
     assert_eq!(documents.len(), 406);
@@ -82,7 +82,7 @@ fn an_index_is_used_where_it_helps() {
 }
 
 #[test]
-fn different_values_are_each_answered_once() {
+fn distinct_returns_each_value_once() {
     let mut store = Store::new(&[]);
     for (id, value) in
         [("a", json!([1, "x"])), ("b", json!(1.0)), ("c", json!({"o": 1})), ("d", json!("x")), ("e", Json::Null)]
@@ -105,7 +105,7 @@ fn no_index_sorts_by_a_builtin_field() {
 }
 
 #[test]
-fn an_index_hides_no_element_that_lacks_something() {
+fn elem_match_with_an_index_finds_elements_that_lack_the_field() {
     let mut store = Store::new(&[IndexSpec::ascending("items.a.b")]);
     store.insert("d", &json!({ "items": [{ "a": 5 }, { "a": { "b": 1 } }] }));
     let filter = json!({ "items": { "$elemMatch": { "a.b": null } } }).to_string();
@@ -113,7 +113,7 @@ fn an_index_hides_no_element_that_lacks_something() {
 }
 
 #[test]
-fn a_datetime_is_the_same_however_it_is_written() {
+fn a_datetime_matches_in_any_notation() {
     let holds = |filter: Json| {
         let metadata = Metadata { created_at_ms: 1_767_225_600_500, ..Metadata::default() };
         Matcher::parse(&filter.to_string()).unwrap().matches(&Document { id: "d", text: "{}", metadata })
@@ -154,11 +154,11 @@ fn related_documents_count_towards_the_page_size() {
         cursor = found.next_cursor;
     }
     assert_eq!(pages, ["ab", "cd", "ef"]);
-    // The five documents related to `A` do not fit in a page. The page ends in front of `A`, and going on from there is
+    // The five documents related to `A` do not fit in a page. The page ends before `A`, and going on from there is
     // refused.
     store.insert("A", &json!({ "all": ["b", "c", "d", "e", "f"] }));
     let assert_refused = |page: Result<FoundDocuments, Error>| match page {
-        Err(Error::Refused(why)) => assert!(why.contains("the document A and its related documents"), "{why}"),
+        Err(Error::Refused(reason)) => assert!(reason.contains("the document A and its related documents"), "{reason}"),
         other => panic!("{other:?}"),
     };
     assert_refused(page(&store, "all", ""));
@@ -186,7 +186,7 @@ fn sorted_pages(view: &View, filter: &str, sort: SortField) -> (Vec<String>, usi
 }
 
 #[test]
-fn an_unindexed_sort_scans_for_two_pages_and_shares_its_keys_with_no_other_query_or_revision() {
+fn an_unindexed_sort_caches_two_pages_of_keys_per_query_and_revision() {
     let mut store = Store::new(&[]);
     for number in 0..60 {
         store.insert(&format!("d{number}"), &json!({"a": number * 7 % 10, "b": number % 3}));

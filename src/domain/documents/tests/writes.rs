@@ -22,7 +22,7 @@ fn inserted(store: &Store, text: &str) -> meshstore_api::Result<write::Inserts> 
 }
 
 #[test]
-fn what_is_no_document_is_refused() {
+fn an_invalid_document_is_refused() {
     let store = Store::new(&[]);
     let deep = format!("{{\"a\":{}1{}}}", "[".repeat(64), "]".repeat(64));
     let large = format!("{{\"a\":\"{}\"}}", "x".repeat(1 << 20));
@@ -50,7 +50,7 @@ fn what_is_no_document_is_refused() {
 }
 
 #[test]
-fn a_number_or_an_object_as_id_stands_for_its_text() {
+fn a_number_or_object_id_is_converted_to_its_text() {
     let mut store = Store::new(&[]);
     store.insert("unused", &json!({"_id": {"$numberLong": "7"}}));
     store.insert("unused", &json!({"_id": {"day": 1}}));
@@ -70,25 +70,27 @@ fn lists_that_would_make_too_many_entries_are_refused() {
 }
 
 #[test]
-fn entries_of_a_document_are_bounded_together() {
+fn the_index_entries_of_a_document_share_one_limit() {
     let list: Vec<String> = (0..300).map(|n| format!("{n:0256}")).collect();
     let text = json!({"a": list, "b": "b".repeat(256), "c": "c".repeat(256), "d": "d".repeat(256)});
     let asc = |fields: [&str; 4]| IndexSpec::of(fields.map(SortField::ascending));
     let indexes = [asc(["a", "b", "c", "d"]), asc(["b", "a", "c", "d"]), asc(["c", "b", "a", "d"])];
-    let why = inserted(&Store::new(&indexes), &text.to_string()).unwrap_err().to_string();
-    assert!(why.contains("262144 bytes of index entries with the index a_1_b_1_c_1_d_1"), "{why}");
+    let reason = inserted(&Store::new(&indexes), &text.to_string()).unwrap_err().to_string();
+    assert!(reason.contains("262144 bytes of index entries with the index a_1_b_1_c_1_d_1"), "{reason}");
     // An index that cannot hold an existing document is given up. Other indexes are built all the same.
     let mut store = Store::new(&[]);
     store.insert("large", &text);
     store.declare(&[indexes[0].clone(), IndexSpec::ascending("b")]);
     store.build();
     let actual = collection::show(&store.0.view(9), &shop(), COLLECTION).unwrap().0;
-    assert!(matches!(&actual.indexes[0].state, IndexState::Failed(why) if why.contains("bytes of index entries")));
+    assert!(
+        matches!(&actual.indexes[0].state, IndexState::Failed(reason) if reason.contains("bytes of index entries"))
+    );
     assert_eq!(actual.indexes[1].state, IndexState::Ready);
 }
 
 #[test]
-fn a_document_of_very_many_members_is_taken_apart_at_once() {
+fn a_document_with_very_many_members_can_be_inserted() {
     let members = (0..60_000).map(|n| format!("\"m{n}\":1")).collect::<Vec<_>>().join(",");
     let store = Store::new(&[]);
     assert!(inserted(&store, &format!("{{\"_id\":\"x\",{members}}}")).is_ok());
@@ -116,7 +118,7 @@ fn the_first_of_two_duplicates_in_a_call_is_inserted() {
 }
 
 #[test]
-fn an_upsert_begins_with_what_the_filter_says() {
+fn an_upsert_takes_its_initial_fields_from_the_filter() {
     let mut store = Store::new(&[]);
     let modification = Modification {
         filter: json!({"sku": "t1", "stock.place": "A", "price": {"$gt": 1}, "$and": [{"kind": {"$eq": "tea"}}]})
@@ -139,15 +141,15 @@ fn an_upsert_begins_with_what_the_filter_says() {
 }
 
 #[test]
-fn only_the_first_is_found_and_updated() {
+fn find_and_update_changes_only_the_first_match() {
     let mut store = Store::new(&[]);
     for (id, n) in [("a", 2), ("b", 1), ("c", 3)] {
         store.insert(id, &json!({"n": n}));
     }
     let modification =
         Modification { filter: "{}".into(), update: r#"{"taken":true}"#.into(), ..Modification::default() };
-    let wanted = FindAndUpdate { modification, sort: vec![SortField::ascending("n")], before: false };
-    let (write, modified) = write::find_and_update(&store.0.view(9), &shop(), COLLECTION, &wanted).unwrap();
+    let request = FindAndUpdate { modification, sort: vec![SortField::ascending("n")], before: false };
+    let (write, modified) = write::find_and_update(&store.0.view(9), &shop(), COLLECTION, &request).unwrap();
     assert_eq!((modified.matched, modified.modified), (1, 1));
     let keys: Vec<String> = write
         .unwrap()
@@ -161,8 +163,8 @@ fn only_the_first_is_found_and_updated() {
         .collect();
     assert_eq!(keys, ["b"]);
     let nothing = FindAndUpdate {
-        modification: Modification { filter: r#"{"n":9}"#.into(), ..wanted.modification.clone() },
-        ..wanted
+        modification: Modification { filter: r#"{"n":9}"#.into(), ..request.modification.clone() },
+        ..request
     };
     assert!(write::find_and_update(&store.0.view(9), &shop(), COLLECTION, &nothing).unwrap().0.is_none());
 }
@@ -224,7 +226,7 @@ fn a_default_keeps_all_its_digits() {
 }
 
 #[test]
-fn a_filter_that_was_forgotten_changes_nothing() {
+fn a_write_with_a_missing_filter_changes_nothing() {
     let mut store = Store::new(&[]);
     store.insert("d", &json!({"a": 1}));
     let view = store.0.view(9);
@@ -236,8 +238,8 @@ fn a_filter_that_was_forgotten_changes_nothing() {
         let deleted =
             write::delete_documents(&view, &shop(), COLLECTION, &modification.filter, 0, None).map(|(write, _)| write);
         let updated = write::update(&view, &shop(), COLLECTION, &modification).map(|(write, _)| write);
-        let wanted = FindAndUpdate { modification, ..FindAndUpdate::default() };
-        let first = write::find_and_update(&view, &shop(), COLLECTION, &wanted).map(|(write, _)| write);
+        let request = FindAndUpdate { modification, ..FindAndUpdate::default() };
+        let first = write::find_and_update(&view, &shop(), COLLECTION, &request).map(|(write, _)| write);
         [deleted, updated, first]
     };
     for refused in ["", " \n", "null"].into_iter().flat_map(&all) {

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_taken_apart() {
+    fn a_text_is_split_into_words() {
         assert_eq!(
             all("The quick-brown  FOX can’t, 'really', jump."),
             ["the", "quick", "brown", "fox", "can't", "really", "jump"]
@@ -134,7 +134,7 @@ mod tests {
 
     /// These stems are persisted in text indexes. If this test fails, `ANALYSIS` has to be changed, and not just the test.
     #[test]
-    fn stems_are_these() {
+    fn words_have_exactly_these_stems() {
         let stems = [
             ("", "connections", "connect"),
             ("english", "running", "run"),
@@ -157,13 +157,14 @@ mod tests {
             ("swedish", "jaktkarlarne", "jaktkarl"),
             ("turkish", "kitapları", "kitap"),
         ];
-        let made = stems.map(|(language, word, _)| (language, word, Language::from_name(language).unwrap().stem(word)));
-        assert_eq!(made, stems.map(|(language, word, stem)| (language, word, stem.to_owned())));
+        let actual =
+            stems.map(|(language, word, _)| (language, word, Language::from_name(language).unwrap().stem(word)));
+        assert_eq!(actual, stems.map(|(language, word, stem)| (language, word, stem.to_owned())));
         assert!(Language::from_name("klingon").is_none());
     }
 
     #[test]
-    fn accents_count_only_where_they_make_another_letter() {
+    fn accents_matter_only_where_they_make_a_distinct_letter() {
         assert_eq!(fold("crème"), "creme");
         assert_eq!(fold("άνθρωπος"), "ανθρωπος");
         assert_eq!(fold("мой"), "мой");

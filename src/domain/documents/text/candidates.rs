@@ -224,28 +224,28 @@ impl Candidates<'_> {
 
     /// The next document that has any of the terms.
     fn next_in_union(&mut self) -> Result<Option<Bytes>> {
-        let mut nearest = self.prefix_matches.peek().map(|(key, _)| *key);
+        let mut min_key = self.prefix_matches.peek().map(|(key, _)| *key);
         for postings in &mut self.stems {
             let head = postings.head()?.map(|head| &head.key);
-            nearest = [nearest, head].into_iter().flatten().min();
+            min_key = [min_key, head].into_iter().flatten().min();
         }
-        Ok(nearest.cloned())
+        Ok(min_key.cloned())
     }
 
     /// The next document that has all words of the phrases.
     fn next_in_intersection(&mut self) -> Result<Option<Bytes>> {
         let mut key = Bytes::new();
         loop {
-            let mut farthest = key.clone();
+            let mut max_key = key.clone();
             for postings in &mut self.phrase_words {
-                postings.seek(&farthest)?;
+                postings.seek(&max_key)?;
                 let Some(head) = postings.head()? else { return Ok(None) };
-                farthest = head.key.clone();
+                max_key = head.key.clone();
             }
-            if farthest == key {
+            if max_key == key {
                 return Ok(Some(key));
             }
-            key = farthest;
+            key = max_key;
         }
     }
 }

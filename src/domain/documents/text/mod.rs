@@ -160,9 +160,9 @@ impl TextIndexer {
         let strings = fields.iter().flat_map(|SortPath { path, .. }| strings(document, path));
         let strings: Vec<Vec<String>> =
             strings.map(|text| analyzer::words(&text).map(|word| analyzer::fold(&word)).collect()).collect();
-        let has =
+        let has_phrase =
             |Phrase(phrase): &Phrase| strings.iter().any(|text| text.windows(phrase.len()).any(|part| part == phrase));
-        query.phrases.iter().all(has) && !query.excluded_phrases.iter().any(has)
+        query.phrases.iter().all(has_phrase) && !query.excluded_phrases.iter().any(has_phrase)
     }
 }
 
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_persisted_has_these_bytes() {
+    fn persisted_data_has_exactly_these_bytes() {
         let text =
             TextIndexer::open(&StoredText { scope: 7, analysis: 1, language: "english".into(), weights: vec![3, 1] });
         let fields = ["title", "tags"].map(|name| SortPath { path: path::parse("", name).unwrap(), descending: false });

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_is_read_as_people_write_it() {
+    fn the_search_syntax_is_parsed() {
         let parse_search = |search: &str| {
             TextQuery::parse(&serde_json::json!({ "$search": search }).to_string(), "filter.$text").unwrap()
         };
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_search_is_refused() {
+    fn an_invalid_search_is_refused() {
         let many = serde_json::json!({ "$search": "a ".repeat(33) }).to_string();
         let long = serde_json::json!({ "$search": "a".repeat(1_025) }).to_string();
         for (text, location) in [

@@ -117,7 +117,7 @@ fn modifiers<'t>(text: &'t str, location: &str) -> Result<Option<Vec<(String, &'
     if !text.starts_with('{') {
         return Ok(None);
     }
-    let members = Tree::members(text).map_err(|why| Error::invalid(location, text, why.to_string()))?;
+    let members = Tree::members(text).map_err(|reason| Error::invalid(location, text, reason.to_string()))?;
     let operator = members.iter().find(|(name, _)| name.starts_with('$'));
     match operator {
         _ if members.iter().any(|(name, _)| name == "$each") => Ok(Some(members)),
@@ -145,7 +145,7 @@ fn parse_sort(text: &str, location: &str) -> Result<Vec<(Vec<Segment>, bool)>> {
     if !text.starts_with('{') {
         return Ok(vec![(vec![], descending(text)?)]);
     }
-    let members = Tree::members(text).map_err(|why| Error::invalid(location, text, why.to_string()))?;
+    let members = Tree::members(text).map_err(|reason| Error::invalid(location, text, reason.to_string()))?;
     if members.is_empty() {
         return Err(Error::invalid(location, text, "must name a field"));
     }

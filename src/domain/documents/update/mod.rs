@@ -147,8 +147,8 @@ impl Update {
                         action.apply(&mut tree, target, document.metadata.datetimes.contains(target), self.spelling)
                     })
                 });
-            result.map_err(|why| match why {
-                ApplyError::Path(why) => invalid(format!("cannot be reached: {why}")),
+            result.map_err(|reason| match reason {
+                ApplyError::Path(reason) => invalid(format!("cannot be reached: {reason}")),
                 ApplyError::Value(rule) => invalid(rule.into()),
             })?;
         }

@@ -194,11 +194,11 @@ fn parse_action(operator: &str, operand: &str, location: &str) -> Result<Action>
 }
 
 fn unknown_operator(name: &str) -> Error {
-    let what = match name {
+    let hint = match name {
         "$bit" => "is an operator of MongoDB that meshstore does not support",
         _ => "is not an operator of updates",
     };
-    Error::invalid("update", name, format!("{what}; the operators are: {OPERATORS}"))
+    Error::invalid("update", name, format!("{hint}; the operators are: {OPERATORS}"))
 }
 
 fn parse_current_date(text: &str, location: &str) -> Result<Action> {

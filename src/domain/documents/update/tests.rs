@@ -13,8 +13,8 @@ fn updated(text: &str, update: &str) -> String {
 }
 
 #[test]
-fn every_operator_does_what_mongodb_says() {
-    for (text, update, becomes) in [
+fn every_operator_behaves_as_in_mongodb() {
+    for (text, update, expected) in [
         (r#"{"a":1,"b":2}"#, r#"{"b":3,"c.d":4}"#, r#"{"a":1,"b":3,"c":{"d":4}}"#),
         (r#"{"a":1}"#, r#"{"$set":{"a":{"x":1}}}"#, r#"{"a":{"x":1}}"#),
         (r#"{"a":1,"b":{"c":1,"d":2}}"#, r#"{"$unset":{"b.c":"","x":1}}"#, r#"{"a":1,"b":{"d":2}}"#),
@@ -43,7 +43,7 @@ fn every_operator_does_what_mongodb_says() {
         (r#"{"l":[{"n":1},{"n":2}]}"#, r#"{"$inc":{"l.$[].n":1}}"#, r#"{"l":[{"n":2},{"n":3}]}"#),
         (r#"{"a":1}"#, r#"{"$set":{"z":1,"b":{"$numberLong":"2"}},"$setOnInsert":{"c":1}}"#, r#"{"a":1,"b":2,"z":1}"#),
     ] {
-        assert_eq!(updated(text, update), becomes, "{text} {update}");
+        assert_eq!(updated(text, update), expected, "{text} {update}");
     }
 }
 
@@ -76,8 +76,8 @@ fn arithmetic_keeps_the_digits_and_the_type() {
         let update = format!(r#"{{"{operator}":{{"n":{operand}}}}}"#);
         assert_eq!(updated(&format!(r#"{{"n":{before}}}"#), &update), format!(r#"{{"n":{after}}}"#), "{update}");
     }
-    let of_nothing = updated("{}", r#"{"$inc":{"a":2.50E-0,"b":2.0},"$mul":{"c":2.50E-0}}"#);
-    assert_eq!(of_nothing, r#"{"a":2.50E-0,"b":2.0,"c":0.00E-0}"#);
+    let from_empty = updated("{}", r#"{"$inc":{"a":2.50E-0,"b":2.0},"$mul":{"c":2.50E-0}}"#);
+    assert_eq!(from_empty, r#"{"a":2.50E-0,"b":2.0,"c":0.00E-0}"#);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn steps_of_migrations_write_the_shortest_number() {
 }
 
 #[test]
-fn what_is_no_update_is_refused_with_its_place() {
+fn an_invalid_update_is_refused_with_its_location() {
     let many = (0..=MAX_CHANGES).map(|n| format!("\"f{n}\":1")).collect::<Vec<_>>().join(",");
     for (text, location) in [
         ("{}", "update"),
@@ -127,7 +127,7 @@ fn what_is_no_update_is_refused_with_its_place() {
 }
 
 #[test]
-fn what_cannot_be_done_to_a_document_names_it() {
+fn an_inapplicable_update_names_the_document() {
     for (text, update, rule) in [
         (r#"{"a":"x"}"#, r#"{"$inc":{"a":1}}"#, "must be a number"),
         (r#"{"a":1}"#, r#"{"$push":{"a":1}}"#, "must be a list"),
@@ -147,7 +147,7 @@ fn what_cannot_be_done_to_a_document_names_it() {
 }
 
 #[test]
-fn the_element_that_was_found_is_changed() {
+fn a_positional_update_changes_the_matched_element() {
     let text = r#"{"items":[{"sku":"a","n":1},{"sku":"b","n":1}]}"#;
     let updated = apply("d", text, r#"{"items.sku":"b"}"#, r#"{"$inc":{"items.$.n":5}}"#).unwrap();
     assert_eq!(updated, r#"{"items":[{"sku":"a","n":1},{"sku":"b","n":6}]}"#);

@@ -121,7 +121,7 @@ impl<'a> Cascade<'a> {
         let is_visible = match (row_filter, self.view.record(referrer)?) {
             _ if !may_read => false,
             (Some(row_filter), Some(record)) => {
-                row_filter.sees(&source.decode(self.view, referrer, &record)?.document(&record))
+                row_filter.can_see(&source.decode(self.view, referrer, &record)?.document(&record))
             }
             _ => true,
         };

@@ -111,15 +111,15 @@ impl Inserts {
     }
 }
 
-/// Inserts documents, all or none; with `each`, those that can be inserted.
+/// Inserts documents, all or none; with `skip_failed`, those that can be inserted.
 ///
-/// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`; without `each` also `AlreadyExists`.
+/// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`; without `skip_failed` also `AlreadyExists`.
 pub fn insert_documents(
     view: &View,
     actor: &Actor,
     name: &str,
     documents: &[NewDocument],
-    each: bool,
+    skip_failed: bool,
 ) -> Result<Inserts> {
     check::check_count("documents", documents.len(), limits::CHANGES)?;
     let mut target = Target::open(view, actor, name)?;
@@ -138,7 +138,7 @@ pub fn insert_documents(
             Err(Error::InvalidArgument { field, value, rule }) if field == "documents" => {
                 return Err(Error::InvalidArgument { field, value, rule });
             }
-            Err(error @ (Error::InvalidArgument { .. } | Error::AlreadyExists { .. })) if each => {
+            Err(error @ (Error::InvalidArgument { .. } | Error::AlreadyExists { .. })) if skip_failed => {
                 items.push((id, Some(error.to_string())));
             }
             Err(error) => return Err(error),
@@ -265,7 +265,8 @@ fn insert_for_upsert(
     let mut tree = Tree::text("{}");
     for Equality { path, json, .. } in matcher.equalities() {
         if let Path::Member(path) = path {
-            let invalid = |why| Error::invalid("filter", path::to_dotted(path), format!("cannot be created: {why}"));
+            let invalid =
+                |reason| Error::invalid("filter", path::to_dotted(path), format!("cannot be created: {reason}"));
             *tree.get_or_create(path).map_err(invalid)? = Tree::text(json);
         }
     }
@@ -401,7 +402,7 @@ pub fn replace_document(view: &View, actor: &Actor, name: &str, replacement: &Re
     let key = target.collection.key(id);
     let record = view.record(&key)?;
     let is_visible = match &record {
-        Some(record) => target.sees(&target.collection.decode(view, &key, record)?.document(record)),
+        Some(record) => target.can_see(&target.collection.decode(view, &key, record)?.document(record)),
         None => false,
     };
     match record.filter(|_| is_visible) {

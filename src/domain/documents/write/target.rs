@@ -151,13 +151,13 @@ impl Target {
         let links = match collection.schema() {
             Some(schema) => schema
                 .check(collection.name(), collection.relations(), &document)
-                .map_err(|misfit| violation_error(collection.name(), misfit, None))?,
+                .map_err(|violation| violation_error(collection.name(), violation, None))?,
             None => vec![],
         };
         let migration = collection.pending_migration().map(|next| next.migration);
         let migrated = collection
             .migrate_document(&document)
-            .map_err(|misfit| violation_error(collection.name(), misfit, migration))?;
+            .map_err(|violation| violation_error(collection.name(), violation, migration))?;
         let entries = migrating::entries(collection, &document, migrated.as_ref())?;
         let links = migrating::all_links(links, migrated);
         let value = collection.encode(owner, json, 0);
@@ -187,9 +187,9 @@ impl Target {
         row_level::restrict(self.row_filter.as_ref(), matcher)
     }
 
-    /// Whether the caller sees a document.
-    pub(super) fn sees(&self, document: &Document<'_>) -> bool {
-        self.row_filter.as_ref().is_none_or(|row_filter| row_filter.sees(document))
+    /// Whether the caller can see a document.
+    pub(super) fn can_see(&self, document: &Document<'_>) -> bool {
+        self.row_filter.as_ref().is_none_or(|row_filter| row_filter.can_see(document))
     }
 
     /// The id of a new document, and its text with the owner and default values filled in. The id is the value of the primary

@@ -65,10 +65,11 @@ impl BackfillTarget for Namespace {
         Ok(Ok(reindexed(key, record, entries)))
     }
 
-    fn give_up(&self, view: &View, violation: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        let Violation { progress, why } = violation;
-        Err(view
-            .fault(Fault::bug(format!("the index under {progress} should accept every value, but refused one: {why}"))))
+    fn abort(&self, view: &View, violation: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
+        let Violation { progress, reason } = violation;
+        Err(view.fault(Fault::bug(format!(
+            "the index under {progress} should accept every value, but refused one: {reason}"
+        ))))
     }
 
     fn save_progress(

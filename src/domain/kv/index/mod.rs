@@ -131,7 +131,8 @@ impl Definition {
     }
 
     fn progress(&self, view: &View) -> Result<(Progress, Record)> {
-        let corrupt = |why: String| view.fault(Fault::bug(format!("the index {:?} cannot be read: {why}", self.name)));
+        let corrupt =
+            |reason: String| view.fault(Fault::bug(format!("the index {:?} cannot be read: {reason}", self.name)));
         let record = view.record(&self.progress_key())?;
         let record = record.ok_or_else(|| corrupt("its progress is missing".into()))?;
         let progress = codec::decode(Kind::NamespaceIndex, &record.value);
@@ -205,7 +206,7 @@ fn check(name: &str, fields: Vec<SortField>) -> Result<Vec<IndexedField>> {
     if name.trim().is_empty() || name.chars().any(char::is_control) {
         return Err(Error::invalid("name", name, "must not be blank or contain control characters"));
     }
-    check::check_some("fields", fields.len(), limits::INDEX_FIELDS)?;
+    check::check_nonempty_count("fields", fields.len(), limits::INDEX_FIELDS)?;
     let mut checked = Vec::new();
     let mut seen = Vec::new();
     for (position, SortField { field, descending }) in fields.into_iter().enumerate() {

@@ -117,9 +117,9 @@ impl Assembly {
             arrived.iter().enumerate().filter(|(_, chunk)| chunk.is_none()).map(|(number, _)| number).collect();
         if !missing.is_empty() {
             let listed: Vec<String> = missing.iter().take(MAX_LISTED_CHUNKS).map(ToString::to_string).collect();
-            let more = if missing.len() > MAX_LISTED_CHUNKS { ", ..." } else { "" };
+            let ellipsis = if missing.len() > MAX_LISTED_CHUNKS { ", ..." } else { "" };
             let rule = format!(
-                "all {chunks} chunks must come before the stream ends, {} did not: {}{more}",
+                "all {chunks} chunks must come before the stream ends, {} did not: {}{ellipsis}",
                 missing.len(),
                 listed.join(", ")
             );
@@ -146,7 +146,7 @@ fn concat(mut parts: Vec<Bytes>) -> Bytes {
     if parts.len() == 1 {
         return parts.pop().unwrap_or_default();
     }
-    let mut whole = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
-    parts.iter().for_each(|part| whole.extend_from_slice(part));
-    whole.freeze()
+    let mut joined = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
+    parts.iter().for_each(|part| joined.extend_from_slice(part));
+    joined.freeze()
 }

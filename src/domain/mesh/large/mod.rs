@@ -45,7 +45,7 @@ pub use self::{
 };
 use super::message::{
     self, index,
-    record::{Body, ExternalContent, MessageRecord, describe_whole},
+    record::{Body, ExternalContent, MessageRecord, describe_single_chunk},
 };
 use crate::{Meaning, Write};
 
@@ -186,7 +186,7 @@ pub fn get(view: &View, id: &str) -> Result<(Stored<Message>, Content)> {
         return Ok((stored, Content::Upload(UploadId(u128::from_be_bytes(upload.id)))));
     }
     let content = std::mem::take(&mut stored.value.content);
-    stored.value.large = Some(describe_whole(&content));
+    stored.value.large = Some(describe_single_chunk(&content));
     Ok((stored, Content::Whole(content)))
 }
 
@@ -225,11 +225,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_has_exactly_these_bytes() {
+    fn stored_records_have_exactly_these_bytes() {
         let message = Message { id: "i".into(), from: "f".into(), to: "t".into(), timestamp: -2, ..Message::default() };
         let announced = UploadHeader { message: message.clone(), size: 1_000, chunks: 2, crc32c: None };
         let id = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
-        let key = |front: &[u8], behind: &[u8]| Bytes::from([front, &id, behind].concat());
+        let key = |prefix: &[u8], suffix: &[u8]| Bytes::from([prefix, &id, suffix].concat());
         let upload =
             Bytes::from_static(b"\x4D\x53\x37\x01\x00\x06\x00\x00\x00\x5F\xE8\x15\x87\x01\x69\xFB\xE8\x03\x02");
         let begun = values(begin(UploadId(1), &announced));

@@ -18,7 +18,7 @@ use meshstore_core::{View, view::IndexEntry};
 use super::{
     BATCH_BYTES, check_mailbox,
     entry::{self, Deliveries, QueueEntry, QueuedMessage, State},
-    receive::size_as_read,
+    receive::response_bytes,
     stores_messages,
 };
 use crate::{
@@ -63,7 +63,7 @@ impl List {
         self.pager.read(view, fetch, |_, found: IndexEntry| {
             let message = QueuedMessage::at(view, &found)?;
             let (stored, envelope) = message.decode(view)?;
-            let bytes = message.key.as_bytes().len() + size_as_read(&message, &stored.value.content, &envelope);
+            let bytes = message.key.as_bytes().len() + response_bytes(&message, &stored.value.content, &envelope);
             let Deliveries { count: delivery_count, reason, .. } = message.entry.deliveries;
             let bytes = bytes + reason.len();
             Ok((DeadMail::new(DeadLetter { stored, delivery_count, reason }, envelope), bytes))
@@ -85,13 +85,13 @@ pub fn redrive(view: &View, mailbox: &str, ids: &[String]) -> Result<Write> {
     }
     named.sort_by_key(QueuedMessage::position);
     for message in &named {
-        put_back(view, &mut write, message)?;
+        requeue(view, &mut write, message)?;
     }
     if ids.is_empty() {
         let mut bytes = 0;
         for found in entry::read(view, INDEX_MESSAGE_DEAD, &entry::whole(mailbox), limits::MAILBOX_BATCH)? {
             let message = QueuedMessage::at(view, &found)?;
-            put_back(view, &mut write, &message)?;
+            requeue(view, &mut write, &message)?;
             bytes += message.record.value.len();
             // Messages with an ordering key are written again, and so must fit into a log entry.
             if bytes >= BATCH_BYTES || (bytes >= limits::PAGE_BYTES && stores_messages(&write)) {
@@ -102,9 +102,9 @@ pub fn redrive(view: &View, mailbox: &str, ids: &[String]) -> Result<Write> {
     Ok(write)
 }
 
-/// Adds to a write that a dead letter is ready again. One with an ordering key goes to the end of the queue: in its old position it
-/// could be delivered while a later message with that key is being handled.
-fn put_back(view: &View, write: &mut Write, message: &QueuedMessage) -> Result<()> {
+/// Extends `write` to make a dead letter ready again. One with an ordering key goes to the end of the queue: in its old position
+/// it could be delivered while a later message with that key is being handled.
+fn requeue(view: &View, write: &mut Write, message: &QueuedMessage) -> Result<()> {
     let ordering_key = MessageRecord::read(view, &message.key, &message.record)?.envelope.ordering_key;
     if ordering_key.is_empty() {
         message.change_state(write, State::Ready, Deliveries::default());

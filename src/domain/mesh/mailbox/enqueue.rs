@@ -63,7 +63,7 @@ pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
     let departures = count_departures(view, &mut write, &capacities)?;
     for (mailbox, max) in capacities {
         let count = |counts: &BTreeMap<String, u32>| counts.get(mailbox).copied().unwrap_or_default();
-        check_room(view, &mut write, mailbox, count(&arrivals).saturating_sub(count(&departures)).into(), max)?;
+        check_capacity(view, &mut write, mailbox, count(&arrivals).saturating_sub(count(&departures)).into(), max)?;
     }
     Ok(write)
 }
@@ -108,7 +108,7 @@ fn count_departures(view: &View, write: &mut Write, capacities: &BTreeMap<&str, 
 
 /// Checks that a mailbox has capacity for what a write adds to it, and guards the write by that. Senders race only for the last
 /// slots.
-fn check_room(view: &View, write: &mut Write, mailbox: &str, growth: u64, max: u64) -> Result<()> {
+fn check_capacity(view: &View, write: &mut Write, mailbox: &str, growth: u64, max: u64) -> Result<()> {
     if growth == 0 {
         return Ok(());
     }

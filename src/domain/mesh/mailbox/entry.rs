@@ -63,7 +63,7 @@ pub(super) struct Deliveries {
     pub(super) reason: String,
 }
 
-/// The reason of a message whose last consumer said nothing. Frozen, since it decides whether a delivery comes alone.
+/// The reason of a message whose last consumer did not respond. Frozen, since it decides whether a message is delivered alone.
 pub(super) const LOST_CLAIM: &str = "its last claim ran out, or ended with its lease";
 
 impl Deliveries {
@@ -237,7 +237,7 @@ impl QueuedMessage {
         }
     }
 
-    /// Adds to a write that the message gets another state, if it is still in this one.
+    /// Extends `write` to change the state of the message, if it is still in this one.
     pub(super) fn change_state(&self, write: &mut Write, state: State, deliveries: Deliveries) {
         self.reindex(write, &self.record.entries, &QueueEntry { state, deliveries, ..self.entry.clone() });
     }
@@ -248,7 +248,7 @@ impl QueuedMessage {
         write.transaction.then.push(Operation::Reindex { key: self.key.clone(), entries: with_state(others, next) });
     }
 
-    /// Adds to a write that the message is deleted, if it is still in this state.
+    /// Extends `write` to delete the message, if it is still in this state.
     pub(super) fn delete(&self, write: &mut Write) {
         self.guard(write);
         write.transaction.then.push(Operation::Delete { key: self.key.clone() });

@@ -53,7 +53,7 @@ fn has_ordering_key(message: &QueuedMessage) -> bool {
     !message.entry.ordering_key.is_empty()
 }
 
-/// Adds to a write that expired messages are deleted and counted, and that the origins of routed ones are notified.
+/// Extends `write` to delete and count expired messages, and to notify the origins of routed ones.
 pub(super) fn discard(view: &View, write: &mut Write, expired: &[QueuedMessage], wall_ms: u64) -> Result<()> {
     let mut discards = Discards::default();
     let mut arrivals = Arrivals::new(view, 0, false);

@@ -74,7 +74,7 @@ fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
     let mut write = Write::default();
     match &pending.action {
         MailMove::Rename { from, to } => {
-            subscriptions::hand_over(view, &mut write, from, Some(to), pending.revision)?;
+            subscriptions::transfer(view, &mut write, from, Some(to), pending.revision)?;
             let messages = waiting(from, &ALL_STATES, &|_| true)?;
             for message in &messages {
                 move_to(view, &mut write, message, to)?;
@@ -82,14 +82,14 @@ fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
             ordering::unblock_successors(view, &mut write, &messages)?;
         }
         MailMove::Abandon { address, node_id } => {
-            subscriptions::hand_over(view, &mut write, address, None, pending.revision)?;
+            subscriptions::transfer(view, &mut write, address, None, pending.revision)?;
             let deliverable: Vec<u32> = ALL_STATES.into_iter().filter(|state| *state != INDEX_MESSAGE_DEAD).collect();
             let messages = waiting(address, &deliverable, &|_| true)?;
             for message in &messages {
                 if let Some(previous_hop) = routing::previous_hop(message)
                     && read::node_at(view, &previous_hop)?.is_some()
                 {
-                    routing::send_back(view, &mut write, message, previous_hop)?;
+                    routing::return_to_previous_hop(view, &mut write, message, previous_hop)?;
                     continue;
                 }
                 let count = message.entry.deliveries.count;
@@ -116,7 +116,7 @@ fn removal_reason(node_id: &str) -> String {
     format!("its receiver {node_id} was removed")
 }
 
-/// Adds to a write that a message is in another mailbox. Its claim ends.
+/// Extends `write` to move a message to another mailbox. Its claim ends.
 fn move_to(view: &View, write: &mut Write, message: &QueuedMessage, to: &str) -> Result<()> {
     let MessageRecord { from, timestamp, .. } = MessageRecord::decode(view, &message.key, &message.record)?;
     let mut moved = QueueEntry { mailbox: to.into(), ..message.entry.clone() };

@@ -67,7 +67,7 @@ pub(super) fn head_before(view: &View, message: &QueuedMessage) -> Result<Option
     Ok(head.filter(|head| head.record_key != message.key))
 }
 
-/// Adds to a write that a message is blocked, if its head is still there.
+/// Extends `write` to block a message, if its head is still there.
 pub(super) fn block(view: &View, write: &mut Write, message: &QueuedMessage, head: &IndexEntry) -> Result<()> {
     let QueuedMessage { key, entry, .. } = QueuedMessage::at(view, head)?;
     write.guards.extend(entry.order_entry().map(|entry| Compare::HasEntry { key, entry }));
@@ -94,7 +94,7 @@ pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arrivin
     Ok(true)
 }
 
-/// Adds to a write that the next message of each key is unblocked. `leaving`: the messages that the write deletes, overwrites,
+/// Extends `write` to unblock the next message of each key. `leaving`: the messages that the write deletes, overwrites,
 /// moves away or makes dead letters.
 pub(super) fn unblock_successors(view: &View, write: &mut Write, leaving: &[QueuedMessage]) -> Result<()> {
     let keyed = || leaving.iter().filter(|message| !message.entry.ordering_key.is_empty());

@@ -23,7 +23,7 @@ use super::{
     BATCH_BYTES, Now, check_mailbox,
     entry::{self, Deliveries, IndexKey, LOST_CLAIM, QueuedMessage, State},
     expiry, ordering, settings,
-    settle::give_back,
+    settle::release_claimed,
 };
 use crate::{Write, check::check_count, lease};
 
@@ -173,11 +173,11 @@ fn deliver(view: &View, message: &QueuedMessage, claim: &Deliveries, claim_ms: u
 }
 
 fn delivered_bytes(message: &QueuedMessage, mail: &ClaimedMail) -> usize {
-    size_as_read(message, &mail.claimed.stored.value.content, &mail.envelope)
+    response_bytes(message, &mail.claimed.stored.value.content, &mail.envelope)
 }
 
 /// The size of a message in a response. A copy of a publication is larger than its record.
-pub(super) fn size_as_read(message: &QueuedMessage, content: &[u8], envelope: &Envelope) -> usize {
+pub(super) fn response_bytes(message: &QueuedMessage, content: &[u8], envelope: &Envelope) -> usize {
     let Envelope { headers, origin, destination, reply_to, correlation_id, ordering_key, subject, .. } = envelope;
     let texts = [origin, destination, reply_to, correlation_id, ordering_key, subject];
     let envelope_bytes: usize = headers.keys().chain(headers.values()).chain(texts).map(String::len).sum();
@@ -217,7 +217,14 @@ pub fn requeue(
         selection.keys.push(message.key.clone());
         messages.push(message);
     }
-    give_back(view, &mut selection.write, messages, &settings::effective(view, mailbox)?, State::Ready, LOST_CLAIM)?;
+    release_claimed(
+        view,
+        &mut selection.write,
+        messages,
+        &settings::effective(view, mailbox)?,
+        State::Ready,
+        LOST_CLAIM,
+    )?;
     Ok(selection)
 }
 
@@ -235,16 +242,16 @@ impl Claiming<'_> {
         let lengths = view.queue_lengths(self.request.mailbox.as_bytes())?;
         let claims = usize::try_from(lengths.of(INDEX_MESSAGE_CLAIMED)).unwrap_or(usize::MAX) + self.reserved.len();
         let allowed = limits::MAILBOX_CLAIMS.saturating_sub(claims.saturating_sub(self.acknowledged.len()));
-        let wanted = max_messages(self.request).min(allowed);
-        let claimed = self.claim_among(view, &self.candidates(view, &lengths, wanted)?, wanted)?;
-        if !claimed.mail.is_empty() || claimed.keys.is_empty() || wanted >= LOOKAHEAD {
+        let max_count = max_messages(self.request).min(allowed);
+        let claimed = self.claim_among(view, &self.candidates(view, &lengths, max_count)?, max_count)?;
+        if !claimed.mail.is_empty() || claimed.keys.is_empty() || max_count >= LOOKAHEAD {
             return Ok(claimed);
         }
         // More may have to be blocked or deleted, and one transaction for each would be slow.
-        self.claim_among(view, &self.candidates(view, &lengths, LOOKAHEAD)?, wanted)
+        self.claim_among(view, &self.candidates(view, &lengths, LOOKAHEAD)?, max_count)
     }
 
-    fn claim_among(&self, view: &View, candidates: &[IndexEntry], wanted: usize) -> Result<Claimed> {
+    fn claim_among(&self, view: &View, candidates: &[IndexEntry], max_count: usize) -> Result<Claimed> {
         let Receive { mailbox, lease, request_id, claim_ms, .. } = self.request;
         let mut claimed = Claimed::default();
         if *lease != 0 {
@@ -260,7 +267,7 @@ impl Claiming<'_> {
         let mut expired: Vec<QueuedMessage> = Vec::new();
         let mut bytes = 0;
         for found in candidates {
-            if deliveries.len() == wanted || bytes >= limits::PAGE_BYTES {
+            if deliveries.len() == max_count || bytes >= limits::PAGE_BYTES {
                 break;
             }
             let message = QueuedMessage::at(view, found)?;
@@ -271,7 +278,7 @@ impl Claiming<'_> {
                 continue;
             }
             if let Some(head) = ordering::head_before(view, &message)? {
-                let is_leaving = |key| self.acknowledged.contains(key) || expired.iter().any(|gone| gone.key == *key);
+                let is_leaving = |key| self.acknowledged.contains(key) || expired.iter().any(|stale| stale.key == *key);
                 // Behind a head that this transaction deletes, it is the next to be claimed.
                 if !is_leaving(&head.record_key) {
                     ordering::block(view, &mut claimed.write, &message, &head)?;
@@ -283,8 +290,8 @@ impl Claiming<'_> {
             let earlier = &message.entry.deliveries;
             let count = earlier.count.saturating_add(1);
             // A consumer that dies loses all its claims. If that made dead letters, a poison message would take others with it.
-            let comes_alone = earlier.may_be_poison() && settings.max_deliveries.is_some_and(|max| count >= max);
-            if comes_alone && !deliveries.is_empty() {
+            let is_delivered_alone = earlier.may_be_poison() && settings.max_deliveries.is_some_and(|max| count >= max);
+            if is_delivered_alone && !deliveries.is_empty() {
                 break;
             }
             let reason = earlier.reason.clone();
@@ -298,35 +305,35 @@ impl Claiming<'_> {
                 claim,
             );
             claimed.keys.push(message.key);
-            if comes_alone {
+            if is_delivered_alone {
                 break;
             }
         }
-        claimed.leaves_more = candidates.len() >= wanted || claimed.keys.len() < candidates.len();
+        claimed.leaves_more = candidates.len() >= max_count || claimed.keys.len() < candidates.len();
         expiry::discard(view, &mut claimed.write, &expired, self.now.wall_ms)?;
         deliveries.sort_by_key(|(position, _)| *position);
         claimed.mail = deliveries.into_iter().map(|(_, mail)| mail).collect();
         Ok(claimed)
     }
 
-    /// Up to `wanted` messages that are not reserved, taken from both lanes in turn.
-    fn candidates(&self, view: &View, lengths: &QueueLengths, wanted: usize) -> Result<Vec<IndexEntry>> {
+    /// Up to `max_count` messages that are not reserved, taken from both lanes in turn.
+    fn candidates(&self, view: &View, lengths: &QueueLengths, max_count: usize) -> Result<Vec<IndexEntry>> {
         let Self { request, reserved, .. } = *self;
         let length = |index| usize::try_from(lengths.of(index)).unwrap_or(usize::MAX);
         let lane = |index, range| -> Result<_> {
-            let entries = entry::read(view, index, &range, (wanted + reserved.len()).min(length(index)))?;
+            let entries = entry::read(view, index, &range, (max_count + reserved.len()).min(length(index)))?;
             Ok(entries.into_iter().filter(|found| !reserved.contains(&found.record_key)))
         };
         let ready = lane(INDEX_MESSAGE_READY, entry::whole(&request.mailbox))?;
         let due = lane(INDEX_MESSAGE_DELAYED, entry::due(&request.mailbox, self.now.log_time_ms))?;
         let mut lanes = if self.delayed_first { [due, ready] } else { [ready, due] };
-        let in_turn = std::iter::from_fn(|| {
+        let interleaved = std::iter::from_fn(|| {
             let [next, other] = &mut lanes;
             let found = next.next().or_else(|| other.next());
             lanes.reverse();
             found
         });
-        Ok(in_turn.take(wanted).collect())
+        Ok(interleaved.take(max_count).collect())
     }
 }
 

@@ -92,7 +92,7 @@ impl Request {
 
     /// The write that sends it, if it has no record yet. Errors: those of `resolve` and of sending.
     pub fn send(&self, view: &View, resolve: impl Fn(ServiceLookup<'_>) -> Result<String>) -> Result<Write> {
-        // The caller chooses what the id is made of, and must not overwrite the mail of others with it.
+        // The id is derived from the caller's input, so it must not be able to overwrite another sender's message.
         let id = topics::id_text(self.id);
         if view.record(&message::key(&id)?)?.is_some() {
             return Err(Error::AlreadyExists { kind: kind::MESSAGE, name: id });
@@ -115,13 +115,13 @@ impl Request {
     }
 }
 
-/// Adds to a write that a request gets its reply, if it is pending. `now_ms`: log time. Errors: `InvalidArgument`.
+/// Extends `write` to store the reply to a request, if that is pending. `now_ms`: log time. Errors: `InvalidArgument`.
 pub(super) fn reply(view: &View, write: &mut Write, id: u128, reply: MessageRecord, now_ms: u64) -> Result<()> {
     let MessageRecord { from, body: Body::Inline(content), envelope, .. } = reply else {
         return Err(Error::invalid("content", "", "of a reply must have at most 1 MiB"));
     };
-    let is_replied = write.written_keys().any(|written| *written == key(id));
-    if !is_replied && let Some(record) = pending(view, write, id)? {
+    let has_reply = write.written_keys().any(|written| *written == key(id));
+    if !has_reply && let Some(record) = pending(view, write, id)? {
         let ttl_ms = record.expires_at_ms.unwrap_or_default().saturating_sub(now_ms).max(GRACE_MS);
         write.transaction.then.push(put(
             id,

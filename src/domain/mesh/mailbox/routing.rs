@@ -165,8 +165,8 @@ impl<'v> Batch<'v> {
         self.bytes += size(&message, &record);
         let Envelope { hops, hop_limit, .. } = record.envelope;
         let state = match next_hop {
-            NextHop::NoSuchNode => return self.give_up(message, Undeliverable::NoSuchNode),
-            _ if (1..=hops).contains(&hop_limit) => return self.give_up(message, Undeliverable::HopLimit),
+            NextHop::NoSuchNode => return self.mark_undeliverable(message, Undeliverable::NoSuchNode),
+            _ if (1..=hops).contains(&hop_limit) => return self.mark_undeliverable(message, Undeliverable::HopLimit),
             NextHop::NoPath => State::Parked,
             NextHop::Node { address, transit_id } => {
                 if self.arrivals.has_capacity(&address, u64::MAX)? {
@@ -197,7 +197,7 @@ impl<'v> Batch<'v> {
         Ok(())
     }
 
-    fn give_up(&mut self, message: QueuedMessage, cause: Undeliverable) -> Result<()> {
+    fn mark_undeliverable(&mut self, message: QueuedMessage, cause: Undeliverable) -> Result<()> {
         let deliveries = Deliveries { reason: cause.reason().into(), ..Deliveries::default() };
         let dead = QueueEntry { state: State::Dead, deliveries, ..message.entry.clone() };
         message.reindex(&mut self.write, &unrouted_entries(&message), &dead);
@@ -210,7 +210,7 @@ impl<'v> Batch<'v> {
 /// The size of a message when it is stored again. A copy of a publication is larger than its record.
 fn size(message: &QueuedMessage, record: &MessageRecord) -> usize {
     let content = if let Body::Inline(content) = &record.body { content.as_ref() } else { &[] };
-    super::receive::size_as_read(message, content, &record.envelope)
+    super::receive::response_bytes(message, content, &record.envelope)
 }
 
 fn id_of(message: &QueuedMessage) -> String {
@@ -267,7 +267,7 @@ fn unrouted_entries(message: &QueuedMessage) -> Vec<Entry> {
     message.record.entries.iter().filter(|entry| entry.scope != INDEX_MESSAGE_ROUTED).cloned().collect()
 }
 
-/// Adds to a write that the origin of a message gets a notice, unless its mailbox is full.
+/// Extends `write` to notify the origin of a message, unless its mailbox is full.
 pub(super) fn notify(
     view: &View,
     write: &mut Write,
@@ -303,7 +303,7 @@ pub(super) fn notify(
 pub(crate) fn unpark(view: &View, must_wait: impl Fn(&str, &str) -> Result<bool>) -> Result<Write> {
     let mut messages = Collected::default();
     let mut next = Some(Vec::new());
-    while let Some(start) = next.take().filter(|_| messages.has_room())
+    while let Some(start) = next.take().filter(|_| messages.is_below_limits())
         && let Some(first) = view.entries(INDEX_MESSAGE_PARKED, &start, None, 1)?.pop()
     {
         let mailbox = index::first_name(&first.entry_key).unwrap_or_default();
@@ -330,7 +330,7 @@ pub(crate) fn recall<'a>(
     let mut messages = Collected::default();
     for node_id in absent_ids {
         let mut rest = index::with_prefix(&index::names_key(&[node_id]));
-        while messages.has_room()
+        while messages.is_below_limits()
             && let Some(first) = entry::read(view, INDEX_MESSAGE_ROUTED, &rest, 1)?.pop()
         {
             let sender = second_name(&first.entry_key).unwrap_or_default();
@@ -345,7 +345,7 @@ pub(crate) fn recall<'a>(
     let mut write = Write::default();
     for message in &messages.messages {
         match previous_hop(message).filter(|_| message.entry.state != State::Dead) {
-            Some(address) => send_back(view, &mut write, message, address)?,
+            Some(address) => return_to_previous_hop(view, &mut write, message, address)?,
             // It stays, and is not found again.
             None => message.reindex(&mut write, &unrouted_entries(message), &message.entry),
         }
@@ -369,12 +369,17 @@ fn collect_in_order(view: &View, group: Range, sender: &str, messages: &mut Coll
                 Ok(previous_hop(&message).as_deref() != Some(sender) || messages.add(message))
             })?;
         }
-        Ok(messages.has_room())
+        Ok(messages.is_below_limits())
     })
 }
 
-/// Adds to a write that a message in transit is ready at its previous hop.
-pub(super) fn send_back(view: &View, write: &mut Write, message: &QueuedMessage, address: String) -> Result<()> {
+/// Extends `write` to make a message in transit ready at its previous hop.
+pub(super) fn return_to_previous_hop(
+    view: &View,
+    write: &mut Write,
+    message: &QueuedMessage,
+    address: String,
+) -> Result<()> {
     let MessageRecord { from, timestamp, .. } = MessageRecord::decode(view, &message.key, &message.record)?;
     let mut entries = index::relist(&unrouted_entries(message), &from, &address, timestamp);
     entries.push(routed_entry(None));
@@ -391,14 +396,14 @@ struct Collected {
 }
 
 impl Collected {
-    /// Returns whether there is room for another.
+    /// Returns whether there is capacity for another.
     fn add(&mut self, message: QueuedMessage) -> bool {
         self.bytes += message.record.value.len();
         self.messages.push(message);
-        self.has_room()
+        self.is_below_limits()
     }
 
-    fn has_room(&self) -> bool {
+    fn is_below_limits(&self) -> bool {
         self.messages.len() < BATCH && self.bytes < BATCH_BYTES
     }
 }

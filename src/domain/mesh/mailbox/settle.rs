@@ -75,7 +75,7 @@ impl Claims {
     /// Errors: `Refused` if the messages are too large together.
     fn examine(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Examined> {
         let mut examined = Examined { held: Vec::with_capacity(self.claims.len()), lost: Vec::new() };
-        let mut living_leases = BTreeSet::from([0]);
+        let mut live_leases = BTreeSet::from([0]);
         let mut bytes = 0;
         for (key, Claim { id, token }) in &self.claims {
             let Some(message) = QueuedMessage::find(view, &self.mailbox, key.clone())? else {
@@ -84,9 +84,7 @@ impl Claims {
             };
             let Deliveries { lease, token: current_token, .. } = message.entry.deliveries;
             let is_running = matches!(message.entry.state, State::Claimed { until_ms } if until_ms > now_ms);
-            if !is_running
-                || current_token != *token
-                || !(living_leases.contains(&lease) || lease::exists(view, lease)?)
+            if !is_running || current_token != *token || !(live_leases.contains(&lease) || lease::exists(view, lease)?)
             {
                 examined.lost.push(LostClaim { id: id.clone(), is_in_mailbox: true });
                 continue;
@@ -96,7 +94,7 @@ impl Claims {
             if bytes > REPLACED_BYTES {
                 return Err(Error::Refused(refusal::describe(&Refusal::TooManyBytes)));
             }
-            if living_leases.insert(lease) {
+            if live_leases.insert(lease) {
                 write.guards.push(lease::exists_guard(lease));
             }
             examined.held.push(message);
@@ -241,12 +239,12 @@ pub fn nack(view: &View, claims: &Claims, nack: &Nack, now_ms: u64) -> Result<Wr
     let settings = settings::effective(view, &claims.mailbox)?;
     let mut write = Write::default();
     let messages = claims.messages(view, now_ms, &mut write)?;
-    give_back(view, &mut write, messages, &settings, state, reason)?;
+    release_claimed(view, &mut write, messages, &settings, state, reason)?;
     Ok(write)
 }
 
-/// Adds to a write that claimed messages get this state, or become dead letters if they were delivered too often.
-pub(super) fn give_back(
+/// Extends `write` to put claimed messages into this state, or to dead-letter them if they were delivered too often.
+pub(super) fn release_claimed(
     view: &View,
     write: &mut Write,
     messages: Vec<QueuedMessage>,

@@ -104,9 +104,9 @@ fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
     Ok(MailboxStatus { oldest_age_ms: oldest.age_ms(view, now)?, ..status })
 }
 
-/// Calls `each` with all entries of an index in a range.
-fn visit(view: &View, index: u32, range: Range, mut each: impl FnMut(IndexEntry) -> Result<()>) -> Result<()> {
-    index::scan(view, index, range, |found| each(found).map(|()| true))
+/// Calls `on_entry` with all entries of an index in a range.
+fn visit(view: &View, index: u32, range: Range, mut on_entry: impl FnMut(IndexEntry) -> Result<()>) -> Result<()> {
+    index::scan(view, index, range, |found| on_entry(found).map(|()| true))
 }
 
 /// The message with the lowest revision so far.

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn storing_is_blind_and_deleting_looks_first() {
+    fn a_store_is_unconditional_and_a_delete_checks_existence() {
         let Transaction { compares, then, otherwise } = store(message("i", "f", "t", 0)).unwrap().transaction;
         assert_eq!((compares.len(), then.len(), otherwise.len()), (0, 1, 0));
         let key = meshstore_api::model::ScopeId::new(keyspace::MESSAGES, 0).key(b"i");
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_is_what_was_stored() {
+    fn a_stored_message_is_read_back_unchanged() {
         let mut pairs = Pairs::default();
         let original = message("i", "f", "t", i64::MIN);
         pairs.put(store(original.clone()).unwrap());
@@ -305,8 +305,8 @@ mod tests {
     }
 
     fn time() -> impl Strategy<Value = i64> {
-        let near_a_byte = prop::sample::select(vec![i64::MIN, -65_536, -256, -1, 0, 1, 255, 256, 65_535, i64::MAX]);
-        (near_a_byte, -1..=1i64).prop_map(|(time, step)| time.saturating_add(step))
+        let byte_boundaries = prop::sample::select(vec![i64::MIN, -65_536, -256, -1, 0, 1, 255, 256, 65_535, i64::MAX]);
+        (byte_boundaries, -1..=1i64).prop_map(|(time, step)| time.saturating_add(step))
     }
 
     proptest! {

@@ -62,7 +62,7 @@ impl ExternalContent {
 }
 
 /// Describes content as a single chunk.
-pub(in crate::mesh) fn describe_whole(content: &[u8]) -> LargeContent {
+pub(in crate::mesh) fn describe_single_chunk(content: &[u8]) -> LargeContent {
     LargeContent { size: content.len() as u64, chunks: u32::from(!content.is_empty()), crc32c: crc32c::crc32c(content) }
 }
 
@@ -201,8 +201,8 @@ impl MessageRecord {
     }
 }
 
-pub(super) fn damaged(view: &View, key: &Key, what: &dyn Display) -> Error {
-    view.fault(Fault::new(format!("the message of {} is damaged: {what}", redact::key(key.as_bytes()))))
+pub(super) fn damaged(view: &View, key: &Key, problem: &dyn Display) -> Error {
+    view.fault(Fault::new(format!("the message of {} is damaged: {problem}", redact::key(key.as_bytes()))))
 }
 
 #[cfg(test)]

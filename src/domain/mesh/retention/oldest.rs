@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn searches_that_continue_each_other_find_every_message_once_and_in_order() {
+    fn consecutive_searches_find_every_message_once_and_in_order() {
         let mut after = None;
         let mut found = Vec::new();
         for _ in 0..4 {

@@ -194,7 +194,7 @@ impl Sweep for Trim {
             return Ok(Step::Rest(PAUSE_MS));
         }
         let pass = Pass::begin(&view, self.marks.clone(), mem::take(&mut self.queues), mem::take(&mut self.oldest_ms))?;
-        self.unseen_due_ms = context.wall_ms.saturating_add(pass.shortest_stay_ms()).saturating_sub(IN_FLIGHT_MS);
+        self.unseen_due_ms = context.wall_ms.saturating_add(pass.min_lifetime_ms()).saturating_sub(IN_FLIGHT_MS);
         self.pass = Some(pass);
         self.last_changes = Some(last_changes);
         Ok(Step::Next)
@@ -245,19 +245,19 @@ impl Pass {
     }
 
     /// For how long every rule keeps a new message at least, in milliseconds. A limit on the count may drop one at once.
-    fn shortest_stay_ms(&self) -> u64 {
-        let stay_ms = |Rule { retention, .. }: &Rule| match retention.max_count {
+    fn min_lifetime_ms(&self) -> u64 {
+        let lifetime_ms = |Rule { retention, .. }: &Rule| match retention.max_count {
             Some(_) => 0,
             None => retention.max_age_ms.unwrap_or(u64::MAX),
         };
-        self.rules.values().map(stay_ms).min().unwrap_or(u64::MAX)
+        self.rules.values().map(lifetime_ms).min().unwrap_or(u64::MAX)
     }
 
     /// The next step; `None` if the pass is complete. A step costs a thread and a log entry, so small mailboxes share one.
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Option<Step>> {
-        let enough = self.examined + ENTRIES_PER_STEP as u64;
+        let max_examined = self.examined + ENTRIES_PER_STEP as u64;
         let mut batch = Batch::default();
-        while self.examined < enough && !batch.is_full() {
+        while self.examined < max_examined && !batch.is_full() {
             if self.mailbox.is_none() && !self.open_next(context)? {
                 return batch.into_proposal(context);
             }

@@ -1,4 +1,4 @@
-//! Differences between schemas that break nobody: classifications, tags, descriptions, quality rules.
+//! Non-breaking differences between schemas: classifications, tags, descriptions, quality rules.
 
 use std::collections::BTreeSet;
 
@@ -114,7 +114,7 @@ mod tests {
 
     use super::super::difference;
 
-    /// What is said to differ between two forms of a field: changes, details, sections.
+    /// The reported differences between two forms of a field: changes, details, sections.
     fn compare(before: serde_json::Value, after: serde_json::Value) -> (Vec<String>, Vec<String>, Vec<String>) {
         let document = |field: serde_json::Value| {
             let mut named = json!({"name": "a", "logicalType": "string"});
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn another_order_of_fields_is_a_difference() {
+    fn reordering_fields_is_a_difference() {
         let document = |names: [&str; 2]| json!({"schema": [{"name": "t", "properties": names.map(|name| json!({"name": name}))}]});
         let found = difference("1", &document(["a", "b"]), "2", &document(["b", "a"]), Compatibility::Backward);
         assert_eq!((found.changes, found.details, found.sections), (vec![], vec![], vec!["schema".to_owned()]));

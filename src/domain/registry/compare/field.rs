@@ -93,10 +93,11 @@ pub(super) fn references(schema: &Value, fields: &BTreeMap<String, Field<'_>>) -
         Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
         one => one.and_then(Value::as_str).unwrap_or_default().to_owned(),
     };
-    let of_fields = fields.values().flat_map(|field| {
+    let field_references = fields.values().flat_map(|field| {
         let to = list(field.value, "relationships").iter().map(|one| to_text(one.get("to")));
         to.map(|to| (field.path.clone(), to))
     });
-    let of_schema = list(schema, "relationships").iter().map(|one| (to_text(one.get("from")), to_text(one.get("to"))));
-    of_fields.chain(of_schema).collect()
+    let schema_references =
+        list(schema, "relationships").iter().map(|one| (to_text(one.get("from")), to_text(one.get("to"))));
+    field_references.chain(schema_references).collect()
 }

@@ -6,7 +6,7 @@
 //! database) is no change.
 //!
 //! [`schema`] compares schemas, using the fields and their paths from [`field`], the rules for values from [`bounds`], and the
-//! types of databases from [`physical`]. [`verdict`] says whom each change breaks.
+//! types of databases from [`physical`]. [`verdict`] says in which direction each change breaks.
 
 mod bounds;
 mod details;
@@ -36,7 +36,7 @@ pub(super) fn changes(before: &Value, after: &Value, compatibility: Compatibilit
     let new = schemas_by_name(&layout::to_v3(after));
     for (name, schema) in &old {
         match new.get(name) {
-            Some(now) => comparison.compare_schema(name, schema, now),
+            Some(new_schema) => comparison.compare_schema(name, schema, new_schema),
             None => comparison.add(ChangeKind::SchemaRemoved, name, &name.as_str().into(), &Value::Null),
         }
     }

@@ -16,7 +16,7 @@ const SYNONYMS: [&[&str]; 12] = [
     &["time without time zone", "time"],
 ];
 /// Kinds of schemas that are read in the same way.
-const READ_ALIKE: [&str; 3] = ["table", "view", "materialized view"];
+const READ_COMPATIBLE: [&str; 3] = ["table", "view", "materialized view"];
 
 /// Normalises a type name for comparisons: `Character Varying ( 20 )` becomes `varchar(20)`.
 pub(super) fn normalize(name: &str) -> String {
@@ -33,10 +33,10 @@ pub(super) fn normalize(name: &str) -> String {
 }
 
 /// Whether readers of one kind of schema can read the other as well.
-pub(super) fn reads_alike(one: &str, other: &str) -> bool {
+pub(super) fn is_read_compatible(one: &str, other: &str) -> bool {
     let one = one.to_lowercase();
     let other = other.to_lowercase();
-    one == other || (READ_ALIKE.contains(&one.as_str()) && READ_ALIKE.contains(&other.as_str()))
+    one == other || (READ_COMPATIBLE.contains(&one.as_str()) && READ_COMPATIBLE.contains(&other.as_str()))
 }
 
 #[cfg(test)]
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spellings_of_one_type_are_one() {
+    fn synonyms_of_a_type_are_equivalent() {
         for (one, other) in [
             ("VARCHAR(20)", "character varying ( 20 )"),
             ("INT", "integer"),
@@ -56,6 +56,6 @@ mod tests {
         for (one, other) in [("varchar(20)", "varchar(10)"), ("varchar(20)", "varchar"), ("bigint", "string")] {
             assert_ne!(normalize(one), normalize(other));
         }
-        assert!(reads_alike("Table", "view") && !reads_alike("table", "topic"));
+        assert!(is_read_compatible("Table", "view") && !is_read_compatible("table", "topic"));
     }
 }

@@ -23,7 +23,7 @@ impl Comparison {
         self.compare_physical_names(name, before, after);
         let old_kind = text(before, "physicalType");
         let new_kind = text(after, "physicalType");
-        if !old_kind.is_empty() && !physical::reads_alike(old_kind, new_kind) {
+        if !old_kind.is_empty() && !physical::is_read_compatible(old_kind, new_kind) {
             self.add_property(
                 ChangeKind::TypeChanged,
                 name,
@@ -47,7 +47,8 @@ impl Comparison {
         }
         for field in new.values().filter(|field| !old.contains_key(&field.path)) {
             if !removed.contains_key(field.physical()) {
-                // The required parts of a new field break nobody by themselves: they are needed only where that field is present.
+                // The required parts of a new field are not breaking by themselves: they are needed only where that field is
+                // present.
                 let is_part = new.contains_key(&field.parent) && !old.contains_key(&field.parent);
                 let needed = field.is_required && !field.has_default() && !is_part;
                 let breaks = if needed { Breaks::BACKWARD } else { Breaks::NONE };
@@ -143,7 +144,7 @@ impl Comparison {
         }
     }
 
-    /// Compares references. Removing one breaks readers who join by it; a new one breaks nobody.
+    /// Compares references. Removing one breaks readers that join by it; adding one is not breaking.
     fn compare_references(&mut self, name: &str, old: &field::References, new: &field::References) {
         let path = |from: &str| if from.is_empty() { name.to_owned() } else { from.to_owned() };
         for (from, to) in old.difference(new) {

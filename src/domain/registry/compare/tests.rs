@@ -18,9 +18,9 @@ fn classify(before: Value, after: Value) -> Vec<(ChangeKind, bool, bool)> {
 
 #[test]
 fn changes_are_classified_by_kind_and_direction() {
-    let field = |more: Value| {
+    let field = |extra: Value| {
         let mut field = json!({"name": "a", "logicalType": "string"});
-        field.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        field.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
         json!([field])
     };
     let plain = || field(json!({}));
@@ -74,9 +74,9 @@ fn breaking_paths(before: Value, after: Value) -> Vec<String> {
 
 #[test]
 fn changes_that_affect_readers_are_breaking() {
-    let field = |more: Value| {
+    let field = |extra: Value| {
         let mut field = json!({"name": "a"});
-        field.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        field.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
         field
     };
     let cases = [
@@ -113,7 +113,7 @@ fn changes_that_affect_readers_are_breaking() {
 }
 
 #[test]
-fn bounds_of_dates_and_numbers_are_told_apart() {
+fn date_bounds_and_number_bounds_are_distinguished() {
     let tighter = "tighter";
     let looser = "";
     for (before, after, expected) in [
@@ -143,22 +143,24 @@ fn bounds_of_dates_and_numbers_are_told_apart() {
 #[test]
 fn required_members_of_a_new_optional_field_break_nothing() {
     let street = json!({"name": "street", "required": true});
-    let with = |address: Value| json!({"name": "t", "properties": [{"name": "id"}, address]});
-    let without = || json!({"name": "t", "properties": [{"name": "id"}]});
-    assert!(breaking_paths(without(), with(json!({"name": "address", "properties": [street]}))).is_empty());
-    let needed = with(json!({"name": "address", "required": true, "properties": [street]}));
-    assert_eq!(breaking_paths(without(), needed), ["t.address"]);
+    let with_address = |address: Value| json!({"name": "t", "properties": [{"name": "id"}, address]});
+    let without_address = || json!({"name": "t", "properties": [{"name": "id"}]});
+    assert!(
+        breaking_paths(without_address(), with_address(json!({"name": "address", "properties": [street]}))).is_empty()
+    );
+    let needed = with_address(json!({"name": "address", "required": true, "properties": [street]}));
+    assert_eq!(breaking_paths(without_address(), needed), ["t.address"]);
     // Here the containing field existed before.
     let old = json!({"name": "address"});
     let new = json!({"name": "address", "properties": [street]});
-    assert_eq!(breaking_paths(with(old.clone()), with(new)), ["t.address.street"]);
+    assert_eq!(breaking_paths(with_address(old.clone()), with_address(new)), ["t.address.street"]);
     let required_by_parent =
         json!({"name": "address", "logicalTypeOptions": {"required": ["street"]}, "properties": [{"name": "street"}]});
-    assert_eq!(breaking_paths(with(old), with(required_by_parent)), ["t.address.street"]);
+    assert_eq!(breaking_paths(with_address(old), with_address(required_by_parent)), ["t.address.street"]);
 }
 
 #[test]
-fn fields_within_fields_are_compared_too() {
+fn nested_fields_are_compared() {
     let document = |kind: &str| {
         let price = json!({"name": "price", "logicalType": kind});
         let lines =

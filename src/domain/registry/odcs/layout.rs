@@ -35,8 +35,8 @@ const COLUMN: [(&str, &str); 9] = [
 
 /// Whether a contract has the layout of v2.2.
 pub fn is_v2(document: &Value) -> bool {
-    let has = |name: &str| document.get(name).is_some();
-    (has("uuid") || has("dataset")) && !has("id") && !has("schema")
+    let has_member = |name: &str| document.get(name).is_some();
+    (has_member("uuid") || has_member("dataset")) && !has_member("id") && !has_member("schema")
 }
 
 /// The id that the author chose.

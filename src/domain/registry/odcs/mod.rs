@@ -101,9 +101,9 @@ pub(super) fn owner(document: &Value) -> &str {
 
 fn findings(document: &Value) -> Vec<Finding> {
     let mut found = Vec::new();
-    let mut report = |rule: &str, place: String, message: &str| {
+    let mut report = |rule: &str, location: String, message: &str| {
         if found.len() < MAX_FINDINGS {
-            found.push(Finding { rule: rule.into(), place, message: message.into() });
+            found.push(Finding { rule: rule.into(), place: location, message: message.into() });
         }
     };
     if text(document, "name").is_empty() {
@@ -136,8 +136,8 @@ fn findings(document: &Value) -> Vec<Finding> {
             report("no-primary-key", format!("schema.{name}"), "no field is the primary key");
         }
         for field in fields.iter().filter(|field| text(field, "logicalType").is_empty()) {
-            let place = format!("schema.{name}.{}", text(field, "name"));
-            report("no-type", place, "the field has no logicalType");
+            let location = format!("schema.{name}.{}", text(field, "name"));
+            report("no-type", location, "the field has no logicalType");
         }
     }
     found
@@ -150,7 +150,7 @@ mod tests {
     const CONTRACT: &str = "{apiVersion: v3.1.0, kind: DataContract, id: orders, version: 1.0.0, status: draft}";
 
     #[test]
-    fn a_contract_is_yaml_or_json_by_the_standard() {
+    fn a_contract_is_parsed_from_odcs_yaml_or_json() {
         let contract = Odcs::parse(CONTRACT).unwrap();
         assert_eq!((contract.id(), status(&contract.document)), ("orders", Some(ContractStatus::Draft)));
         let rules: Vec<&str> = contract.findings.iter().map(|finding| finding.rule.as_str()).collect();
@@ -160,14 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_of_years_is_a_text() {
+    fn the_unit_y_stays_a_string() {
         let sla = "draft, slaProperties: [{property: retention, value: 3, unit: y}]";
         let contract = Odcs::parse(&CONTRACT.replace("draft", sla)).unwrap();
         assert_eq!(contract.document.pointer("/slaProperties/0/unit"), Some(&Value::from("y")));
     }
 
     #[test]
-    fn a_version_is_the_text_that_was_written() {
+    fn a_version_keeps_its_original_text() {
         let contract = Odcs::parse(&CONTRACT.replace("1.0.0", "1.10")).unwrap();
         assert_eq!(text(&contract.document, "version"), "1.10");
     }

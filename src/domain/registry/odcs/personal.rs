@@ -38,7 +38,7 @@ const NEGATIVES: [&str; 7] = ["", "false", "no", "none", "n", "0", "null"];
 
 /// A word in lower case, without separators.
 fn normalize(word: &str) -> String {
-    word.chars().filter(|one| one.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+    word.chars().filter(|character| character.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
 fn is_personal_term(word: &str) -> bool {
@@ -57,7 +57,7 @@ fn is_truthy(value: &Value) -> bool {
         Value::Null | Value::Number(_) => false,
         Value::Bool(flag) => *flag,
         Value::String(text) => !NEGATIVES.contains(&normalize(text).as_str()),
-        Value::Array(all) => !all.is_empty(),
+        Value::Array(elements) => !elements.is_empty(),
         Value::Object(members) => !members.is_empty(),
     }
 }
@@ -75,7 +75,7 @@ fn tag_is_personal(tag: &str) -> bool {
 fn value_is_personal(value: &Value) -> bool {
     match value {
         Value::String(text) => tag_is_personal(text),
-        Value::Array(all) => all.iter().any(value_is_personal),
+        Value::Array(elements) => elements.iter().any(value_is_personal),
         Value::Object(members) => members.iter().any(|(name, value)| is_personal_term(name) && is_truthy(value)),
         _ => false,
     }
@@ -83,7 +83,7 @@ fn value_is_personal(value: &Value) -> bool {
 
 /// Whether a schema, field or contract is itself marked as personal data.
 pub fn is_marked_personal(value: &Value) -> bool {
-    let custom = |property: &Value| {
+    let is_personal_property = |property: &Value| {
         let name = text(property, "property");
         let value = property.get("value").unwrap_or(&Value::Null);
         (is_personal_term(name) && is_truthy(value))
@@ -91,7 +91,7 @@ pub fn is_marked_personal(value: &Value) -> bool {
     };
     list(value, "tags").iter().filter_map(Value::as_str).any(tag_is_personal)
         || tag_is_personal(text(value, "classification"))
-        || list(value, "customProperties").iter().any(custom)
+        || list(value, "customProperties").iter().any(is_personal_property)
 }
 
 /// Whether a schema, or any field in it, is marked as personal data.
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_marks_are_known_in_any_case() {
+    fn common_pii_marks_are_recognised_case_insensitively() {
         for marked in [
             json!({"tags": ["PII"]}),
             json!({"tags": ["finance", "personal-data"]}),

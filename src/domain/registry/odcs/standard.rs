@@ -93,8 +93,8 @@ pub(super) fn check(document: &Value) -> Result<Option<Finding>> {
         );
         return Ok(Some(Finding { rule: "later-version".into(), place: "apiVersion".into(), message }));
     }
-    let (listed, more) = violations.split_at(violations.len().min(MAX_LISTED));
-    let more = if more.is_empty() { String::new() } else { format!("; and {} more", more.len()) };
+    let (listed, omitted) = violations.split_at(violations.len().min(MAX_LISTED));
+    let omitted = if omitted.is_empty() { String::new() } else { format!("; and {} more", omitted.len()) };
     let mut newest = document.clone();
     if let Some(stated) = newest.get_mut("apiVersion") {
         *stated = NEWEST.into();
@@ -103,7 +103,8 @@ pub(super) fn check(document: &Value) -> Result<Option<Finding>> {
         true => format!("; it is valid by {NEWEST}: say `apiVersion: {NEWEST}`"),
         false => String::new(),
     };
-    let rule = format!("does not follow the Open Data Contract Standard {version}: {}{more}{hint}", listed.join("; "));
+    let rule =
+        format!("does not follow the Open Data Contract Standard {version}: {}{omitted}{hint}", listed.join("; "));
     Err(Error::invalid("contract", layout::id(document), rule))
 }
 
@@ -129,7 +130,8 @@ fn describe_all(errors: &[ValidationError<'_>], document: &Value) -> Vec<String>
         let path = path_of(error);
         others.iter().any(|other| other.strip_prefix(&path).is_some_and(starts_at_segment))
             || errors.iter().any(|one| {
-                unknown_members(one).is_some_and(|fewer| fewer < count) && *one.instance_path().as_str() == path
+                unknown_members(one).is_some_and(|other_count| other_count < count)
+                    && *one.instance_path().as_str() == path
             })
     };
     let mut found = Vec::new();
@@ -151,9 +153,11 @@ fn starts_at_segment(rest: &str) -> bool {
 /// Describes a problem and its location. If a value may have several forms, the one with the fewest problems is used.
 fn describe(error: &ValidationError<'_>, document: &Value) -> Vec<String> {
     if let Kind::OneOfNotValid { context } | Kind::AnyOf { context } = error.kind() {
-        let here = error.instance_path().as_str();
+        let instance_path = error.instance_path().as_str();
         let has_matching_type = |branch: &&Vec<ValidationError<'static>>| {
-            !branch.iter().any(|one| matches!(one.kind(), Kind::Type { .. }) && one.instance_path().as_str() == here)
+            !branch
+                .iter()
+                .any(|one| matches!(one.kind(), Kind::Type { .. }) && one.instance_path().as_str() == instance_path)
         };
         let closest =
             context.iter().filter(has_matching_type).map(|branch| describe_all(branch, document)).min_by_key(Vec::len);
@@ -196,16 +200,16 @@ fn summarize(value: &Value) -> String {
 
 /// Formats a JSON pointer for people: `schema.orders.total.logicalType`.
 fn display_path(pointer: &str, document: &Value) -> String {
-    let mut here = document;
+    let mut current = document;
     let mut segments = Vec::new();
     for part in pointer.split('/').skip(1) {
         let part = part.replace("~1", "/").replace("~0", "~");
-        let child = match here {
+        let child = match current {
             Value::Array(elements) => part.parse().ok().and_then(|index: usize| elements.get(index)),
             other => other.get(&part),
         };
-        here = child.unwrap_or(&Value::Null);
-        let name = ["name", "column", "table", "property", "server", "username"].map(|name| text(here, name));
+        current = child.unwrap_or(&Value::Null);
+        let name = ["name", "column", "table", "property", "server", "username"].map(|name| text(current, name));
         let name = name.into_iter().find(|name| !name.is_empty());
         match part.parse::<usize>() {
             Ok(_) => {
@@ -231,13 +235,13 @@ mod tests {
         json!({"apiVersion": version, "kind": "DataContract", "id": "orders", "version": "1.0.0", "status": "draft"})
     }
 
-    fn with(version: &str, name: &str, value: Value) -> Value {
+    fn contract_with(version: &str, name: &str, value: Value) -> Value {
         let mut contract = contract(version);
         contract[name] = value;
         contract
     }
 
-    fn why(document: &Value) -> String {
+    fn error_message(document: &Value) -> String {
         check(document).unwrap_err().to_string()
     }
 
@@ -258,48 +262,56 @@ mod tests {
         silent.as_object_mut().unwrap().remove("status");
         assert_eq!(check(&silent), Ok(None));
         let fields = |version: &str| {
-            with(version, "schema", json!([{"name": "t", "properties": [{"name": "a", "enum": [{"value": 1}]}]}]))
+            contract_with(
+                version,
+                "schema",
+                json!([{"name": "t", "properties": [{"name": "a", "enum": [{"value": 1}]}]}]),
+            )
         };
         assert_eq!(check(&fields("v3.2.0")), Ok(None));
-        let message = why(&fields("v3.1.0"));
+        let message = error_message(&fields("v3.1.0"));
         assert!(message.contains("schema.t.a") && message.contains("say `apiVersion: v3.2.0`"), "{message}");
         // Up to v3.0 `exclusiveMinimum` is a truth value, since v3.1 a limit.
         let bounds = json!({"minimum": 1, "exclusiveMinimum": true});
         let field = json!({"name": "a", "logicalType": "integer", "logicalTypeOptions": bounds});
         let schema = json!([{"name": "t", "properties": [field]}]);
-        assert_eq!(check(&with("v3.0.2", "schema", schema.clone())), Ok(None));
-        assert!(why(&with("v3.1.0", "schema", schema)).contains("schema.t.a.logicalTypeOptions.exclusiveMinimum"));
+        assert_eq!(check(&contract_with("v3.0.2", "schema", schema.clone())), Ok(None));
+        assert!(
+            error_message(&contract_with("v3.1.0", "schema", schema))
+                .contains("schema.t.a.logicalTypeOptions.exclusiveMinimum")
+        );
     }
 
     #[test]
     fn features_of_a_later_version_are_accepted_with_a_finding() {
-        let finding = check(&with("v3.0.2", "team", json!({"name": "sales"}))).unwrap().unwrap();
+        let finding = check(&contract_with("v3.0.2", "team", json!({"name": "sales"}))).unwrap().unwrap();
         assert!(finding.message.contains("say `apiVersion: v3.1.0`"), "{finding:?}");
     }
 
     #[test]
     fn an_unknown_version_is_refused_with_the_known_ones() {
         for wrong in [json!("3.1.0"), json!("v4.0.0"), json!(3.1)] {
-            let message = why(&with("", "apiVersion", wrong));
+            let message = error_message(&contract_with("", "apiVersion", wrong));
             assert!(message.contains("apiVersion") && message.contains("v2.2.2, v3.0.0"), "{message}");
         }
     }
 
     #[test]
-    fn one_mistake_is_one_problem() {
-        let field = |field: Value| with("v3.1.0", "schema", json!([{"name": "t", "properties": [field]}]));
-        let message = why(&field(json!({"name": "a", "logicalType": "text", "physicalType": "x"})));
+    fn a_single_mistake_is_reported_once() {
+        let field = |field: Value| contract_with("v3.1.0", "schema", json!([{"name": "t", "properties": [field]}]));
+        let message = error_message(&field(json!({"name": "a", "logicalType": "text", "physicalType": "x"})));
         assert!(
             message.contains(r#"v3.1.0: schema.t.a.logicalType: "text" is not one of string, date, "#),
             "{message}"
         );
         assert!(!message.contains(';'), "{message}");
-        let message = why(&field(json!({"name": "a", "colour": "red"})));
+        let message = error_message(&field(json!({"name": "a", "colour": "red"})));
         assert!(
             message.contains("schema.t.a: the standard has no member colour there") && !message.contains(';'),
             "{message}"
         );
-        let message = why(&with("v3.1.0", "team", json!({"name": "x", "members": [{"name": "ada"}]})));
+        let message =
+            error_message(&contract_with("v3.1.0", "team", json!({"name": "x", "members": [{"name": "ada"}]})));
         assert!(message.contains(r#"team.members.ada: "username" is a required property"#), "{message}");
     }
 }

@@ -19,7 +19,7 @@ fn both(filter: &str, update: &str, document: &str) -> [String; 2] {
 }
 
 #[test]
-fn a_step_without_rules_finds_what_it_has_always_found() {
+fn a_step_without_rules_keeps_the_legacy_filter_semantics() {
     for (filter, document, found) in [
         (r#"{"a.b":null}"#, r#"{"a":[]}"#, [true, false]),
         (r#"{"a.b":{"$ne":null}}"#, r#"{"a":[1]}"#, [false, true]),
@@ -39,7 +39,7 @@ fn a_step_without_rules_finds_what_it_has_always_found() {
 }
 
 #[test]
-fn a_step_without_rules_makes_what_it_has_always_made() {
+fn a_step_without_rules_keeps_the_legacy_update_semantics() {
     for (update, document, after) in [
         (r#"{"$min":{"a":true}}"#, r#"{"a":5}"#, [r#"{"a":true}"#, r#"{"a":5}"#]),
         (r#"{"$max":{"a":{}}}"#, r#"{"a":[1]}"#, [r#"{"a":{}}"#, r#"{"a":[1]}"#]),
@@ -73,7 +73,7 @@ fn a_step_is_stored_with_its_rules() {
 }
 
 #[test]
-fn what_older_programs_cannot_read_waits_until_there_are_none() {
+fn newer_operators_are_refused_under_the_legacy_rules() {
     let new = |filter: Json, update: Json| {
         let step = |rules| Step::Update { filter: filter.clone(), update: update.clone(), rules };
         assert!(Steps::new(&[step(Rules::MongoDb)]).is_ok(), "{filter} {update}");

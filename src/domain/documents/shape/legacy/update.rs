@@ -157,8 +157,8 @@ impl Update {
 
     pub(super) fn apply(&self, tree: &mut Tree) -> Result<(), StepError> {
         for (path, action) in &self.0 {
-            action.apply(tree, path).map_err(|why| match why {
-                ApplyError::Path(why) => (path::to_dotted(path), format!("cannot be reached: {why}")),
+            action.apply(tree, path).map_err(|reason| match reason {
+                ApplyError::Path(reason) => (path::to_dotted(path), format!("cannot be reached: {reason}")),
                 ApplyError::Value(rule) => (path::to_dotted(path), rule.into()),
             })?;
         }

@@ -110,9 +110,9 @@ impl Corpus {
     }
 
     /// The documents that a search finds among some, best first, each with its score.
-    fn ranked(&self, terms: &[Term], among: &[usize]) -> Vec<(usize, u64)> {
-        let words: Vec<_> = among.iter().map(|at| self.words[*at].clone()).collect();
-        let scored = among.iter().copied().zip(scores(&words, terms));
+    fn ranked(&self, terms: &[Term], candidates: &[usize]) -> Vec<(usize, u64)> {
+        let words: Vec<_> = candidates.iter().map(|at| self.words[*at].clone()).collect();
+        let scored = candidates.iter().copied().zip(scores(&words, terms));
         let mut ranked: Vec<_> = scored.filter(|(at, _)| found(&[self.words[*at].clone()], terms)).collect();
         ranked.sort_unstable_by_key(|(at, score)| (Reverse(*score), *at));
         ranked
@@ -123,12 +123,12 @@ fn with_ids<'f>(found: impl IntoIterator<Item = &'f (usize, u64)>) -> Vec<(Strin
     found.into_iter().map(|(at, score)| (id(*at), *score)).collect()
 }
 
-fn request(terms: &[Term], more: Json, limit: u32) -> DocumentQuery {
-    DocumentQuery { filter: query(terms, more), limit: Some(limit), ..DocumentQuery::default() }
+fn request(terms: &[Term], extra: Json, limit: u32) -> DocumentQuery {
+    DocumentQuery { filter: query(terms, extra), limit: Some(limit), ..DocumentQuery::default() }
 }
 
 #[test]
-fn of_many_documents_only_those_of_the_page_are_read() {
+fn a_search_reads_only_the_documents_of_its_page() {
     let corpus = Corpus::new();
     for terms in searches() {
         let mut ranked = corpus.ranked(&terms, &(0..CORPUS_SIZE).collect::<Vec<_>>());
@@ -150,7 +150,7 @@ fn of_many_documents_only_those_of_the_page_are_read() {
 }
 
 #[test]
-fn documents_that_a_caller_does_not_see_change_no_score() {
+fn hidden_documents_do_not_affect_scores() {
     let corpus = Corpus::new();
     let own: Vec<_> = (0..CORPUS_SIZE).filter(|at| at % 3 == 1).collect();
     let seen = |key: &Bytes| Ok(std::str::from_utf8(&key[900..]).unwrap().parse::<usize>().unwrap() % 3 == 1);
@@ -188,7 +188,7 @@ fn documents_that_a_caller_does_not_see_change_no_score() {
 }
 
 #[test]
-fn cached_scores_reach_neither_another_search_nor_a_caller_who_sees_less() {
+fn cached_scores_are_not_shared_with_other_searches_or_restricted_callers() {
     let plain = Corpus::new().view;
     let cached = with_cache(&plain, &Cache::new(1 << 30));
     let name = shop().full_name(COLLECTION).unwrap();
@@ -250,7 +250,7 @@ impl Source for SyntheticSource {
 }
 
 #[test]
-fn a_word_of_a_million_documents_is_found() {
+fn a_word_in_a_million_documents_is_found() {
     let mut store = Store::new(&[IndexSpec::text(["t"])]);
     store.insert("d0000000", &json!({ "t": "coffee" }));
     let real = store.0.view(9);

@@ -64,18 +64,18 @@ fn found(texts: &[Vec<&str>], terms: &[Term]) -> bool {
     let any = |holds: &dyn Fn(&str) -> bool| texts.iter().flatten().any(|word| holds(word));
     let phrase = |words: &[&str]| texts.iter().any(|text| text.windows(words.len()).any(|part| part == words));
     let phrases = terms.iter().any(|term| matches!(term, Term::Phrase(_)));
-    let wanted = terms.iter().any(|term| match term {
+    let matches_any = terms.iter().any(|term| match term {
         Term::Word(word) => any(&|other| stem(other) == stem(word)),
         Term::Prefix(prefix) => any(&|other| other.starts_with(prefix)),
         _ => false,
     });
-    let kept = terms.iter().all(|term| match term {
+    let passes_filters = terms.iter().all(|term| match term {
         Term::Without(word) => !any(&|other| stem(other) == stem(word)),
         Term::Phrase(words) => phrase(words),
         Term::WithoutPhrase(words) => !phrase(words),
         _ => true,
     });
-    kept && (phrases || wanted)
+    passes_filters && (phrases || matches_any)
 }
 
 /// The score that each document would have by the formula of BM25; 0 for those without the words. `documents`: their words.
@@ -93,34 +93,35 @@ fn scores(documents: &[Vec<&str>], terms: &[Term]) -> Vec<u64> {
     }
     let count =
         |document: &[&str], holds: &dyn Fn(&str) -> bool| document.iter().filter(|word| holds(word)).count() as f64;
-    let occurs = |document: &Vec<&str>| -> Vec<f64> {
-        let by_stem = stems.iter().map(|wanted| count(document, &|word| stem(word) == *wanted));
-        let by_beginning = prefixes.iter().map(|wanted| count(document, &|word| word.starts_with(*wanted)));
-        let by_word = exact.iter().map(|wanted| count(document, &|word| word == *wanted));
-        by_stem.chain(by_beginning).chain(by_word).collect()
+    let frequencies = |document: &Vec<&str>| -> Vec<f64> {
+        let by_stem = stems.iter().map(|query_stem| count(document, &|word| stem(word) == *query_stem));
+        let by_prefix = prefixes.iter().map(|prefix| count(document, &|word| word.starts_with(*prefix)));
+        let by_word = exact.iter().map(|exact_word| count(document, &|word| word == *exact_word));
+        by_stem.chain(by_prefix).chain(by_word).collect()
     };
     let length = |document: &Vec<&str>| {
         document.iter().flat_map(|word| [*word, stem(word)]).collect::<BTreeSet<&str>>().len() as f64
     };
-    let all: Vec<(Vec<f64>, f64)> = documents.iter().map(|document| (occurs(document), length(document))).collect();
+    let all: Vec<(Vec<f64>, f64)> =
+        documents.iter().map(|document| (frequencies(document), length(document))).collect();
     let first_exact = stems.len() + prefixes.len();
-    let is_found = |occurs: &[f64]| match exact.is_empty() {
-        true => occurs.iter().any(|occurs| *occurs > 0.0),
-        false => occurs[first_exact..].iter().all(|occurs| *occurs > 0.0),
+    let is_found = |frequencies: &[f64]| match exact.is_empty() {
+        true => frequencies.iter().any(|frequency| *frequency > 0.0),
+        false => frequencies[first_exact..].iter().all(|frequency| *frequency > 0.0),
     };
-    let found: Vec<&(Vec<f64>, f64)> = all.iter().filter(|(occurs, _)| is_found(occurs)).collect();
-    let usual = found.iter().map(|(_, length)| length).sum::<f64>() / found.len() as f64;
+    let found: Vec<&(Vec<f64>, f64)> = all.iter().filter(|(frequencies, _)| is_found(frequencies)).collect();
+    let average_length = found.iter().map(|(_, length)| length).sum::<f64>() / found.len() as f64;
     let rarity = |term: usize| {
-        let with = found.iter().filter(|(occurs, _)| occurs[term] > 0.0).count() as f64;
-        ((found.len() as f64 * 101.0 - with + 0.5) / (with + 0.5)).ln_1p()
+        let document_frequency = found.iter().filter(|(frequencies, _)| frequencies[term] > 0.0).count() as f64;
+        ((found.len() as f64 * 101.0 - document_frequency + 0.5) / (document_frequency + 0.5)).ln_1p()
     };
     let rarities: Vec<f64> = (0..first_exact + exact.len()).map(rarity).collect();
-    let score = |(occurs, length): &(Vec<f64>, f64)| {
+    let score = |(frequencies, length): &(Vec<f64>, f64)| {
         let mut score = 0.0;
-        for (occurs, rarity) in occurs.iter().zip(&rarities).filter(|(occurs, _)| **occurs > 0.0) {
-            score += rarity * occurs * 2.2 / (occurs + 1.2 * (1.0 - 0.75 + 0.75 * length / usual));
+        for (frequency, rarity) in frequencies.iter().zip(&rarities).filter(|(frequency, _)| **frequency > 0.0) {
+            score += rarity * frequency * 2.2 / (frequency + 1.2 * (1.0 - 0.75 + 0.75 * length / average_length));
         }
-        if is_found(occurs) { (score * 1e6).round() as u64 } else { 0 }
+        if is_found(frequencies) { (score * 1e6).round() as u64 } else { 0 }
     };
     all.iter().map(score).collect()
 }
@@ -140,10 +141,10 @@ fn term() -> impl Strategy<Value = Term> {
     ]
 }
 
-fn query(terms: &[Term], more: Json) -> String {
+fn query(terms: &[Term], extra: Json) -> String {
     let text: Vec<String> = terms.iter().map(Term::text).collect();
     let mut filter = json!({ "$text": { "$search": text.join(" ") } });
-    filter.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    filter.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
     filter.to_string()
 }
 
@@ -270,7 +271,7 @@ fn repeating_a_phrase_of_common_words_raises_the_score() {
 }
 
 #[test]
-fn writes_are_decided_by_searches_too() {
+fn a_write_can_select_documents_by_text_search() {
     let mut store = Store::new(&[IndexSpec::text(["t"])]);
     (0..3).for_each(|at| store.insert(&format!("d{at}"), &json!({ "t": if at == 1 { "tea" } else { "coffee" } })));
     let modification = Modification {
@@ -319,9 +320,9 @@ fn invalid_text_indexes_and_searches_are_refused() {
     assert!(matches!(declare(&store, two, true), Err(Error::InvalidArgument { .. })));
     assert!(matches!(declare(&store, vec![IndexSpec::text(["a"])], false), Err(Error::Refused(_))));
     let request = DocumentQuery { filter: r#"{"$text":{"$search":"x"}}"#.into(), ..DocumentQuery::default() };
-    let without = Store::new(&[IndexSpec::ascending("t")]);
-    let refused = search(&shop(), COLLECTION, &request).unwrap().read(&without.0.view(9)).unwrap_err();
-    assert!(matches!(&refused, Error::Refused(why) if why.contains("text index")), "{refused}");
+    let unindexed = Store::new(&[IndexSpec::ascending("t")]);
+    let refused = search(&shop(), COLLECTION, &request).unwrap().read(&unindexed.0.view(9)).unwrap_err();
+    assert!(matches!(&refused, Error::Refused(reason) if reason.contains("text index")), "{refused}");
     for inside in [r#"{"$or":[{"$text":{"$search":"x"}}]}"#, r#"{"l":{"$elemMatch":{"$text":{"$search":"x"}}}}"#] {
         let request = DocumentQuery { filter: inside.into(), ..DocumentQuery::default() };
         assert!(matches!(search(&shop(), COLLECTION, &request), Err(Error::InvalidArgument { .. })), "{inside}");

@@ -63,7 +63,7 @@ fn document() -> impl Strategy<Value = Option<Json>> {
 fn condition() -> impl Strategy<Value = Tree> {
     let named =
         (prop::sample::select(FIELDS.to_vec()), 0..11usize, scalar(), value(), prop::collection::vec(scalar(), 0..4));
-    let of_value = named.prop_map(|(field, at, scalar, any, list)| {
+    let value_condition = named.prop_map(|(field, at, scalar, any, list)| {
         let operator = Operator::ALL[at].0;
         let operand = match operator {
             Operator::Eq | Operator::Ne => any,
@@ -78,9 +78,9 @@ fn condition() -> impl Strategy<Value = Tree> {
         Tree::Is(field, operator, operand)
     });
     let operators = vec![Operator::Eq, Operator::Gt, Operator::Gte, Operator::Lt, Operator::Lte, Operator::StartsWith];
-    let of_key = (prop::sample::select(operators), "k[0-9]{0,2}")
+    let key_condition = (prop::sample::select(operators), "k[0-9]{0,2}")
         .prop_map(|(operator, key)| Tree::Is("$key", operator, Json::Text(key)));
-    prop_oneof![8 => of_value, 1 => of_key]
+    prop_oneof![8 => value_condition, 1 => key_condition]
 }
 
 fn tree() -> impl Strategy<Value = Tree> {
@@ -236,7 +236,7 @@ fn by(name: &str, fields: u32, ranges: u32, ordered: bool) -> Access {
 }
 
 #[test]
-fn the_index_that_helps_most_is_used() {
+fn the_best_index_is_chosen() {
     let mut kv = numbers(300);
     assert_eq!(explained(&kv, r#"{"field":"n","operator":"eq","value":5}"#, &[], 10).access, Access::Scan);
     kv.create_index("n", vec![SortField::ascending("n")]);
@@ -274,7 +274,7 @@ fn the_index_that_helps_most_is_used() {
 }
 
 #[test]
-fn keys_that_are_named_narrow_what_is_read() {
+fn key_conditions_narrow_the_scan() {
     let kv = numbers(300);
     for (filter, examined) in [
         (r#"{"field":"$key","operator":"eq","value":"k0007"}"#, 1),
@@ -306,15 +306,15 @@ fn an_index_with_truncated_fields_is_not_used_for_sorting() {
 }
 
 #[test]
-fn what_takes_too_much_to_sort_is_refused() {
+fn a_sort_beyond_the_memory_limit_is_refused() {
     let mut kv = Kv::default();
     let large = "x".repeat(limits::VALUE_BYTES - 100);
     for n in 0..20 {
         kv.set(&format!("k{n}"), Value::Json(format!("{{\"s\":\"{n}{large}\"}}")));
     }
     let query = |limit| Query { sort: vec![SortField::ascending("s")], limit: Some(limit), ..Query::default() };
-    let answer = search(NAMESPACE, &query(100)).unwrap().read(&kv.0.view(9));
-    assert!(matches!(answer, Err(Error::Refused(why)) if why.contains("smaller limit")));
+    let result = search(NAMESPACE, &query(100)).unwrap().read(&kv.0.view(9));
+    assert!(matches!(result, Err(Error::Refused(why)) if why.contains("smaller limit")));
     let found = search(NAMESPACE, &query(10)).unwrap().read(&kv.0.view(9)).unwrap();
     assert_eq!(found.entries.len(), limits::LIST_BYTES / limits::VALUE_BYTES, "a page fits into an answer");
     assert!(!found.next_cursor.is_empty());
@@ -398,7 +398,7 @@ fn indexes_are_checked_dropped_and_emptied() {
 }
 
 #[test]
-fn what_is_stored_has_exactly_these_bytes() {
+fn stored_records_have_exactly_these_bytes() {
     let mut kv = Kv::default();
     let value = |kv: &Kv, keyspace, key: &[u8]| {
         let record = kv.0.view(9).record(&ScopeId::new(keyspace, keyspace::NO_SCOPE).key(key)).unwrap().unwrap();

@@ -102,7 +102,7 @@ impl Tree {
 
 fn holds(found: &Json, operator: Operator, operand: &Json) -> bool {
     let relation = found.relate(operand);
-    let among = || matches!(operand, Json::List(items) if items.contains(found));
+    let is_listed = || matches!(operand, Json::List(items) if items.contains(found));
     match operator {
         Operator::Eq => found == operand,
         Operator::Ne => found != operand,
@@ -121,8 +121,8 @@ fn holds(found: &Json, operator: Operator, operand: &Json) -> bool {
         Operator::EndsWith => {
             matches!((found, operand), (Json::Text(found), Json::Text(operand)) if found.ends_with(operand))
         }
-        Operator::In => among(),
-        Operator::Nin => !among(),
+        Operator::In => is_listed(),
+        Operator::Nin => !is_listed(),
     }
 }
 

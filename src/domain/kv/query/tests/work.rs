@@ -84,7 +84,7 @@ fn a_count_by_an_index_reads_no_values_however_many_match() {
 }
 
 #[test]
-fn small_values_are_read_many_at_once_and_large_ones_few() {
+fn read_batches_are_large_for_small_values_and_small_for_large_ones() {
     let sorted = |kv: &Kv| {
         let (view, work) = watched(kv);
         let query = Query { sort: vec![SortField::ascending("n")], limit: Some(10), ..Query::default() };

@@ -36,11 +36,11 @@ pub(in crate::mesh::mailbox) struct Arrivals<'v> {
     /// Log time.
     now_ms: u64,
     may_be_unlisted: bool,
-    mailboxes: BTreeMap<String, Filling>,
+    mailboxes: BTreeMap<String, PendingMailbox>,
 }
 
 /// A mailbox with what the write has added to it.
-struct Filling {
+struct PendingMailbox {
     length: u64,
     ordering_keys: BTreeSet<String>,
 }
@@ -50,12 +50,12 @@ impl<'v> Arrivals<'v> {
         Self { view, now_ms, may_be_unlisted, mailboxes: BTreeMap::new() }
     }
 
-    fn mailbox(&mut self, name: &str) -> Result<&mut Filling> {
+    fn mailbox(&mut self, name: &str) -> Result<&mut PendingMailbox> {
         Ok(match self.mailboxes.entry(name.into()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let length = self.view.queue_lengths(name.as_bytes())?.total();
-                new.insert(Filling { length, ordering_keys: BTreeSet::new() })
+                new.insert(PendingMailbox { length, ordering_keys: BTreeSet::new() })
             }
         })
     }

@@ -38,7 +38,7 @@ use crate::{
     mesh::{
         message::{
             self, Parties,
-            record::{Body, ExternalContent, MessageRecord, PUBLICATIONS, describe_whole},
+            record::{Body, ExternalContent, MessageRecord, PUBLICATIONS, describe_single_chunk},
         },
         transaction::locate_error,
     },
@@ -185,7 +185,7 @@ impl Outbox {
         Ok((write, receipts.into_iter().map(Into::into).collect()))
     }
 
-    /// What has become of the mail in an attempt whose result is not known, as far as the state still tells.
+    /// The outcome for the mail of an attempt whose result is unknown, as far as the state still shows it.
     #[doc(hidden)]
     pub fn receipts(&self, view: &View) -> Result<Vec<MailReceipt>> {
         let mut deduplication = Deduplication::new(self.context.call_id);
@@ -401,7 +401,7 @@ impl Sending<'_> {
                 limits::PUBLISHED_COPIES
             )));
         }
-        let content = ExternalContent::new(*generated_id, describe_whole(&mail.message.content));
+        let content = ExternalContent::new(*generated_id, describe_single_chunk(&mail.message.content));
         let mut receipt = MailReceipt::from(SentMessage { id: mail.message.id.clone(), duplicate: false });
         for (mailbox, max_pending) in subscribers {
             if !self.arrivals.has_capacity(&mailbox, max_pending)? {

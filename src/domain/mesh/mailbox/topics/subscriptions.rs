@@ -119,8 +119,8 @@ pub fn subscribe(view: &View, subscription: &Subscription, total: u64) -> Result
     check(subscription)?;
     let Subscription { mailbox, subject, lease, .. } = subscription;
     let own_key = key(mailbox, subject);
-    // Many engines subscribe at once, so the guard tolerates as many new subscriptions, anywhere, as the owner has room for. It
-    // compares the total count: each subscription that ends elsewhere in the meantime lets one more call exceed the limit.
+    // Many engines subscribe at once, so the guard tolerates as many new subscriptions, anywhere, as the owner has capacity for.
+    // It compares the total count: each subscription that ends elsewhere in the meantime lets one more call exceed the limit.
     let guard_limit = |owner: String, existing: Vec<Key>| {
         let max = limits::SUBSCRIPTIONS;
         let others = existing.iter().filter(|key| **key != own_key).count();
@@ -134,8 +134,9 @@ pub fn subscribe(view: &View, subscription: &Subscription, total: u64) -> Result
     write.guards.push(guard_limit(format!("the mailbox {mailbox}"), keys_of(view, mailbox)?)?);
     if *lease != 0 {
         lease::check_exists(view, *lease)?;
-        let of_lease = view.referrers_in(&lease::reference(*lease).key, SCOPE, None, limits::SUBSCRIPTIONS + 1)?;
-        write.guards.push(guard_limit(format!("lease {lease}"), of_lease)?);
+        let lease_subscriptions =
+            view.referrers_in(&lease::reference(*lease).key, SCOPE, None, limits::SUBSCRIPTIONS + 1)?;
+        write.guards.push(guard_limit(format!("lease {lease}"), lease_subscriptions)?);
         write.guards.push(lease::exists_guard(*lease));
     }
     Ok(write)
@@ -154,8 +155,8 @@ fn keys_of(view: &View, mailbox: &str) -> Result<Vec<Key>> {
     Ok(entries.into_iter().map(|found| found.record_key).collect())
 }
 
-/// Adds to a write that the durable subscriptions which a mailbox had at a revision go to another one, or end.
-pub(in crate::mesh::mailbox) fn hand_over(
+/// Extends `write` to move the durable subscriptions that a mailbox had at a revision to another one, or to end them.
+pub(in crate::mesh::mailbox) fn transfer(
     view: &View,
     write: &mut Write,
     from: &str,

@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_port_is_the_node_s_before_it_listens() {
+    async fn a_port_is_reserved_before_the_node_listens() {
         let net = ReservedPorts::default();
         let address = net.reserve().unwrap().to_string();
         assert_eq!(TcpListener::bind(&address).await.unwrap_err().kind(), ErrorKind::AddrInUse);
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_port_for_peers_is_the_node_s_between_two_listeners() {
+    async fn the_peer_port_stays_reserved_between_two_listeners() {
         let net = ReservedPorts::default();
         let address = net.reserve_for_peers().unwrap().to_string();
         drop(net.listen(&address).await.unwrap());

@@ -302,8 +302,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_first_expires_records_that_are_due() {
-        let hand = Arc::new(Hand::default());
-        let clock: Arc<Hand> = Arc::clone(&hand);
+        let manual_clock = Arc::new(Hand::default());
+        let clock: Arc<Hand> = Arc::clone(&manual_clock);
         let store = Memory::open(&Environment { clock, ..Environment::real() }).unwrap();
         let core = store.core();
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -315,9 +315,9 @@ mod tests {
             Request { principal: "test".into(), attempt: None, guards: Guards::default(), transaction, permit: None };
         core.propose(request, deadline).await.unwrap();
         let read = async || core.read(ReadMode::Linearizable, None, deadline).await.unwrap().0.record(&key).unwrap();
-        hand.set_ms(999);
+        manual_clock.set_ms(999);
         assert!(read().await.is_some());
-        hand.set_ms(1_000);
+        manual_clock.set_ms(1_000);
         assert!(read().await.is_none());
     }
 
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_scope_is_freed_with_the_rest() {
+    fn a_dropped_scope_is_freed_with_the_other_garbage() {
         let (mut versions, reader) = versions();
         let many = MIN_GARBAGE.versions as u64 + 1;
         for revision in 1..=many {

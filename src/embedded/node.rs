@@ -113,7 +113,7 @@ impl Embedded {
         });
         // From here on the node stops when this is dropped, also if the caller cancels the start.
         let embedded = Self::from_backend(EmbeddedNode(Arc::new(RunningNode { node: node.clone(), stop, stopped })));
-        if let Err(fault) = check_alone(&node).await {
+        if let Err(fault) = check_sole_member(&node).await {
             embedded.close().await?;
             return Err(fault);
         }
@@ -136,7 +136,7 @@ impl Embedded {
 }
 
 /// Checks that the node is the only member of its cluster, and waits until it is the leader.
-async fn check_alone(node: &Node) -> Result<(), Fault> {
+async fn check_sole_member(node: &Node) -> Result<(), Fault> {
     let failed = |error: Error| Fault::new(format!("the node cannot become leader: {error}"));
     let timed_out = |_| Fault::new(format!("the node has not become leader within {} s", ELECTION_TIMEOUT.as_secs()));
     let members = timeout(ELECTION_TIMEOUT, node.member_ids()).await.map_err(timed_out)?.map_err(failed)?;

@@ -16,10 +16,10 @@ use super::storage::{Backend, SEARCHES, Stamps, Store, deadline};
 
 #[async_trait]
 impl<B: Backend> Calls for Store<B> {
-    async fn execute(&self, by: &str, command: Command) -> Result<String> {
-        let by = if by.is_empty() { self.principal.to_string() } else { by.into() };
+    async fn execute(&self, author: &str, command: Command) -> Result<String> {
+        let author = if author.is_empty() { self.principal.to_string() } else { author.into() };
         let (now_ms, random) = self.core().id_parts();
-        let stamp = Stamp::from_parts(now_ms, random, by);
+        let stamp = Stamp::from_parts(now_ms, random, author);
         // No session: within a process no response is lost, so no call is repeated.
         let caller = Caller {
             principal: self.principal.to_string(),

@@ -74,9 +74,9 @@ impl Contents {
     ///
     /// Errors: no backup begins like this, or a newer binary made it.
     pub fn front(bytes: &[u8]) -> std::result::Result<Option<Self>, Fault> {
-        let front = meshstore_store::Backup::front(bytes);
-        let front = front.map_err(|error| Fault::new(format!("the received data is not a backup: {error}")))?;
-        front.map(|(cluster, checkpoint)| Self::from_checkpoint(cluster, &checkpoint)).transpose()
+        let header = meshstore_store::Backup::front(bytes);
+        let header = header.map_err(|error| Fault::new(format!("the received data is not a backup: {error}")))?;
+        header.map(|(cluster, checkpoint)| Self::from_checkpoint(cluster, &checkpoint)).transpose()
     }
 
     /// The contents of a state. Errors: a newer binary wrote it, or it is damaged.

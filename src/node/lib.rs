@@ -144,7 +144,7 @@ struct Shared {
     /// The settings that are reported to `meshstore doctor`.
     doctor_config: monitor::doctor::DoctorConfig,
     /// Whether this process has started on an empty directory.
-    began_empty: bool,
+    started_empty: bool,
     stopping: AtomicBool,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -191,11 +191,11 @@ impl Shared {
         self.check_state()?;
         let proposer = self.proposer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         let span = monitor::spans::start("propose");
-        let answer = proposer.ok_or_else(stopping)?.propose(proposal, result, term, hold, deadline).await;
+        let proposed = proposer.ok_or_else(stopping)?.propose(proposal, result, term, hold, deadline).await;
         if let Some(span) = span {
-            self.trace_proposal(&span, &answer);
+            self.trace_proposal(&span, &proposed);
         }
-        answer
+        proposed
     }
 
     /// Proposes for the node itself.
@@ -221,7 +221,7 @@ impl Node {
         self.shared.node_id
     }
 
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub fn leadership(&self) -> Leadership {
         self.shared.consensus.leadership()
     }

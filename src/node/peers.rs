@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
-    error::{Error, Fault, Result as Answer},
+    error::{Error, Fault, Result as ApiResult},
     limits,
     model::{Position, transaction::Transaction},
 };
@@ -38,7 +38,7 @@ pub(crate) struct PeerListener {
 }
 
 impl PeerListener {
-    /// Serves these routes to peers that pass the gate. `stop` is told when the listener is closed.
+    /// Serves these routes to peers that pass the gate. `stop` is signalled when the listener is closed.
     pub(crate) async fn start(
         environment: &Environment,
         address: &str,
@@ -162,7 +162,7 @@ struct LeaderReads {
 }
 
 impl ReadIndexSource for LeaderReads {
-    fn read_index(&self) -> BoxFuture<'_, Answer<u64, Error>> {
+    fn read_index(&self) -> BoxFuture<'_, ApiResult<u64, Error>> {
         Box::pin(async move {
             match self.consensus.leadership() {
                 meshstore_raft::consensus::Leadership::Me { .. } => self.read_index.get().await,
@@ -204,21 +204,21 @@ pub(crate) fn bootstrap_service(
 struct NoCluster;
 
 impl ReadIndexSource for NoCluster {
-    fn read_index(&self) -> BoxFuture<'_, Answer<u64, Error>> {
+    fn read_index(&self) -> BoxFuture<'_, ApiResult<u64, Error>> {
         let reason = "this node belongs to no cluster yet".into();
         Box::pin(async move { Err(Error::Unavailable { reason, leader: None }) })
     }
 }
 
 impl Admission for NoCluster {
-    fn join(&self, _: Newcomer) -> BoxFuture<'_, Answer<Joined>> {
+    fn join(&self, _: Newcomer) -> BoxFuture<'_, ApiResult<Joined>> {
         let reason = "this node belongs to no cluster yet".into();
         Box::pin(async move { Err(Error::Unavailable { reason, leader: None }) })
     }
 }
 
 impl ProposalSink for NoCluster {
-    fn write(&self, _: Transaction) -> BoxFuture<'_, Answer<()>> {
+    fn write(&self, _: Transaction) -> BoxFuture<'_, ApiResult<()>> {
         let reason = "this node belongs to no cluster yet".into();
         Box::pin(async move { Err(Error::Unavailable { reason, leader: None }) })
     }
@@ -234,9 +234,9 @@ impl SnapshotProvider for NoCluster {
 struct OwnSnapshots(Machine);
 
 impl SnapshotProvider for OwnSnapshots {
-    fn newest(&self, least_index: u64) -> BoxFuture<'_, SnapshotResult> {
+    fn newest(&self, min_index: u64) -> BoxFuture<'_, SnapshotResult> {
         Box::pin(async move {
-            flush_up_to(&self.0, least_index).await?;
+            flush_up_to(&self.0, min_index).await?;
             self.0.own_snapshot().map_err(|fault| fault.to_string())
         })
     }
@@ -299,7 +299,7 @@ pub(crate) struct PeerReadIndexClient {
 }
 
 impl crate::read::read_index::ReadIndexClient for PeerReadIndexClient {
-    fn read_index(&self, leader: NodeId, member: Member) -> BoxFuture<'static, Answer<u64>> {
+    fn read_index(&self, leader: NodeId, member: Member) -> BoxFuture<'static, ApiResult<u64>> {
         let peers = Arc::clone(&self.peers);
         let timeout = self.timeout;
         Box::pin(async move { peers.read_index(leader, &member, timeout).await })

@@ -471,12 +471,12 @@ async fn serve_clients(
         api = fetching_missing_keys(api, authenticate);
     }
     // Without TLS nobody has to authenticate.
-    let max_strangers = if networks.security.is_some() { listener::stranger_limit() } else { usize::MAX };
+    let max_unauthenticated = if networks.security.is_some() { listener::unauthenticated_limit() } else { usize::MAX };
     let stop = async move {
         // A dropped sender means that the node has ended, too.
         let _ = drain.wait_for(|drain| *drain).await;
     };
-    let options = listener::Options { max_strangers, can_hang_up: drops_answer.is_some() };
+    let options = listener::Options { max_unauthenticated, can_hang_up: drops_answer.is_some() };
     let server = listener::serve(listener, Api::new(etcd.layer(api.clone())), options, stop);
     tracing::info!(%address, tls = networks.security.is_some(), "serving clients");
     let serving = tokio::spawn(async move {

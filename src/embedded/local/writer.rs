@@ -144,7 +144,7 @@ fn write(local: &Local, keeper: &mut impl Keeper, batch: Vec<QueuedProposal>) ->
             local.next_expiry_ms.store(next_expiry_ms, Ordering::Release);
             drop(state);
             for (reply, outcome) in replies.into_iter().zip(applied.outcomes) {
-                // If the caller has given up, it was told that the outcome is unknown.
+                // If the caller has given up, it already got an unknown-outcome error.
                 let _ = reply.send(Ok(outcome));
             }
             Ok(())

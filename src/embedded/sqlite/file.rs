@@ -105,7 +105,7 @@ pub(super) fn open(environment: &Environment, path: &Path) -> Result<Database, F
     let read = "SELECT revision, meta FROM state WHERE id = 0";
     let found: Option<(i64, Vec<u8>)> =
         connection.query_row(read, [], |row| Ok((row.get(0)?, row.get(1)?))).optional().map_err(to_fault("read"))?;
-    let damaged = |what: &str| Fault::damage(format!("{} is damaged: {what}", path.display()));
+    let damaged = |description: &str| Fault::damage(format!("{} is damaged: {description}", path.display()));
     let (revision, meta) = found.ok_or_else(|| damaged("it has no state"))?;
     let meta = Meta::decode(&meta).map_err(|fault| damaged(&fault.to_string()))?;
     if i64::try_from(meta.revision) != Ok(revision) {
@@ -135,7 +135,7 @@ fn canonical_path(disk: &dyn Disk, path: &Path) -> Result<PathBuf, Fault> {
 /// this one.
 fn is_new(connection: &Connection, path: &Path) -> Result<bool, Fault> {
     let number = |sql: &str| connection.query_row(sql, [], |row| row.get::<_, i32>(0));
-    let foreign = |what: &str| Fault::new(format!("{} is {what}; it was not changed", path.display()));
+    let foreign = |description: &str| Fault::new(format!("{} is {description}; it was not changed", path.display()));
     let to_fault = |error: rusqlite::Error| match error.sqlite_error_code() {
         Some(ErrorCode::NotADatabase) => foreign("not a SQLite file"),
         _ => fault("open", path, &error),
@@ -171,8 +171,8 @@ mod tests {
 
     #[test]
     fn a_new_file_has_exactly_this_layout() {
-        let home = tempfile::tempdir().unwrap();
-        let path = home.path().join("s.db");
+        let temp_dir = tempfile::tempdir().unwrap();
+        let path = temp_dir.path().join("s.db");
         let Database { connection, meta, .. } = open(&Environment::real(), &path).unwrap();
         assert_eq!(meta, Meta::default());
         let mut schema =

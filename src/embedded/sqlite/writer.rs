@@ -201,9 +201,9 @@ mod tests {
     use super::*;
     use crate::sqlite::file;
 
-    fn open(home: &std::path::Path) -> (Writer, Meta) {
+    fn open(temp_dir: &std::path::Path) -> (Writer, Meta) {
         let file::Database { locked_file, connection, meta } =
-            file::open(&Environment::real(), &home.join("s.db")).unwrap();
+            file::open(&Environment::real(), &temp_dir.join("s.db")).unwrap();
         (Writer::new(Arc::new(locked_file), connection, meta.revision), meta)
     }
 
@@ -216,24 +216,24 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_committed_is_not_there_when_the_file_is_opened_again() {
-        let home = tempfile::tempdir().unwrap();
-        let (mut file, first) = open(home.path());
+    fn uncommitted_writes_are_absent_after_reopening() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let (mut file, first) = open(temp_dir.path());
         assert_eq!(first, Meta::default());
         file.write(1, vec![pair("a", Some(1))]).unwrap();
         file.commit(&meta(1)).unwrap();
         file.write(2, vec![pair("a", None), pair("b", Some(1))]).unwrap();
         assert_eq!(file.range(b"", None, 10).unwrap().len(), 1, "it reads what it wrote");
         drop(file);
-        let (file, kept) = open(home.path());
-        assert_eq!(kept, meta(1));
+        let (file, stored_meta) = open(temp_dir.path());
+        assert_eq!(stored_meta, meta(1));
         assert!(file.get(b"a").unwrap().is_some() && file.get(b"b").unwrap().is_none());
     }
 
     #[test]
-    fn a_full_disk_takes_the_batch_back_and_no_more() {
-        let home = tempfile::tempdir().unwrap();
-        let (mut file, _) = open(home.path());
+    fn a_full_disk_rolls_back_only_the_current_batch() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let (mut file, _) = open(temp_dir.path());
         file.write(1, vec![pair("a", Some(1))]).unwrap();
         file.commit(&meta(1)).unwrap();
         // Limits the size of the file, which has the same effect as a full disk.
@@ -249,9 +249,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_goes_bit_by_bit_also_after_a_restart() {
-        let home = tempfile::tempdir().unwrap();
-        let (mut file, _) = open(home.path());
+    fn dropped_scopes_are_deleted_incrementally_even_after_a_restart() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let (mut file, _) = open(temp_dir.path());
         let many = usize::try_from(DELETE_BATCH).unwrap() * 2 + 1;
         file.write(1, (0..many).map(|n| pair(format!("a{n}"), Some(1))).chain([pair("b", Some(1))]).collect()).unwrap();
         file.forget(b"a").unwrap();
@@ -259,7 +259,7 @@ mod tests {
         assert!(file.reclaim().unwrap());
         assert_eq!(file.range(b"", None, usize::MAX).unwrap().len(), many + 1 - 1_000);
         drop(file);
-        let (mut file, _) = open(home.path());
+        let (mut file, _) = open(temp_dir.path());
         while file.reclaim().unwrap() {}
         assert_eq!(file.range(b"", None, 10).unwrap(), [("b".into(), vec![7].into())]);
         assert!(!file.has_dropped_scopes);

@@ -201,7 +201,7 @@ impl Node {
         self.run_blocking("read-keys", read).await
     }
 
-    /// Checks that this node may send a backup to a caller who has not said that it expects plain text. Errors: `Refused`.
+    /// Checks that this node may send a backup to a caller that has not declared that it expects plain text. Errors: `Refused`.
     pub fn check_unencrypted_backups(&self) -> Result<()> {
         if !self.shared.keys.guards_backups {
             return Ok(());

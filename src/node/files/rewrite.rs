@@ -2,7 +2,7 @@
 //! the state before.
 //!
 //! It only asks for what a node does anyway: a new segment, a flush, a purge of the log, a compaction. So a crash at any point
-//! leaves what a crash always may. A member that is down meanwhile needs a snapshot when it is back.
+//! is an ordinary crash. A member that is down meanwhile needs a snapshot when it is back.
 //!
 //! Readers keep old files. A rotation waits for them as long as they last, but no caller may hold up an erasure: cursors are then no
 //! longer renewed, and the remaining views are ended after [`VIEW_GRACE`].
@@ -30,27 +30,27 @@ use tokio::{
 
 use crate::{INTERNAL_TIMEOUT, Node, Shared, peers::flush_up_to};
 
-/// How often a rewrite looks whether it can go on.
-const POLL: Duration = Duration::from_millis(100);
+/// How often a rewrite checks whether it can continue.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long an erasure waits for open views: as long as a transaction may last.
 const VIEW_GRACE: Duration = Duration::from_millis(limits::TRANSACTION_TIMEOUT_MAX_MS);
 
 #[derive(Default)]
 pub(crate) struct Rewrites {
-    turn: Mutex<()>,
+    running: Mutex<()>,
     stage: ArcSwapOption<String>,
-    /// Whether an erasure waits for the rewrite under way, be that its own or a rotation before it.
+    /// Whether an erasure waits for the rewrite in progress: its own, or an earlier key rotation.
     is_erasure_waiting: AtomicBool,
-    /// Open views before this revision hold up the rewrite under way.
-    held_up_before: AtomicU64,
+    /// Open views before this revision block the rewrite in progress.
+    blocking_views_before: AtomicU64,
 }
 
 impl Node {
     /// Rewrites the log, the data files and the index. Waits as long as it takes, also for a leader or for disk space.
     pub async fn rewrite_files(&self) -> Result<()> {
         let rewrites = &self.shared.rewrites;
-        let _one_at_a_time = rewrites.turn.lock().await;
+        let _one_at_a_time = rewrites.running.lock().await;
         let rewritten = async {
             let applied = self.applied_index();
             // What is flushed is durable in the log, so none of it is still on its way into a segment.
@@ -61,7 +61,7 @@ impl Node {
         }
         .await;
         rewrites.stage.store(None);
-        rewrites.held_up_before.store(0, Ordering::Relaxed);
+        rewrites.blocking_views_before.store(0, Ordering::Relaxed);
         rewritten
     }
 
@@ -76,7 +76,7 @@ impl Node {
 
     /// Open views before this revision hold up a rewrite; 0 if none does.
     pub fn rewrite_held_up_before(&self) -> u64 {
-        self.shared.rewrites.held_up_before.load(Ordering::Relaxed)
+        self.shared.rewrites.blocking_views_before.load(Ordering::Relaxed)
     }
 
     /// What a rewrite is doing or waiting for; `None` if there is none.
@@ -102,7 +102,7 @@ impl Node {
             if flush_up_to(&self.shared.machine, index).await.is_ok() {
                 return Ok(());
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -132,7 +132,7 @@ impl Node {
                     consensus.purge(index, elections.max * 2).await;
                 }
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -158,15 +158,15 @@ impl Node {
                     ))?,
                 },
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Limits the views that hold a rewrite up, if an erasure waits. Returns what they are; `None` if there are none.
+    /// Limits the views that block a rewrite, if an erasure waits. Returns their description; `None` if there are none.
     fn limit_readers(&self, rewrite: Rewrite, grace_ends: &mut Option<Instant>) -> Option<&'static str> {
         let Shared { machine, pages, rewrites, .. } = &*self.shared;
         let before = machine.store().views_holding_up(rewrite);
-        rewrites.held_up_before.store(before, Ordering::Relaxed);
+        rewrites.blocking_views_before.store(before, Ordering::Relaxed);
         if before == 0 {
             return None;
         }

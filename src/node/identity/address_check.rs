@@ -134,7 +134,7 @@ impl AddressCheck {
         let shared = &node.shared;
         let members = shared.consensus.members();
         let Some(recorded) = members.all.get(&shared.node_id) else { return Ok(true) };
-        // If a leader was heard, it has dialled this very process.
+        // If a leader has made contact, it has dialled this very process.
         let reached = shared.network.freshness().has_heard() || node.leads().is_some();
         if reached || recorded.peer_address == self.own.peer {
             return Ok(true);
@@ -146,8 +146,8 @@ impl AddressCheck {
             Some(_) => return Err(copy_fault(node, &recorded.peer_address)),
             None => {}
         }
-        let alone = members.voters.len() == 1 && members.voters.contains(&shared.node_id);
-        if alone || self.all_moved {
+        let is_sole_voter = members.voters.len() == 1 && members.voters.contains(&shared.node_id);
+        if is_sole_voter || self.all_moved {
             self.use_new_address(node, recorded);
             return Ok(true);
         }
@@ -228,10 +228,10 @@ impl AddressCheck {
         let identity = node.shared.directory.identity();
         let net = &node.shared.environment.net;
         let channel = net::channel(net, address, &ChannelOptions::default()).map_err(|error| error.to_string())?;
-        let answer = identity::identify(channel.clone()).await?;
-        let directory = from_hex(&answer.directory).filter(|_| from_hex(&answer.cluster) == identity.cluster());
+        let response = identity::identify(channel.clone()).await?;
+        let directory = from_hex(&response.directory).filter(|_| from_hex(&response.cluster) == identity.cluster());
         let directory = directory.ok_or("belongs to another cluster")?;
-        let introduction = identity.introduce(answer.node_id, Some(directory));
+        let introduction = identity.introduce(response.node_id, Some(directory));
         let mut client: Client = PeerClient::with_interceptor(channel, introduction);
         let request = JoinRequest {
             node_id: identity.node(),
@@ -241,7 +241,7 @@ impl AddressCheck {
             learner: false,
         };
         match tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner()),
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(status.message().to_owned()),
             Err(_) => Err("does not answer".into()),
         }

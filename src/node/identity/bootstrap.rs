@@ -152,19 +152,19 @@ struct PeerIdentity {
     cluster: Option<u128>,
     empty: bool,
     /// The directory that its membership names for this node.
-    our_directory: Option<u128>,
+    recorded_directory: Option<u128>,
 }
 
 impl Bootstrap<'_> {
     /// Founds the cluster. `pending_cluster` is the id that an interrupted attempt has already stored, if any.
     async fn found_cluster(mut self, pending_cluster: Option<u128>) -> Result<Formed, Fault> {
-        let mut answers = loop {
-            let (answers, unreachable) = self.round().await?;
-            for (node, answer) in &answers {
-                self.check_can_found(*node, answer)?;
+        let mut responses = loop {
+            let (responses, unreachable) = self.round().await?;
+            for (node, response) in &responses {
+                self.check_can_found(*node, response)?;
             }
             if unreachable.is_empty() {
-                break answers;
+                break responses;
             }
             self.waiting.log(format_args!(
                 "all nodes to answer, which is needed to form the cluster; {}",
@@ -175,18 +175,18 @@ impl Bootstrap<'_> {
         let cluster = pending_cluster.unwrap_or_else(|| self.directory.environment.clock.random());
         // After a crash from here on the same id is used, so no node can have joined a cluster that is forgotten.
         self.directory.found_cluster(cluster)?;
-        for (node, answer) in &answers {
-            self.adopt(*node, answer.directory, cluster).await?;
+        for (node, response) in &responses {
+            self.adopt(*node, response.directory, cluster).await?;
         }
         let own = PeerIdentity {
             directory: self.identity.directory(),
             cluster: Some(cluster),
             empty: true,
-            our_directory: None,
+            recorded_directory: None,
         };
-        answers.insert(self.node, own);
+        responses.insert(self.node, own);
         let members = self.nodes.iter().filter_map(|(node, address)| {
-            let directory = answers.get(node)?.directory;
+            let directory = responses.get(node)?.directory;
             let peer_address = address.peer.clone();
             let client_address = address.client.clone();
             Some((*node, Member { peer_address, client_address, directory }))
@@ -205,11 +205,11 @@ impl Bootstrap<'_> {
                 biased;
                 cluster = &mut joined => return Ok(Formed::Adopted { cluster }),
                 round = self.round() => {
-                    let (answers, unreachable) = round?;
+                    let (responses, unreachable) = round?;
                     let mut existing_cluster = None;
-                    for (node, answer) in &answers {
-                        self.check_not_listed(*node, answer)?;
-                        existing_cluster = existing_cluster.or(answer.cluster.filter(|_| !answer.empty));
+                    for (node, response) in &responses {
+                        self.check_not_listed(*node, response)?;
+                        existing_cluster = existing_cluster.or(response.cluster.filter(|_| !response.empty));
                     }
                     match existing_cluster {
                         Some(cluster) => self.waiting.log(format_args!(
@@ -231,15 +231,15 @@ impl Bootstrap<'_> {
 
     /// Asks all other nodes who they are. Returns their responses, and what is wrong with the rest.
     async fn round(&mut self) -> Result<(BTreeMap<NodeId, PeerIdentity>, Vec<String>), Fault> {
-        let mut answers = BTreeMap::new();
+        let mut responses = BTreeMap::new();
         let mut unreachable = Vec::new();
-        for (node, answer) in identify_all(&self.clients).await {
-            match answer {
-                Ok(answer) => {
-                    let level = supported_level(&answer);
-                    if let Some(answer) = self.parse_response(node, answer)? {
-                        self.directory.member_levels().record(answer.directory, level);
-                        answers.insert(node, answer);
+        for (node, response) in identify_all(&self.clients).await {
+            match response {
+                Ok(response) => {
+                    let level = supported_level(&response);
+                    if let Some(response) = self.parse_response(node, response)? {
+                        self.directory.member_levels().record(response.directory, level);
+                        responses.insert(node, response);
                     }
                 }
                 // This node need not reach its own address. It is asked only to find a second process with this id.
@@ -247,20 +247,20 @@ impl Bootstrap<'_> {
                 Err(problem) => unreachable.push(format!("{} {problem}", self.describe(node))),
             }
         }
-        Ok((answers, unreachable))
+        Ok((responses, unreachable))
     }
 
     /// Checks that a response comes from the right node. `None`: it comes from this node itself.
-    fn parse_response(&self, node: NodeId, answer: IdentifyResponse) -> Result<Option<PeerIdentity>, Fault> {
+    fn parse_response(&self, node: NodeId, response: IdentifyResponse) -> Result<Option<PeerIdentity>, Fault> {
         let peer_name = self.describe(node);
-        if answer.node_id != node {
+        if response.node_id != node {
             return Err(Fault::new(format!(
                 "{peer_name} says that it is node {}: correct the addresses in cluster.toml, or that node's id",
-                answer.node_id
+                response.node_id
             )));
         }
         let malformed = || Fault::new(format!("{peer_name} answers with a malformed id; is it a meshstore node?"));
-        let directory = from_hex(&answer.directory).ok_or_else(malformed)?;
+        let directory = from_hex(&response.directory).ok_or_else(malformed)?;
         if node == self.node {
             return match directory == self.identity.directory() {
                 true => Ok(None),
@@ -275,21 +275,21 @@ impl Bootstrap<'_> {
             let text = format!("{peer_name} has a copy of this node's data directory; each node needs its own");
             return Err(Fault::new(text));
         }
-        let cluster = match answer.cluster.as_str() {
+        let cluster = match response.cluster.as_str() {
             "" => None,
             cluster => Some(from_hex(cluster).ok_or_else(malformed)?),
         };
-        let our_directory = match answer.members.get(&self.node) {
+        let recorded_directory = match response.members.get(&self.node) {
             Some(directory) => Some(from_hex(directory).ok_or_else(malformed)?),
             None => None,
         };
-        Ok(Some(PeerIdentity { directory, cluster, empty: answer.empty, our_directory }))
+        Ok(Some(PeerIdentity { directory, cluster, empty: response.empty, recorded_directory }))
     }
 
     /// Checks that the peer does not list this empty node as a member: if it does, this node has lost its data.
-    fn check_not_listed(&self, node: NodeId, answer: &PeerIdentity) -> Result<(), Fault> {
+    fn check_not_listed(&self, node: NodeId, response: &PeerIdentity) -> Result<(), Fault> {
         let own = self.identity.directory();
-        match answer.our_directory {
+        match response.recorded_directory {
             Some(known) if known != own => Err(replaced_fault(self.node, known, own)),
             Some(_) => Err(Fault::new(format!(
                 "{} knows this node and its data directory, but the log there is empty: it was lost, or an old copy \
@@ -302,10 +302,10 @@ impl Bootstrap<'_> {
     }
 
     /// Checks that this node may found a cluster with a node that sent this response.
-    fn check_can_found(&self, node: NodeId, answer: &PeerIdentity) -> Result<(), Fault> {
-        self.check_not_listed(node, answer)?;
+    fn check_can_found(&self, node: NodeId, response: &PeerIdentity) -> Result<(), Fault> {
+        self.check_not_listed(node, response)?;
         let peer_name = self.describe(node);
-        match (answer.cluster, answer.empty) {
+        match (response.cluster, response.empty) {
             (None, true) => Ok(()),
             // An earlier attempt of this node had got that far.
             (Some(cluster), true) if Some(cluster) == self.identity.cluster() => Ok(()),
@@ -358,21 +358,21 @@ impl Bootstrap<'_> {
 pub(super) async fn identify_all(
     clients: &BTreeMap<NodeId, Channel>,
 ) -> Vec<(NodeId, Result<IdentifyResponse, String>)> {
-    let questions = clients.iter().map(|(node, channel)| async { (*node, identify(channel.clone()).await) });
-    join_all(questions).await
+    let requests = clients.iter().map(|(node, channel)| async { (*node, identify(channel.clone()).await) });
+    join_all(requests).await
 }
 
 /// Asks a node who it is. Returns its response, or what is wrong with it.
 pub async fn identify(channel: Channel) -> Result<IdentifyResponse, String> {
-    identify_with_report(channel).await.map(|(answer, _)| answer)
+    identify_with_report(channel).await.map(|(response, _)| response)
 }
 
 /// As [`identify`], with the report that comes with the response.
 pub(crate) async fn identify_with_report(channel: Channel) -> Result<(IdentifyResponse, Report), String> {
     match tokio::time::timeout(RPC_TIMEOUT, PeerClient::new(channel).identify(IdentifyRequest {})).await {
-        Ok(Ok(answer)) => {
-            let report = Report::read(answer.metadata());
-            Ok((answer.into_inner(), report))
+        Ok(Ok(response)) => {
+            let report = Report::read(response.metadata());
+            Ok((response.into_inner(), report))
         }
         Ok(Err(status)) => Err(describe_failure(&status)),
         Err(_) => Err("does not answer".into()),
@@ -409,10 +409,10 @@ pub(super) fn clients(
 /// Checks that this node may go on with its directory, given a member's response.
 ///
 /// Errors: the cluster knows another directory under this id.
-pub fn check_membership(directory: &Directory, answer: &IdentifyResponse) -> Result<(), Fault> {
+pub fn check_membership(directory: &Directory, response: &IdentifyResponse) -> Result<(), Fault> {
     let node = directory.identity().node();
     let own = directory.identity().directory();
-    match answer.members.get(&node).and_then(|known| from_hex(known)) {
+    match response.members.get(&node).and_then(|known| from_hex(known)) {
         Some(known) if known != own => Err(replaced_fault(node, known, own)),
         _ => Ok(()),
     }
@@ -439,7 +439,7 @@ fn new_node_advice(node: NodeId) -> String {
 #[derive(Default)]
 pub(crate) struct WaitLogger {
     last: Option<(String, Instant)>,
-    /// Who else is told, for as long as this logger exists.
+    /// Where the wait is also reported, for as long as this logger exists.
     report: Option<WaitReport>,
 }
 
@@ -455,22 +455,23 @@ impl Drop for WaitReport {
 }
 
 impl WaitLogger {
-    /// A logger for a wait that keeps the node from starting, so that probes and clients are told, too.
+    /// A logger for a wait that keeps the node from starting, so that it is also reported to probes and clients.
     pub(super) fn reporting(directory: &Directory) -> Self {
         let report = WaitReport { node: directory.identity().node(), waiting: directory.waiting.clone() };
         Self { last: None, report: Some(report) }
     }
 
-    pub(crate) fn log(&mut self, what: fmt::Arguments<'_>) {
-        let what = what.to_string();
+    pub(crate) fn log(&mut self, message: fmt::Arguments<'_>) {
+        let message = message.to_string();
         if let Some(WaitReport { node, waiting }) = &self.report {
-            waiting.send_replace(Some(format!("node {node}{WAITING}{what}")));
+            waiting.send_replace(Some(format!("node {node}{WAITING}{message}")));
         }
         let now = Instant::now();
-        let again = self.last.as_ref().is_none_or(|(logged, at)| *logged != what || now - *at >= REPEAT_LOG_AFTER);
-        if again {
-            tracing::info!("waiting for {what}");
-            self.last = Some((what, now));
+        let should_log =
+            self.last.as_ref().is_none_or(|(logged, at)| *logged != message || now - *at >= REPEAT_LOG_AFTER);
+        if should_log {
+            tracing::info!("waiting for {message}");
+            self.last = Some((message, now));
         }
     }
 }
@@ -495,20 +496,20 @@ mod tests {
     use super::*;
 
     /// The addresses of nodes, whose listeners are bound and not yet served.
-    struct Sites {
+    struct TestNetwork {
         nodes: BTreeMap<NodeId, Address>,
         listeners: BTreeMap<NodeId, Box<dyn Listener>>,
     }
 
-    impl Sites {
+    impl TestNetwork {
         async fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
-            let mut sites = Self { nodes: BTreeMap::new(), listeners: BTreeMap::new() };
+            let mut network = Self { nodes: BTreeMap::new(), listeners: BTreeMap::new() };
             for node in nodes {
                 let (listener, peer) = bind().await;
-                sites.nodes.insert(node, Address { peer, client: format!("client-of-{node}:1") });
-                sites.listeners.insert(node, listener);
+                network.nodes.insert(node, Address { peer, client: format!("client-of-{node}:1") });
+                network.listeners.insert(node, listener);
             }
-            sites
+            network
         }
 
         /// Starts a node with an empty directory.
@@ -518,13 +519,13 @@ mod tests {
 
         /// Starts a node whose directory was used before.
         fn start_with(&mut self, node: NodeId, before: impl FnOnce(&Directory)) -> Host {
-            let home = tempfile::tempdir().unwrap();
-            before(&Directory::open(&Environment::real(), home.path(), node).unwrap());
-            let directory = Arc::new(Directory::open(&Environment::real(), home.path(), node).unwrap());
+            let temp_dir = tempfile::tempdir().unwrap();
+            before(&Directory::open(&Environment::real(), temp_dir.path(), node).unwrap());
+            let directory = Arc::new(Directory::open(&Environment::real(), temp_dir.path(), node).unwrap());
             let standing = Arc::<FakeStanding>::default();
             let listener = self.listeners.remove(&node).unwrap();
             let served = FakeNode::new(listener, directory.identity(), directory.clone(), standing.clone());
-            Host { nodes: self.nodes.clone(), directory, standing, _served: served, _home: home }
+            Host { nodes: self.nodes.clone(), directory, standing, _served: served, _temp_dir: temp_dir }
         }
 
         fn start_all(&mut self) -> Vec<Host> {
@@ -537,7 +538,7 @@ mod tests {
         directory: Arc<Directory>,
         standing: Arc<FakeStanding>,
         _served: FakeNode,
-        _home: TempDir,
+        _temp_dir: TempDir,
     }
 
     impl Host {
@@ -555,7 +556,7 @@ mod tests {
         }
 
         /// This node runs in a cluster with data, and knows these members.
-        fn runs(&self, cluster: u128, members: &[(NodeId, u128)]) {
+        fn run_in_cluster(&self, cluster: u128, members: &[(NodeId, u128)]) {
             self.directory.set_cluster(cluster).unwrap();
             self.standing.filled.store(true, Ordering::SeqCst);
             self.standing.members.lock().unwrap().extend(members.iter().copied());
@@ -589,26 +590,26 @@ mod tests {
 
     #[tokio::test]
     async fn three_empty_nodes_form_a_cluster() {
-        let hosts = Sites::new([1, 2, 3]).await.start_all();
+        let hosts = TestNetwork::new([1, 2, 3]).await.start_all();
         form_all(&hosts).await;
     }
 
     #[tokio::test]
     async fn one_node_forms_a_cluster_at_once() {
-        let hosts = Sites::new([4]).await.start_all();
+        let hosts = TestNetwork::new([4]).await.start_all();
         form_all(&hosts).await;
     }
 
     #[tokio::test]
-    async fn nothing_is_formed_before_every_node_has_answered() {
-        let mut sites = Sites::new([1, 2, 3]).await;
-        let mut hosts = vec![sites.start(1), sites.start(2)];
+    async fn no_cluster_forms_until_every_node_has_responded() {
+        let mut network = TestNetwork::new([1, 2, 3]).await;
+        let mut hosts = vec![network.start(1), network.start(2)];
         // Node 3's machine is up, its process is not: it is seen to be asked twice, and does not respond.
-        let mut unreachable = sites.listeners.remove(&3).unwrap();
+        let mut unreachable = network.listeners.remove(&3).unwrap();
         {
             let first = hosts[0].form();
             let second = hosts[1].form();
-            let asked = async {
+            let polled = async {
                 for _ in 0..2 {
                     drop(unreachable.accept().await.unwrap());
                 }
@@ -616,20 +617,20 @@ mod tests {
             tokio::select! {
                 formed = first => panic!("{formed:?}"),
                 formed = second => panic!("{formed:?}"),
-                () = asked => {}
+                () = polled => {}
             }
         }
         assert!(hosts.iter().all(|host| host.cluster().is_none()));
         // The futures were dropped, as in a crash. The next ones go on.
-        sites.listeners.insert(3, unreachable);
-        hosts.push(sites.start(3));
+        network.listeners.insert(3, unreachable);
+        hosts.push(network.start(3));
         form_all(&hosts).await;
     }
 
     #[tokio::test]
-    async fn a_founder_that_crashed_goes_on_with_the_same_cluster() {
+    async fn a_founder_that_crashed_resumes_with_the_same_cluster() {
         for adopted in 0..=2 {
-            let mut sites = Sites::new([1, 2, 3]).await;
+            let mut network = TestNetwork::new([1, 2, 3]).await;
             let join = |joins: bool| {
                 move |directory: &Directory| {
                     if joins {
@@ -638,21 +639,21 @@ mod tests {
                 }
             };
             let hosts = vec![
-                sites.start_with(1, |directory| directory.found_cluster(0xC).unwrap()),
-                sites.start_with(2, join(adopted >= 1)),
-                sites.start_with(3, join(adopted >= 2)),
+                network.start_with(1, |directory| directory.found_cluster(0xC).unwrap()),
+                network.start_with(2, join(adopted >= 1)),
+                network.start_with(3, join(adopted >= 2)),
             ];
             assert_eq!(form_all(&hosts).await, 0xC, "{adopted} had joined");
         }
     }
 
     #[tokio::test]
-    async fn a_wiped_node_is_told_so() {
+    async fn a_wiped_data_directory_is_detected_and_refused() {
         for wiped in [1, 2] {
-            let mut sites = Sites::new([1, 2, 3]).await;
-            let host = sites.start(wiped);
-            let other = sites.start(3);
-            other.runs(0xC, &[(1, 0xDEAD), (2, 0xDEAD), (3, other.id())]);
+            let mut network = TestNetwork::new([1, 2, 3]).await;
+            let host = network.start(wiped);
+            let other = network.start(3);
+            other.run_in_cluster(0xC, &[(1, 0xDEAD), (2, 0xDEAD), (3, other.id())]);
             let refusal = host.refusal().await;
             let expected = format!(
                 "node {wiped}'s data directory was wiped or replaced (the cluster knows directory \
@@ -665,38 +666,40 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_whose_log_is_gone_is_told_so() {
+    async fn a_node_that_lost_its_log_is_refused() {
         // Its identity is still there, and says that the log once held something.
-        let mut sites = Sites::new([1, 2]).await;
-        let host = sites.start_with(1, |directory| {
+        let mut network = TestNetwork::new([1, 2]).await;
+        let host = network.start_with(1, |directory| {
             directory.found_cluster(0xC).unwrap();
             directory.set_started().unwrap();
         });
         assert!(host.refusal().await.contains("has lost its log"));
         // Its identity does not say so, but the other nodes do.
-        let mut sites = Sites::new([1, 2]).await;
-        let host = sites.start_with(1, |directory| directory.found_cluster(0xC).unwrap());
-        let other = sites.start(2);
-        other.runs(0xC, &[(1, host.id()), (2, other.id())]);
+        let mut network = TestNetwork::new([1, 2]).await;
+        let host = network.start_with(1, |directory| directory.found_cluster(0xC).unwrap());
+        let other = network.start(2);
+        other.run_in_cluster(0xC, &[(1, host.id()), (2, other.id())]);
         let refusal = host.refusal().await;
         assert!(refusal.contains("the log there is empty: it was lost"), "{refusal}");
     }
 
     #[tokio::test]
-    async fn no_second_cluster_is_founded_beside_one() {
+    async fn no_second_cluster_is_founded_if_one_exists() {
         type Case = (&'static str, fn(&Host));
         let cases: [Case; 3] = [
-            ("has data; node 1, the lowest in cluster.toml, is empty", |host| host.runs(0xC, &[(2, host.id())])),
+            ("has data; node 1, the lowest in cluster.toml, is empty", |host| {
+                host.run_in_cluster(0xC, &[(2, host.id())])
+            }),
             ("which has no data yet, and cannot join another", |host| host.directory.set_cluster(0xC).unwrap()),
             ("has data but belongs to no cluster", |host| host.standing.filled.store(true, Ordering::SeqCst)),
         ];
-        for (expected, other_is) in cases {
+        for (expected, other_state) in cases {
             // Node 3 is not there, and need not be.
-            let mut sites = Sites::new([1, 2, 3]).await;
-            let host = sites.start(1);
-            let other = sites.start(2);
-            sites.listeners.clear();
-            other_is(&other);
+            let mut network = TestNetwork::new([1, 2, 3]).await;
+            let host = network.start(1);
+            let other = network.start(2);
+            network.listeners.clear();
+            other_state(&other);
             let refusal = host.refusal().await;
             assert!(refusal.contains(expected), "{refusal}");
             assert_eq!(host.cluster(), None);
@@ -705,10 +708,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_new_node_waits_to_be_added_to_a_cluster_that_exists() {
-        let mut sites = Sites::new([1, 2]).await;
-        let other = sites.start(1);
-        let host = sites.start(2);
-        other.runs(0xC, &[(1, other.id())]);
+        let mut network = TestNetwork::new([1, 2]).await;
+        let other = network.start(1);
+        let host = network.start(2);
+        other.run_in_cluster(0xC, &[(1, other.id())]);
         let other_node = other.directory.identity();
         let added = async {
             let client = adopter(&other_node, &host, host.id());
@@ -719,48 +722,48 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_and_ids_that_are_mixed_up_are_noticed() {
+    async fn mismatched_addresses_and_ids_are_detected() {
         // Node 1's file has node 3's address for node 2.
-        let mut sites = Sites::new([1, 2, 3]).await;
-        let mut host = sites.start(1);
-        let _third = sites.start(3);
+        let mut network = TestNetwork::new([1, 2, 3]).await;
+        let mut host = network.start(1);
+        let _third = network.start(3);
         let third = host.nodes[&3].clone();
         host.nodes.insert(2, third);
         let refusal = host.refusal().await;
         assert!(refusal.starts_with("node 2 at ") && refusal.contains("says that it is node 3"), "{refusal}");
 
         // Two processes are node 2, and one of them has the address.
-        let mut sites = Sites::new([1, 2]).await;
-        let _second = sites.start(2);
+        let mut network = TestNetwork::new([1, 2]).await;
+        let _second = network.start(2);
         let (listener, _) = bind().await;
-        sites.listeners.insert(2, listener);
-        let double = sites.start(2);
+        network.listeners.insert(2, listener);
+        let double = network.start(2);
         let refusal = double.refusal().await;
         assert!(refusal.contains("two nodes are configured with one id"), "{refusal}");
     }
 
     /// Even if its id is the lowest.
     #[tokio::test]
-    async fn a_node_that_is_not_in_the_file_founds_nothing_and_waits_to_be_added() {
-        let mut host = Sites::new([1]).await.start(1);
-        host.nodes = Sites::new([2]).await.nodes;
+    async fn an_unlisted_node_founds_no_cluster_and_waits_to_be_added() {
+        let mut host = TestNetwork::new([1]).await.start(1);
+        host.nodes = TestNetwork::new([2]).await.nodes;
         let added = async { host.directory.adopt(0xC).unwrap() };
         let (formed, cluster) = tokio::join!(host.form(), added);
         assert_eq!(formed.unwrap(), Formed::Adopted { cluster });
     }
 
     #[tokio::test]
-    async fn a_node_with_data_goes_on_and_remembers_that_it_had_them() {
-        let mut sites = Sites::new([1, 2]).await;
-        let host = sites.start_with(1, |directory| directory.set_cluster(0xC).unwrap());
+    async fn a_node_with_data_resumes_its_cluster_and_is_marked_as_started() {
+        let mut network = TestNetwork::new([1, 2]).await;
+        let host = network.start_with(1, |directory| directory.set_cluster(0xC).unwrap());
         host.standing.filled.store(true, Ordering::SeqCst);
         assert_eq!(host.form().await.unwrap(), Formed::Adopted { cluster: 0xC });
         assert!(host.directory.started());
         // A node that has joined, and got no entries yet, does the same.
-        let host = sites.start_with(2, |directory| directory.set_cluster(0xC).unwrap());
+        let host = network.start_with(2, |directory| directory.set_cluster(0xC).unwrap());
         assert_eq!(host.form().await.unwrap(), Formed::Adopted { cluster: 0xC });
         // A directory with data but without a cluster id is refused.
-        let host = Sites::new([1]).await.start(1);
+        let host = TestNetwork::new([1]).await.start(1);
         host.standing.filled.store(true, Ordering::SeqCst);
         assert!(host.refusal().await.contains("belongs to no cluster"));
     }
@@ -778,9 +781,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_joins_one_cluster_once_and_only_while_it_is_empty() {
-        let mut sites = Sites::new([2, 3]).await;
-        let host = sites.start(2);
-        let filled = sites.start(3);
+        let mut network = TestNetwork::new([2, 3]).await;
+        let host = network.start(2);
+        let filled = network.start(3);
         let founder = Identity::new(1, 0xD1, None);
         // The adoption names a directory that has been replaced.
         let status = adopt(adopter(&founder, &host, 0xDD), 0xC).await.unwrap_err();

@@ -78,24 +78,24 @@ pub async fn join_cluster(joining: Joining<'_>) -> Result<Formed, Fault> {
 /// A member's reply to a join request: the cluster id, the leader's address, or a reason to retry.
 enum JoinReply {
     Cluster(u128),
-    AskAt(String),
+    Redirect(String),
     Retry(String),
 }
 
 impl Joining<'_> {
-    /// Asks each member, and whoever they refer to, once. Returns the cluster that this node now belongs to.
+    /// Asks each member, and each node that they redirect to, once. Returns the cluster that this node now belongs to.
     async fn round(&self, waiting: &mut WaitLogger) -> Result<Option<u128>, Fault> {
         let mut problems = Vec::new();
-        let mut asked = BTreeSet::new();
+        let mut contacted = BTreeSet::new();
         let mut to_visit: Vec<String> = self.members.iter().rev().cloned().collect();
         while let Some(address) = to_visit.pop() {
-            if !asked.insert(address.clone()) {
+            if !contacted.insert(address.clone()) {
                 continue;
             }
             match self.request_join(&address).await? {
                 JoinReply::Cluster(cluster) => return Ok(Some(cluster)),
-                JoinReply::AskAt(leader) => to_visit.push(leader),
-                JoinReply::Retry(why) => problems.push(format!("{address} {why}")),
+                JoinReply::Redirect(leader) => to_visit.push(leader),
+                JoinReply::Retry(reason) => problems.push(format!("{address} {reason}")),
             }
         }
         self.directory.check()?;
@@ -106,23 +106,23 @@ impl Joining<'_> {
     }
 
     async fn request_join(&self, address: &str) -> Result<JoinReply, Fault> {
-        let (answer, channel) = match self.identify(address).await {
-            Ok(answered) => answered,
+        let (response, channel) = match self.identify(address).await {
+            Ok(identified) => identified,
             Err(problem) => return Ok(JoinReply::Retry(problem)),
         };
         let identity = self.directory.identity();
-        check_membership(self.directory, &answer)?;
-        if answer.node_id == identity.node() {
+        check_membership(self.directory, &response)?;
+        if response.node_id == identity.node() {
             return Err(Fault::new(format!(
                 "node {} at {address} has this node's id: give this one an id that the cluster has never had, or correct \
                  --join",
-                answer.node_id
+                response.node_id
             )));
         }
-        let Some(directory) = from_hex(&answer.directory).filter(|_| !answer.cluster.is_empty()) else {
+        let Some(directory) = from_hex(&response.directory).filter(|_| !response.cluster.is_empty()) else {
             return Ok(JoinReply::Retry("belongs to no cluster yet".into()));
         };
-        let introduction = identity.introduce(answer.node_id, Some(directory));
+        let introduction = identity.introduce(response.node_id, Some(directory));
         let mut client: Client = PeerClient::with_interceptor(channel, introduction);
         let request = JoinRequest {
             node_id: identity.node(),
@@ -132,9 +132,9 @@ impl Joining<'_> {
             learner: self.learner,
         };
         match tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await {
-            Ok(Ok(answer)) => Ok(parse_response(answer.into_inner())),
+            Ok(Ok(response)) => Ok(parse_response(response.into_inner())),
             Ok(Err(status)) => match error_from_status(&status) {
-                Error::Refused(why) => Err(Fault::new(format!("the cluster refuses this node: {why}"))),
+                Error::Refused(reason) => Err(Fault::new(format!("the cluster refuses this node: {reason}"))),
                 error @ (Error::InvalidArgument { .. } | Error::PermissionDenied(_)) => {
                     Err(Fault::new(format!("the cluster refuses this node: {error}")))
                 }
@@ -161,10 +161,10 @@ impl Joining<'_> {
         if !self.members.is_empty() {
             tracing::info!(cluster = hex(own), "--join has no effect: this node already belongs to a cluster");
         }
-        let questions = self.members.iter().map(|address| async move { (address, self.identify(address).await) });
-        for (address, answer) in join_all(questions).await {
-            let Ok((answer, _)) = answer else { continue };
-            if let Some(other) = from_hex(&answer.cluster).filter(|other| *other != own) {
+        let requests = self.members.iter().map(|address| async move { (address, self.identify(address).await) });
+        for (address, response) in join_all(requests).await {
+            let Ok((response, _)) = response else { continue };
+            if let Some(other) = from_hex(&response.cluster).filter(|other| *other != own) {
                 return Err(Fault::new(format!(
                     "{} belongs to cluster {}, but {address}, given by --join, to cluster {}: a directory never changes its \
                      cluster; start the node with an empty one, or without --join",
@@ -178,10 +178,10 @@ impl Joining<'_> {
     }
 }
 
-fn parse_response(answer: JoinResponse) -> JoinReply {
-    match (from_hex(&answer.cluster), answer.leader_peer_address) {
+fn parse_response(response: JoinResponse) -> JoinReply {
+    match (from_hex(&response.cluster), response.leader_peer_address) {
         (Some(cluster), _) => JoinReply::Cluster(cluster),
-        (None, leader) if !leader.is_empty() => JoinReply::AskAt(leader),
+        (None, leader) if !leader.is_empty() => JoinReply::Redirect(leader),
         (None, _) => JoinReply::Retry("knows no leader".into()),
     }
 }
@@ -202,17 +202,17 @@ mod tests {
     const CLUSTER: u128 = 0xC;
 
     /// Node 9, whose directory is new.
-    struct New {
+    struct NewNode {
         directory: Directory,
         net: Arc<dyn Net>,
-        _home: TempDir,
+        _temp_dir: TempDir,
     }
 
-    impl New {
+    impl NewNode {
         fn node(id: u64) -> Self {
-            let home = tempfile::tempdir().unwrap();
-            let directory = Directory::open(&Environment::real(), home.path(), id).unwrap();
-            Self { directory, net: Arc::new(RealNet), _home: home }
+            let temp_dir = tempfile::tempdir().unwrap();
+            let directory = Directory::open(&Environment::real(), temp_dir.path(), id).unwrap();
+            Self { directory, net: Arc::new(RealNet), _temp_dir: temp_dir }
         }
 
         fn joining(&self, members: &[&FakeNode]) -> Joining<'_> {
@@ -240,57 +240,61 @@ mod tests {
         }
     }
 
-    async fn member(node: u64, cluster: Option<u128>, answers: Vec<meshstore_api::error::Result<Joined>>) -> FakeNode {
+    async fn member(
+        node: u64,
+        cluster: Option<u128>,
+        responses: Vec<meshstore_api::error::Result<Joined>>,
+    ) -> FakeNode {
         let identity = meshstore_raft::network::Identity::new(node, u128::from(node), cluster);
         let (listener, _) = bind().await;
         let member = FakeNode::new(listener, identity.clone(), Arc::new(NoDirectory(identity)), Arc::default());
-        *member.standing.joins.lock().unwrap() = answers;
+        *member.standing.joins.lock().unwrap() = responses;
         member
     }
 
     #[tokio::test]
-    async fn a_new_node_asks_until_it_is_let_in() {
-        let new = New::node(9);
+    async fn a_new_node_retries_until_it_is_admitted() {
+        let new = NewNode::node(9);
         let later = Err(Error::Unavailable { reason: "an election".into(), leader: None });
         // The last is given first.
         let member = member(2, Some(CLUSTER), vec![Ok(Joined::Cluster(CLUSTER)), later]).await;
         assert_eq!(new.join(&[&member]).await.unwrap(), Formed::Adopted { cluster: CLUSTER });
         assert_eq!(new.directory.identity().cluster(), Some(CLUSTER));
-        let asked = member.standing.newcomers.lock().unwrap().clone();
+        let contacted = member.standing.newcomers.lock().unwrap().clone();
         let own = meshstore_raft::types::Member {
             peer_address: "p:1".into(),
             client_address: "c:1".into(),
             directory: new.id(),
         };
-        assert_eq!(asked, vec![Newcomer { node: 9, member: own, learner: true, process: 0 }; 2]);
+        assert_eq!(contacted, vec![Newcomer { node: 9, member: own, learner: true, process: 0 }; 2]);
         // It belongs to the cluster now, and asks no more.
         assert_eq!(new.join(&[&member]).await.unwrap(), Formed::Adopted { cluster: CLUSTER });
         assert_eq!(member.standing.newcomers.lock().unwrap().len(), 2);
     }
 
     #[tokio::test]
-    async fn whoever_does_not_lead_sends_it_on() {
-        let new = New::node(9);
+    async fn a_non_leader_redirects_a_joining_node() {
+        let new = NewNode::node(9);
         let leader = member(3, Some(CLUSTER), vec![Ok(Joined::Cluster(CLUSTER))]).await;
         let follower = member(2, Some(CLUSTER), vec![Ok(Joined::AskAt(leader.address.clone()))]).await;
-        let unborn = member(4, None, vec![]).await;
-        assert_eq!(new.join(&[&unborn, &follower]).await.unwrap(), Formed::Adopted { cluster: CLUSTER });
-        assert!(unborn.standing.newcomers.lock().unwrap().is_empty());
+        let without_cluster = member(4, None, vec![]).await;
+        assert_eq!(new.join(&[&without_cluster, &follower]).await.unwrap(), Formed::Adopted { cluster: CLUSTER });
+        assert!(without_cluster.standing.newcomers.lock().unwrap().is_empty());
     }
 
     #[tokio::test]
-    async fn what_the_cluster_refuses_is_said() {
+    async fn a_refused_join_reports_the_reason() {
         let refused = member(2, Some(CLUSTER), vec![Err(Error::Refused("id 9 belongs to another".into()))]).await;
-        let message = New::node(9).refusal(&refused).await;
+        let message = NewNode::node(9).refusal(&refused).await;
         assert_eq!(message, "the cluster refuses this node: id 9 belongs to another");
-        let twin = member(9, Some(CLUSTER), vec![]).await;
-        let message = New::node(9).refusal(&twin).await;
+        let same_id = member(9, Some(CLUSTER), vec![]).await;
+        let message = NewNode::node(9).refusal(&same_id).await;
         assert!(message.contains("has this node's id"), "{message}");
-        let knows = member(2, Some(CLUSTER), vec![]).await;
-        knows.standing.members.lock().unwrap().insert(9, 0xDD);
-        let message = New::node(9).refusal(&knows).await;
+        let knows_other_directory = member(2, Some(CLUSTER), vec![]).await;
+        knows_other_directory.standing.members.lock().unwrap().insert(9, 0xDD);
+        let message = NewNode::node(9).refusal(&knows_other_directory).await;
         assert!(message.starts_with("node 9's data directory was wiped or replaced"), "{message}");
-        let new = New::node(9);
+        let new = NewNode::node(9);
         let removed = member(2, Some(CLUSTER), vec![]).await;
         removed.standing.removed.lock().unwrap().insert(9, new.id());
         let message = new.refusal(&removed).await;
@@ -303,7 +307,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_directory_does_not_change_its_cluster() {
-        let new = New::node(9);
+        let new = NewNode::node(9);
         new.directory.set_cluster(0xE).unwrap();
         let other = member(2, Some(CLUSTER), vec![]).await;
         let message = new.join(&[&other]).await.unwrap_err().to_string();

@@ -18,7 +18,7 @@ pub(super) const FILE: &str = "MEMBER_LEVELS";
 /// How much of the file is read: enough for over a thousand nodes.
 const MAX_FILE_BYTES: usize = 64 << 10;
 
-/// The levels that this node has heard of.
+/// The levels that were reported to this node.
 pub(crate) struct MemberLevels(Mutex<State>);
 
 struct State {

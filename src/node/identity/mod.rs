@@ -1,7 +1,7 @@
 //! The identity of a data directory (node id, directory id, cluster id), and its lock file.
 //!
 //! The first thing written into an empty directory is its identity: a random id, the node that it belongs to, and, as soon as
-//! there is one, the cluster. From then on the directory is that node's and that cluster's for good. A node whose directory
+//! there is one, the cluster. From then on the directory is bound to that node and cluster permanently. A node whose directory
 //! was wiped has forgotten how it voted, so it must not come back under its old id. [`bootstrap`] is how a new cluster is formed,
 //! and how a wiped node is noticed; [`join`] how a new node becomes a member.
 
@@ -130,7 +130,7 @@ impl Directory {
         })
     }
 
-    /// Has `waiting` told what the node is waiting for while it forms or joins a cluster.
+    /// Publishes in `waiting` what the node is waiting for while it forms or joins a cluster.
     pub(crate) fn reporting_to(self, waiting: watch::Sender<Option<String>>) -> Self {
         Self { waiting, ..self }
     }
@@ -256,8 +256,8 @@ impl Adopt for Directory {
     }
 }
 
-/// Checks that a directory without an identity is empty, apart from ignored names and the name `also`.
-fn refuse_foreign(disk: &dyn Disk, path: &Path, also: Option<&str>) -> Result<(), Fault> {
+/// Checks that a directory without an identity is empty, apart from ignored names and the name `also_allowed`.
+fn refuse_foreign(disk: &dyn Disk, path: &Path, also_allowed: Option<&str>) -> Result<(), Fault> {
     let names = disk.list(path).map_err(|error| Fault::io("cannot list the data directory", path, &error))?;
     if names.iter().any(|name| name == IDENTITY_FILE || name == replace_data::NEW_EPOCH_DIR) {
         return Ok(());
@@ -270,7 +270,7 @@ fn refuse_foreign(disk: &dyn Disk, path: &Path, also: Option<&str>) -> Result<()
     let is_ignored = |name: &String| {
         IGNORED_NAMES.contains(&name.as_str())
             || name.starts_with(replace_data::SET_ASIDE_PREFIX)
-            || also == Some(name.as_str())
+            || also_allowed == Some(name.as_str())
             || is_leftover(name)
     };
     let foreign: Vec<_> = names.iter().filter(|name| !is_ignored(name)).collect();

@@ -34,12 +34,12 @@ pub async fn recognise(
     clients.remove(&identity.node());
     loop {
         let mut foreign = BTreeMap::new();
-        for (node, answer) in identify_all(&clients).await {
-            let Ok(answer) = answer else { continue };
-            match from_hex(&answer.cluster) {
+        for (node, response) in identify_all(&clients).await {
+            let Ok(response) = response else { continue };
+            match from_hex(&response.cluster) {
                 Some(cluster) if cluster == own => return Ok(()),
                 // Another node responds at this address, so nothing is known of the one that is meant.
-                _ if answer.node_id != node => {}
+                _ if response.node_id != node => {}
                 Some(cluster) => drop(foreign.insert(node, cluster)),
                 None => {}
             }

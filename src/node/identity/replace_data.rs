@@ -136,8 +136,8 @@ impl LockedDirectory {
     pub fn set_aside(self, disk: &dyn Disk) -> Result<PathBuf, Fault> {
         let failed = |error| Fault::io("setting aside what is in", &self.path, &error);
         let names = disk.list(&self.path).map_err(failed)?;
-        let aside = free_name(&self.path, SET_ASIDE_PREFIX, &names)?;
-        disk.create_dir_all(&aside).map_err(failed)?;
+        let aside_path = free_name(&self.path, SET_ASIDE_PREFIX, &names)?;
+        disk.create_dir_all(&aside_path).map_err(failed)?;
         // The identity first: without it the rest belongs to nobody, and no node starts on it.
         let to_move = names
             .iter()
@@ -145,11 +145,11 @@ impl LockedDirectory {
         let mut to_move: Vec<&String> = to_move.collect();
         to_move.sort_by_key(|name| *name != super::IDENTITY_FILE);
         for name in to_move {
-            disk.rename(&self.path.join(name), &aside.join(name)).map_err(failed)?;
+            disk.rename(&self.path.join(name), &aside_path.join(name)).map_err(failed)?;
             disk.sync_dir(&self.path).map_err(failed)?;
         }
-        disk.sync_dir(&aside).map_err(failed)?;
-        Ok(aside)
+        disk.sync_dir(&aside_path).map_err(failed)?;
+        Ok(aside_path)
     }
 }
 

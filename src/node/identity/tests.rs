@@ -29,7 +29,7 @@ impl Clock for Fixed {
     }
 }
 
-/// The real disk, whose syncs fail when told to.
+/// The real disk, whose syncs fail on demand.
 #[derive(Default)]
 struct Failing(Arc<AtomicBool>);
 
@@ -113,8 +113,8 @@ fn refusal(path: &Path, node: NodeId) -> String {
 
 #[test]
 fn an_identity_has_exactly_these_bytes() {
-    let home = tempfile::tempdir().unwrap();
-    let path = home.path().join("deep/data");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let path = temp_dir.path().join("deep/data");
     drop(open(&path, 3).unwrap());
     let payload = [1, 0xD1, 3, 0, 0, 0];
     let bytes = fs::read(path.join(IDENTITY_FILE)).unwrap();
@@ -132,8 +132,8 @@ fn an_identity_has_exactly_these_bytes() {
 
 #[test]
 fn a_directory_keeps_its_identity() {
-    let home = tempfile::tempdir().unwrap();
-    let directory = Directory::open(&Environment::real(), home.path(), 2).unwrap();
+    let temp_dir = tempfile::tempdir().unwrap();
+    let directory = Directory::open(&Environment::real(), temp_dir.path(), 2).unwrap();
     let first = directory.identity();
     assert_eq!((first.node(), first.cluster()), (2, None));
     directory.set_cluster(7).unwrap();
@@ -144,20 +144,20 @@ fn a_directory_keeps_its_identity() {
     assert_eq!(directory.adopt(8).unwrap(), 7);
     directory.check().unwrap();
     drop(directory);
-    let again = open(home.path(), 2).unwrap().identity();
-    assert_eq!((again.directory(), again.cluster()), (first.directory(), Some(7)));
+    let reopened = open(temp_dir.path(), 2).unwrap().identity();
+    assert_eq!((reopened.directory(), reopened.cluster()), (first.directory(), Some(7)));
 }
 
 #[test]
-fn only_the_founder_goes_on_to_found() {
-    let home = tempfile::tempdir().unwrap();
-    open(home.path(), 1).unwrap().found_cluster(7).unwrap();
-    let directory = open(home.path(), 1).unwrap();
+fn only_the_founder_can_resume_founding_a_cluster() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    open(temp_dir.path(), 1).unwrap().found_cluster(7).unwrap();
+    let directory = open(temp_dir.path(), 1).unwrap();
     assert!(directory.is_founder());
     directory.found_cluster(7).unwrap();
 
-    let home = tempfile::tempdir().unwrap();
-    let directory = open(home.path(), 1).unwrap();
+    let temp_dir = tempfile::tempdir().unwrap();
+    let directory = open(temp_dir.path(), 1).unwrap();
     directory.set_cluster(7).unwrap();
     assert!(!directory.is_founder());
     for cluster in [7, 8] {
@@ -167,87 +167,87 @@ fn only_the_founder_goes_on_to_found() {
 }
 
 #[test]
-fn it_is_one_process_and_one_nodes() {
-    let home = tempfile::tempdir().unwrap();
-    let directory = open(home.path(), 2).unwrap();
-    let path = home.path().display();
-    assert_eq!(refusal(home.path(), 2), format!("data directory {path} is in use by another process"));
+fn a_directory_belongs_to_one_process_and_one_node() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let directory = open(temp_dir.path(), 2).unwrap();
+    let path = temp_dir.path().display();
+    assert_eq!(refusal(temp_dir.path(), 2), format!("data directory {path} is in use by another process"));
     drop(directory);
-    assert!(refusal(home.path(), 3).starts_with("this directory belongs to node 2, not 3"));
-    open(home.path(), 2).unwrap();
+    assert!(refusal(temp_dir.path(), 3).starts_with("this directory belongs to node 2, not 3"));
+    open(temp_dir.path(), 2).unwrap();
 }
 
 #[test]
-fn what_is_not_ours_is_left_alone() {
-    let home = tempfile::tempdir().unwrap();
-    fs::write(home.path().join("letters.txt"), "dear").unwrap();
-    let error = refusal(home.path(), 1);
+fn a_foreign_directory_is_left_untouched() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    fs::write(temp_dir.path().join("letters.txt"), "dear").unwrap();
+    let error = refusal(temp_dir.path(), 1);
     assert!(error.contains("is not empty (1 names, one is \"letters.txt\")"), "{error}");
-    assert_eq!(RealDisk.list(home.path()).unwrap(), ["letters.txt"]);
+    assert_eq!(RealDisk.list(temp_dir.path()).unwrap(), ["letters.txt"]);
 
-    let file = home.path().join("letters.txt");
+    let file = temp_dir.path().join("letters.txt");
     assert!(refusal(&file, 1).starts_with("cannot create the data directory"));
 }
 
 #[test]
-fn a_crash_while_it_is_made_leaves_an_empty_one() {
-    let home = tempfile::tempdir().unwrap();
-    fs::write(home.path().join(LOCK_FILE), "").unwrap();
-    fs::write(home.path().join(IDENTITY_TMP_FILE), "half an ident").unwrap();
-    fs::create_dir(home.path().join("lost+found")).unwrap();
+fn a_directory_left_by_a_crash_during_creation_counts_as_empty() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    fs::write(temp_dir.path().join(LOCK_FILE), "").unwrap();
+    fs::write(temp_dir.path().join(IDENTITY_TMP_FILE), "half an ident").unwrap();
+    fs::create_dir(temp_dir.path().join("lost+found")).unwrap();
     // What an interrupted restore leaves, just before it takes effect.
-    let before = home.path().join("old-epoch-1");
+    let before = temp_dir.path().join("old-epoch-1");
     fs::create_dir(&before).unwrap();
-    LockedDirectory::hold_for_new(&Environment::real(), home.path(), false).unwrap();
+    LockedDirectory::hold_for_new(&Environment::real(), temp_dir.path(), false).unwrap();
     fs::write(before.join("IDENTITY"), "somebody's").unwrap();
-    assert!(LockedDirectory::hold_for_new(&Environment::real(), home.path(), false).is_err());
+    assert!(LockedDirectory::hold_for_new(&Environment::real(), temp_dir.path(), false).is_err());
     fs::remove_dir_all(before).unwrap();
-    open(home.path(), 1).unwrap();
+    open(temp_dir.path(), 1).unwrap();
 }
 
 #[test]
-fn damage_names_file_and_offset() {
-    let home = tempfile::tempdir().unwrap();
-    drop(open(home.path(), 1).unwrap());
-    let path = home.path().join(IDENTITY_FILE);
+fn a_damage_error_names_the_file_and_offset() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    drop(open(temp_dir.path(), 1).unwrap());
+    let path = temp_dir.path().join(IDENTITY_FILE);
     let bytes = fs::read(&path).unwrap();
     let at = |offset: usize| format!("{} is damaged at offset {offset}", path.display());
     for flipped in 0..bytes.len() {
         let mut damaged = bytes.clone();
         damaged[flipped] ^= 1;
         fs::write(&path, damaged).unwrap();
-        assert!(refusal(home.path(), 1).contains("IDENTITY"), "byte {flipped}");
+        assert!(refusal(temp_dir.path(), 1).contains("IDENTITY"), "byte {flipped}");
     }
     for len in 0..bytes.len() {
         fs::write(&path, &bytes[..len]).unwrap();
-        assert!(refusal(home.path(), 1).starts_with(&at(0)), "cut at {len}");
+        assert!(refusal(temp_dir.path(), 1).starts_with(&at(0)), "cut at {len}");
     }
     fs::write(&path, [&bytes[..], b"more"].concat()).unwrap();
-    assert!(refusal(home.path(), 1).starts_with(&at(bytes.len())), "{}", refusal(home.path(), 1));
+    assert!(refusal(temp_dir.path(), 1).starts_with(&at(bytes.len())), "{}", refusal(temp_dir.path(), 1));
     fs::write(&path, vec![0; 5_000]).unwrap();
-    assert!(refusal(home.path(), 1).starts_with(&at(4_096)), "{}", refusal(home.path(), 1));
+    assert!(refusal(temp_dir.path(), 1).starts_with(&at(4_096)), "{}", refusal(temp_dir.path(), 1));
 }
 
 #[test]
 fn a_newer_format_is_refused_by_name() {
-    let home = tempfile::tempdir().unwrap();
-    let path = home.path().join(IDENTITY_FILE);
+    let temp_dir = tempfile::tempdir().unwrap();
+    let path = temp_dir.path().join(IDENTITY_FILE);
     let newer =
         [codec::seal(Kind::Identity, 2, 0, b"whatever"), codec::seal(Kind::Identity, 1, 0, &[2, 0xD1, 1, 0, 0, 0])];
     for bytes in newer {
         fs::write(&path, bytes).unwrap();
-        let error = refusal(home.path(), 1);
+        let error = refusal(temp_dir.path(), 1);
         assert!(error.contains("newer than this program knows") && error.contains("IDENTITY"), "{error}");
     }
 }
 
 #[test]
-fn a_failed_sync_is_a_fault_for_good_and_changes_nothing() {
-    let home = tempfile::tempdir().unwrap();
+fn a_failed_sync_is_a_permanent_fault_and_changes_nothing() {
+    let temp_dir = tempfile::tempdir().unwrap();
     let disk = Failing::default();
     let fails = disk.0.clone();
     let environment = Environment { disk: Arc::new(disk), ..environment() };
-    let directory = Directory::open(&environment, home.path(), 1).unwrap();
+    let directory = Directory::open(&environment, temp_dir.path(), 1).unwrap();
     fails.store(true, Ordering::SeqCst);
     let fault = directory.set_cluster(7).unwrap_err().to_string();
     assert!(fault.starts_with("cannot write"), "{fault}");
@@ -256,5 +256,5 @@ fn a_failed_sync_is_a_fault_for_good_and_changes_nothing() {
     assert_eq!(directory.check().unwrap_err().to_string(), fault);
     assert_eq!(directory.identity().cluster(), None);
     drop(directory);
-    assert_eq!(open(home.path(), 1).unwrap().identity().cluster(), None);
+    assert_eq!(open(temp_dir.path(), 1).unwrap().identity().cluster(), None);
 }

@@ -24,10 +24,10 @@ const MIN_INTERVAL: Duration = Duration::from_millis(200);
 /// After each refusal the wait until the next proposal doubles, up to this.
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// How often a sweep looks whether it may go on while this node does not lead, and how long it waits after an error.
+/// How often a sweep checks whether it may run while this node is not the leader, and how long it waits after an error.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Decides by the newest state what to do now: a transaction, and the compares that guard it.
+/// Decides from the latest state what to do next: a transaction, and the compares that guard it.
 pub type Decide = Arc<dyn Fn(&View) -> Result<Option<(Vec<Compare>, Transaction)>> + Send + Sync>;
 
 impl Node {
@@ -53,9 +53,9 @@ impl Node {
                         pause = match self.propose_for_job(name, Request::own(compares, transaction)).await {
                             None => MIN_INTERVAL,
                             Some(reason) => {
-                                let longer = (pause * 2).min(MAX_BACKOFF);
-                                tracing::warn!(job = name, reason, again_in = ?longer, "refused");
-                                longer
+                                let backoff = (pause * 2).min(MAX_BACKOFF);
+                                tracing::warn!(job = name, reason, again_in = ?backoff, "refused");
+                                backoff
                             }
                         };
                         tokio::time::sleep(pause).await;

@@ -57,7 +57,7 @@ pub(crate) async fn freeze_memtable(shared: Arc<Shared>) {
 pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
     let store = shared.machine.store();
     let mut flushed = store.flushed();
-    let answers_within = shared.elections.max * 2;
+    let response_timeout = shared.elections.max * 2;
     let mut announced = None;
     loop {
         let position = *flushed.borrow_and_update();
@@ -83,13 +83,13 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
             };
             let due = purgeable_beyond(retention.keep_bytes);
             let overdue = purgeable_beyond(retention.max_bytes).filter(|_| !Bug::UnboundedLog.is_on());
-            let member_lags = shared.network.installs() || shared.consensus.holds_up(position.index, answers_within);
+            let member_lags = shared.network.installs() || shared.consensus.holds_up(position.index, response_timeout);
             if overdue.is_some() || (announced != Some(position) && !member_lags) {
                 shared.consensus.snapshot_advanced().await;
                 announced = Some(position);
             }
             if let Some(index) = due.filter(|_| !member_lags) {
-                shared.consensus.purge(index, answers_within).await;
+                shared.consensus.purge(index, response_timeout).await;
             }
             if let Some(index) = overdue {
                 shared.consensus.force_purge(index).await;
@@ -212,7 +212,7 @@ pub(crate) async fn watch_raft(shared: Arc<Shared>) {
     }
 }
 
-/// A worker that ends with a fault, or without having been told to, stops the node.
+/// A worker that ends with a fault, or without a request to stop, stops the node.
 pub(crate) async fn watch_worker(name: &'static str, running: meshstore_platform::executor::Running, faults: Faults) {
     match running.await {
         Ok(Ok(())) => {}

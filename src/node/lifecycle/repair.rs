@@ -129,8 +129,8 @@ impl Repair<'_> {
         if self.others().is_empty() {
             return Err(fault.with_advice(manual_repair_advice()));
         }
-        let least = self.log.purged().unwrap_or_default();
-        tracing::error!(%fault, %least, "the storage is damaged but the log is intact: fetching a snapshot from a \
+        let min_position = self.log.purged().unwrap_or_default();
+        tracing::error!(%fault, least = %min_position, "the storage is damaged but the log is intact: fetching a snapshot from a \
                                          peer before Raft starts");
         self.fetch_from_any_peer(fault).await
     }
@@ -142,19 +142,21 @@ impl Repair<'_> {
 
     async fn fetch_from_any_peer(&self, fault: Fault) -> Result<(), Fault> {
         let others = self.others();
-        let least = self.log.purged().unwrap_or_default();
+        let min_position = self.log.purged().unwrap_or_default();
         let mut last_logged = String::new();
         loop {
             let mut problems = Vec::new();
             let mut permanent_failures = 0;
             for (node, address) in others.iter().copied() {
-                match self.fetch(*node, address, least).await? {
-                    Ok(prepared) => return self.put_in_place(*node, prepared).await,
-                    Err(FetchError::Permanent(why)) => {
+                match self.fetch(*node, address, min_position).await? {
+                    Ok(prepared) => return self.install(*node, prepared).await,
+                    Err(FetchError::Permanent(reason)) => {
                         permanent_failures += 1;
-                        problems.push(format!("node {node} at {} {why}", address.peer));
+                        problems.push(format!("node {node} at {} {reason}", address.peer));
                     }
-                    Err(FetchError::Temporary(why)) => problems.push(format!("node {node} at {} {why}", address.peer)),
+                    Err(FetchError::Temporary(reason)) => {
+                        problems.push(format!("node {node} at {} {reason}", address.peer))
+                    }
                 }
             }
             let problems = problems.join("; ");
@@ -165,14 +167,14 @@ impl Repair<'_> {
                 )));
             }
             if problems != last_logged {
-                tracing::warn!("waiting for a peer with a snapshot that reaches {least}: {problems}");
+                tracing::warn!("waiting for a peer with a snapshot that reaches {min_position}: {problems}");
                 last_logged = problems;
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    async fn put_in_place(&self, from: NodeId, prepared: Prepared) -> Result<(), Fault> {
+    async fn install(&self, from: NodeId, prepared: Prepared) -> Result<(), Fault> {
         let position = prepared.checkpoint().position;
         let pairs = prepared.pairs();
         let executor = self.environment.executor.as_ref();
@@ -193,7 +195,7 @@ impl Repair<'_> {
         &self,
         node: NodeId,
         address: &Address,
-        least: Position,
+        min_position: Position,
     ) -> Result<Result<Prepared, FetchError>, Fault> {
         let to_fault = |error: std::io::Error| Fault::new(format!("node {node} at {}: {error}", address.peer));
         let channel =
@@ -205,7 +207,7 @@ impl Repair<'_> {
         let introduction = self.directory.identity().introduce(node, Some(directory));
         let client: Client = PeerClient::with_interceptor(channel, introduction);
         let mut client = client.max_decoding_message_size(limits::PEER_DECODE_BYTES);
-        let request = FetchSnapshotRequest { least_index: least.index };
+        let request = FetchSnapshotRequest { least_index: min_position.index };
         let stream = match tokio::time::timeout(SNAPSHOT_START_TIMEOUT, client.fetch_snapshot(request)).await {
             Ok(Ok(stream)) => stream.into_inner(),
             Ok(Err(status)) => return Ok(Err(FetchError::Temporary(format!("answers {}", status_text(&status))))),
@@ -213,7 +215,7 @@ impl Repair<'_> {
         };
         let replacement = Replacement::begin(self.environment, &self.storage, self.cluster, Arc::new(Accounts))?;
         let disk_fault = Arc::<std::sync::Mutex<Option<Fault>>>::default();
-        let sink = Sink { replacement, least, disk_fault: Arc::clone(&disk_fault) };
+        let sink = Sink { replacement, min_position, disk_fault: Arc::clone(&disk_fault) };
         let received = receive::into_sink(stream, wire::open_fetched, sink, self.environment.executor.as_ref()).await;
         if let Some(fault) = disk_fault.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take() {
             return match fault.is_full() {
@@ -228,22 +230,22 @@ impl Repair<'_> {
 
     /// The data directory of a peer, if it belongs to this cluster.
     async fn peer_directory(&self, node: NodeId, channel: Channel) -> Result<Result<u128, FetchError>, Fault> {
-        let answer = match identify(channel).await {
-            Ok(answer) => answer,
+        let response = match identify(channel).await {
+            Ok(response) => response,
             Err(problem) => return Ok(Err(FetchError::Temporary(problem))),
         };
-        check_membership(self.directory, &answer)?;
-        let cluster = from_hex(&answer.cluster);
-        let directory = from_hex(&answer.directory).filter(|_| answer.node_id == node);
+        check_membership(self.directory, &response)?;
+        let cluster = from_hex(&response.cluster);
+        let directory = from_hex(&response.directory).filter(|_| response.node_id == node);
         Ok(match (cluster, directory) {
             (Some(cluster), Some(_)) if cluster != self.cluster => {
                 Err(FetchError::Permanent(format!("belongs to cluster {}, not to {}", hex(cluster), hex(self.cluster))))
             }
-            (_, Some(_)) if answer.empty => Err(FetchError::Permanent("is empty itself".into())),
+            (_, Some(_)) if response.empty => Err(FetchError::Permanent("is empty itself".into())),
             (Some(_), Some(directory)) => Ok(directory),
             (None, Some(_)) => Err(FetchError::Permanent("belongs to no cluster".into())),
             (_, None) => {
-                Err(FetchError::Permanent(format!("does not run there: node {} answers instead", answer.node_id)))
+                Err(FetchError::Permanent(format!("does not run there: node {} answers instead", response.node_id)))
             }
         })
     }
@@ -266,7 +268,7 @@ fn manual_repair_advice() -> &'static str {
 struct Sink {
     replacement: Replacement,
     /// The snapshot must reach at least this position: the last one purged from the log.
-    least: Position,
+    min_position: Position,
     /// Set if the local disk failed, as opposed to the snapshot being invalid.
     disk_fault: Arc<std::sync::Mutex<Option<Fault>>>,
 }
@@ -287,14 +289,14 @@ impl SnapshotSink for Sink {
 
     fn finish(self, _: &SnapshotHead) -> Result<Prepared, Fault> {
         let prepared = self.replacement.finish().map_err(|error| match error {
-            ReceiveError::Refused(why) => Fault::new(why),
+            ReceiveError::Refused(reason) => Fault::new(reason),
             ReceiveError::Fault(fault) => Self::record_fault(&self.disk_fault, fault),
         })?;
         let position = prepared.checkpoint().position;
-        if position.index < self.least.index {
+        if position.index < self.min_position.index {
             return Err(Fault::new(format!(
                 "it reaches only {position}, but the log here begins after {}",
-                self.least
+                self.min_position
             )));
         }
         Ok(prepared)

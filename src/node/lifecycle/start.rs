@@ -120,7 +120,7 @@ async fn open_and_run(
     let freshness = Arc::new(Freshness::new(Arc::clone(&environment.clock)));
     directory.identity().run_as(freshness.process());
     let formed = find_cluster(&environment, &config, &directory, &log, &freshness, &faults).await?;
-    let began_empty = log.last().is_none() && log.vote().is_none();
+    let started_empty = log.last().is_none() && log.vote().is_none();
 
     let (store, workers) = open_or_repair(&environment, &config, &memory, &directory, &formed, &log).await?;
     workers.into_iter().for_each(|worker| supervise(&environment, &faults, worker));
@@ -184,7 +184,7 @@ async fn open_and_run(
         stored_result_bytes: Default::default(),
         elections: Elections { min: config.cluster.raft.election_min, max: config.cluster.raft.election_max },
         doctor_config: doctor::DoctorConfig::new(&config),
-        began_empty,
+        started_empty,
         stopping: false.into(),
         tasks: Mutex::default(),
         environment,

@@ -1,7 +1,7 @@
 //! Adds a new node as a learner: one that asks to join, or one that waits until an operator adds it.
 //!
 //! The order makes a crash at any point harmless. First the node's record is written; then the node adopts the cluster's id
-//! for good; and only then it gets entries. After a crash whoever leads adds the node, and the node asks again with the same
+//! permanently; and only then it gets entries. After a crash the next leader adds the node, and the node asks again with the same
 //! directory until it gets a response.
 
 use futures_util::future::BoxFuture;
@@ -28,7 +28,7 @@ use tonic::transport::Channel;
 use super::{
     INTERNAL_TIMEOUT, Node, Record, Target,
     change::{address, as_unknown_outcome},
-    check_answer,
+    check_identity,
     rules::{self, AdmissionState},
 };
 
@@ -46,7 +46,7 @@ pub(super) struct AdmitRequest {
 impl Admission for Node {
     fn join(&self, newcomer: Newcomer) -> BoxFuture<'_, Result<Joined>> {
         Box::pin(async move {
-            if let Some(joined) = self.answer_known_member(&newcomer).await? {
+            if let Some(joined) = self.join_known_member(&newcomer).await? {
                 return Ok(joined);
             }
             if let Leadership::Other { member, .. } = self.leadership() {
@@ -55,7 +55,7 @@ impl Admission for Node {
             let newcomer = validate(newcomer)?;
             let by = format!("node {}", newcomer.node);
             let node = self.clone();
-            // In a task of its own, since whoever asked may be gone before it is done.
+            // In a task of its own, since the caller may disconnect before it is done.
             let task = tokio::spawn(async move {
                 let _guard = node.lock_membership(Instant::now() + INTERNAL_TIMEOUT).await?;
                 node.check_leads()?;
@@ -111,11 +111,11 @@ impl Node {
         };
         let response = self.identify_at(address).await;
         let unavailable = |problem| Error::Unavailable { reason: describe_unreachable(problem), leader: None };
-        let (answer, _) = response.map_err(unavailable)?;
-        check_answer(&answer, node, member.directory)
+        let (identity, _) = response.map_err(unavailable)?;
+        check_identity(&identity, node, member.directory)
             .map_err(|problem| Error::Refused(describe_unreachable(problem)))?;
-        self.check_features(node, &answer)?;
-        self.shared.directory.member_levels().record(member.directory, super::supported_level(&answer));
+        self.check_features(node, &identity)?;
+        self.shared.directory.member_levels().record(member.directory, super::supported_level(&identity));
         Ok(())
     }
 
@@ -152,27 +152,27 @@ impl Node {
         learner: bool,
     ) -> Result<(Newcomer, Channel)> {
         let refused = |text: String| Error::Refused(format!("node {node} cannot be added: {text}"));
-        let (answer, channel) = self.identify_at(peer_address).await.map_err(|problem| {
+        let (response, channel) = self.identify_at(peer_address).await.map_err(|problem| {
             refused(format!(
                 "the node at {peer_address} {problem}; start the node there first, with an empty directory"
             ))
         })?;
-        if answer.node_id != node {
-            return Err(refused(format!("node {} answers at {peer_address}", answer.node_id)));
+        if response.node_id != node {
+            return Err(refused(format!("node {} answers at {peer_address}", response.node_id)));
         }
         let malformed = || refused(format!("the program that answers at {peer_address} is not meshstore"));
-        let directory = from_hex(&answer.directory).ok_or_else(malformed)?;
-        match from_hex(&answer.cluster) {
-            None if !answer.empty => return Err(refused("it has data, but belongs to no cluster".into())),
+        let directory = from_hex(&response.directory).ok_or_else(malformed)?;
+        match from_hex(&response.cluster) {
+            None if !response.empty => return Err(refused("it has data, but belongs to no cluster".into())),
             Some(other) if Some(other) != self.shared.cluster() => {
                 return Err(refused(format!("it belongs to cluster {}; give it an empty data directory", hex(other))));
             }
             _ => {}
         }
-        self.check_features(node, &answer)?;
-        let client_address = address("client_address", &answer.client_address)?;
+        self.check_features(node, &response)?;
+        let client_address = address("client_address", &response.client_address)?;
         let member = Member { peer_address: peer_address.into(), client_address, directory };
-        Ok((Newcomer { node, member, learner, process: answer.process }, channel))
+        Ok((Newcomer { node, member, learner, process: response.process }, channel))
     }
 }
 
@@ -187,8 +187,8 @@ fn validate(newcomer: Newcomer) -> Result<Newcomer> {
     Ok(Newcomer { node, member, learner, process })
 }
 
-fn unavailable(node: u64, why: &str) -> Error {
-    let reason = format!("node {node} could not be told that it was added: {why}");
+fn unavailable(node: u64, problem: &str) -> Error {
+    let reason = format!("node {node} could not be told that it was added: {problem}");
     Error::Unavailable { reason, leader: None }
 }
 

@@ -53,9 +53,9 @@ impl Node {
     pub(super) async fn started_members(&self) -> Result<Vec<NodeId>> {
         let mut announced = self.records()?;
         announced.retain(|_, found| found.record.is_announced() && found.record.target != Target::Removed);
-        let answers =
+        let responses =
             join_all(announced.values().map(|found| self.identify_at(&found.record.member.peer_address))).await;
-        Ok(announced.into_keys().zip(answers).filter_map(|(id, answer)| answer.is_ok().then_some(id)).collect())
+        Ok(announced.into_keys().zip(responses).filter_map(|(id, response)| response.is_ok().then_some(id)).collect())
     }
 
     /// Admits the node of an announced member.

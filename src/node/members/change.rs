@@ -72,7 +72,7 @@ impl Node {
             let admission = AdmitRequest { newcomer, request: context.request, by: context.by, invite: Some(channel) };
             match node.admit(admission).await? {
                 AdmissionState::Member => Err(Error::Refused(format!("node {id} is a member already"))),
-                AdmissionState::New | AdmissionState::Begun => Ok(()),
+                AdmissionState::New | AdmissionState::InProgress => Ok(()),
             }
         })
         .await
@@ -82,7 +82,7 @@ impl Node {
     pub async fn id_at(&self, peer_address: &str) -> Result<NodeId> {
         let peer_address = address("peer_address", peer_address)?;
         let advice = "start the new node first, with `meshstore serve --node ID --peer ADDRESS ...`";
-        let silent = |why| Error::Refused(format!("no node waits at {peer_address} ({why}); {advice}"));
+        let silent = |reason| Error::Refused(format!("no node waits at {peer_address} ({reason}); {advice}"));
         Ok(self.identify_at(&peer_address).await.map_err(silent)?.0.node_id)
     }
 
@@ -98,7 +98,7 @@ impl Node {
             rules::check_removal(id, &members, found.map(|found| &found.record))?;
             node.check_quorum(&members, &Step::Remove(id)).await?;
             if id == node.id() {
-                return Err(node.hand_over_to_be_removed(&members).await);
+                return Err(node.step_down_for_removal(&members).await);
             }
             let known = members.all.get(&id).or(found.map(|found| &found.record.member));
             let member = known.cloned().ok_or_else(|| rules::not_found(id))?;
@@ -178,12 +178,12 @@ impl Node {
                     || Error::Refused(format!("node {id} is a learner: it cannot become leader before it is a voter"));
                 return Err(if members.all.contains_key(&id) { learner() } else { rules::not_found(id) });
             }
-            let answering = node.reachable_voters(&members, None).await;
-            if id != 0 && !answering.contains(&id) {
+            let reachable = node.reachable_voters(&members, None).await;
+            if id != 0 && !reachable.contains(&id) {
                 return Err(Error::Refused(format!("node {id} does not answer, so it cannot become leader")));
             }
             let own = node.id();
-            let eligible = |voter| voter != own && answering.contains(&voter) && (id == 0 || voter == id);
+            let eligible = |voter| voter != own && reachable.contains(&voter) && (id == 0 || voter == id);
             let Some(to) = node.shared.consensus.voter_to_lead(eligible).await else {
                 // It may have lost leadership in the meantime.
                 node.check_leads()?;
@@ -290,15 +290,15 @@ impl Node {
             Step::Promote(node) => (format!("making node {node} a voter"), *node),
             _ => return Ok(()),
         };
-        let answering = self.reachable_voters(members, Some(node)).await;
-        rules::check_quorum(&change, &rules::voters_after(members, step), &answering)
+        let reachable = self.reachable_voters(members, Some(node)).await;
+        rules::check_quorum(&change, &rules::voters_after(members, step), &reachable)
     }
 
     /// Makes a change of the membership.
     pub(super) async fn execute_step(&self, members: &Members, step: &Step) -> Result<()> {
         let consensus = &self.shared.consensus;
         match step {
-            Step::Settle => consensus.settle().await,
+            Step::LeaveJoint => consensus.settle().await,
             Step::Add(node, member) => consensus.add_learner(*node, member.clone()).await,
             Step::Promote(node) => consensus.promote(*node).await,
             Step::Remove(node) if members.voters.contains(node) => consensus.remove_voter(*node).await,
@@ -308,10 +308,10 @@ impl Node {
     }
 
     /// Transfers leadership to another voter, which then removes this node. Returns the error that redirects the caller.
-    pub(super) async fn hand_over_to_be_removed(&self, members: &Members) -> Error {
+    pub(super) async fn step_down_for_removal(&self, members: &Members) -> Error {
         let own = self.id();
-        let answering = self.reachable_voters(members, None).await;
-        let to = self.shared.consensus.voter_to_lead(|id| id != own && answering.contains(&id)).await;
+        let reachable = self.reachable_voters(members, None).await;
+        let to = self.shared.consensus.voter_to_lead(|id| id != own && reachable.contains(&id)).await;
         if let Some(to) = to {
             tracing::info!(to, "transferring leadership before being removed");
             self.shared.consensus.hand_over(to).await;

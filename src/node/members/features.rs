@@ -2,7 +2,7 @@
 //!
 //! Log entries hold records that a layer has made. A binary treats an unknown kind of record as damage. So
 //! while nodes are upgraded one after the other, nobody may write what only the new ones can read. Each level has a record in
-//! the state, which the leader writes when every member has said that it knows that level. Before anything is proposed that
+//! the state, which the leader writes when every member has reported that it supports that level. Before anything is proposed that
 //! needs a level, this record must exist ([`Node::require`]). A level never decreases, so one check is enough, and transactions
 //! need no guard for it. A binary that knows less can neither join nor start on such data, and one that lags behind stops
 //! when its log or a snapshot tells it of the level.
@@ -65,21 +65,25 @@ fn level_of(view: &View) -> Result<u32> {
 }
 
 /// The highest feature level that a member supports.
-pub(crate) fn supported_level(answer: &IdentifyResponse) -> u32 {
-    answer.feature_level.max(1)
+pub(crate) fn supported_level(response: &IdentifyResponse) -> u32 {
+    response.feature_level.max(1)
 }
 
 /// Which members keep a level from being reached, by their responses; `None`: nobody does. Errors: some did not respond.
 fn outdated_members<'a>(
     level: u32,
-    answers: impl Iterator<Item = (&'a NodeId, &'a Result<IdentifyResponse, String>)>,
+    responses: impl Iterator<Item = (&'a NodeId, &'a Result<IdentifyResponse, String>)>,
 ) -> Result<Option<String>, String> {
     let mut older = Vec::new();
     let mut silent = Vec::new();
-    for (id, answer) in answers {
-        match answer {
-            Ok(answer) if supported_level(answer) < level => {
-                older.push(format!("node {id} runs meshstore {} (level {})", answer.version, supported_level(answer)));
+    for (id, response) in responses {
+        match response {
+            Ok(response) if supported_level(response) < level => {
+                older.push(format!(
+                    "node {id} runs meshstore {} (level {})",
+                    response.version,
+                    supported_level(response)
+                ));
             }
             Ok(_) => {}
             Err(problem) => silent.push(format!("node {id} {problem}")),
@@ -102,12 +106,12 @@ fn unreadable(error: Error) -> Fault {
 }
 
 impl Node {
-    /// Whether a member has said that it knows a level.
+    /// Whether a member has reported that it supports a level.
     fn has_reported_level(&self, member: &Member, level: u32) -> bool {
         self.shared.directory.member_levels().get(member.directory).is_some_and(|known| known >= level)
     }
 
-    /// Whether all other members have said that they know a level.
+    /// Whether all other members have reported that they support a level.
     pub(super) fn have_all_reported_level(&self, level: u32) -> bool {
         let members = self.shared.consensus.members().all;
         members.iter().all(|(id, member)| *id == self.id() || self.has_reported_level(member, level))
@@ -172,16 +176,17 @@ impl Node {
             return Ok(());
         }
         // Including the nodes that are about to become members.
-        let mut wanted = self.records()?;
-        wanted.retain(|_, found| found.record.target != Target::Removed && !found.record.is_announced());
-        let mut others: BTreeMap<_, _> = wanted.into_iter().map(|(id, found)| (id, found.record.member)).collect();
+        let mut member_records = self.records()?;
+        member_records.retain(|_, found| found.record.target != Target::Removed && !found.record.is_announced());
+        let mut others: BTreeMap<_, _> =
+            member_records.into_iter().map(|(id, found)| (id, found.record.member)).collect();
         others.extend(self.stable_members()?.all);
         others.remove(&self.id());
-        let mut answers = self.identify_members(&others).await;
+        let mut responses = self.identify_members(&others).await;
         let has_reported_level =
             |id: &NodeId| others.get(id).is_some_and(|member| self.has_reported_level(member, level));
-        answers.retain(|id, answer| answer.is_ok() || !has_reported_level(id));
-        match outdated_members(level, answers.iter()) {
+        responses.retain(|id, response| response.is_ok() || !has_reported_level(id));
+        match outdated_members(level, responses.iter()) {
             Ok(None) => {
                 // Writes of messages are guarded by the record of this very level, so it is never skipped.
                 if reached < features::ENGINES && level > features::ENGINES {
@@ -194,9 +199,10 @@ impl Node {
                 describe_level(level)
             ))),
             Err(silent) => {
-                let brought = describe_level(level);
-                let reason =
-                    format!("cannot tell whether every member supports feature level {level} ({brought}): {silent}");
+                let description = describe_level(level);
+                let reason = format!(
+                    "cannot tell whether every member supports feature level {level} ({description}): {silent}"
+                );
                 Err(Error::Unavailable { reason, leader: None })
             }
         }
@@ -207,7 +213,7 @@ impl Node {
     pub fn may_go_back(&self) -> bool {
         let is_data =
             |(keyspace, ..): &(u8, u64, u64)| !(keyspace::SECURITY..=keyspace::CLUSTER_BACKUPS).contains(keyspace);
-        let is_founder = self.shared.began_empty && self.shared.consensus.has_first_members();
+        let is_founder = self.shared.started_empty && self.shared.consensus.has_first_members();
         !is_founder
             && !self.has_reached(features::MOMENTS)
             && self.shared.machine.with_state(|_, meta| crate::monitor::status::keyspaces(meta).iter().any(is_data))
@@ -224,7 +230,7 @@ impl Node {
         !levels.is_ok_and(|levels| levels.iter().all(|(_, record)| is_own(record))) || self.may_go_back()
     }
 
-    /// Raises the level if every member has said that it knows it. For features that can wait.
+    /// Raises the level if every member has reported that it supports it. For features that can wait.
     pub async fn reach_if_known(&self, level: u32, deadline: Instant) {
         if self.has_reached(level) || !self.have_all_reported_level(level) {
             return;
@@ -264,15 +270,15 @@ impl Node {
     }
 
     /// Checks that a new node can read what the cluster may have written. Errors: `Refused`.
-    pub(super) fn check_features(&self, node: NodeId, answer: &IdentifyResponse) -> Result<()> {
+    pub(super) fn check_features(&self, node: NodeId, response: &IdentifyResponse) -> Result<()> {
         let level = self.feature_level()?;
-        if supported_level(answer) >= level {
+        if supported_level(response) >= level {
             return Ok(());
         }
         Err(Error::Refused(format!(
             "node {node} runs meshstore {} (feature level {}), and the cluster has reached level {level}: upgrade it",
-            answer.version,
-            supported_level(answer)
+            response.version,
+            supported_level(response)
         )))
     }
 }
@@ -281,21 +287,27 @@ impl Node {
 mod tests {
     use super::*;
 
-    fn answer(version: &str, feature_level: u32) -> Result<IdentifyResponse, String> {
+    fn identify_response(version: &str, feature_level: u32) -> Result<IdentifyResponse, String> {
         Ok(IdentifyResponse { version: version.into(), feature_level, ..IdentifyResponse::default() })
     }
 
     #[test]
-    fn who_knows_less_is_named() {
+    fn members_below_the_feature_level_are_named() {
         let silent = || Err::<IdentifyResponse, _>("does not answer".to_owned());
-        let outdated = |answers: &[(NodeId, Result<IdentifyResponse, String>)]| {
-            outdated_members(2, answers.iter().map(|(id, answer)| (id, answer)))
+        let outdated = |responses: &[(NodeId, Result<IdentifyResponse, String>)]| {
+            outdated_members(2, responses.iter().map(|(id, response)| (id, response)))
         };
         assert_eq!(outdated(&[]), Ok(None));
-        assert_eq!(outdated(&[(2, answer("0.2.0", 2)), (3, answer("0.3.0", 3))]), Ok(None));
+        assert_eq!(outdated(&[(2, identify_response("0.2.0", 2)), (3, identify_response("0.3.0", 3))]), Ok(None));
         let older = "node 2 runs meshstore 0.1.0 (level 1), node 4 runs meshstore  (level 1)".to_owned();
-        assert_eq!(outdated(&[(2, answer("0.1.0", 1)), (3, silent()), (4, answer("", 0))]), Ok(Some(older)));
-        assert_eq!(outdated(&[(2, silent()), (3, answer("0.2.0", 2))]), Err("node 2 does not answer".into()));
+        assert_eq!(
+            outdated(&[(2, identify_response("0.1.0", 1)), (3, silent()), (4, identify_response("", 0))]),
+            Ok(Some(older))
+        );
+        assert_eq!(
+            outdated(&[(2, silent()), (3, identify_response("0.2.0", 2))]),
+            Err("node 2 does not answer".into())
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ use meshstore_raft::types::{Member, NodeId};
 use super::{Node, Target};
 use crate::MemberStatus;
 
-/// Who belongs to the cluster.
+/// The members of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct MemberList {
     /// The members, and nodes that are about to become some, by id.
@@ -47,7 +47,7 @@ pub struct RemovedMember {
     pub node_id: NodeId,
     /// When its removal was decided, in milliseconds since 1970.
     pub removed_at_ms: u64,
-    /// Who asked for that.
+    /// The principal that requested it.
     pub removed_by: String,
 }
 
@@ -61,8 +61,8 @@ impl Node {
             return known;
         }
         known.retain(|id, _| members.remove(id).is_some() || *id == self.id());
-        for (id, answer) in self.identify_members(&members).await {
-            known.extend(answer.ok().map(|answer| (id, Some(answer.console_url).filter(|url| !url.is_empty()))));
+        for (id, response) in self.identify_members(&members).await {
+            known.extend(response.ok().map(|response| (id, Some(response.console_url).filter(|url| !url.is_empty()))));
         }
         known
     }
@@ -84,12 +84,12 @@ impl Node {
         let mut listed: Vec<MemberStatus> = status.members.clone();
         listed.extend(self.pending_members()?.into_iter().map(|pending| MemberStatus { voter: false, ..pending }));
         listed.sort_by_key(|member| member.node_id);
-        let mut answers = self.identify_members(&all).await;
+        let mut responses = self.identify_members(&all).await;
         let members = listed.into_iter().map(|member| {
             let id = member.node_id;
-            let version = match answers.remove(&id) {
+            let version = match responses.remove(&id) {
                 _ if id == self.id() => Ok(env!("CARGO_PKG_VERSION").into()),
-                Some(answer) => answer.map(|answer| answer.version),
+                Some(response) => response.map(|response| response.version),
                 None => Err("is not added yet".into()),
             };
             let matched = if id == self.id() { Some(status.last_log_index) } else { member.matched_index };
@@ -103,8 +103,8 @@ impl Node {
             }
         });
         let members = members.collect::<Vec<_>>();
-        let gone = |id: &NodeId| members.iter().all(|member| member.status.node_id != *id);
-        let removed = records.iter().filter(|(id, found)| found.record.target == Target::Removed && gone(id));
+        let is_removed = |id: &NodeId| members.iter().all(|member| member.status.node_id != *id);
+        let removed = records.iter().filter(|(id, found)| found.record.target == Target::Removed && is_removed(id));
         let removed = removed.map(|(id, found)| RemovedMember {
             node_id: *id,
             removed_at_ms: found.at_ms,

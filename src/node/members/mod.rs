@@ -1,7 +1,7 @@
 //! Cluster membership and its changes (reconfiguration): voters, learners, joint consensus.
 //!
 //! The Raft membership says who votes and where everybody is. In addition, the state has a record of each node's target state
-//! ([`record`]). It is written first. So an id is never used twice, and whoever leads can finish what another leader has
+//! ([`record`]). It is written first. So an id is never used twice, and any leader can finish what another leader has
 //! begun ([`reconcile`]). [`rules`] says what may be changed, as pure functions; [`change`] does what operators ask, [`admit`]
 //! lets new nodes in, [`moved`] records where nodes are that were started elsewhere, [`list`] lists the members, [`features`]
 //! knows which records all of them can read, and [`poll`] asks them regularly. One change is made at a time.
@@ -82,7 +82,7 @@ pub(crate) struct Membership {
     /// A feature level that is known to be reached; there may be a higher one. Levels never decrease.
     level: AtomicU32,
     /// When each other member last responded to a poll, by the monotonic clock.
-    answered_at: std::sync::Mutex<BTreeMap<NodeId, Duration>>,
+    last_contact: std::sync::Mutex<BTreeMap<NodeId, Duration>>,
 }
 
 impl Membership {
@@ -167,12 +167,12 @@ impl Node {
         &self,
         members: &BTreeMap<NodeId, Member>,
     ) -> BTreeMap<NodeId, Result<IdentifyResponse, String>> {
-        let questions = members.iter().map(|(id, member)| async { (*id, self.identify_member(*id, member).await) });
-        join_all(questions).await.into_iter().collect()
+        let requests = members.iter().map(|(id, member)| async { (*id, self.identify_member(*id, member).await) });
+        join_all(requests).await.into_iter().collect()
     }
 
     pub(crate) async fn identify_member(&self, id: NodeId, member: &Member) -> Result<IdentifyResponse, String> {
-        self.identify_member_with_report(id, member).await.map(|(answer, _)| answer)
+        self.identify_member_with_report(id, member).await.map(|(response, _)| response)
     }
 
     async fn identify_member_with_report(
@@ -181,20 +181,20 @@ impl Node {
         member: &Member,
     ) -> Result<(IdentifyResponse, Report), String> {
         let channel = self.shared.network.channel(id, member, Lane::Liveness).map_err(|error| error.to_string())?;
-        let answer = tokio::time::timeout(RPC_TIMEOUT, identity::identify_with_report(channel)).await;
-        let (answer, report) = answer.map_err(|_| "does not answer")??;
-        check_answer(&answer, id, member.directory)?;
-        match from_hex(&answer.cluster) {
+        let response = tokio::time::timeout(RPC_TIMEOUT, identity::identify_with_report(channel)).await;
+        let (response, report) = response.map_err(|_| "does not answer")??;
+        check_identity(&response, id, member.directory)?;
+        match from_hex(&response.cluster) {
             cluster if cluster == self.shared.cluster() => {
-                self.shared.directory.member_levels().record(member.directory, supported_level(&answer));
-                Ok((answer, report))
+                self.shared.directory.member_levels().record(member.directory, supported_level(&response));
+                Ok((response, report))
             }
             Some(cluster) => Err(format!("belongs to cluster {}", hex(cluster))),
             None => Err("belongs to no cluster yet".into()),
         }
     }
 
-    /// Asks whoever is at an address who it is. Errors: what is wrong.
+    /// Identifies the node at an address. Errors: a description of the problem.
     pub(crate) async fn identify_at(
         &self,
         peer_address: &str,
@@ -204,25 +204,25 @@ impl Node {
         Ok((identity::identify(channel.clone()).await?, channel))
     }
 
-    /// The voters that respond now, and this node. `also` is asked even if it does not vote.
-    async fn reachable_voters(&self, members: &Members, also: Option<NodeId>) -> BTreeSet<NodeId> {
+    /// The voters that respond now, and this node. `extra` is asked even if it does not vote.
+    async fn reachable_voters(&self, members: &Members, extra: Option<NodeId>) -> BTreeSet<NodeId> {
         let own = self.id();
-        let should_ask = |id: &NodeId| *id != own && (members.voters.contains(id) || also == Some(*id));
-        let to_ask =
-            members.all.iter().filter(|(id, _)| should_ask(id)).map(|(id, member)| (*id, member.clone())).collect();
-        let answers = self.identify_members(&to_ask).await;
-        answers.into_iter().filter(|(_, answer)| answer.is_ok()).map(|(id, _)| id).chain([own]).collect()
+        let should_poll = |id: &NodeId| *id != own && (members.voters.contains(id) || extra == Some(*id));
+        let to_poll =
+            members.all.iter().filter(|(id, _)| should_poll(id)).map(|(id, member)| (*id, member.clone())).collect();
+        let responses = self.identify_members(&to_poll).await;
+        responses.into_iter().filter(|(_, response)| response.is_ok()).map(|(id, _)| id).chain([own]).collect()
     }
 }
 
 /// Checks that a response comes from this very node. Errors: who responds instead.
-fn check_answer(answer: &IdentifyResponse, id: NodeId, directory: u128) -> Result<(), String> {
-    match from_hex(&answer.directory) {
-        Some(found) if answer.node_id == id && found == directory => Ok(()),
-        Some(found) if answer.node_id == id => {
+fn check_identity(response: &IdentifyResponse, id: NodeId, directory: u128) -> Result<(), String> {
+    match from_hex(&response.directory) {
+        Some(found) if response.node_id == id && found == directory => Ok(()),
+        Some(found) if response.node_id == id => {
             Err(format!("has data directory {}, not {}", hex(found), hex(directory)))
         }
-        _ => Err(format!("does not run there: node {} answers instead", answer.node_id)),
+        _ => Err(format!("does not run there: node {} answers instead", response.node_id)),
     }
 }
 

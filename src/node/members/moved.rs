@@ -21,13 +21,13 @@ use meshstore_raft::{
 };
 use tokio::time::Instant;
 
-use super::{INTERNAL_TIMEOUT, Node, change::address, check_answer, rules};
+use super::{INTERNAL_TIMEOUT, Node, change::address, check_identity, rules};
 
 impl Node {
     /// Handles a join request of an existing member, which may have moved. `None` if it is not a member, or sends no process id.
     ///
     /// Errors: its address cannot be recorded, now or ever.
-    pub(super) async fn answer_known_member(&self, newcomer: &Newcomer) -> Result<Option<Joined>> {
+    pub(super) async fn join_known_member(&self, newcomer: &Newcomer) -> Result<Option<Joined>> {
         let Newcomer { node, member, process, .. } = newcomer;
         let members = self.shared.consensus.members();
         let recorded = members.all.get(node).filter(|recorded| recorded.directory == member.directory);
@@ -37,9 +37,9 @@ impl Node {
         let Some(cluster) = self.shared.cluster() else { return Ok(None) };
         // The address that it gives for itself may differ from the one that the members use, behind address translation for
         // example.
-        let is_there = recorded_process == Some(*process)
+        let is_at_recorded_address = recorded_process == Some(*process)
             || (recorded_process.is_none() && recorded.peer_address == member.peer_address);
-        if is_there {
+        if is_at_recorded_address {
             return Ok(Some(Joined::Cluster(cluster)));
         }
         if let Leadership::Other { member, .. } = self.leadership() {
@@ -58,7 +58,7 @@ impl Node {
         };
         let leader = self.clone();
         let node = *node;
-        // In a task of its own, since whoever asked may be gone before it is done.
+        // In a task of its own, since the caller may disconnect before it is done.
         let recording = tokio::spawn(async move { leader.record_move(node, moved).await });
         recording.await.map_err(|_| Error::Unknown("the node stopped before it responded".into()))??;
         Ok(Some(Joined::Cluster(cluster)))
@@ -116,29 +116,30 @@ impl Node {
 
     /// How many voters other than `node` are reachable.
     async fn count_other_reachable_voters(&self, node: NodeId, members: &Members) -> usize {
-        let answering = self.reachable_voters(members, None).await;
-        answering.iter().filter(|id| **id != node && members.voters.contains(id)).count()
+        let reachable = self.reachable_voters(members, None).await;
+        reachable.iter().filter(|id| **id != node && members.voters.contains(id)).count()
     }
 
     /// Checks that a member is at an address, with everything that it has acknowledged. Errors: `Refused`, with what is there
     /// instead.
     pub(super) async fn check_new_address(&self, node: NodeId, member: &Member) -> Result<()> {
         let address = &member.peer_address;
-        let answer = self.identify_at(address).await.map(|(answer, _)| answer);
-        let checked = answer.and_then(|answer| check_answer(&answer, node, member.directory).map(|()| answer));
-        let answer = checked.map_err(|problem| {
+        let response = self.identify_at(address).await.map(|(response, _)| response);
+        let checked =
+            response.and_then(|response| check_identity(&response, node, member.directory).map(|()| response));
+        let response = checked.map_err(|problem| {
             Error::Refused(format!("node {node} cannot be reached at {address}: it {problem}; nothing was changed"))
         })?;
         // openraft stops the leader if a follower's log is shorter than what that follower has acknowledged.
         let acknowledged = self.match_indexes().0.get(&node).copied().unwrap_or_default();
-        if answer.process == 0 || answer.last_log_index >= acknowledged {
+        if response.process == 0 || response.last_log_index >= acknowledged {
             return Ok(());
         }
         Err(Error::Refused(format!(
             "node {node} has an old copy of its data directory at {address}: the log there ends at entry {}, and the node had \
              acknowledged entry {acknowledged}; start it with the newest one, or bring it back under a new id (`meshstore recover \
              node --help`)",
-            answer.last_log_index
+            response.last_log_index
         )))
     }
 

@@ -26,7 +26,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A member's response.
-struct Answer {
+struct PollResponse {
     node_id: NodeId,
     clock: Option<Offset>,
     levels: Levels,
@@ -62,27 +62,27 @@ pub(crate) async fn poll_members(node: Node) {
 
 impl Node {
     /// The members that have responded to a poll recently.
-    pub(crate) fn members_heard_within(&self, time: Duration) -> Vec<NodeId> {
+    pub(crate) fn members_responding_within(&self, time: Duration) -> Vec<NodeId> {
         let now = self.shared.environment.clock.monotonic();
-        let answered_at = self.shared.membership.answered_at.lock().unwrap_or_else(PoisonError::into_inner);
-        answered_at.iter().filter(|(_, at)| now.saturating_sub(**at) <= time).map(|(id, _)| *id).collect()
+        let last_contact = self.shared.membership.last_contact.lock().unwrap_or_else(PoisonError::into_inner);
+        last_contact.iter().filter(|(_, at)| now.saturating_sub(**at) <= time).map(|(id, _)| *id).collect()
     }
 
     async fn poll_once(&self) {
         let members = self.shared.consensus.members();
         let others = || members.all.iter().filter(|(id, _)| **id != self.id());
-        let answers = join_all(others().map(|(id, member)| self.poll_member(*id, member))).await;
-        let answers: Vec<Answer> = answers.into_iter().flatten().collect();
-        let of_voters = answers.iter().filter(|answer| members.voters.contains(&answer.node_id));
+        let responses = join_all(others().map(|(id, member)| self.poll_member(*id, member))).await;
+        let responses: Vec<PollResponse> = responses.into_iter().flatten().collect();
+        let voter_responses = responses.iter().filter(|response| members.voters.contains(&response.node_id));
         self.shared.cluster_clock.observe(&Poll {
             voters: members.voters.len(),
             is_voter: members.voters.contains(&self.id()),
-            answers: of_voters.map(|answer| answer.clock).collect(),
+            offsets: voter_responses.map(|response| response.clock).collect(),
         });
 
         let levels = self.shared.directory.member_levels();
-        for (_, silent) in others().filter(|(id, _)| answers.iter().all(|answer| answer.node_id != **id)) {
-            for level in answers.iter().filter_map(|answer| answer.levels.get(&silent.directory)) {
+        for (_, silent) in others().filter(|(id, _)| responses.iter().all(|response| response.node_id != **id)) {
+            for level in responses.iter().filter_map(|response| response.levels.get(&silent.directory)) {
                 levels.record_indirect(silent.directory, *level);
             }
         }
@@ -96,14 +96,14 @@ impl Node {
         }
     }
 
-    async fn poll_member(&self, node_id: NodeId, member: &Member) -> Option<Answer> {
+    async fn poll_member(&self, node_id: NodeId, member: &Member) -> Option<PollResponse> {
         let machine = &self.shared.environment.clock;
         let sent_at = machine.monotonic();
         let (_, report) = self.identify_member_with_report(node_id, member).await.ok()?;
         // It can be longer than the timeout if this process was paused. Then it is not known when the clock was read.
         let round_trip = Some(machine.monotonic().saturating_sub(sent_at)).filter(|time| *time <= RPC_TIMEOUT)?;
-        self.shared.membership.answered_at.lock().unwrap_or_else(PoisonError::into_inner).insert(node_id, sent_at);
+        self.shared.membership.last_contact.lock().unwrap_or_else(PoisonError::into_inner).insert(node_id, sent_at);
         let clock = report.wall_ms.map(|wall_ms| clock::offset(wall_ms, sent_at + round_trip / 2));
-        Some(Answer { node_id, clock, levels: report.levels })
+        Some(PollResponse { node_id, clock, levels: report.levels })
     }
 }

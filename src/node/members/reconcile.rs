@@ -65,7 +65,7 @@ async fn step(node: &Node) -> Result<()> {
             continue;
         }
         if step == Step::Remove(node.id()) {
-            return Err(node.hand_over_to_be_removed(&members).await);
+            return Err(node.step_down_for_removal(&members).await);
         }
         node.execute_step(&members, &step).await?;
         tracing::info!(?step, "changed the membership");

@@ -1,6 +1,6 @@
 //! The target state of a node: a record in the state for each id that was ever added or removed.
 //!
-//! It is written by an ordinary transaction, before Raft's membership is changed. So whoever leads completes a change that
+//! It is written by an ordinary transaction, before Raft's membership is changed. So the current leader completes a change that
 //! has begun ([`super::reconcile`]), and an id is known to be used even when no node has it any more. A node that founded the
 //! cluster has no record until its target changes; until then Raft's membership shows that its id is used.
 
@@ -90,7 +90,7 @@ pub(super) fn read_all(view: &View) -> Result<Records> {
         for (key, found) in chunk {
             let user_bytes = key.user_bytes();
             let broken =
-                |what: &str| view.fault(Fault::damage(format!("the record {key} of a member is broken: {what}")));
+                |problem: &str| view.fault(Fault::damage(format!("the record {key} of a member is broken: {problem}")));
             let id = <[u8; 8]>::try_from(user_bytes.as_ref()).map_err(|_| broken("its key is not a node id"))?;
             let record = codec::decode(Kind::MemberRecord, &found.value).map_err(|error| broken(&error.to_string()))?;
             let versioned = VersionedRecord { record, revision: found.mod_revision, at_ms: found.updated_at_ms };

@@ -1,4 +1,4 @@
-//! How a node notices that it was removed: it asks the members once it has heard of no leader for a while.
+//! How a node notices that it was removed: it asks the members once it has had no contact with a leader for a while.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -23,9 +23,9 @@ pub(crate) async fn notice_removal(node: Node, addresses: Vec<String>) {
     loop {
         // This includes leaders: if one was cut off while it was removed, nobody responds to it, so nobody deposes it either.
         if node.age_ms() > SILENCE_MS
-            && let Some(by) = find_removal_witness(&node.shared, &addresses).await
+            && let Some(witness) = find_removal_witness(&node.shared, &addresses).await
         {
-            return node.shared.faults.report(removal_fault(&node.shared, by));
+            return node.shared.faults.report(removal_fault(&node.shared, witness));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -39,18 +39,18 @@ async fn find_removal_witness(shared: &Shared, addresses: &[String]) -> Option<N
     let addresses: BTreeSet<&String> = others.chain(addresses).collect();
     let calls = addresses.into_iter().map(|address| async {
         let channel = net::channel(&shared.environment.net, address, &ChannelOptions::default()).ok()?;
-        let answer = identity::identify(channel).await.ok()?;
-        let ours = from_hex(&answer.cluster) == identity.cluster();
-        let removed_directory = answer.removed.get(&identity.node()).and_then(|directory| from_hex(directory));
-        (ours && removed_directory == Some(identity.directory())).then_some(answer.node_id)
+        let response = identity::identify(channel).await.ok()?;
+        let is_same_cluster = from_hex(&response.cluster) == identity.cluster();
+        let removed_directory = response.removed.get(&identity.node()).and_then(|directory| from_hex(directory));
+        (is_same_cluster && removed_directory == Some(identity.directory())).then_some(response.node_id)
     });
     join_all(calls).await.into_iter().flatten().next()
 }
 
-fn removal_fault(shared: &Shared, by: NodeId) -> Fault {
+fn removal_fault(shared: &Shared, witness: NodeId) -> Fault {
     let node = shared.node_id;
     Fault::removed(format!(
-        "node {node} was removed from cluster {} (says node {by}), and its id is retired: the cluster no longer uses \
+        "node {node} was removed from cluster {} (says node {witness}), and its id is retired: the cluster no longer uses \
          {}; to use this machine again, {}",
         shared.cluster().map(hex).unwrap_or_default(),
         shared.directory.path().display(),

@@ -20,13 +20,13 @@ use super::record::{Record, Records, Target};
 pub(super) const MAX_PROMOTION_LAG: u64 = 1_000;
 
 /// Checks that those voters that respond now are a quorum after a change. Errors: `Refused`.
-pub(super) fn check_quorum(change: &str, after: &BTreeSet<NodeId>, answering: &BTreeSet<NodeId>) -> Result<()> {
-    let alive = after.intersection(answering).count();
+pub(super) fn check_quorum(change: &str, after: &BTreeSet<NodeId>, reachable: &BTreeSet<NodeId>) -> Result<()> {
+    let alive = after.intersection(reachable).count();
     let needed = after.len() / 2 + 1;
     if alive >= needed {
         return Ok(());
     }
-    let silent: Vec<String> = after.difference(answering).map(NodeId::to_string).collect();
+    let silent: Vec<String> = after.difference(reachable).map(NodeId::to_string).collect();
     Err(Error::Refused(format!(
         "{change} would lose the quorum: only {alive} of the voters {} would answer, but {needed} are needed; bring \
          back node {} first",
@@ -59,7 +59,7 @@ pub(super) enum AdmissionState {
     /// It is to be added.
     New,
     /// Its addition was begun, and has to be completed.
-    Begun,
+    InProgress,
     /// Nothing: it is a member.
     Member,
 }
@@ -92,18 +92,18 @@ pub(super) fn admit(newcomer: &Newcomer, members: &Members, records: &Records) -
             present.peer_address, present.client_address
         ))),
         (Some(_), _) => Ok(AdmissionState::Member),
-        (None, Some(record)) if record.member == *member => Ok(AdmissionState::Begun),
+        (None, Some(record)) if record.member == *member => Ok(AdmissionState::InProgress),
         (None, _) => Ok(AdmissionState::New),
     }
 }
 
 /// Checks that no other node has one of these addresses. Errors: `Refused`.
-pub(super) fn check_addresses(node: NodeId, wanted: &Member, members: &Members, records: &Records) -> Result<()> {
+pub(super) fn check_addresses(node: NodeId, requested: &Member, members: &Members, records: &Records) -> Result<()> {
     let pending = records.iter().filter(|(_, found)| found.record.target != Target::Removed);
     let pending = pending.map(|(id, found)| (id, &found.record.member)).filter(|(id, _)| !members.all.contains_key(id));
     for (other, member) in members.all.iter().chain(pending).filter(|(other, _)| **other != node) {
         let taken = [&member.peer_address, &member.client_address];
-        if let Some(address) = [&wanted.peer_address, &wanted.client_address]
+        if let Some(address) = [&requested.peer_address, &requested.client_address]
             .into_iter()
             .find(|own| !own.is_empty() && taken.contains(own))
         {
@@ -129,7 +129,7 @@ pub(super) fn check_caught_up(node: NodeId, matched: Option<u64>, last_index: u6
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Complete a joint membership.
-    Settle,
+    LeaveJoint,
     /// Add a learner.
     Add(NodeId, Member),
     /// Make a learner a voter.
@@ -147,7 +147,7 @@ pub(super) fn next_steps(
     last_index: u64,
 ) -> Vec<Step> {
     if members.joint {
-        return vec![Step::Settle];
+        return vec![Step::LeaveJoint];
     }
     let step = |(node, found): (&NodeId, &super::record::VersionedRecord)| {
         let node = *node;
@@ -174,7 +174,7 @@ pub(super) fn voters_after(members: &Members, step: &Step) -> BTreeSet<NodeId> {
     match step {
         Step::Promote(node) => drop(voters.insert(*node)),
         Step::Remove(node) => drop(voters.remove(node)),
-        Step::Settle | Step::Add(..) => {}
+        Step::LeaveJoint | Step::Add(..) => {}
     }
     voters
 }
@@ -206,12 +206,12 @@ mod tests {
         Members { voters: voters.iter().copied().collect(), all, joint: false }
     }
 
-    fn records(wishes: &[(NodeId, Target)]) -> Records {
+    fn records(targets: &[(NodeId, Target)]) -> Records {
         let found = |(node, target): &(NodeId, Target)| {
             let record = Record { cluster: 1, member: member(*node), target: *target, request: 0, by: String::new() };
             (*node, VersionedRecord { record, revision: 1, at_ms: 1 })
         };
-        wishes.iter().map(found).collect()
+        targets.iter().map(found).collect()
     }
 
     fn ids(ids: &[NodeId]) -> BTreeSet<NodeId> {
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_needs_a_quorum_of_those_that_are_left() {
+    fn a_change_needs_a_quorum_of_the_remaining_voters() {
         assert_eq!(check_quorum("x", &ids(&[1, 2]), &ids(&[1, 2, 9])), Ok(()));
         assert_eq!(check_quorum("x", &ids(&[1, 2, 3]), &ids(&[1, 3])), Ok(()));
         let refused = check_quorum("removing node 3", &ids(&[1, 2]), &ids(&[1, 3])).unwrap_err().to_string();
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_voter_strangers_and_those_that_are_gone_are_not_removed() {
+    fn the_last_voter_and_unknown_or_removed_nodes_cannot_be_removed() {
         let check = |node, members: &Members, target: Option<Target>| {
             let record = target.and_then(|target| records(&[(node, target)]).remove(&node));
             check_removal(node, members, record.map(|found| found.record).as_ref())
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_one_directory_s_for_good() {
+    fn a_node_id_is_permanently_bound_to_one_directory() {
         let newcomer = |node, directory| Newcomer {
             node,
             member: Member { directory, ..member(node) },
@@ -256,7 +256,7 @@ mod tests {
         };
         let three = members(&[1, 2, 3], &[]);
         assert_eq!(admit(&newcomer(4, 4), &three, &records(&[])), Ok(AdmissionState::New));
-        assert_eq!(admit(&newcomer(4, 4), &three, &records(&[(4, Target::Voter)])), Ok(AdmissionState::Begun));
+        assert_eq!(admit(&newcomer(4, 4), &three, &records(&[(4, Target::Voter)])), Ok(AdmissionState::InProgress));
         assert_eq!(admit(&newcomer(3, 3), &three, &records(&[])), Ok(AdmissionState::Member));
         for (newcomer, records, text) in [
             (newcomer(3, 9), records(&[]), "belongs to another data directory"),
@@ -280,28 +280,28 @@ mod tests {
     }
 
     #[test]
-    fn what_was_begun_is_finished_in_order() {
+    fn pending_membership_changes_are_completed_in_order() {
         let matched = |lag: u64| BTreeMap::from([(4, 10_000 - lag)]);
-        let next = |members: &Members, wishes: &[(NodeId, Target)], lag| {
-            next_steps(members, &records(wishes), &matched(lag), 10_000)
+        let next = |members: &Members, targets: &[(NodeId, Target)], lag| {
+            next_steps(members, &records(targets), &matched(lag), 10_000)
         };
         let three = members(&[1, 2, 3], &[]);
-        let learning = members(&[1, 2, 3], &[4]);
+        let with_learner = members(&[1, 2, 3], &[4]);
         assert_eq!(next(&three, &[], 0), []);
-        assert_eq!(next(&Members { joint: true, ..three.clone() }, &[(4, Target::Voter)], 0), [Step::Settle]);
+        assert_eq!(next(&Members { joint: true, ..three.clone() }, &[(4, Target::Voter)], 0), [Step::LeaveJoint]);
         assert_eq!(next(&three, &[(4, Target::Voter)], 0), [Step::Add(4, member(4))]);
-        assert_eq!(next(&learning, &[(4, Target::Voter)], MAX_PROMOTION_LAG + 1), []);
-        assert_eq!(next(&learning, &[(4, Target::Voter)], MAX_PROMOTION_LAG), [Step::Promote(4)]);
-        assert_eq!(next(&learning, &[(4, Target::Learner)], 0), []);
+        assert_eq!(next(&with_learner, &[(4, Target::Voter)], MAX_PROMOTION_LAG + 1), []);
+        assert_eq!(next(&with_learner, &[(4, Target::Voter)], MAX_PROMOTION_LAG), [Step::Promote(4)]);
+        assert_eq!(next(&with_learner, &[(4, Target::Learner)], 0), []);
         assert_eq!(next(&members(&[1, 2, 3, 4], &[]), &[(4, Target::Learner)], 0), [], "a voter stays one");
-        assert_eq!(next(&learning, &[(4, Target::Removed)], 0), [Step::Remove(4)]);
+        assert_eq!(next(&with_learner, &[(4, Target::Removed)], 0), [Step::Remove(4)]);
         assert_eq!(
-            next(&learning, &[(2, Target::Removed), (4, Target::Voter)], 0),
+            next(&with_learner, &[(2, Target::Removed), (4, Target::Voter)], 0),
             [Step::Remove(2), Step::Promote(4)]
         );
         assert_eq!(next(&three, &[(4, Target::Removed)], 0), []);
         assert_eq!(next(&members(&[2], &[]), &[(2, Target::Removed)], 0), [], "never the last voter");
-        assert_eq!(voters_after(&learning, &Step::Promote(4)), ids(&[1, 2, 3, 4]));
-        assert_eq!(voters_after(&learning, &Step::Remove(3)), ids(&[1, 2]));
+        assert_eq!(voters_after(&with_learner, &Step::Promote(4)), ids(&[1, 2, 3, 4]));
+        assert_eq!(voters_after(&with_learner, &Step::Remove(3)), ids(&[1, 2]));
     }
 }

@@ -8,7 +8,7 @@
 //!   clocks that agree after a month of downtime are believed at once. If too few voters respond to outvote a wrong clock, the
 //!   monotonic clock decides between them.
 //! * **A single voter** has only its monotonic clock, and the timestamps in its log. A step away from these is believed once it
-//!   has lasted as long as it is large, but at most [`STEP_DOUBT`], or [`START_DOUBT`] if it happened while the node was down.
+//!   has lasted as long as it is large, but at most [`STEP_DISTRUST`], or [`START_DISTRUST`] if it happened while the node was down.
 //!   The same holds among voters whose release does not report its clock.
 
 use std::{
@@ -26,10 +26,10 @@ use crate::Node;
 const TOLERANCE_MS: u64 = 2_000;
 /// A clock that is wrong by more than this raises an alarm.
 const ALARM_MS: u64 = 60_000;
-/// The longest time for which a running node doubts a step of its clock.
-const STEP_DOUBT: Duration = Duration::from_secs(86_400);
+/// The longest time for which a running node distrusts a step of its clock.
+const STEP_DISTRUST: Duration = Duration::from_secs(86_400);
 /// The same after a start. Downtime looks like a step, so this only gives the machine time to synchronise its clock.
-const START_DOUBT: Duration = Duration::from_secs(600);
+const START_DISTRUST: Duration = Duration::from_secs(600);
 /// How many entries at each end of the log are searched for a timestamp. Those of elections have none.
 const SEARCHED_ENTRIES: usize = 64;
 
@@ -59,13 +59,13 @@ struct Bounds {
     latest: Offset,
 }
 
-/// What the bounds rest on.
+/// The source of the bounds.
 #[derive(Clone, Copy, Debug)]
 enum Witness {
     Majority(Bounds),
-    /// This node's clock as it was last believed, and a step away from that.
+    /// This node's clock as it was last trusted, and a step away from that.
     Own {
-        believed: Offset,
+        trusted: Offset,
         step: Option<Step>,
     },
 }
@@ -73,16 +73,16 @@ enum Witness {
 #[derive(Clone, Copy, Debug)]
 struct Step {
     to: Offset,
-    /// The monotonic time from which it is believed.
-    believed_at: Duration,
+    /// The monotonic time from which it is trusted.
+    trusted_at: Duration,
     /// Whether the time for which the node was idle or down would explain it.
     may_be_downtime: bool,
 }
 
 impl Step {
-    fn new(from: Offset, to: Offset, now: Duration, max_doubt: Duration) -> Self {
-        let doubt = Duration::from_millis(from.abs_diff(to)).min(max_doubt);
-        Self { to, believed_at: now + doubt, may_be_downtime: false }
+    fn new(from: Offset, to: Offset, now: Duration, max_distrust: Duration) -> Self {
+        let distrust = Duration::from_millis(from.abs_diff(to)).min(max_distrust);
+        Self { to, trusted_at: now + distrust, may_be_downtime: false }
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) struct Poll {
     /// Whether this node is one of them.
     pub(crate) is_voter: bool,
     /// One for each other voter that has responded; `None` if its release does not report its clock.
-    pub(crate) answers: Vec<Option<Offset>>,
+    pub(crate) offsets: Vec<Option<Offset>>,
 }
 
 /// How far this node's clock is from the time that it uses.
@@ -122,9 +122,9 @@ impl ClusterClock {
     pub(crate) fn new(machine: Arc<dyn Clock>, logged_ms: Option<u64>) -> Self {
         let now = machine.monotonic();
         let own = offset(machine.wall_ms(), now);
-        let believed = logged_ms.map_or(own, |stamp_ms| offset(stamp_ms, now));
-        let step = Step { may_be_downtime: own > believed, ..Step::new(believed, own, now, START_DOUBT) };
-        let state = State { witness: Witness::Own { believed, step: Some(step) }, is_checked: false };
+        let trusted = logged_ms.map_or(own, |stamp_ms| offset(stamp_ms, now));
+        let step = Step { may_be_downtime: own > trusted, ..Step::new(trusted, own, now, START_DISTRUST) };
+        let state = State { witness: Witness::Own { trusted, step: Some(step) }, is_checked: false };
         Self { machine, state: Mutex::new(state) }
     }
 
@@ -137,11 +137,11 @@ impl ClusterClock {
         let now = self.machine.monotonic();
         let own = offset(self.machine.wall_ms(), now);
         let majority = poll.voters / 2 + 1;
-        if poll.answers.len() + usize::from(poll.is_voter) < majority {
+        if poll.offsets.len() + usize::from(poll.is_voter) < majority {
             return;
         }
         let mut clocks: Vec<Offset> =
-            poll.answers.iter().flatten().copied().chain(poll.is_voter.then_some(own)).collect();
+            poll.offsets.iter().flatten().copied().chain(poll.is_voter.then_some(own)).collect();
         clocks.sort_unstable();
         let is_alone = poll.is_voter && poll.voters == 1;
         let reached_by_majority = clocks.iter().nth_back(majority - 1).filter(|_| !is_alone);
@@ -150,7 +150,7 @@ impl ClusterClock {
         state.is_checked = true;
         state.witness = match (reached_by_majority.zip(not_passed_by_majority), state.witness) {
             (Some((&earliest, &latest)), before) => Witness::Majority(narrow(Bounds { earliest, latest }, before)),
-            (None, Witness::Own { believed, step }) => follow(own, believed, step, now),
+            (None, Witness::Own { trusted, step }) => follow(own, trusted, step, now),
             (None, Witness::Majority(Bounds { earliest, latest })) if is_alone => {
                 follow(own, own.max(earliest).min(latest), None, now)
             }
@@ -171,8 +171,8 @@ impl ClusterClock {
             Witness::Majority(Bounds { earliest, latest }) => {
                 Bounds { earliest: or_own(earliest), latest: or_own(latest) }
             }
-            Witness::Own { believed, .. } => {
-                Bounds { earliest: or_own(believed).min(own), latest: or_own(believed).max(own) }
+            Witness::Own { trusted, .. } => {
+                Bounds { earliest: or_own(trusted).min(own), latest: or_own(trusted).max(own) }
             }
         }
     }
@@ -203,8 +203,8 @@ impl ClusterClock {
                 "that of another voter, and no majority agrees on the time, so deletions by age may be late",
             ),
             Witness::Own { step: Some(step), .. } if step.may_be_downtime && agree(own, step.to) => return None,
-            Witness::Own { believed, .. } => {
-                (believed, "its earlier time, and no other clock confirms the step, so deletions by age may be late")
+            Witness::Own { trusted, .. } => {
+                (trusted, "its earlier time, and no other clock confirms the step, so deletions by age may be late")
             }
         };
         (!agree(own, from)).then(|| Skew { ahead_ms: own.saturating_sub(from), reference })
@@ -250,12 +250,12 @@ fn narrow(found: Bounds, before: Witness) -> Bounds {
 }
 
 /// Follows this node's own clock, and a step of it only when that has lasted.
-fn follow(own: Offset, believed: Offset, step: Option<Step>, now: Duration) -> Witness {
-    let step = step.filter(|step| agree(own, step.to)).unwrap_or_else(|| Step::new(believed, own, now, STEP_DOUBT));
-    if agree(own, believed) || now >= step.believed_at {
-        Witness::Own { believed: own, step: None }
+fn follow(own: Offset, trusted: Offset, step: Option<Step>, now: Duration) -> Witness {
+    let step = step.filter(|step| agree(own, step.to)).unwrap_or_else(|| Step::new(trusted, own, now, STEP_DISTRUST));
+    if agree(own, trusted) || now >= step.trusted_at {
+        Witness::Own { trusted: own, step: None }
     } else {
-        Witness::Own { believed, step: Some(step) }
+        Witness::Own { trusted, step: Some(step) }
     }
 }
 
@@ -350,24 +350,26 @@ mod tests {
 
         fn poll_after(&self, ms: i64, others: &[i64]) -> [i64; 2] {
             self.machine.passed_ms.fetch_add(ms, Relaxed);
-            let answers = others.iter().map(|ahead_ms| Some(START_MS + ahead_ms)).collect();
-            self.clock.observe(&Poll { voters: self.voters, is_voter: true, answers });
+            let offsets = others.iter().map(|ahead_ms| Some(START_MS + ahead_ms)).collect();
+            self.clock.observe(&Poll { voters: self.voters, is_voter: true, offsets });
             self.errors()
         }
     }
 
     #[test]
     fn one_wrong_clock_of_three_changes_nothing_however_long_it_is_wrong() {
-        for (wrong, words) in [(YEAR, "365 days ahead of the majority's"), (-YEAR, "365 days behind the majority's")] {
+        for (skew_ms, message) in
+            [(YEAR, "365 days ahead of the majority's"), (-YEAR, "365 days behind the majority's")]
+        {
             let voter = Voter::start(3, 0, None);
-            assert_eq!(voter.poll_after(0, &[0, wrong]), [0, 0]);
-            assert_eq!(voter.poll_after(DAY, &[wrong]), [0, 0], "the third voter is down");
+            assert_eq!(voter.poll_after(0, &[0, skew_ms]), [0, 0]);
+            assert_eq!(voter.poll_after(DAY, &[skew_ms]), [0, 0], "the third voter is down");
             assert_eq!(voter.clock.alarm(1), None);
-            voter.set_clock(wrong);
+            voter.set_clock(skew_ms);
             assert_eq!(voter.errors(), [0, 0], "before the next poll");
             for others in [&[0, 0][..], &[0], &[]] {
                 assert_eq!(voter.poll_after(2 * DAY, others), [0, 0]);
-                assert!(voter.clock.alarm(1).unwrap().contains(words));
+                assert!(voter.clock.alarm(1).unwrap().contains(message));
             }
             voter.set_clock(0);
             assert!(voter.clock.alarm(1).is_none() && voter.clock.is_settled());
@@ -388,17 +390,20 @@ mod tests {
     }
 
     #[test]
-    fn a_single_voter_believes_a_step_only_when_it_has_lasted() {
-        for (step, doubted) in [(YEAR, [0, YEAR]), (-YEAR, [-YEAR, 0])] {
+    fn a_single_voter_trusts_a_clock_step_only_after_it_has_persisted() {
+        for (step, expected_errors) in [(YEAR, [0, YEAR]), (-YEAR, [-YEAR, 0])] {
             let voter = Voter::start(1, 0, None);
             assert_eq!(voter.poll_after(0, &[]), [0, 0]);
             voter.set_clock(step);
-            assert_eq!([voter.errors(), voter.poll_after(0, &[]), voter.poll_after(DAY - 1, &[])], [doubted; 3]);
+            assert_eq!(
+                [voter.errors(), voter.poll_after(0, &[]), voter.poll_after(DAY - 1, &[])],
+                [expected_errors; 3]
+            );
             assert!(voter.clock.alarm(1).unwrap().contains("no other clock confirms"));
             voter.set_clock(0);
             assert_eq!(voter.poll_after(0, &[]), [0, 0]);
             voter.set_clock(step);
-            assert_eq!(voter.poll_after(DAY, &[]), doubted, "a new step");
+            assert_eq!(voter.poll_after(DAY, &[]), expected_errors, "a new step");
             assert_eq!(voter.poll_after(DAY, &[]), [step, step]);
             assert_eq!(voter.clock.alarm(1), None);
         }
@@ -417,9 +422,9 @@ mod tests {
     }
 
     #[test]
-    fn among_older_releases_a_voter_doubts_its_own_steps() {
+    fn among_older_releases_a_voter_distrusts_its_own_clock_steps() {
         let voter = Voter::start(3, 0, None);
-        let poll = Poll { voters: 3, is_voter: true, answers: vec![None, None] };
+        let poll = Poll { voters: 3, is_voter: true, offsets: vec![None, None] };
         voter.clock.observe(&poll);
         assert_eq!(voter.errors(), [0, 0]);
         voter.set_clock(YEAR);

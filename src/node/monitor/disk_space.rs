@@ -81,7 +81,7 @@ impl DiskLayout {
     /// would write.
     fn measure(&self, disk: &dyn Disk, data: u64) -> std::io::Result<(u64, u64)> {
         let free = |path: &Path| disk.available_bytes(path);
-        let log = self.log_needs();
+        let log = self.log_required_bytes();
         if disk.same_file_system(&self.storage, &self.log)? {
             return Ok((free(&self.storage)?, log.saturating_add(data)));
         }
@@ -92,14 +92,14 @@ impl DiskLayout {
     }
 
     /// The free bytes that the file system of the log needs.
-    fn log_needs(&self) -> u64 {
+    fn log_required_bytes(&self) -> u64 {
         self.segment_bytes.saturating_mul(2).saturating_add(self.reserve_bytes)
     }
 
     /// The free bytes that the file system of the store needs, other than for compaction.
-    fn store_must_leave(&self, disk: &dyn Disk) -> u64 {
+    fn store_required_bytes(&self, disk: &dyn Disk) -> u64 {
         let is_shared = disk.same_file_system(&self.storage, &self.log).unwrap_or(true);
-        if is_shared { self.log_needs() } else { self.reserve_bytes }
+        if is_shared { self.log_required_bytes() } else { self.reserve_bytes }
     }
 
     /// How much log to retain on a disk with this usage, for data files of this size: at most half of the spare bytes.
@@ -130,7 +130,7 @@ impl DiskLayout {
 /// Gets back the blocks that were taken from the reserve.
 pub(crate) fn refill(reserve: &Reserve) {
     if let Err(error) = reserve.refill() {
-        // A disk that is broken is noticed by whoever writes.
+        // A broken disk is detected by the next write.
         tracing::debug!(%error, "the reserve cannot be held");
     }
 }
@@ -142,26 +142,26 @@ pub(crate) fn measure(shared: &Shared) {
     let data = store.compaction_bytes().saturating_sub(store.status().compacting_bytes);
     let space = shared.network.space();
     let layout = &shared.disk_layout;
-    store.leave_free(layout.store_must_leave(&*shared.environment.disk));
+    store.leave_free(layout.store_required_bytes(&*shared.environment.disk));
     let before = space.level();
     let (free, needed) = match layout.measure(&*shared.environment.disk, data) {
         Ok(measured) => measured,
-        // The last measurement stays. A disk that is broken is noticed by whoever writes.
+        // The last measurement stays. A broken disk is detected by the next write.
         Err(error) => {
             return tracing::debug!(path = %space.path().display(), %error, "free space cannot be measured");
         }
     };
-    let room = DiskUsage { free, needed, level: layout.level(before, free, needed) };
-    space.measured(room);
-    store.set_short_of_space(room.level >= Level::Short);
-    if room.level == before {
+    let usage = DiskUsage { free, needed, level: layout.level(before, free, needed) };
+    space.measured(usage);
+    store.set_short_of_space(usage.level >= Level::Short);
+    if usage.level == before {
         return;
     }
     let path = space.path().display();
-    match room.level {
-        Level::Ample => tracing::info!(%path, "the disk has free space again: {room}"),
-        Level::Short => tracing::warn!(%path, "short of disk space: {room}"),
-        Level::Full => tracing::error!(%path, "the disk is full: {room}; this node accepts no more entries"),
+    match usage.level {
+        Level::Ample => tracing::info!(%path, "the disk has free space again: {usage}"),
+        Level::Short => tracing::warn!(%path, "short of disk space: {usage}"),
+        Level::Full => tracing::error!(%path, "the disk is full: {usage}; this node accepts no more entries"),
     }
 }
 
@@ -216,12 +216,12 @@ pub(crate) async fn enforce_on_leader(shared: Arc<Shared>) {
 }
 
 fn log_level_changes(known: &mut BTreeMap<NodeId, Level>, others: &BTreeMap<NodeId, DiskUsage>) {
-    for (node, room) in others {
-        let before = known.insert(*node, room.level).unwrap_or_default();
-        match room.level {
+    for (node, usage) in others {
+        let before = known.insert(*node, usage.level).unwrap_or_default();
+        match usage.level {
             level if level == before => {}
-            Level::Ample => tracing::info!(node, "a follower has free disk space again: {room}"),
-            _ => tracing::warn!(node, "a follower is short of disk space: {room}"),
+            Level::Ample => tracing::info!(node, "a follower has free disk space again: {usage}"),
+            _ => tracing::warn!(node, "a follower is short of disk space: {usage}"),
         }
     }
 }
@@ -235,13 +235,14 @@ fn quorum_refusal(
     others: &BTreeMap<NodeId, DiskUsage>,
 ) -> Option<String> {
     let voters: Vec<NodeId> = status.members.iter().filter(|(.., voter)| *voter).map(|(id, ..)| *id).collect();
-    let short: Vec<_> = others.iter().filter(|(id, room)| voters.contains(id) && room.level >= Level::Short).collect();
-    let mut with_space = others.iter().filter(|(id, room)| voters.contains(id) && room.level == Level::Ample).count();
+    let short: Vec<_> =
+        others.iter().filter(|(id, usage)| voters.contains(id) && usage.level >= Level::Short).collect();
+    let mut with_space = others.iter().filter(|(id, usage)| voters.contains(id) && usage.level == Level::Ample).count();
     with_space += usize::from(voters.contains(&own) && level == Level::Ample);
     if short.is_empty() || with_space > voters.len() / 2 {
         return None;
     }
-    let named: Vec<String> = short.iter().map(|(id, room)| format!("node {id} ({room})")).collect();
+    let named: Vec<String> = short.iter().map(|(id, usage)| format!("node {id} ({usage})")).collect();
     Some(format!(
         "only {with_space} of {} voters are known to have room on their disks; short of space: {}",
         voters.len(),
@@ -260,8 +261,8 @@ fn transfer_target(
     if level == Level::Ample {
         return None;
     }
-    let has_room = |id: &NodeId| others.get(id).is_some_and(|room| room.level == Level::Ample);
-    status.furthest_voter(|id| id != own && has_room(&id))
+    let has_space = |id: &NodeId| others.get(id).is_some_and(|usage| usage.level == Level::Ample);
+    status.furthest_voter(|id| id != own && has_space(&id))
 }
 
 /// On the leader: how many bytes of temporary files fit on the disk of every member that accepts entries.
@@ -269,8 +270,9 @@ pub fn spill_capacity(node: &Node) -> u64 {
     let shared = &node.shared;
     let space = shared.network.space();
     let disks = space.others().into_values().filter(|usage| usage.level < Level::Full).chain(space.own());
-    let kept_free = shared.disk_layout.reserve_bytes.saturating_add(shared.machine.store().spill_space().floor_bytes);
-    disks.map(|usage| usage.free.saturating_sub(kept_free)).min().unwrap_or(u64::MAX)
+    let reserved_bytes =
+        shared.disk_layout.reserve_bytes.saturating_add(shared.machine.store().spill_space().floor_bytes);
+    disks.map(|usage| usage.free.saturating_sub(reserved_bytes)).min().unwrap_or(u64::MAX)
 }
 
 impl Shared {
@@ -280,10 +282,10 @@ impl Shared {
             return None;
         }
         let space = self.network.space();
-        match space.own().filter(|room| room.level >= Level::Short) {
-            Some(room) => {
+        match space.own().filter(|usage| usage.level >= Level::Short) {
+            Some(usage) => {
                 let path = space.path().display();
-                Some(format!("node {} is short of disk space ({path}: {room})", self.node_id))
+                Some(format!("node {} is short of disk space ({path}: {usage})", self.node_id))
             }
             None => self.write_refusal.load().as_deref().cloned(),
         }
@@ -346,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn each_level_ends_a_little_above_where_it_began() {
+    fn disk_space_levels_have_hysteresis() {
         let layout = layout();
         let needed = 1_000 * MIB;
         let level = |before, free: u64| layout.level(before, free * MIB, needed);
@@ -371,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_stop_when_no_quorum_has_room() {
+    fn writes_stop_when_no_quorum_has_free_space() {
         use Level::{Ample, Short};
         let refusal = |levels: &[_]| quorum_refusal(&status(3), 1, Ample, &others(levels));
         assert_eq!(refusal(&[(2, Ample), (3, Ample)]), None);
@@ -388,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lead_goes_to_the_furthest_voter_with_room() {
+    fn leadership_moves_to_the_most_up_to_date_voter_with_free_space() {
         use Level::{Ample, Full, Short};
         let to = |own, levels: &[_]| transfer_target(&status(3), 1, own, &others(levels));
         assert_eq!(to(Ample, &[(2, Ample), (3, Ample)]), None);

@@ -55,11 +55,11 @@ pub(crate) fn read_mark(disk: &dyn Disk, storage: &Path) -> std::result::Result<
     }))
 }
 
-fn write_mark(disk: &dyn Disk, storage: &Path, why: &str) -> std::result::Result<(), Fault> {
+fn write_mark(disk: &dyn Disk, storage: &Path, reason: &str) -> std::result::Result<(), Fault> {
     let path = storage.join(MARK);
     let failed = |error: std::io::Error| Fault::io("writing", &path, &error);
     let file = disk.open(&path, OpenMode::Create).map_err(failed)?;
-    file.write_all_at(why.as_bytes(), 0).map_err(failed)?;
+    file.write_all_at(reason.as_bytes(), 0).map_err(failed)?;
     file.sync().map_err(failed)?;
     disk.sync_dir(storage).map_err(failed)
 }
@@ -89,22 +89,22 @@ pub(crate) async fn compare(shared: Arc<Shared>) {
 }
 
 async fn compare_at(shared: &Shared, index: u64) {
-    let mut answers: BTreeMap<NodeId, u128> = BTreeMap::new();
+    let mut member_hashes: BTreeMap<NodeId, u128> = BTreeMap::new();
     loop {
         let Ok(status) = shared.consensus.status() else { return };
         let voters: Vec<(NodeId, Member)> =
             status.members.into_iter().filter(|(.., voter)| *voter).map(|(id, member, _)| (id, member)).collect();
         let Some(own) = shared.machine.checks().noted(index) else { return };
-        for (id, member) in voters.iter().filter(|(id, _)| !answers.contains_key(id)).collect::<Vec<_>>() {
-            let answer = match *id == shared.node_id {
+        for (id, member) in voters.iter().filter(|(id, _)| !member_hashes.contains_key(id)).collect::<Vec<_>>() {
+            let response = match *id == shared.node_id {
                 true => Some(own),
                 false => shared.network.state_hash(*id, member, index, RPC_TIMEOUT).await,
             };
-            answers.extend(answer.map(|hash| (*id, hash)));
+            member_hashes.extend(response.map(|hash| (*id, hash)));
         }
-        match judge(voters.len(), answers.values().copied()) {
-            Verdict::Agreed(hash) => return shared.publish_agreed_hash(Check { index, hash }, &answers).await,
-            Verdict::Split => return shared.report_split(index, &answers),
+        match judge(voters.len(), member_hashes.values().copied()) {
+            Verdict::Agreed(hash) => return shared.publish_agreed_hash(Check { index, hash }, &member_hashes).await,
+            Verdict::Split => return shared.report_split(index, &member_hashes),
             Verdict::Open => {}
         }
         let is_superseded = |applied| shared.machine.checks().last_due(applied).is_some_and(|due| due > index);
@@ -121,8 +121,8 @@ pub(crate) async fn rebuild_if_diverged(shared: Arc<Shared>, storage: PathBuf) {
     let mut diverged = shared.machine.checks().diverged();
     let Ok(found) = diverged.wait_for(Option::is_some).await.map(|found| *found) else { return };
     let Some(found) = found else { return };
-    let why = describe(shared.node_id, &found);
-    tracing::error!("{why}");
+    let reason = describe(shared.node_id, &found);
+    tracing::error!("{reason}");
     if matches!(shared.consensus.leadership(), Leadership::Me { .. }) {
         let agreeing = shared.divergence.agreeing.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(to) = agreeing.into_iter().find(|id| *id != shared.node_id) {
@@ -131,12 +131,12 @@ pub(crate) async fn rebuild_if_diverged(shared: Arc<Shared>, storage: PathBuf) {
         }
     }
     let disk = Arc::clone(&shared.environment.disk);
-    let text = why.clone();
+    let text = reason.clone();
     let mark = move || write_mark(&*disk, &storage, &text);
     match executor::run_blocking(shared.environment.executor.as_ref(), "mark-diverged", mark).await {
-        Ok(()) => {
-            shared.faults.report(Fault::rebuild(format!("{why}; the node restarts and fetches the state from a peer")))
-        }
+        Ok(()) => shared
+            .faults
+            .report(Fault::rebuild(format!("{reason}; the node restarts and fetches the state from a peer"))),
         Err(fault) => shared.faults.report(fault),
     }
 }
@@ -150,9 +150,9 @@ fn describe(node: NodeId, Diverged { index, own, agreed }: &Diverged) -> String 
 }
 
 impl Shared {
-    async fn publish_agreed_hash(&self, check: Check, answers: &BTreeMap<NodeId, u128>) {
+    async fn publish_agreed_hash(&self, check: Check, member_hashes: &BTreeMap<NodeId, u128>) {
         let agreeing: Vec<NodeId> =
-            answers.iter().filter(|(_, hash)| **hash == check.hash).map(|(id, _)| *id).collect();
+            member_hashes.iter().filter(|(_, hash)| **hash == check.hash).map(|(id, _)| *id).collect();
         *self.divergence.agreeing.lock().unwrap_or_else(PoisonError::into_inner) = agreeing;
         self.set_alarm(None);
         let put = Operation::Put { key: Checks::key(), put: Put::value(Checks::value(&check)) };
@@ -163,8 +163,9 @@ impl Shared {
         }
     }
 
-    fn report_split(&self, index: u64, answers: &BTreeMap<NodeId, u128>) {
-        let hashes: Vec<String> = answers.iter().map(|(id, hash)| format!("node {id} has {}", hex(*hash))).collect();
+    fn report_split(&self, index: u64, member_hashes: &BTreeMap<NodeId, u128>) {
+        let hashes: Vec<String> =
+            member_hashes.iter().map(|(id, hash)| format!("node {id} has {}", hex(*hash))).collect();
         self.set_alarm(Some(format!(
             "the replicas differ at log index {index}, and no majority agrees ({}), so no node is rebuilt; compare \
              them with `meshstore recover plan` and restore the data from the right one",

@@ -76,18 +76,18 @@ impl Node {
     }
 
     async fn round_trip(&self, node_id: NodeId, member: Member) -> RoundTrip {
-        let mut quickest = Duration::MAX;
+        let mut fastest = Duration::MAX;
         for _ in 0..ROUNDS {
             let began = Instant::now();
             match self.identify_member(node_id, &member).await {
-                Ok(_) => quickest = quickest.min(began.elapsed()),
+                Ok(_) => fastest = fastest.min(began.elapsed()),
                 Err(problem) => return RoundTrip { node_id, problem, ..RoundTrip::default() },
             }
         }
         // Certificates and host names are checked only when a connection opens, and the connection that was just timed may
         // be months old. So a new one is opened.
         let reconnect_problem = self.identify_at(&member.peer_address).await.err().unwrap_or_default();
-        RoundTrip { node_id, microseconds: microseconds(quickest), problem: String::new(), reconnect_problem }
+        RoundTrip { node_id, microseconds: microseconds(fastest), problem: String::new(), reconnect_problem }
     }
 }
 

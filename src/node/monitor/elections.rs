@@ -13,7 +13,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Elections {
     /// The shortest time in which a candidate must have its votes.
     pub min: Duration,
-    /// How long a node that has heard of a leader votes for no other.
+    /// How long a node refuses to vote for others after contact with a leader.
     pub max: Duration,
 }
 
@@ -29,13 +29,13 @@ impl Elections {
         if distance <= self.min {
             return None;
         }
-        let takes_ms = distance.as_millis();
+        let latency_ms = distance.as_millis();
         let min_ms = self.min.as_millis();
-        let wanted_ms = (takes_ms * 3 / 2).next_multiple_of(50);
-        let wanted_max_ms = (wanted_ms * 5 / 3).next_multiple_of(50);
+        let suggested_min_ms = (latency_ms * 3 / 2).next_multiple_of(50);
+        let suggested_max_ms = (suggested_min_ms * 5 / 3).next_multiple_of(50);
         Some(format!(
-            "a quorum answers this node only after {takes_ms} ms, which is longer than election_min_ms = {min_ms}: \
-             set election_min_ms = {wanted_ms} and election_max_ms = {wanted_max_ms} in cluster.toml on all nodes"
+            "a quorum answers this node only after {latency_ms} ms, which is longer than election_min_ms = {min_ms}: \
+             set election_min_ms = {suggested_min_ms} and election_max_ms = {suggested_max_ms} in cluster.toml on all nodes"
         ))
     }
 }
@@ -70,11 +70,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_said_which_setting_is_too_small_and_what_would_do() {
+    fn the_warning_names_the_short_timeout_and_suggests_values() {
         let ms = Duration::from_millis;
-        let shipped = Elections { min: ms(300), max: ms(500) };
-        assert_eq!(shipped.too_short_for(ms(250)), None);
-        let advice = shipped.too_short_for(ms(420)).unwrap();
+        let defaults = Elections { min: ms(300), max: ms(500) };
+        assert_eq!(defaults.too_short_for(ms(250)), None);
+        let advice = defaults.too_short_for(ms(420)).unwrap();
         assert!(advice.contains("after 420 ms, which is longer than election_min_ms = 300"), "{advice}");
         assert!(advice.contains("set election_min_ms = 650 and election_max_ms = 1100 in cluster.toml"), "{advice}");
         assert_eq!(Elections { min: ms(650), max: ms(1_100) }.too_short_for(ms(420)), None);

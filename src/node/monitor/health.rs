@@ -11,7 +11,7 @@ use meshstore_raft::{consensus::Leadership, monitor::space::Level};
 use super::{elections::Elections, stalls::StallTimer};
 use crate::Node;
 
-/// A follower is ready if it has heard of its cluster within this many of the longest election timeouts: an election fits
+/// A follower is ready if it has had contact with its cluster within this many of the longest election timeouts: an election fits
 /// into that time, and calls wait meanwhile. A leader is ready as long as no other can be elected; after that, calls to it
 /// may hang.
 const READY_ELECTIONS: u32 = 10;
@@ -25,10 +25,10 @@ const MAX_APPLY_LAG: u64 = 20_000;
 pub struct Vitals {
     /// Whether the state here differs from the majority's.
     pub diverged: bool,
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub leader: Leader,
-    /// How old what is applied here may be, in milliseconds: of a leader, since it last heard a quorum; `u64::MAX` if
-    /// nothing was heard.
+    /// How old what is applied here may be, in milliseconds: of a leader, since a quorum last responded; `u64::MAX` if
+    /// there was no contact.
     pub age_ms: u64,
     /// Committed entries that are not applied.
     pub behind: u64,
@@ -46,7 +46,7 @@ pub struct Vitals {
     pub too_far: Option<String>,
 }
 
-/// Who leads, as far as a node knows.
+/// The leader, as far as a node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leader {
     /// This node.
@@ -94,17 +94,17 @@ impl Vitals {
             let seconds = syncing.as_secs();
             return Err(format!("the disk does not respond: a write to the log has not finished for {seconds} s"));
         }
-        let behind = self.behind;
+        let apply_lag = self.behind;
         if self.stuck >= STALL_LIMIT {
             let seconds = self.stuck.as_secs();
             return Err(format!(
-                "applying the log is stuck: nothing was applied for {seconds} s, and {behind} committed entries are waiting"
+                "applying the log is stuck: nothing was applied for {seconds} s, and {apply_lag} committed entries are waiting"
             ));
         }
         if self.lagging >= STALL_LIMIT {
             let seconds = self.lagging.as_secs();
             return Err(format!(
-                "applying the log is behind: {behind} committed entries are waiting, and it has been more than \
+                "applying the log is behind: {apply_lag} committed entries are waiting, and it has been more than \
                  {MAX_APPLY_LAG} for {seconds} s"
             ));
         }
@@ -113,7 +113,8 @@ impl Vitals {
 
     /// Problems that leave the node ready. It still serves reads and deletes, so a load balancer should not take it out.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let refused = self.writes_refused.as_ref().map(|why| format!("writes that grow the data are refused: {why}"));
+        let refused =
+            self.writes_refused.as_ref().map(|reason| format!("writes that grow the data are refused: {reason}"));
         let disk = self.disk.as_ref().map(|disk| format!("the disk of this node is {disk}"));
         let too_far = self.too_far.as_ref().map(|too_far| format!("elections may fail: {too_far}"));
         refused.into_iter().chain(disk).chain(too_far)
@@ -131,10 +132,10 @@ pub(crate) struct ApplyTracker {
 impl ApplyTracker {
     /// Notes what is seen now. Returns how long apply has been stalled, and how long it has been lagging.
     fn observe(&mut self, now: Duration, applied: u64, committed: u64) -> (Duration, Duration) {
-        let behind = committed.saturating_sub(applied);
-        let caught_up_at = self.caught_up_at.filter(|_| behind > MAX_APPLY_LAG).unwrap_or(now);
+        let apply_lag = committed.saturating_sub(applied);
+        let caught_up_at = self.caught_up_at.filter(|_| apply_lag > MAX_APPLY_LAG).unwrap_or(now);
         self.caught_up_at = Some(caught_up_at);
-        (self.stall.observe(now, applied, behind > 0), now.saturating_sub(caught_up_at))
+        (self.stall.observe(now, applied, apply_lag > 0), now.saturating_sub(caught_up_at))
     }
 }
 
@@ -177,7 +178,7 @@ impl Node {
             diverged: self.has_diverged(),
             leader,
             age_ms: match leader {
-                Leader::Me => shared.network.freshness().lead().map_or(u64::MAX, |lead| lead.quorum_age_ms),
+                Leader::Me => shared.network.freshness().lead().map_or(u64::MAX, |leadership| leadership.quorum_age_ms),
                 Leader::Other(_) | Leader::Unknown => self.age_ms(),
             },
             behind: committed.saturating_sub(applied),
@@ -185,10 +186,10 @@ impl Node {
             lagging,
             syncing: shared.log.busy_since().map(|since| now.saturating_sub(since)),
             writes_refused: shared.writes_refused(),
-            disk: shared.network.space().own().and_then(|room| match room.level {
+            disk: shared.network.space().own().and_then(|usage| match usage.level {
                 Level::Ample => None,
-                Level::Short => Some(format!("short of space: {room}")),
-                Level::Full => Some(format!("full, so the node accepts no more entries: {room}")),
+                Level::Short => Some(format!("short of space: {usage}")),
+                Level::Full => Some(format!("full, so the node accepts no more entries: {usage}")),
             }),
             too_far: shared.distance_warning(),
         }
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_ready_while_it_makes_progress_and_says_what_stands_still() {
+    fn a_node_is_ready_while_it_makes_progress_and_reports_stalls() {
         let s = Duration::from_secs;
         let follower = |age_ms| Vitals { leader: Leader::Other(2), age_ms, ..healthy() };
         let cases = [
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_ready_node_refuses_is_said() {
+    fn refused_writes_and_a_full_disk_are_reported_as_warnings() {
         assert_eq!(healthy().warnings().count(), 0);
         let full = Vitals { writes_refused: Some("no room".into()), disk: Some("full".into()), ..healthy() };
         let message: Vec<String> = full.warnings().collect();
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn apply_stands_still_from_when_it_was_first_seen_to() {
+    fn an_apply_stall_is_timed_from_its_first_observation() {
         let s = Duration::from_secs;
         let mut apply_tracker = ApplyTracker::default();
         assert_eq!(apply_tracker.observe(s(100), 10, 10), (s(0), s(0)), "nothing is to be done, however long");

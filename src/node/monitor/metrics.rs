@@ -17,7 +17,7 @@ use crate::Node;
 /// The histograms and counters of a node.
 #[derive(Default)]
 pub struct Measures {
-    /// From when a proposal was queued here until it was applied here and its caller was told.
+    /// From when a proposal was queued here until it was applied here and its caller got the result.
     pub commit: Histogram,
     /// Rounds that found a read index: on the leader to a quorum, elsewhere to the leader.
     pub read_index: Histogram,

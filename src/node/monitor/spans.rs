@@ -18,8 +18,8 @@ pub(crate) fn start(name: &'static str) -> Option<Context> {
 
 impl Shared {
     /// Adds to the span of a proposal what has happened to its log entry here.
-    pub(crate) fn trace_proposal(&self, proposal: &Context, answer: &Result<Receipt>) {
-        let position = match answer {
+    pub(crate) fn trace_proposal(&self, proposal: &Context, result: &Result<Receipt>) {
+        let position = match result {
             Ok(receipt) => receipt.location.position,
             Err(error) => return proposal.span().set_status(Status::error(kind(error))),
         };

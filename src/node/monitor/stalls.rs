@@ -24,7 +24,7 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(8);
 /// What the alarm about a member says after the member's id.
 pub const CATCH_UP_ALARM: &str = " does not catch up: ";
 
-/// Times how long a position stands still. It has to be sampled regularly.
+/// Measures how long a position has not advanced. It has to be sampled regularly.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StallTimer {
     position: Option<u64>,
@@ -95,9 +95,9 @@ impl ReplicationTimers {
             let last = raft.last_log_index;
             let may_get_snapshot = sample.sends_snapshot && matched < raft.purged_index;
             let timer = self.members.entry(*id).or_default();
-            let is_under_way = may_get_snapshot || sample.receiving.contains(id);
+            let is_in_progress = may_get_snapshot || sample.receiving.contains(id);
             let stalled =
-                timer.observe(sample.now, matched, matched < last && sample.running.contains(id) && !is_under_way);
+                timer.observe(sample.now, matched, matched < last && sample.running.contains(id) && !is_in_progress);
             if stalled < CATCH_UP_LIMIT {
                 continue;
             }
@@ -119,12 +119,12 @@ impl ReplicationTimers {
 fn commit_stall(raft: &RaftStatus, stalled: Duration) -> String {
     let next = raft.committed_index + 1;
     let lacks_next = |id: &NodeId| raft.matched.get(id).is_none_or(|matched| *matched < next);
-    let lacking = raft.members.iter().filter(|(id, _, voter)| *voter && lacks_next(id));
-    let lacking: Vec<String> = lacking.map(|(id, ..)| id.to_string()).collect();
+    let lagging_voters = raft.members.iter().filter(|(id, _, voter)| *voter && lacks_next(id));
+    let lagging_voters: Vec<String> = lagging_voters.map(|(id, ..)| id.to_string()).collect();
     let cause = if raft.last_log_index < next {
         "they do not reach the log of this node".to_owned()
     } else {
-        format!("entry {next} is not on the disk of node {}", lacking.join(", "))
+        format!("entry {next} is not on the disk of node {}", lagging_voters.join(", "))
     };
     format!("this node is leader, but has committed nothing for {} s while writes wait: {cause}", stalled.as_secs())
 }
@@ -138,7 +138,7 @@ impl Node {
         let sample = Sample {
             now: shared.environment.clock.monotonic(),
             has_proposals: self.counts().waiting_bytes > 0,
-            running: self.members_heard_within(SILENCE_LIMIT),
+            running: self.members_responding_within(SILENCE_LIMIT),
             receiving: raft
                 .members
                 .iter()

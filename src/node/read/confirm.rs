@@ -53,8 +53,8 @@ impl QuorumCheck {
         let committed = consensus.commit_index(applied.index);
         let nearest = consensus.nearest_quorum()?;
         let timeout = consensus.quorum_distance().unwrap_or_default() * 2 + TIMEOUT_MARGIN;
-        let answers = join_all(nearest.into_iter().map(|node| self.streams.ask(node, term, timeout))).await;
-        let confirmed = answers.into_iter().all(|follows| follows == Some(true));
+        let responses = join_all(nearest.into_iter().map(|node| self.streams.ask(node, term, timeout))).await;
+        let confirmed = responses.into_iter().all(|follows| follows == Some(true));
         if !confirmed {
             *self.backoff_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + BACKOFF);
         }

@@ -79,8 +79,8 @@ impl Node {
         let view = match revision.filter(|revision| *revision < present.revision()) {
             None => present,
             Some(revision) => match shared.machine.store().view(revision) {
-                Ok(kept) => {
-                    View::new(revision, Box::new(NodeView { present: Some(present), ..self.source(kept, until) }))
+                Ok(retained) => {
+                    View::new(revision, Box::new(NodeView { present: Some(present), ..self.source(retained, until) }))
                 }
                 Err(ViewError::TooOld { .. }) => self.past_view(present, revision)?,
                 Err(error) => return Err(view_error(error, &shared.faults)),
@@ -172,11 +172,11 @@ impl Node {
         if self.leads().is_none() {
             return freshness.age_ms(self.applied_index());
         }
-        let Some(lead) = freshness.lead() else { return u64::MAX };
+        let Some(leadership) = freshness.lead() else { return u64::MAX };
         let applied = self.applied_index();
         // Called even if the result is unused: it also drops the samples that `applied` covers.
         let age_ms = freshness.age_ms(applied);
-        if applied >= lead.applied_index { lead.quorum_age_ms } else { age_ms }
+        if applied >= leadership.applied_index { leadership.quorum_age_ms } else { age_ms }
     }
 
     /// On the leader: waits until it has applied up to its commit index. Asks no quorum, so another may lead already
@@ -367,7 +367,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_nobody_waits_for_any_more_is_not_read() {
+    async fn a_view_stops_reading_after_its_deadline() {
         let directory = tempfile::TempDir::new().unwrap();
         let options = Options { engine: EngineKind::Memory, ..Options::new(directory.path(), 1) };
         let durable = tokio::sync::watch::channel(0).1;

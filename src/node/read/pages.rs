@@ -1,6 +1,6 @@
 //! Pagination: pins the revisions for which somebody may ask for the next page soon.
 //!
-//! A page cursor holds nothing open, since whoever has it may never come back. But under load a flush overtakes a revision
+//! A page cursor holds nothing open, since its client may never come back. But under load a flush overtakes a revision
 //! within seconds, and a list of many pages would never come to its end. So after each page that has a next one, a node keeps
 //! a view of its revision open for a short time. Storage limits what that may cost.
 
@@ -20,10 +20,10 @@ const MAX_REVISIONS: usize = 64;
 /// The views that are kept for pages.
 pub struct PagedViews<V> {
     max_revisions: usize,
-    kept: Mutex<Kept<V>>,
+    retained: Mutex<Retained<V>>,
 }
 
-struct Kept<V> {
+struct Retained<V> {
     /// By the time at which they expire, and their revision.
     views: BTreeMap<(Instant, u64), V>,
     expiry_by_revision: BTreeMap<u64, Instant>,
@@ -31,7 +31,7 @@ struct Kept<V> {
     renewed_from: u64,
 }
 
-impl<V> Kept<V> {
+impl<V> Retained<V> {
     fn drop_first(&mut self) {
         if let Some(((_, revision), _)) = self.views.pop_first() {
             self.expiry_by_revision.remove(&revision);
@@ -50,55 +50,59 @@ impl<V> PagedViews<V> {
     pub fn new(max_revisions: usize) -> Self {
         Self {
             max_revisions,
-            kept: Mutex::new(Kept { views: BTreeMap::new(), expiry_by_revision: BTreeMap::new(), renewed_from: 0 }),
+            retained: Mutex::new(Retained {
+                views: BTreeMap::new(),
+                expiry_by_revision: BTreeMap::new(),
+                renewed_from: 0,
+            }),
         }
     }
 
     /// Keeps a view of a revision.
     pub fn keep(&self, revision: u64, view: V) {
-        let mut kept = self.kept();
-        if revision < kept.renewed_from {
+        let mut retained = self.retained();
+        if revision < retained.renewed_from {
             return;
         }
         let expiry = Instant::now() + RETENTION;
-        if let Some(earlier) = kept.expiry_by_revision.insert(revision, expiry) {
-            kept.views.remove(&(earlier, revision));
+        if let Some(earlier) = retained.expiry_by_revision.insert(revision, expiry) {
+            retained.views.remove(&(earlier, revision));
         }
-        kept.views.insert((expiry, revision), view);
-        if kept.views.len() > self.max_revisions {
-            kept.drop_first();
+        retained.views.insert((expiry, revision), view);
+        if retained.views.len() > self.max_revisions {
+            retained.drop_first();
         }
     }
 
     /// Lets the views before a revision expire, however often their pages are read.
     pub(crate) fn stop_renewing_before(&self, revision: u64) {
-        let mut kept = self.kept();
-        kept.renewed_from = kept.renewed_from.max(revision);
+        let mut retained = self.retained();
+        retained.renewed_from = retained.renewed_from.max(revision);
     }
 
     /// Whether a view before this revision is kept.
     pub(crate) fn has_any_before(&self, revision: u64) -> bool {
-        self.kept().expiry_by_revision.range(..revision).next().is_some()
+        self.retained().expiry_by_revision.range(..revision).next().is_some()
     }
 
     /// Drops the views that have been kept long enough.
     pub fn expire(&self) {
         let now = Instant::now();
-        let mut kept = self.kept();
-        while kept.views.keys().next().is_some_and(|(expiry, _)| *expiry <= now) {
-            kept.drop_first();
+        let mut retained = self.retained();
+        while retained.views.keys().next().is_some_and(|(expiry, _)| *expiry <= now) {
+            retained.drop_first();
         }
     }
 
     /// Drops all views.
     pub fn clear(&self) {
-        let mut kept = self.kept();
-        kept.views.clear();
-        kept.expiry_by_revision.clear();
+        let mut retained = self.retained();
+        retained.views.clear();
+        retained.expiry_by_revision.clear();
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept<V>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn retained(&self) -> MutexGuard<'_, Retained<V>> {
+        self.retained.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -116,9 +120,10 @@ mod tests {
     use super::*;
 
     /// A store whose runs are on disk, in a directory that lives as long as it.
-    fn open(home: &std::path::Path) -> Store {
+    fn open(temp_dir: &std::path::Path) -> Store {
         let environment = Environment::real();
-        let options = meshstore_store::Options { engine: EngineKind::Memory, ..meshstore_store::Options::new(home, 1) };
+        let options =
+            meshstore_store::Options { engine: EngineKind::Memory, ..meshstore_store::Options::new(temp_dir, 1) };
         let durable = watch::Sender::new(u64::MAX).subscribe();
         let (store, workers) = Store::open(&environment, options, Arc::new(Accounts), durable).unwrap();
         for (name, worker, signal) in workers {
@@ -147,8 +152,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_revision_stays_readable_for_a_while_after_its_last_page() {
-        let home = tempfile::tempdir().unwrap();
-        let store = open(home.path());
+        let temp_dir = tempfile::tempdir().unwrap();
+        let store = open(temp_dir.path());
         let pages = PagedViews::default();
         let keep = |revision| pages.keep(revision, store.view(revision).unwrap());
         flush(&store, 1).await;
@@ -175,20 +180,20 @@ mod tests {
         let pages = PagedViews::default();
         pages.keep(1, ());
         pages.stop_renewing_before(2);
-        for is_kept in [true, false] {
+        for is_retained in [true, false] {
             tokio::time::advance(RETENTION / 2).await;
             pages.keep(1, ());
             pages.keep(2, ());
             pages.expire();
-            assert_eq!(pages.has_any_before(2), is_kept);
+            assert_eq!(pages.has_any_before(2), is_retained);
         }
         assert!(pages.has_any_before(3));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn so_many_revisions_are_kept_and_no_more() {
-        let home = tempfile::tempdir().unwrap();
-        let store = open(home.path());
+    async fn the_number_of_retained_revisions_is_limited() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let store = open(temp_dir.path());
         let pages = PagedViews::default();
         let keep = |revision| pages.keep(revision, store.view(revision).unwrap());
         let last = MAX_REVISIONS as u64 + 1;

@@ -55,7 +55,7 @@ struct Queue {
     /// When so many reads wait, the next round begins at once.
     batch_target: usize,
     /// Whether a round is in flight.
-    under_way: bool,
+    in_flight: bool,
     /// Whether the node has stopped, so that there are no more rounds.
     closed: bool,
 }
@@ -77,7 +77,7 @@ struct RoundGuard<'r>(&'r ReadIndex);
 impl Drop for RoundGuard<'_> {
     fn drop(&mut self) {
         let mut waiting = self.0.waiting();
-        waiting.under_way = false;
+        waiting.in_flight = false;
         if !waiting.reads.is_empty() {
             self.0.wake.notify_one();
         }
@@ -96,7 +96,7 @@ impl ReadIndex {
                 return rounds.run_round().boxed().await;
             }
         }
-        let (sender, answer) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let enough = {
             let mut waiting = self.waiting();
             if waiting.closed {
@@ -108,16 +108,16 @@ impl ReadIndex {
         if enough {
             self.wake.notify_one();
         }
-        answer.await.unwrap_or_else(|_| Err(unavailable("the node is stopping")))
+        receiver.await.unwrap_or_else(|_| Err(unavailable("the node is stopping")))
     }
 
     /// Begins a round for a single read, if nobody else waits or is expected, and no round is in flight.
     fn begin_alone(&self) -> Option<RoundGuard<'_>> {
         let mut waiting = self.waiting();
-        if waiting.closed || waiting.under_way || !waiting.reads.is_empty() || waiting.batch_target > 1 {
+        if waiting.closed || waiting.in_flight || !waiting.reads.is_empty() || waiting.batch_target > 1 {
             return None;
         }
-        waiting.under_way = true;
+        waiting.in_flight = true;
         Some(RoundGuard(self))
     }
 
@@ -153,8 +153,8 @@ impl ReadIndex {
             {
                 let mut waiting = self.waiting();
                 waiting.batch_target = 0;
-                if !waiting.reads.is_empty() && !waiting.under_way {
-                    waiting.under_way = true;
+                if !waiting.reads.is_empty() && !waiting.in_flight {
+                    waiting.in_flight = true;
                     return (std::mem::take(&mut waiting.reads), RoundGuard(self));
                 }
             }
@@ -167,10 +167,10 @@ impl ReadIndex {
         let rounds = self.rounds.get_or_init(|| rounds);
         let mut last_size = 0;
         loop {
-            let (reads, under_way) = self.gather(last_size).await;
+            let (reads, in_flight) = self.gather(last_size).await;
             last_size = reads.len();
             let index = rounds.run_round().await;
-            drop(under_way);
+            drop(in_flight);
             for read in reads {
                 // Fails if the caller has given up.
                 let _ = read.send(index.clone());
@@ -205,9 +205,9 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn after_a_round_for_several_the_next_waits_a_moment_for_most_of_them() {
+    async fn after_a_batched_round_the_next_waits_briefly_for_most_of_its_readers() {
         let reads = ReadIndex::default();
-        let come = async |count: usize| {
+        let arrive = async |count: usize| {
             for _ in 0..count {
                 let reads = reads.clone();
                 tokio::spawn(async move { reads.get().await });
@@ -215,21 +215,21 @@ mod tests {
             tokio::task::yield_now().await;
         };
         let began = Instant::now();
-        come(1).await;
+        arrive(1).await;
         assert_eq!(reads.gather(0).await.0.len(), 1);
-        come(1).await;
+        arrive(1).await;
         assert_eq!(reads.gather(1).await.0.len(), 1, "who reads alone does not wait");
-        come(6).await;
+        arrive(6).await;
         let ((waiting, _), ()) = tokio::join!(reads.gather(10), async {
-            come(5).await;
-            come(1).await;
+            arrive(5).await;
+            arrive(1).await;
         });
         assert_eq!((waiting.len(), began.elapsed()), (12, Duration::ZERO), "the twelfth of sixteen ends the wait");
-        come(1).await;
+        arrive(1).await;
         assert_eq!((reads.gather(10).await.0.len(), began.elapsed()), (1, MAX_BATCH_DELAY));
         let ((waiting, _), ()) = tokio::join!(reads.gather(10), async {
             tokio::time::sleep(2 * MAX_BATCH_DELAY).await;
-            come(1).await;
+            arrive(1).await;
         });
         assert_eq!(waiting.len(), 1, "nobody came in time, and who comes later is served at once");
     }

@@ -94,7 +94,7 @@ pub async fn apply(environment: &Environment, config: &Config, confirm: u128) ->
         builder.start(Some(&old_log), last).await
     };
     let first_revision = build.await;
-    Ok(NewEpoch { node: survivor.node, old_cluster, last, made: builder.put_in_place(locked, first_revision)? })
+    Ok(NewEpoch { node: survivor.node, old_cluster, last, made: builder.install(locked, first_revision)? })
 }
 
 /// Makes the first node of a new cluster from a backup, in the data directory of `config`. With `set_aside`, files that are
@@ -119,7 +119,7 @@ pub fn restore<'a>(
             builder.start(None, checkpoint.position).await
         };
         let first_revision = build.await;
-        Ok(Restored { contents, made: builder.put_in_place(locked, first_revision)? })
+        Ok(Restored { contents, made: builder.install(locked, first_revision)? })
     })
 }
 
@@ -221,7 +221,7 @@ impl<'a> EpochBuilder<'a> {
     }
 
     /// Switches to the new files, or removes them if they are not complete.
-    fn put_in_place(self, locked: LockedDirectory, first_revision: Result<u64, Fault>) -> Result<NewCluster, Fault> {
+    fn install(self, locked: LockedDirectory, first_revision: Result<u64, Fault>) -> Result<NewCluster, Fault> {
         let disk = &*self.environment.disk;
         match first_revision {
             Ok(revision) => {
@@ -248,7 +248,7 @@ pub(super) fn copy(
     let replacement = Replacement::begin(environment, storage, cluster, Arc::new(Accounts))?;
     let prepared = replacement.write(checkpoint, pairs).map_err(|error| match error {
         ReceiveError::Fault(fault) => fault,
-        ReceiveError::Refused(why) => Fault::new(format!("the copy differs from the original files: {why}")),
+        ReceiveError::Refused(reason) => Fault::new(format!("the copy differs from the original files: {reason}")),
     })?;
     prepared.put_in_place().map(drop)
 }

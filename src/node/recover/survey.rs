@@ -95,7 +95,7 @@ pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fa
     Ok(choose(survivors))
 }
 
-/// Chooses the survivor to go on with.
+/// Chooses the survivor to recover from.
 fn choose(survivors: Vec<Survivor>) -> Survey {
     let usable = |survivor: &&Survivor| survivor.damage.is_none() && survivor.last.is_some();
     let best = survivors.iter().enumerate().filter(|(_, survivor)| usable(survivor));
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_damaged_counts_as_absent() {
+    fn a_damaged_survivor_counts_as_absent() {
         let damaged = Survivor { damage: Some("torn".into()), ..survivor(2, 9, 999) };
         let survey = choose(vec![survivor(1, 4, 9), damaged.clone()]);
         assert_eq!((survey.chosen, survey.absent, survey.quorum), (Some(0), vec![2, 3], false));

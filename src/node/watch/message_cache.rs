@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_without_a_gap_are_one_piece_for_all() {
+    fn contiguous_messages_are_joined_into_one_shared_piece() {
         let (mut cache, name) = cache();
         for (after, until) in [(3, 5), (5, 6), (6, 9), (10, 12)] {
             cache.put(&name, message(after, until, 1));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_is_not_much_larger_than_a_watcher_can_take_at_once() {
+    fn a_joined_piece_exceeds_the_piece_size_by_at_most_one_message() {
         let (mut cache, name) = cache();
         (1..=9).for_each(|until| cache.put(&name, message(until - 1, until, PIECE_BYTES / 3)));
         let mut ends = vec![0];
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_for_one_and_only_so_much_for_many() {
+    fn the_cache_is_bounded_and_holds_nothing_for_a_single_watcher() {
         let (mut cache, name) = cache();
         cache.put(&name, message(0, 1, MAX_BYTES));
         assert_eq!(cache.get(&name, 0), None, "it has no room");

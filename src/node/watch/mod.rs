@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_who_follows_a_scope_is_woken_by_it() {
+    async fn a_change_wakes_only_the_watchers_of_its_scope() {
         let hub = Hub::new(1 << 20, None);
         let running = tokio::spawn(Arc::clone(&hub).run());
         let mut one = hub.watcher().unwrap();
@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_gone_is_said_and_so_is_the_end() {
+    async fn skipped_revisions_and_shutdown_are_reported_to_watchers() {
         let hub = Hub::new(1 << 20, None);
         let mut watcher = hub.watcher().unwrap();
         watcher.follow(vec![SCOPE]);
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_watchers_find_a_place() {
+    fn the_number_of_watchers_is_limited() {
         let hub = Hub::new(1 << 20, None);
         let mut watchers: Vec<Watcher> = (0..limits::WATCHES).map(|_| hub.watcher().unwrap()).collect();
         assert!(matches!(hub.watcher(), Err(Error::ResourceExhausted { .. })));
@@ -567,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_is_overtaken_only_by_changes_of_its_own() {
+    fn a_watcher_is_overtaken_only_by_changes_that_it_watches() {
         let hub = Hub::new(8_000, None);
         let watcher = following(&hub, Interest::Key(SCOPE.key(b"mine")));
         let others = |revisions: std::ops::Range<u64>| revisions.for_each(|at| hub.applied(at, commit(at, SCOPE)));

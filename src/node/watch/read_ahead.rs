@@ -32,9 +32,9 @@ impl ReadAhead {
 
     /// Reserves for one read of this many histories, or reserves nothing.
     pub(super) fn reserve(&self, histories: usize) -> Reservation {
-        let wanted = histories * 2 * COMMITS_BYTES as usize;
-        let is_granted = self.0.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(wanted)).is_ok();
-        Reservation { free_bytes: Arc::clone(&self.0), bytes: if is_granted { wanted } else { 0 } }
+        let requested = histories * 2 * COMMITS_BYTES as usize;
+        let is_granted = self.0.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(requested)).is_ok();
+        Reservation { free_bytes: Arc::clone(&self.0), bytes: if is_granted { requested } else { 0 } }
     }
 }
 

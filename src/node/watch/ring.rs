@@ -370,7 +370,9 @@ mod tests {
             let next = ring.changes_after(after, scopes).expect("covered");
             match next.group {
                 Some(group) => {
-                    found.extend(group.commits().iter().map(|commit| commit.revision).filter(|it| *it > after));
+                    found.extend(
+                        group.commits().iter().map(|commit| commit.revision).filter(|revision| *revision > after),
+                    );
                     after = group.last_revision();
                 }
                 None if next.newest => return found,
@@ -380,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn what_touches_a_scope_is_found_behind_a_revision() {
+    fn the_changes_of_a_scope_after_a_revision_are_found() {
         let mut ring = Ring::new(1 << 20);
         ring.reset(10, std::iter::empty());
         ring.complete_after = 10;
@@ -397,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_and_only_who_needs_them_is_not_covered() {
+    fn evicting_the_oldest_groups_affects_only_watchers_that_need_them() {
         let mut ring = Ring::new(4_000);
         push(&mut ring, 1, vec![commit(1, ROUTES, 1)]);
         for revision in 2..=40 {
@@ -425,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_scopes_it_is_remembered_together() {
+    fn beyond_the_scope_limit_evictions_are_tracked_for_all_scopes_together() {
         let values = |n: usize| ScopeId::new(VALUES, 1_024 + u32::try_from(n).unwrap());
         let mut ring = Ring::new(4_000);
         for n in 0..MAX_SCOPES {
@@ -455,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_can_watch_is_not_kept() {
+    fn unwatchable_changes_are_not_retained() {
         let mut ring = Ring::new(1 << 20);
         let chunks = ScopeId::new(meshstore_api::model::keyspace::MESSAGE_CHUNKS, 0);
         assert_eq!(push(&mut ring, 1, vec![commit(1, chunks, 1 << 20)]), []);
@@ -472,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_goes_through_so_many_groups_and_says_how_far_it_came() {
+    fn a_lookup_scans_a_limited_number_of_groups_and_reports_its_position() {
         let mut ring = Ring::new(64 << 20);
         for revision in 1..=3_000 {
             push(&mut ring, revision, vec![commit(revision, STATES, 1)]);

@@ -56,22 +56,25 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_crowd_rests_and_misses_nothing_while_others_are_woken_at_once() {
-        let crowd = 1;
-        let few = 2;
+    async fn only_slots_with_many_watchers_are_throttled_and_no_wakeup_is_lost() {
+        let busy_slot = 1;
+        let quiet_slot = 2;
         let mut throttle = Throttle::default();
         let woken = |throttle: &mut Throttle, changed: &[SlotId]| {
             let mut woken = Vec::new();
             throttle.wake(changed.iter().copied().collect(), |slot| {
                 woken.push(slot);
-                if slot == crowd { 5_000 } else { 3 }
+                if slot == busy_slot { 5_000 } else { 3 }
             });
             woken
         };
-        assert_eq!((woken(&mut throttle, &[crowd, few]), throttle.next_due()), (vec![crowd, few], None));
-        assert_eq!(woken(&mut throttle, &[crowd, few]), [few]);
+        assert_eq!(
+            (woken(&mut throttle, &[busy_slot, quiet_slot]), throttle.next_due()),
+            (vec![busy_slot, quiet_slot], None)
+        );
+        assert_eq!(woken(&mut throttle, &[busy_slot, quiet_slot]), [quiet_slot]);
         assert_eq!(throttle.next_due(), Some(Instant::now() + MAX_DELAY));
         tokio::time::advance(MAX_DELAY).await;
-        assert_eq!((woken(&mut throttle, &[]), throttle.next_due()), (vec![crowd], None));
+        assert_eq!((woken(&mut throttle, &[]), throttle.next_due()), (vec![busy_slot], None));
     }
 }

@@ -27,10 +27,10 @@ mod tests {
     #[test]
     fn ids_grow_within_a_millisecond_and_when_the_clock_goes_back() {
         let ids = IdGenerator::default();
-        let given: Vec<_> = [(5, 9), (5, 1), (5, u128::MAX), (4, 0), (6, u128::MAX), (6, 0)]
+        let issued: Vec<_> = [(5, 9), (5, 1), (5, u128::MAX), (4, 0), (6, u128::MAX), (6, 0)]
             .map(|(wall_ms, random)| ids.next(wall_ms, random))
             .into();
-        assert_eq!(given[..4], [(5, 9), (5, 10), (5, 11), (5, 12)]);
-        assert!(given.is_sorted() && given[5].1 < 1 << 80);
+        assert_eq!(issued[..4], [(5, 9), (5, 10), (5, 11), (5, 12)]);
+        assert!(issued.is_sorted() && issued[5].1 < 1 << 80);
     }
 }

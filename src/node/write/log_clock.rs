@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn time_starts_with_the_first_own_entry_and_ends_with_the_term() {
+    fn log_time_runs_from_the_leaders_first_entry_to_the_end_of_its_term() {
         let clock = LogClock::new(ms(500));
         clock.start(2, &progress(1, 500), ms(10_000));
         assert_eq!(clock.now_ms(2, ms(11_000)), 0, "nothing of term 2 is applied yet");
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_quorum_hardly_any_time_passes_also_when_it_is_back() {
+    fn log_time_pauses_without_a_quorum_and_does_not_jump_afterwards() {
         let clock = LogClock::new(ms(500));
         clock.start(1, &progress(1, 0), ms(0));
         let mut before = 0;
@@ -196,7 +196,7 @@ mod tests {
             assert_eq!(clock.now_ms(1, ms(passed)), passed);
             before = passed;
         }
-        // Cut off for half a minute: a quorum was heard last at 10 s.
+        // Cut off for half a minute: the last quorum acknowledgement was at 10 s.
         assert_eq!(clock.now_ms(1, ms(10_300)), before + 300);
         assert_eq!(clock.now_ms(1, ms(40_000)), before + 500);
         clock.record_quorum_ack(1, ms(9_000));

@@ -176,35 +176,35 @@ impl Proposer {
         let _pending = self.appender.batching.begin();
         // A write waits for a silent quorum for at most half of its time, so that its caller gets a refusal and not a timeout.
         let halfway = encoded.created_at + budget / 2;
-        let answer = tokio::time::timeout_at(deadline, async move {
+        let outcome = tokio::time::timeout_at(deadline, async move {
             loop {
-                let answer = match self.appender.begin_alone().filter(|_| hold.is_none()) {
+                let outcome = match self.appender.begin_alone().filter(|_| hold.is_none()) {
                     // Boxed, since futures of callers that contain it would nest too deeply for the compiler.
                     Some(_permit) => self.appender.submit_alone(encoded).boxed().await,
                     None => lane.enqueue(encoded, hold.cloned()).await,
                 };
-                if !answer.as_ref().is_err_and(is_no_quorum) {
-                    return answer;
+                if !outcome.as_ref().is_err_and(is_no_quorum) {
+                    return outcome;
                 }
                 // Encoded before the wait, so that its bytes count against the limit meanwhile.
                 encoded = lane.encode(proposal, result, term)?;
                 if !self.appender.consensus.wait_for_quorum(halfway).boxed().await {
-                    return answer;
+                    return outcome;
                 }
             }
         });
-        let answer = answer.await.unwrap_or_else(|_| {
+        let outcome = outcome.await.unwrap_or_else(|_| {
             Err(Error::DeadlineExceeded {
                 deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
                 waiting_for: "the write to be acknowledged by a quorum".into(),
                 may_have_applied: true,
             })
         });
-        if let Ok(Receipt { location: ProposalPosition { position, ordinal }, .. }) = &answer {
+        if let Ok(Receipt { location: ProposalPosition { position, ordinal }, .. }) = &outcome {
             // Connects a call with what the followers log about its entry.
             tracing::debug!(entry = %position, ordinal, "proposed, and applied here");
         }
-        answer
+        outcome
     }
 }
 
@@ -228,14 +228,14 @@ impl Lane {
 
     /// Queues a proposal and waits for its outcome.
     async fn enqueue(&self, encoded: EncodedProposal, hold: Option<Arc<Hold>>) -> Result<Receipt> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         self.queue.try_send(QueuedProposal { encoded, reply, hold }).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => queue_full(format!("{} writes", limits::QUEUED_PROPOSALS)),
             mpsc::error::TrySendError::Closed(_) => {
                 Error::Unavailable { reason: "the node is stopping".into(), leader: None }
             }
         })?;
-        answer.await.unwrap_or_else(|_| Err(Error::Unknown("the node stopped before it responded".into())))
+        receiver.await.unwrap_or_else(|_| Err(Error::Unknown("the node stopped before it responded".into())))
     }
 }
 
@@ -384,7 +384,7 @@ impl Appender {
                 let now = Instant::now();
                 for (ordinal, (pending, outcome)) in (0..).zip(batch.into_iter().zip(outcomes)) {
                     self.measures.commit.note(now.saturating_duration_since(pending.encoded.created_at));
-                    // Fails if the caller has given up. It was told that its outcome is unknown.
+                    // Fails if the caller has given up. It already got an unknown-outcome error.
                     let _ =
                         pending.reply.send(Ok(Receipt { outcome, location: ProposalPosition { position, ordinal } }));
                 }

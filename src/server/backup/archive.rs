@@ -41,7 +41,7 @@ const MAX_LISTED: usize = 1_000;
 #[derive(Clone)]
 pub struct Archives {
     disk: Arc<dyn Disk>,
-    place: String,
+    location: String,
     recipients: Recipients,
 }
 
@@ -73,12 +73,12 @@ impl Archives {
     pub fn new(environment: &Environment, config: &Config) -> Result<Option<Self>, Fault> {
         let Some(backup) = &config.cluster.backup else { return Ok(None) };
         let recipients = Recipients::parse(&backup.recipients)?;
-        Ok(Some(Self { disk: Arc::clone(&environment.disk), place: backup.place.clone(), recipients }))
+        Ok(Some(Self { disk: Arc::clone(&environment.disk), location: backup.place.clone(), recipients }))
     }
 
     /// The location that they share with the backups.
     pub(crate) fn open(&self) -> Result<Location, Fault> {
-        Location::make(&self.disk, &self.place)
+        Location::make(&self.disk, &self.location)
     }
 
     /// Writes documents, grouped by collection, each as a line of JSON. When this returns they are durable. Returns the
@@ -92,7 +92,7 @@ impl Archives {
         random: u128,
         documents: BTreeMap<String, Vec<String>>,
     ) -> Result<Vec<(String, String)>, Fault> {
-        let place = self.open()?;
+        let location = self.open()?;
         let id = Ulid::from_parts(now_ms, random);
         let mut written = Vec::new();
         for (collection, lines) in documents {
@@ -102,7 +102,7 @@ impl Archives {
                 let sealed = tokio::task::spawn_blocking(move || encode_file(&lines, &recipients)).await;
                 let sealed = sealed.map_err(|error| Fault::new(format!("compressing panicked: {error}")))??;
                 let series = Series { cluster, collection: &collection };
-                place.put_below(&series.path(&format!("{name}{EXTENSION}")), sealed).await
+                location.put_below(&series.path(&format!("{name}{EXTENSION}")), sealed).await
             };
             if let Err(fault) = put.await {
                 self.remove(cluster, &written).await;
@@ -218,10 +218,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_archived_is_read_back_and_damage_is_noticed() {
+    async fn an_archive_round_trips_and_damage_is_detected() {
         let directory = tempfile::tempdir().unwrap();
-        let place = directory.path().join("kept").display().to_string();
-        let archives = Archives { disk: Environment::real().disk, place, recipients: Recipients::default() };
+        let location = directory.path().join("kept").display().to_string();
+        let archives = Archives { disk: Environment::real().disk, location, recipients: Recipients::default() };
         let series = Series { cluster: "0123abcd", collection: "shop.events" };
         assert_eq!(archives.list(series, "").await.unwrap(), []);
         let lines: Vec<String> = (0..1_000).map(|n| format!("{{\"_id\":\"{n}\"}}")).collect();
@@ -243,8 +243,8 @@ mod tests {
             assert!(documents(name, damaged.into(), None).is_err(), "byte {at}");
         }
         assert!(documents(name, file[..file.len() - 1].to_vec().into(), None).is_err());
-        for stranger in ["", "..", "../x", "01-1", "01ARZ3NDEKTSV4RRFFQ69G5FAV", "01ARZ3NDEKTSV4RRFFQ69G5FAV-x"] {
-            assert!(archives.read_range(series, stranger, 0, 10).await.unwrap().is_none(), "{stranger}");
+        for invalid_name in ["", "..", "../x", "01-1", "01ARZ3NDEKTSV4RRFFQ69G5FAV", "01ARZ3NDEKTSV4RRFFQ69G5FAV-x"] {
+            assert!(archives.read_range(series, invalid_name, 0, 10).await.unwrap().is_none(), "{invalid_name}");
         }
         assert!(archives.read_range(series, "01ARZ3NDEKTSV4RRFFQ69G5FAV-1", 0, 10).await.unwrap().is_none());
         archives.remove(series.cluster, &written[..1]).await;

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_place_says_counts_more_than_the_environment() {
+    fn location_options_override_the_environment() {
         let environment = [("AWS_ENDPOINT_URL_S3", "https://a.example"), ("AWS_REGION", "a")];
         let value = |options, key| of(options, &environment).unwrap().get_config_value(&key).unwrap();
         assert_eq!(value("", AmazonS3ConfigKey::S3Endpoint), "https://a.example");
@@ -157,15 +157,15 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_is_named_as_overlooked_unless_something_else_says_who_asks() {
+    fn an_aws_profile_causes_a_warning_unless_other_credentials_are_set() {
         let warning = |environment: &[(&str, &str)]| {
             let environment: Vec<_> =
                 environment.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
             profile_warning(&environment)
         };
         let profile = ("AWS_PROFILE", "backups");
-        let overlooked = warning(&[profile]).unwrap();
-        assert!(overlooked.contains("AWS_PROFILE is not supported") && overlooked.contains("--profile backups"));
+        let message = warning(&[profile]).unwrap();
+        assert!(message.contains("AWS_PROFILE is not supported") && message.contains("--profile backups"));
         assert!(warning(&[profile, ("AWS_ACCESS_KEY_ID", "")]).is_some());
         for settled in [vec![profile, ("AWS_ACCESS_KEY_ID", "key")], vec![("AWS_PROFILE", "default")], vec![]] {
             assert_eq!(warning(&settled), None, "{settled:?}");

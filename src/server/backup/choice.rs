@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Name;
 
-/// The backup with the highest revision, whatever the clocks said. `cluster` is an id, or at least its first eight digits.
+/// The backup with the highest revision, regardless of timestamps. `cluster` is an id, or at least its first eight digits.
 ///
 /// Errors: there is none, or no `cluster` chooses among several. The text completes a sentence that begins with the location.
 pub(super) fn newest(names: &[Name], cluster: Option<&str>) -> Result<Name, String> {
@@ -34,17 +34,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_highest_revision_of_one_cluster_is_taken_and_no_cluster_is_guessed() {
+    fn the_highest_revision_is_chosen_and_the_cluster_is_never_guessed() {
         let name = |at_ms, revision, cluster: u128| Name::new(at_ms, revision, cluster << 96).unwrap();
         // The clock was set back before the backup of revision 90.
         let names = [name(1, 90, 0xa), name(2, 80, 0xa), name(3, 1, 0xb)];
         assert_eq!(newest(&names[..2], None).unwrap(), names[0]);
         assert_eq!(newest(&names, Some("0000000a")).unwrap(), names[0]);
         assert_eq!(newest(&names, Some("0000000b000000000000000000000000")).unwrap(), names[2]);
-        for (cluster, why) in [(None, "several clusters"), (Some("0000000c"), "no backup of cluster 0000000c")] {
+        for (cluster, reason) in [(None, "several clusters"), (Some("0000000c"), "no backup of cluster 0000000c")] {
             let message = newest(&names, cluster).unwrap_err();
             assert!(
-                message.contains(why) && message.contains(&format!("--cluster 0000000a  takes {}", names[0])),
+                message.contains(reason) && message.contains(&format!("--cluster 0000000a  takes {}", names[0])),
                 "{message}"
             );
         }

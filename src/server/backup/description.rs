@@ -129,17 +129,17 @@ impl Description {
     }
 
     /// Errors: it is not a description, or a newer binary wrote it.
-    pub(super) fn decode(text: &[u8], of: &str) -> Result<Self, Fault> {
+    pub(super) fn decode(text: &[u8], source: &str) -> Result<Self, Fault> {
         #[derive(Deserialize)]
         struct Format {
             format: u32,
         }
-        let malformed = |error| Fault::damage(format!("the description of {of} cannot be read: {error}"));
+        let malformed = |error| Fault::damage(format!("the description of {source} cannot be read: {error}"));
         let Format { format } = serde_json::from_slice(text).map_err(malformed)?;
         if format > FORMAT {
-            let what = "has a newer format than this program knows";
+            let problem = "has a newer format than this program knows";
             return Err(Fault::new(format!(
-                "{of} {what} ({format}; the newest known one is {FORMAT}): use a newer meshstore"
+                "{source} {problem} ({format}; the newest known one is {FORMAT}): use a newer meshstore"
             )));
         }
         serde_json::from_slice(text).map_err(malformed)
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_ascend_with_time_and_name_nothing_elsewhere() {
+    fn names_sort_by_time_and_foreign_names_are_rejected() {
         let name = Name::new(1_797_731_865_120, 42, 0x3559_6e1d << 96).unwrap();
         assert_eq!(name.to_string(), "20261220T015745.120Z-r42-35596e1d");
         assert_eq!("20261220T015745.120Z-r42-35596e1d.backup".parse::<Name>().unwrap(), name);

@@ -173,8 +173,8 @@ pub(super) fn open(file: Box<dyn File>, path: &Path, key: Option<&Key>) -> Resul
     }
     let path = path.display();
     let Some(Key(keys)) = key else {
-        let what = "is encrypted: name the file that holds its private key with --identity";
-        return Err(Fault::new(format!("{path} {what}")));
+        let problem = "is encrypted: name the file that holds its private key with --identity";
+        return Err(Fault::new(format!("{path} {problem}")));
     };
     let length = file.len().map_err(|error| Fault::new(format!("looking into {path}: {error}")))?;
     let unreadable = |error: &io::Error| match is_corruption(error) {
@@ -218,8 +218,8 @@ impl Seek for FileCursor {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         let position = match to {
             SeekFrom::Start(position) => Some(position),
-            SeekFrom::End(by) => self.length.checked_add_signed(by),
-            SeekFrom::Current(by) => self.position.checked_add_signed(by),
+            SeekFrom::End(delta) => self.length.checked_add_signed(delta),
+            SeekFrom::Current(delta) => self.position.checked_add_signed(delta),
         };
         self.position =
             position.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "before the beginning of the file"))?;

@@ -30,7 +30,7 @@ use super::{
 const PART_BYTES: usize = 8 << 20;
 const MAX_PARTS: u64 = 9_000;
 /// How many parts are uploaded at once.
-const PARTS_AT_ONCE: usize = 2;
+const CONCURRENT_PARTS: usize = 2;
 
 /// The location where backups are kept: a directory, or a prefix in an S3 bucket. Cheap to clone.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ impl Location {
     /// Errors: it is none of these, or its path leaves the location; there is no such directory.
     pub fn open(disk: &Arc<dyn Disk>, text: &str) -> Result<Self, Fault> {
         // The options are left out of messages, since they may contain a secret.
-        let redacted = text.split_once('?').map_or(text, |(place, _)| place);
+        let redacted = text.split_once('?').map_or(text, |(location, _)| location);
         let unusable = |error: &dyn fmt::Display| Fault::new(format!("{redacted} is not a backup location: {error}"));
         match text.split_once("://") {
             None => Self::directory(disk, Path::new(text)),
@@ -102,12 +102,12 @@ impl Location {
         })
     }
 
-    fn key(&self, name: &Name, ending: &str) -> Key {
-        self.prefix.clone().join(format!("{name}{ending}"))
+    fn key(&self, name: &Name, extension: &str) -> Key {
+        self.prefix.clone().join(format!("{name}{extension}"))
     }
 
-    fn fault(&self, doing: &str, error: &dyn fmt::Display) -> Fault {
-        Fault::new(format!("{doing} {self}: {}", self.with_proxy_hint(error)))
+    fn fault(&self, action: &str, error: &dyn fmt::Display) -> Fault {
+        Fault::new(format!("{action} {self}: {}", self.with_proxy_hint(error)))
     }
 
     /// The error of a request, with the proxy that it went to: the error itself names only the store.
@@ -130,8 +130,8 @@ impl Location {
     /// The complete backups, and those of which only the data file is there: they are being written, or were interrupted.
     pub async fn look(&self) -> Result<(Vec<Name>, Vec<Name>), Fault> {
         let found = self.file_names().await?;
-        let names = |ending: &str| {
-            let names = found.iter().filter_map(|file| file.strip_suffix(ending));
+        let names = |extension: &str| {
+            let names = found.iter().filter_map(|file| file.strip_suffix(extension));
             let mut names: Vec<Name> = names.filter_map(|name| name.parse().ok()).collect();
             names.sort();
             names
@@ -190,7 +190,7 @@ impl Location {
     pub(super) fn write(&self, name: &Name, about_bytes: u64) -> Upload {
         let part = usize::try_from(about_bytes / MAX_PARTS).unwrap_or(usize::MAX).max(PART_BYTES);
         let writer = BufWriter::with_capacity(Arc::clone(&self.store), self.key(name, DATA_EXTENSION), part);
-        Upload { place: self.clone(), writer: Some(writer.with_max_concurrency(PARTS_AT_ONCE)) }
+        Upload { location: self.clone(), writer: Some(writer.with_max_concurrency(CONCURRENT_PARTS)) }
     }
 
     /// Opens the file of a backup of this size.
@@ -199,17 +199,17 @@ impl Location {
             let path = directory.join(format!("{name}{DATA_EXTENSION}"));
             return disk.open(&path, OpenMode::Read).map_err(|error| Fault::io("opening", &path, &error));
         }
-        let place = self.clone();
+        let location = self.clone();
         let key = self.key(name, DATA_EXTENSION);
         let fetch = move |range| {
-            let place = place.clone();
+            let location = location.clone();
             let key = key.clone();
             async move {
-                place
+                location
                     .store
                     .get_range(&key, range)
                     .await
-                    .map_err(|error| io::Error::other(place.with_proxy_hint(&error)))
+                    .map_err(|error| io::Error::other(location.with_proxy_hint(&error)))
             }
             .boxed()
         };
@@ -218,8 +218,8 @@ impl Location {
 
     /// Deletes a backup. The description goes first, so after an interruption the backup is no longer listed.
     pub async fn delete(&self, name: &Name) -> Result<(), Fault> {
-        for ending in [DESCRIPTION_EXTENSION, DATA_EXTENSION] {
-            self.remove(&self.key(name, ending)).await?;
+        for extension in [DESCRIPTION_EXTENSION, DATA_EXTENSION] {
+            self.remove(&self.key(name, extension)).await?;
         }
         Ok(())
     }
@@ -274,7 +274,7 @@ impl Location {
 /// A multipart upload. It exists only when it is finished. If it is dropped before, its parts are
 /// removed.
 pub(super) struct Upload {
-    place: Location,
+    location: Location,
     /// `None` when it has ended.
     writer: Option<BufWriter>,
 }
@@ -282,18 +282,18 @@ pub(super) struct Upload {
 impl Upload {
     pub(super) async fn put(&mut self, bytes: Bytes) -> Result<(), Fault> {
         let Some(writer) = &mut self.writer else { return Err(Fault::bug("a file that has ended is written")) };
-        writer.put(bytes).await.map_err(|error| self.place.fault("cannot write to", &error))
+        writer.put(bytes).await.map_err(|error| self.location.fault("cannot write to", &error))
     }
 
     pub(super) async fn finish(mut self) -> Result<(), Fault> {
         let Some(mut writer) = self.writer.take() else { return Ok(()) };
-        writer.shutdown().await.map_err(|error| self.place.fault("cannot write to", &error))
+        writer.shutdown().await.map_err(|error| self.location.fault("cannot write to", &error))
     }
 
     /// Removes the parts that were written.
     pub(super) async fn abort(mut self) {
         if let Some(writer) = self.writer.take() {
-            abort_upload(&self.place, writer).await;
+            abort_upload(&self.location, writer).await;
         }
     }
 }
@@ -304,14 +304,14 @@ impl Drop for Upload {
         if let Some(writer) = self.writer.take()
             && let Ok(runtime) = Handle::try_current()
         {
-            let place = self.place.clone();
-            runtime.spawn(async move { abort_upload(&place, writer).await });
+            let location = self.location.clone();
+            runtime.spawn(async move { abort_upload(&location, writer).await });
         }
     }
 }
 
-async fn abort_upload(place: &Location, mut writer: BufWriter) {
+async fn abort_upload(location: &Location, mut writer: BufWriter) {
     if let Err(error) = writer.abort().await {
-        tracing::debug!(%place, %error, "cannot remove an incomplete backup");
+        tracing::debug!(place = %location, %error, "cannot remove an incomplete backup");
     }
 }

@@ -2,7 +2,7 @@
 //! schedule by which a cluster makes them.
 //!
 //! A node makes a backup as one file ([`node::backup`](meshstore_node::backup)), and [`node::recover`](meshstore_node::recover)
-//! makes a cluster from it. This module is in between. A [`Location`] (*place* in the code) is a directory or a prefix in an S3
+//! makes a cluster from it. This module is in between. A [`Location`] (`place` in the settings) is a directory or a prefix in an S3
 //! bucket. In it a backup is `NAME.backup`, with its [`Description`] in `NAME.json`, which is written last. So a backup is listed
 //! only if it is complete, and listing backups reads little. A backup is read once from front to end, wherever it is: restoring
 //! needs space only for the new data.

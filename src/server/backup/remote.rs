@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_file_elsewhere_reads_like_one_that_is_here() {
+    async fn a_remote_file_reads_like_a_local_one() {
         let content: Bytes = (0..20_000_003u32).map(|at| (at / 7) as u8).collect::<Vec<u8>>().into();
         let stored = content.clone();
         let fetch: Fetch = Arc::new(move |range: Range<u64>| {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn what_cannot_be_fetched_is_an_error_and_no_end() {
+    async fn a_failed_fetch_is_an_error_and_not_end_of_file() {
         let fetch: Fetch = Arc::new(|_| Box::pin(async { Err(io::Error::other("no such host")) }));
         let remote = ReadOnlyFile(Remote::new(100, fetch));
         let read = tokio::task::spawn_blocking(move || remote.read_at(&mut [0; 10], 0)).await.unwrap();

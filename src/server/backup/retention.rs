@@ -33,18 +33,18 @@ pub fn expendable(names: &[Name], keep: Keep) -> Vec<Name> {
     for name in names {
         clusters.entry(name.cluster()).or_default().push(name);
     }
-    let mut kept = BTreeSet::new();
+    let mut retained = BTreeSet::new();
     for names in clusters.values_mut() {
         names.sort_by(|a, b| b.cmp(a));
-        // The backup with the highest revision is the newest, whatever the clocks said. If others have later dates, a clock was
+        // The backup with the highest revision is the newest, regardless of timestamps. If others have later dates, a clock was
         // wrong, and it is not known which. So the rules are applied both with and without those.
         let newest = names.iter().max_by_key(|name| (name.revision(), name.made_at_ms()));
         let newest_ms = newest.map_or(0, |newest| newest.made_at_ms());
         let not_later: Vec<&Name> = names.iter().copied().filter(|name| name.made_at_ms() <= newest_ms).collect();
-        kept.extend(kept_by_date(names, keep));
-        kept.extend(kept_by_date(&not_later, keep));
+        retained.extend(retained_by_date(names, keep));
+        retained.extend(retained_by_date(&not_later, keep));
     }
-    let mut expendable: Vec<Name> = names.iter().filter(|name| !kept.contains(name)).cloned().collect();
+    let mut expendable: Vec<Name> = names.iter().filter(|name| !retained.contains(name)).cloned().collect();
     expendable.sort();
     expendable
 }
@@ -57,16 +57,17 @@ pub fn expendable_at(names: &[Name], keep: Keep, now_ms: u64) -> Vec<Name> {
 }
 
 /// The backups of one cluster that the rules keep. `names`: the latest date first.
-fn kept_by_date<'a>(names: &[&'a Name], keep: Keep) -> Vec<&'a Name> {
+fn retained_by_date<'a>(names: &[&'a Name], keep: Keep) -> Vec<&'a Name> {
     let latest_ms = names.first().map_or(0, |latest| latest.made_at_ms());
-    let mut kept: Vec<&Name> = names.iter().copied().filter(|name| latest_ms - name.made_at_ms() < DAY_MS).collect();
-    kept.extend(last_of_each(names, keep.daily, |date| (date.year(), date.ordinal())));
-    kept.extend(last_of_each(names, keep.monthly, |date| (date.year(), u16::from(u8::from(date.month())))));
-    kept
+    let mut retained: Vec<&Name> =
+        names.iter().copied().filter(|name| latest_ms - name.made_at_ms() < DAY_MS).collect();
+    retained.extend(newest_per_period(names, keep.daily, |date| (date.year(), date.ordinal())));
+    retained.extend(newest_per_period(names, keep.monthly, |date| (date.year(), u16::from(u8::from(date.month())))));
+    retained
 }
 
 /// The newest backup of each of the last periods that have one. `names`: the newest first.
-fn last_of_each<'a>(
+fn newest_per_period<'a>(
     names: &[&'a Name],
     periods: usize,
     period: impl Fn(OffsetDateTime) -> (i32, u16),
@@ -91,7 +92,7 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn made(hours: u64, cluster: u128) -> Name {
+    fn backup_at(hours: u64, cluster: u128) -> Name {
         // From the first of January 2026 on.
         Name::new(1_767_225_600_000 + hours * HOUR_MS, 1, cluster << 96).unwrap()
     }
@@ -99,35 +100,38 @@ mod tests {
     #[test]
     fn the_last_of_each_day_and_month_is_kept_and_all_of_the_newest_day() {
         // Every six hours for 400 days.
-        let names: Vec<Name> = (0..1_600).map(|number| made(number * 6, 1)).collect();
-        let gone = expendable(&names, Keep::default());
-        let kept: Vec<&Name> = names.iter().filter(|name| !gone.contains(name)).collect();
+        let names: Vec<Name> = (0..1_600).map(|number| backup_at(number * 6, 1)).collect();
+        let deleted = expendable(&names, Keep::default());
+        let retained: Vec<&Name> = names.iter().filter(|name| !deleted.contains(name)).collect();
         // 30 days, the other three of the last one, and the months before those days.
-        let months = kept.iter().filter(|name| name.made_at_ms() < names[1_600 - 120].made_at_ms()).count();
-        assert_eq!((kept.len(), months), (30 + 3 + months, 10));
-        assert!(kept.iter().all(|name| name.to_string().contains("T180000") || *name > &names[1_595]), "{kept:?}");
-        assert!(gone.windows(2).all(|pair| pair[0] < pair[1]), "oldest first");
+        let months = retained.iter().filter(|name| name.made_at_ms() < names[1_600 - 120].made_at_ms()).count();
+        assert_eq!((retained.len(), months), (30 + 3 + months, 10));
+        assert!(
+            retained.iter().all(|name| name.to_string().contains("T180000") || *name > &names[1_595]),
+            "{retained:?}"
+        );
+        assert!(deleted.windows(2).all(|pair| pair[0] < pair[1]), "oldest first");
     }
 
     #[test]
     fn a_backup_with_a_wrong_date_displaces_no_other() {
         let name = |hours: u64, revision| Name::new(1_767_225_600_000 + hours * HOUR_MS, revision, 1 << 96).unwrap();
         let keep = Keep { daily: 2, monthly: 0 };
-        let right = [name(9_000, 1), name(9_024, 2), name(9_048, 3), name(9_049, 5)];
-        assert_eq!(expendable(&right, keep), [right[0].clone()]);
-        let ahead = [right.as_slice(), &[name(18_000, 4)]].concat();
-        assert_eq!(expendable(&ahead, keep), [right[0].clone()]);
-        let newest_ahead = [right.as_slice(), &[name(18_000, 6)]].concat();
-        assert_eq!(expendable_at(&newest_ahead, keep, right[3].made_at_ms()), [right[0].clone()]);
-        let behind = [right.as_slice(), &[name(0, 6)]].concat();
-        assert_eq!(expendable(&behind, keep), [right[0].clone()]);
+        let correctly_dated = [name(9_000, 1), name(9_024, 2), name(9_048, 3), name(9_049, 5)];
+        assert_eq!(expendable(&correctly_dated, keep), [correctly_dated[0].clone()]);
+        let ahead = [correctly_dated.as_slice(), &[name(18_000, 4)]].concat();
+        assert_eq!(expendable(&ahead, keep), [correctly_dated[0].clone()]);
+        let newest_ahead = [correctly_dated.as_slice(), &[name(18_000, 6)]].concat();
+        assert_eq!(expendable_at(&newest_ahead, keep, correctly_dated[3].made_at_ms()), [correctly_dated[0].clone()]);
+        let with_backdated = [correctly_dated.as_slice(), &[name(0, 6)]].concat();
+        assert_eq!(expendable(&with_backdated, keep), [correctly_dated[0].clone()]);
     }
 
     #[test]
-    fn the_newest_of_each_cluster_stays_whatever_is_said() {
-        let names = [made(0, 1), made(100, 1), made(0, 2), made(9_000, 3)];
-        let gone = expendable(&names, Keep { daily: 0, monthly: 0 });
-        assert_eq!(gone, [names[0].clone()]);
+    fn the_newest_backup_of_each_cluster_is_always_retained() {
+        let names = [backup_at(0, 1), backup_at(100, 1), backup_at(0, 2), backup_at(9_000, 3)];
+        let deleted = expendable(&names, Keep { daily: 0, monthly: 0 });
+        assert_eq!(deleted, [names[0].clone()]);
         assert_eq!(expendable(&[], Keep::default()), []);
     }
 }

@@ -204,10 +204,10 @@ impl Schedule {
             tracing::warn!(%fault, "a scheduled backup failed");
             Failures { times, at_ms: node.wall_ms(), node: node.id(), why: fault.to_string() }
         };
-        match self.make(node, at_ms).await {
-            Ok((place, name, Description { bytes, revision, .. })) => {
+        match self.create_backup(node, at_ms).await {
+            Ok((location, name, Description { bytes, revision, .. })) => {
                 let took_ms = u64::try_from(started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
-                let backup = format!("{place}/{name}.backup");
+                let backup = format!("{location}/{name}.backup");
                 tracing::info!(backup, revision, bytes, took_ms, "made a backup");
                 ledger.made += 1;
                 ledger.last = Some(Backup { backup, at_ms, took_ms, revision, bytes, node: node.id() });
@@ -215,7 +215,7 @@ impl Schedule {
                 let is_trial_ok = ledger.trial.as_ref().is_none_or(|trial| !trial.has_failed());
                 ledger.failed = match is_trial_ok {
                     true => {
-                        self.prune(&place, &name, node.earliest_wall_ms()).await.err().map(|fault| failed(1, fault))
+                        self.prune(&location, &name, node.earliest_wall_ms()).await.err().map(|fault| failed(1, fault))
                     }
                     false => None,
                 };
@@ -225,8 +225,8 @@ impl Schedule {
         ledger
     }
 
-    async fn make(&self, node: &Node, at_ms: u64) -> Result<(Location, Name, Description), Fault> {
-        let place = Location::make(&self.environment.disk, &self.config.place)?;
+    async fn create_backup(&self, node: &Node, at_ms: u64) -> Result<(Location, Name, Description), Fault> {
+        let location = Location::make(&self.environment.disk, &self.config.place)?;
         let unavailable = |error: Error| Fault::new(error.to_string());
         let outgoing =
             node.backup(ReadMode::Linearizable, Instant::now() + PROPOSAL_TIMEOUT).await.map_err(unavailable)?;
@@ -241,20 +241,20 @@ impl Schedule {
         let pieces = outgoing.pieces.inspect_ok(move |piece| {
             progress.bytes.fetch_add(piece.len() as u64, Relaxed);
         });
-        let (name, description) = upload(&place, &self.recipients, at_ms, outgoing.bytes, pieces).await?;
-        Ok((place, name, description))
+        let (name, description) = upload(&location, &self.recipients, at_ms, outgoing.bytes, pieces).await?;
+        Ok((location, name, description))
     }
 
     /// Deletes those of this cluster's backups that need not be kept, but never `newest`.
-    async fn prune(&self, place: &Location, newest: &Name, now_ms: u64) -> Result<(), Fault> {
-        let (mut complete, mut unfinished) = place.look().await?;
+    async fn prune(&self, location: &Location, newest: &Name, now_ms: u64) -> Result<(), Fault> {
+        let (mut complete, mut unfinished) = location.look().await?;
         complete.retain(|name| name.cluster() == newest.cluster());
         unfinished.retain(|name| {
             name.cluster() == newest.cluster() && name.made_at_ms() + UNFINISHED_MS < newest.made_at_ms().min(now_ms)
         });
         let keep = Keep { daily: self.config.keep_daily, monthly: self.config.keep_monthly };
         for name in expendable_at(&complete, keep, now_ms).into_iter().filter(|name| name != newest).chain(unfinished) {
-            place.delete(&name).await?;
+            location.delete(&name).await?;
             tracing::info!(backup = %name, "deleted an old backup");
         }
         Ok(())
@@ -287,10 +287,10 @@ impl Schedule {
 
     /// The backup with this name, in the location that is configured now.
     async fn find(&self, backup: &str) -> Result<BackupSource, Fault> {
-        let place = Location::open(&self.environment.disk, &self.config.place)?;
+        let location = Location::open(&self.environment.disk, &self.config.place)?;
         let name: Name = backup.rsplit_once('/').map_or(backup, |(_, name)| name).parse()?;
-        let description = place.describe(&name).await?;
-        Ok(BackupSource::Stored(place, name, description.into()))
+        let description = location.describe(&name).await?;
+        Ok(BackupSource::Stored(location, name, description.into()))
     }
 
     async fn restore(&self, node: &Node, source: BackupSource) -> Result<(), Fault> {

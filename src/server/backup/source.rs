@@ -20,7 +20,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// A backup that a user has named.
 pub enum BackupSource {
-    /// A file of its own.
+    /// A standalone file.
     File(PathBuf),
     /// One in a backup location.
     Stored(Location, Name, Box<Description>),
@@ -48,22 +48,22 @@ pub async fn find_of_cluster(disk: &Arc<dyn Disk>, text: &str, cluster: Option<&
             "--cluster chooses among the backups in a location, but {path} is not a location"
         )));
     }
-    let (place, name) = match path.rsplit_once('/') {
+    let (location, name) = match path.rsplit_once('/') {
         _ if is_location => {
-            let place = Location::open(disk, text)?;
-            let name = choice::newest(&place.names().await?, cluster);
-            let name = name.map_err(|why| Fault::new(format!("{place} {why}")))?;
-            (place, name)
+            let location = Location::open(disk, text)?;
+            let name = choice::newest(&location.names().await?, cluster);
+            let name = name.map_err(|reason| Fault::new(format!("{location} {reason}")))?;
+            (location, name)
         }
-        Some((place, last)) if is_url => (Location::open(disk, &format!("{place}?{options}"))?, last.parse()?),
+        Some((location, last)) if is_url => (Location::open(disk, &format!("{location}?{options}"))?, last.parse()?),
         _ => return Ok(BackupSource::File(text.into())),
     };
-    let description = place.describe(&name).await?;
+    let description = location.describe(&name).await?;
     if let Some(cluster) = cluster.filter(|cluster| !description.cluster_id.starts_with(cluster)) {
         let found = &description.cluster_id;
-        return Err(Fault::new(format!("{place} has no backup of cluster {cluster}, but one of cluster {found}")));
+        return Err(Fault::new(format!("{location} has no backup of cluster {cluster}, but one of cluster {found}")));
     }
-    Ok(BackupSource::Stored(place, name, description.into()))
+    Ok(BackupSource::Stored(location, name, description.into()))
 }
 
 /// Whether a path is a directory that can be listed.
@@ -76,19 +76,19 @@ impl BackupSource {
     pub fn title(&self) -> String {
         match self {
             Self::File(path) => path.display().to_string(),
-            Self::Stored(place, name, _) => format!("{place}/{name}{}", description::DATA_EXTENSION),
+            Self::Stored(location, name, _) => format!("{location}/{name}{}", description::DATA_EXTENSION),
         }
     }
 
-    /// Checks that a stored backup is the file that was written, by its hash. Does not look into it. A `File` has no recorded
+    /// Checks that a stored backup is the file that was written, by its hash. Does not parse it. A `File` has no recorded
     /// hash, and passes unchecked.
     ///
     /// Errors: it differs, or cannot be read.
     pub fn compare(&self, disk: &Arc<dyn Disk>, on_progress: OnProgress) -> Result<(), Fault> {
-        let Self::Stored(place, name, description) = self else { return Ok(()) };
+        let Self::Stored(location, name, description) = self else { return Ok(()) };
         let path = PathBuf::from(self.title());
         let file = remote::ReadOnlyFile(remote::ProgressFile {
-            file: place.read(disk, name, description.bytes)?,
+            file: location.read(disk, name, description.bytes)?,
             on_progress,
         });
         let mut hash = Xxh3::new();
@@ -114,13 +114,13 @@ impl BackupSource {
         let path = PathBuf::from(self.title());
         let file = match self {
             Self::File(path) => disk.open(path, OpenMode::Read).map_err(|error| Fault::io("opening", path, &error))?,
-            Self::Stored(place, name, description) => {
-                let file = place.read(disk, name, description.bytes)?;
+            Self::Stored(location, name, description) => {
+                let file = location.read(disk, name, description.bytes)?;
                 let found = file.len().map_err(|error| Fault::io("looking into", &path, &error))?;
                 if found != description.bytes {
                     let expected = description.bytes;
-                    let what = format!("it has {found} bytes, but had {expected} when it was made");
-                    return Err(Fault::damaged(&path, found.min(expected), what));
+                    let problem = format!("it has {found} bytes, but had {expected} when it was made");
+                    return Err(Fault::damaged(&path, found.min(expected), problem));
                 }
                 file
             }

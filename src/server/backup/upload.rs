@@ -8,23 +8,23 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{Description, Location, Name, Recipients, Sealing, location::Upload};
 
-/// Writes a backup that comes in pieces, of about `about_bytes` in all, encrypted for `recipients`. When this returns the
+/// Writes a backup that comes in pieces, of about `estimated_bytes` in all, encrypted for `recipients`. When this returns the
 /// backup is in the location. If this fails, or is dropped, it is not.
 ///
 /// Errors: the pieces are no complete backup; the location cannot be written to.
 pub async fn upload<E: std::fmt::Display>(
-    place: &Location,
+    location: &Location,
     recipients: &Recipients,
     now_ms: u64,
-    about_bytes: u64,
+    estimated_bytes: u64,
     mut pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
 ) -> Result<(Name, Description), Fault> {
-    let (contents, front) = read_header(&mut pieces).await?;
+    let (contents, prefix) = read_header(&mut pieces).await?;
     let name = Name::new(now_ms, contents.revision, contents.cluster)?;
-    let mut file = HashingUpload { upload: place.write(&name, about_bytes), hash: Xxh3::new(), bytes: 0 };
+    let mut file = HashingUpload { upload: location.write(&name, estimated_bytes), hash: Xxh3::new(), bytes: 0 };
     let mut sealing = Sealing::begin(recipients)?;
     let written = async {
-        file.push(sealing.push(front)?).await?;
+        file.push(sealing.push(prefix)?).await?;
         while let Some(piece) = pieces.next().await {
             file.push(sealing.push(piece.map_err(|error| interrupted(&error))?)?).await?;
         }
@@ -38,7 +38,7 @@ pub async fn upload<E: std::fmt::Display>(
     }
     upload.finish().await?;
     let description = Description::new(&contents, bytes, hash.digest128(), recipients.names());
-    place.complete(&name, &description).await?;
+    location.complete(&name, &description).await?;
     Ok((name, description))
 }
 
@@ -50,11 +50,11 @@ fn interrupted(error: &dyn std::fmt::Display) -> Fault {
 async fn read_header<E: std::fmt::Display>(
     pieces: &mut (impl Stream<Item = Result<Bytes, E>> + Unpin),
 ) -> Result<(Contents, Bytes), Fault> {
-    let mut front = BytesMut::new();
+    let mut prefix = BytesMut::new();
     while let Some(piece) = pieces.next().await {
-        front.extend_from_slice(&piece.map_err(|error| interrupted(&error))?);
-        if let Some(contents) = Contents::front(&front)? {
-            return Ok((contents, front.freeze()));
+        prefix.extend_from_slice(&piece.map_err(|error| interrupted(&error))?);
+        if let Some(contents) = Contents::front(&prefix)? {
+            return Ok((contents, prefix.freeze()));
         }
     }
     Err(interrupted(&"it ended before any data came"))

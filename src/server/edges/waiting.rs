@@ -50,7 +50,7 @@ pub(crate) async fn refuse_calls(
             if is_call { calls.oneshot(request).await } else { Ok(refusal(None, &status)) }
         }
     }));
-    let options = listener::Options { max_strangers: listener::stranger_limit(), can_hang_up: false };
+    let options = listener::Options { max_unauthenticated: listener::unauthenticated_limit(), can_hang_up: false };
     listener::serve(socket, api, options, pending::<()>()).await;
     pending().await
 }

@@ -178,9 +178,9 @@ impl Queue {
     /// Adds entries for the refusals that were only counted, once their window is over, and for operations that found the queue
     /// full.
     fn add_summaries(&mut self, node: u64, at_ms: u64, is_final: bool) {
-        let is_over = |window: &RefusalWindow| is_final || window.since.elapsed() >= WINDOW;
+        let is_expired = |window: &RefusalWindow| is_final || window.since.elapsed() >= WINDOW;
         let closed_windows: Vec<RefusalWindow> =
-            self.refusals.extract_if(.., |_, window| is_over(window)).map(|(_, one)| one).collect();
+            self.refusals.extract_if(.., |_, window| is_expired(window)).map(|(_, one)| one).collect();
         for RefusalWindow { left_out, last, .. } in closed_windows.into_iter().filter(|window| window.left_out > 0) {
             let Entry { service, principal, outcome, .. } = last;
             let operation = LEFT_OUT.into();
@@ -314,13 +314,13 @@ impl Trail {
     fn enqueue(&self, entry: Entry) -> Option<u64> {
         let (number, queued) = {
             let mut queue = lock(&self.0.queue);
-            let has_room = queue.entries.len() < MAX_QUEUED;
-            if has_room {
+            let has_capacity = queue.entries.len() < MAX_QUEUED;
+            if has_capacity {
                 queue.push(entry);
             } else {
                 queue.lost += 1;
             }
-            (has_room.then_some(queue.count), queue.entries.len())
+            (has_capacity.then_some(queue.count), queue.entries.len())
         };
         if queued == 1 {
             self.0.not_empty.notify_one();
@@ -359,9 +359,9 @@ impl Trail {
         }
     }
 
-    /// Waits until so many entries are queued, which `signal` announces, but no longer than `patience`.
-    async fn wait_for_entries(&self, count: usize, signal: &Notify, patience: Duration) {
-        let until = Instant::now() + patience;
+    /// Waits until so many entries are queued, which `signal` announces, but no longer than `max_wait`.
+    async fn wait_for_entries(&self, count: usize, signal: &Notify, max_wait: Duration) {
+        let until = Instant::now() + max_wait;
         while self.queued() < count && timeout_at(until, signal.notified()).await.is_ok() {}
     }
 
@@ -453,9 +453,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn of_many_refusals_some_are_written_down_and_the_others_counted() {
+    async fn refusals_beyond_the_limit_are_counted_instead_of_audited() {
         let mut queue = Queue::default();
-        let admitted = |queue: &mut Queue, who: &str| (0..30).filter(|_| queue.admits(&refusal(who))).count();
+        let admitted =
+            |queue: &mut Queue, principal: &str| (0..30).filter(|_| queue.admits(&refusal(principal))).count();
         assert_eq!(admitted(&mut queue, "person/ada"), 10);
         assert_eq!(admitted(&mut queue, "person/bob"), 10);
         queue.add_summaries(1, 5, false);
@@ -463,13 +464,14 @@ mod tests {
         tokio::time::advance(WINDOW).await;
         queue.add_summaries(1, 5, false);
         let fields = |entry: &Entry| (entry.principal.clone(), entry.operation.clone(), entry.count, entry.outcome);
-        let expected = ["person/ada", "person/bob"].map(|who| (who.into(), LEFT_OUT.into(), 20, Outcome::Denied));
+        let expected =
+            ["person/ada", "person/bob"].map(|principal| (principal.into(), LEFT_OUT.into(), 20, Outcome::Denied));
         assert_eq!(queue.entries.iter().map(fields).collect::<Vec<_>>(), expected);
         assert_eq!(admitted(&mut queue, "person/ada"), 10);
     }
 
     #[test]
-    fn callers_without_number_are_counted_together() {
+    fn refusals_of_callers_beyond_the_limit_are_counted_together() {
         let mut queue = Queue::default();
         for n in 0..2 * MAX_CALLERS {
             queue.admits(&refusal(&format!("person/{n}")));

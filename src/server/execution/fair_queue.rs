@@ -188,27 +188,27 @@ mod tests {
     /// Waits for a turn in a task, notes the name when it comes, and gives it back at once.
     async fn wait(
         turns: &FairQueue,
-        who: &'static str,
+        principal: &'static str,
         served: &Arc<Mutex<Vec<&'static str>>>,
     ) -> tokio::task::JoinHandle<()> {
         let turns = turns.clone();
         let served = Arc::clone(served);
         let waiter = tokio::spawn(async move {
-            let turn = turns.turn(who, soon()).await;
-            served.lock().unwrap().push(if turn.is_some() { who } else { "late" });
+            let turn = turns.turn(principal, soon()).await;
+            served.lock().unwrap().push(if turn.is_some() { principal } else { "late" });
         });
         tokio::task::yield_now().await;
         waiter
     }
 
     #[tokio::test(start_paused = true)]
-    async fn principals_are_served_in_turn_however_many_one_of_them_asks_for() {
+    async fn principals_are_served_round_robin_however_many_requests_one_queues() {
         let turns = FairQueue::new(1, 1);
         let served = Arc::default();
         let first = turns.turn("ada", soon()).await.unwrap();
         let mut all = Vec::new();
-        for who in ["ada", "ada", "ada", "ada", "bob", "eve", "bob"] {
-            all.push(wait(&turns, who, &served).await);
+        for principal in ["ada", "ada", "ada", "ada", "bob", "eve", "bob"] {
+            all.push(wait(&turns, principal, &served).await);
         }
         assert!(turns.has_waiters() && served.lock().unwrap().is_empty());
         // A request that is cancelled leaves its queue.
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_has_only_so_many_while_some_are_free() {
+    async fn the_per_principal_limit_applies_even_while_turns_are_free() {
         let turns = FairQueue::new(3, 2);
         let two = [turns.turn("ada", soon()).await, turns.turn("ada", soon()).await];
         assert!(two.iter().all(Option::is_some));
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_waits_until_another_gives_back_its_turn() {
+    fn a_thread_waits_until_another_releases_its_turn() {
         let turns = FairQueue::new(1, 1);
         let turn = turns.turn_blocking("ada", soon()).unwrap();
         assert!(turns.turn_blocking("bob", Instant::now()).is_none());

@@ -398,8 +398,8 @@ async fn decide_and_propose<C: Core, T>(
         match change.conclude(decision, result).await? {
             Conclusion::DecideAgain => {}
             Conclusion::Unchanged => return Ok((Done { revision: current_revision, outcome: None, found }, None)),
-            Conclusion::Applied { revision, outcome, kept } => {
-                return Ok((Done { revision, outcome: Some(outcome), found }, kept));
+            Conclusion::Applied { revision, outcome, stored_result } => {
+                return Ok((Done { revision, outcome: Some(outcome), found }, stored_result));
             }
         }
     }
@@ -424,15 +424,15 @@ enum ScopeLock<'c> {
     Locked(MutexGuard<'c, ()>),
 }
 
-/// What became of a decision.
+/// The result of proposing a decision.
 enum Conclusion {
     DecideAgain,
     Unchanged,
-    /// `kept`: what the layer found in the attempt that was executed, if the session has kept it.
+    /// `stored_result`: what the layer found in the attempt that was executed, if the session has kept it.
     Applied {
         revision: u64,
         outcome: Outcome,
-        kept: Option<Bytes>,
+        stored_result: Option<Bytes>,
     },
 }
 
@@ -530,7 +530,7 @@ impl<'c, C: Core> Change<'c, C> {
                     && *results == own_results
                 {
                     let outcome = Outcome::Applied { revision: *revision, succeeded: true, results: Vec::new() };
-                    return Ok(Conclusion::Applied { revision: *revision, outcome, kept: Some(result.found) });
+                    return Ok(Conclusion::Applied { revision: *revision, outcome, stored_result: Some(result.found) });
                 }
                 outcome
             }
@@ -553,11 +553,11 @@ impl<'c, C: Core> Change<'c, C> {
     }
 
     fn interpret(&self, mut outcome: Outcome, meaning: Meaning) -> Result<Conclusion> {
-        let kept = detach(&mut outcome);
+        let stored_result = detach(&mut outcome);
         let outcome = self.caller.finish_audit(self.core, outcome);
         let session = self.caller.attempt.map(|attempt| attempt.session);
         let WriteResult { revision, .. } = meaning.translate(outcome.clone(), session)?;
-        Ok(Conclusion::Applied { revision, outcome, kept })
+        Ok(Conclusion::Applied { revision, outcome, stored_result })
     }
 }
 

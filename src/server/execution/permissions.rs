@@ -362,16 +362,16 @@ impl Permit {
         if self.administers(Surface::Leases) {
             return Ok(());
         }
-        let who = &self.grantee.principal;
+        let principal = &self.grantee.principal;
         Err(Error::PermissionDenied(format!(
-            "lease {id} is {owner}'s, and its keys are deleted with it: {who} needs `admin lease` to use or change it"
+            "lease {id} is {owner}'s, and its keys are deleted with it: {principal} needs `admin lease` to use or change it"
         )))
     }
 
     /// Adds the rule for a call that names a message only by its id: the permission for all messages, unless the caller has it for
     /// single mailboxes only. Then the call must check the message that it finds ([`check_message`](Self::check_message)). Errors:
     /// `PermissionDenied`.
-    pub(crate) async fn and_some_message(mut self, permission: Permission, deadline: Instant) -> Result<Self> {
+    pub(crate) async fn and_any_message(mut self, permission: Permission, deadline: Instant) -> Result<Self> {
         let all = Rule { permission, resource: Resource::all(Surface::Messages) };
         let (_, caller) = self.authority.rules_of(&self.grantee)?;
         let is_for_a_mailbox =
@@ -402,9 +402,9 @@ impl Permit {
         if allows(to) || allows(from) {
             return Ok(());
         }
-        let who = &self.grantee.principal;
+        let principal = &self.grantee.principal;
         Err(Error::PermissionDenied(format!(
-            "a message with this id belongs to others: {who} needs `{permission} messages:NAME` for its sender or its receiver"
+            "a message with this id belongs to others: {principal} needs `{permission} messages:NAME` for its sender or its receiver"
         )))
     }
 

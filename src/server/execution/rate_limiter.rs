@@ -43,15 +43,15 @@ mod tests {
     #[test]
     fn a_burst_is_limited_to_one_second_of_calls() {
         let mut call_rates = RateLimiter::default();
-        let begun = Instant::now();
+        let start = Instant::now();
         let billing = Principal::Service("billing".into());
         let other = Principal::Service("other".into());
-        let mut wait_ms = |who: &Principal, ms: u64| match call_rates.admit(who, 10, begun + Duration::from_millis(ms))
-        {
-            Ok(()) => 0,
-            Err(Error::ResourceExhausted { retry_after_ms, .. }) => retry_after_ms,
-            Err(other) => panic!("{other}"),
-        };
+        let mut wait_ms =
+            |principal: &Principal, ms: u64| match call_rates.admit(principal, 10, start + Duration::from_millis(ms)) {
+                Ok(()) => 0,
+                Err(Error::ResourceExhausted { retry_after_ms, .. }) => retry_after_ms,
+                Err(other) => panic!("{other}"),
+            };
         assert!((0..10).all(|_| wait_ms(&billing, 0) == 0));
         assert_eq!((wait_ms(&billing, 0), wait_ms(&other, 0)), (100, 0));
         assert_eq!((wait_ms(&billing, 40), wait_ms(&billing, 100), wait_ms(&billing, 100)), (60, 0, 100));

@@ -50,14 +50,14 @@ pub(crate) async fn change_with_result<C: Core, T: Serialize + DeserializeOwned>
     decide: impl Fn(&View) -> Result<Decision<T>>,
 ) -> Result<Executed<T>> {
     let is_retry = caller.is_retry();
-    let is_kept = keep != Keep::Nothing && caller.attempt.is_some() && core.keeps_results(caller.deadline).await;
+    let is_stored = keep != Keep::Nothing && caller.attempt.is_some() && core.keeps_results(caller.deadline).await;
     let keeps_operations = keep == Keep::FoundAndOperations;
-    let encode = |found: &T| is_kept.then(|| CallResult { found: results::encode_found(found), keeps_operations });
-    let (mut done, kept) = decide_and_propose(core, caller, depends_on, decide, encode).await?;
-    if let Some(kept) = &kept {
-        done.found = Some(decode(kept, done.revision)?);
+    let encode = |found: &T| is_stored.then(|| CallResult { found: results::encode_found(found), keeps_operations });
+    let (mut done, stored_result) = decide_and_propose(core, caller, depends_on, decide, encode).await?;
+    if let Some(stored_result) = &stored_result {
+        done.found = Some(decode(stored_result, done.revision)?);
     }
-    Ok(Executed { may_differ: is_retry && kept.is_none(), done })
+    Ok(Executed { may_differ: is_retry && stored_result.is_none(), done })
 }
 
 /// The revision and result of an earlier attempt of the call, if one was executed and its result was kept. For calls that make
@@ -80,13 +80,15 @@ pub(crate) async fn earlier_result<C: Core, T: DeserializeOwned>(
     };
     let mut outcome = core.propose(request, caller.deadline).await?;
     match (results::detach(&mut outcome), outcome) {
-        (Some(kept), Outcome::Applied { revision, .. }) => Ok(Some((revision, decode(&kept, revision)?))),
+        (Some(stored_result), Outcome::Applied { revision, .. }) => {
+            Ok(Some((revision, decode(&stored_result, revision)?)))
+        }
         _ => Ok(None),
     }
 }
 
-fn decode<T: DeserializeOwned>(kept: &[u8], revision: u64) -> Result<T> {
-    results::decode_found(kept).map_err(|error| result_lost(revision, &Error::Unexpected(error.to_string())))
+fn decode<T: DeserializeOwned>(stored_result: &[u8], revision: u64) -> Result<T> {
+    results::decode_found(stored_result).map_err(|error| result_lost(revision, &Error::Unexpected(error.to_string())))
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ const SLICE: Duration = Duration::from_millis(10);
 pub struct Searches {
     reads: FairQueue,
     changes: FairQueue,
-    processors: FairQueue,
+    cpus: FairQueue,
 }
 
 /// Why a search is made.
@@ -70,20 +70,16 @@ pub enum Purpose {
 impl Default for Searches {
     /// Sized for this machine.
     fn default() -> Self {
-        Self::with_processors(std::thread::available_parallelism().map_or(1, usize::from))
+        Self::with_cpus(std::thread::available_parallelism().map_or(1, usize::from))
     }
 }
 
 impl Searches {
-    /// Sized for a machine with `processors` CPUs.
-    fn with_processors(processors: usize) -> Self {
+    /// Sized for a machine with `cpus` CPUs.
+    fn with_cpus(cpus: usize) -> Self {
         let admission_queue = || FairQueue::new(limits::QUERIES, limits::QUERIES_PER_PRINCIPAL);
-        let all_but_one = processors.saturating_sub(1).max(1);
-        Self {
-            reads: admission_queue(),
-            changes: admission_queue(),
-            processors: FairQueue::new(all_but_one, all_but_one),
-        }
+        let all_but_one = cpus.saturating_sub(1).max(1);
+        Self { reads: admission_queue(), changes: admission_queue(), cpus: FairQueue::new(all_but_one, all_but_one) }
     }
 
     /// Waits for the principal's turn to start a search. The search must end by the deadline.
@@ -93,9 +89,9 @@ impl Searches {
         let started_at = Instant::now();
         let queue = if purpose == Purpose::Read { &self.reads } else { &self.changes };
         let Some(turn) = queue.turn(principal, deadline).await else { return Err(queue_timeout(started_at, deadline)) };
-        let processors = self.processors.clone();
+        let cpus = self.cpus.clone();
         let is_awaited = Arc::new(AtomicBool::new(true));
-        Ok(Search { _turn: turn, processors, principal: principal.into(), started_at, deadline, is_awaited })
+        Ok(Search { _turn: turn, cpus, principal: principal.into(), started_at, deadline, is_awaited })
     }
 }
 
@@ -110,7 +106,7 @@ fn queue_timeout(started_at: Instant, deadline: Instant) -> Error {
 /// A started search. Dropping it frees a slot for another.
 pub struct Search {
     _turn: Turn,
-    processors: FairQueue,
+    cpus: FairQueue,
     principal: Arc<str>,
     pub(super) started_at: Instant,
     pub(super) deadline: Instant,
@@ -120,7 +116,7 @@ pub struct Search {
 impl Search {
     /// Wraps a view so that it is read in time slices. It must be dropped when the search is over, as it may hold a CPU.
     pub fn view(&self, view: View) -> View {
-        let processors = self.processors.clone();
+        let cpus = self.cpus.clone();
         let principal = Arc::clone(&self.principal);
         let is_awaited = Arc::clone(&self.is_awaited);
         let slice = Mutex::new(Slice { turn: None, since: Instant::now() });
@@ -128,11 +124,11 @@ impl Search {
         let deadline = self.deadline;
         View::new(
             view.revision(),
-            Box::new(TimeSlicedView { view, processors, principal, started_at, deadline, is_awaited, slice }),
+            Box::new(TimeSlicedView { view, cpus, principal, started_at, deadline, is_awaited, slice }),
         )
     }
 
-    /// A handle for whoever waits for the result. When it is dropped, the search is cancelled.
+    /// A handle for the caller that waits for the result. When it is dropped, the search is cancelled.
     pub fn cancel_on_drop(&self) -> CancelOnDrop {
         CancelOnDrop(Arc::clone(&self.is_awaited))
     }
@@ -156,7 +152,7 @@ impl Drop for CancelOnDrop {
 /// A view that can be read only while its search holds a CPU, except during the first [`SHORT`] moment.
 struct TimeSlicedView {
     view: View,
-    processors: FairQueue,
+    cpus: FairQueue,
     principal: Arc<str>,
     started_at: Instant,
     deadline: Instant,
@@ -179,12 +175,12 @@ impl TimeSlicedView {
         let mut slice = self.slice.lock().unwrap_or_else(PoisonError::into_inner);
         let is_over = match &slice.turn {
             None => slice.since.elapsed() >= SHORT,
-            Some(_) => slice.since.elapsed() >= SLICE && self.processors.has_waiters(),
+            Some(_) => slice.since.elapsed() >= SLICE && self.cpus.has_waiters(),
         };
         if is_over {
             // The CPU is released first, so that others who have waited longer get it.
             slice.turn = None;
-            let next = blocking(|| self.processors.turn_blocking(&self.principal, self.deadline));
+            let next = blocking(|| self.cpus.turn_blocking(&self.principal, self.deadline));
             slice.turn = Some(next.ok_or_else(|| queue_timeout(self.started_at, self.deadline))?);
             slice.since = Instant::now();
         }
@@ -225,8 +221,8 @@ impl Source for TimeSlicedView {
         self.view.present()
     }
 
-    fn searched(&self, collection: &str, how: &Explanation) {
-        self.view.searched(collection, how);
+    fn searched(&self, collection: &str, plan: &Explanation) {
+        self.view.searched(collection, plan);
     }
 
     fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
@@ -353,8 +349,8 @@ impl Source for Allowance {
         self.view.present()
     }
 
-    fn searched(&self, collection: &str, how: &Explanation) {
-        self.view.searched(collection, how);
+    fn searched(&self, collection: &str, plan: &Explanation) {
+        self.view.searched(collection, plan);
     }
 
     fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
@@ -400,31 +396,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn searches_that_do_not_end_let_others_go_on_in_between() {
-        let searches = Searches::with_processors(2);
+    async fn endless_searches_yield_to_other_searches() {
+        let searches = Searches::with_cpus(2);
         let stop = AtomicBool::new(false);
         let ada = AtomicUsize::new(0);
         let bob = AtomicUsize::new(0);
-        let mut of_ada = Vec::new();
+        let mut ada_searches = Vec::new();
         for _ in 0..limits::QUERIES_PER_PRINCIPAL {
-            of_ada.push(searches.begin(Purpose::Read, "ada", soon()).await.unwrap());
+            ada_searches.push(searches.begin(Purpose::Read, "ada", soon()).await.unwrap());
         }
         let too_many = searches.begin(Purpose::Read, "ada", Instant::now() + Duration::from_millis(1)).await;
         assert!(matches!(too_many, Err(Error::DeadlineExceeded { .. })));
         let change = searches.begin(Purpose::Change, "ada", Instant::now() + Duration::from_millis(1)).await;
         assert!(change.is_ok(), "changes do not wait for what is read");
-        let of_bob = searches.begin(Purpose::Read, "bob", soon()).await.unwrap();
+        let bob_search = searches.begin(Purpose::Read, "bob", soon()).await.unwrap();
         let stop = &stop;
         let ada = &ada;
         let bob = &bob;
         std::thread::scope(|threads| {
-            for search in &of_ada {
+            for search in &ada_searches {
                 threads.spawn(move || read(search, stop, ada).unwrap());
             }
-            while ada.load(Relaxed) == 0 || !searches.processors.has_waiters() {
+            while ada.load(Relaxed) == 0 || !searches.cpus.has_waiters() {
                 std::thread::sleep(SHORT);
             }
-            threads.spawn(|| read(&of_bob, stop, bob).unwrap());
+            threads.spawn(|| read(&bob_search, stop, bob).unwrap());
             // These are more reads than the first moment allows: bob has had a CPU, and then ada again.
             let mut before = (0, 0);
             for _ in 0..5 {
@@ -440,7 +436,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_search_ends_when_nobody_waits_for_it() {
-        let searches = Searches::with_processors(2);
+        let searches = Searches::with_cpus(2);
         let search = searches.begin(Purpose::Read, "ada", soon()).await.unwrap();
         let guard = search.cancel_on_drop();
         let never = AtomicBool::new(false);
@@ -456,19 +452,19 @@ mod tests {
     }
 
     #[test]
-    fn a_search_leaves_its_thread_for_its_work_and_not_for_waiting_on_a_processor() {
+    fn an_inline_search_is_offloaded_for_its_work_and_not_for_a_short_cpu_wait() {
         let clock = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let _entered = clock.enter();
-        let stays = |reads: usize, checks: usize, held_up: Duration| {
+        let runs_inline = |reads: usize, checks: usize, delay: Duration| {
             let search = |view: &View| {
-                clock.block_on(tokio::time::advance(held_up));
+                clock.block_on(tokio::time::advance(delay));
                 (0..reads).try_for_each(|_| Source::get(view, b"key").map(drop))?;
                 (0..checks).try_for_each(|_| view.check())
             };
             try_inline(&View::new(1, Box::new(Endless)), search).is_some()
         };
-        assert!(stays(100, 100, 10 * SHORT));
-        assert!(!stays(ALLOWANCE, 0, Duration::ZERO) && !stays(1, ALLOWANCE, Duration::ZERO));
-        assert!(!stays(1, 0, STALLED));
+        assert!(runs_inline(100, 100, 10 * SHORT));
+        assert!(!runs_inline(ALLOWANCE, 0, Duration::ZERO) && !runs_inline(1, ALLOWANCE, Duration::ZERO));
+        assert!(!runs_inline(1, 0, STALLED));
     }
 }

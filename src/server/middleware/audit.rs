@@ -95,17 +95,17 @@ impl Auditor {
     pub(crate) async fn end<A>(
         &self,
         pending: Option<PendingAudit>,
-        answer: Result<Response<A>, Status>,
+        result: Result<Response<A>, Status>,
         summary: impl Fn(&A) -> Summary,
     ) -> Result<Response<A>, Status> {
-        let Some(PendingAudit { entry, deadline }) = pending else { return answer };
-        let outcome = answer.as_ref().map_or_else(outcome, |_| Some(Outcome::Done));
+        let Some(PendingAudit { entry, deadline }) = pending else { return result };
+        let outcome = result.as_ref().map_or_else(outcome, |_| Some(Outcome::Done));
         if let Some(outcome) = outcome {
             let Summary { revision, count } =
-                answer.as_ref().map(|answer| summary(answer.get_ref())).unwrap_or_default();
+                result.as_ref().map(|response| summary(response.get_ref())).unwrap_or_default();
             self.trail.end_entry(&self.node, entry, CallResult { outcome, count, revision }, deadline).await?;
         }
-        answer
+        result
     }
 }
 
@@ -121,7 +121,7 @@ macro_rules! audited {
     (
         $trait:path, for $service:ident;
         changes { $($change:ident($change_request:ident) -> $change_response:ident: $change_name:literal, |$change_binding:ident| $change_subject:expr $(, if $change_if:expr)?;)* }
-        reads { $($read:ident($read_request:ident) -> $read_response:ident: $read_name:literal, |$read_binding:ident| $subject:expr, |$answer:ident| $count:expr $(, if $read_if:expr)?;)* }
+        reads { $($read:ident($read_request:ident) -> $read_response:ident: $read_name:literal, |$read_binding:ident| $subject:expr, |$response:ident| $count:expr $(, if $read_if:expr)?;)* }
         others { $($other:ident($other_request:ident) -> $other_response:ident;)* }
     ) => {
         // The names must be in the list of operations, so that a search for an unknown name can say which ones exist.
@@ -134,8 +134,8 @@ macro_rules! audited {
                     return self.service.clone().$change(request).await;
                 })?
                 let pending = self.auditor.begin(&mut request, $change_name, true, |$change_binding| $change_subject).await?;
-                let answer = self.service.clone().$change(request).await;
-                self.auditor.end(pending, answer, |_| Summary::default()).await
+                let result = self.service.clone().$change(request).await;
+                self.auditor.end(pending, result, |_| Summary::default()).await
             })*
 
             $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$read_request>) -> Answer<meshstore_api::proto::latest::$read_response> {
@@ -143,12 +143,12 @@ macro_rules! audited {
                     return self.service.clone().$read(request).await;
                 })?
                 let pending = self.auditor.begin(&mut request, $read_name, false, |$read_binding| $subject).await?;
-                let answer = self.service.clone().$read(request).await;
-                let summary = |$answer: &meshstore_api::proto::latest::$read_response| Summary {
-                    revision: $answer.header.map_or(0, |header| header.revision),
+                let result = self.service.clone().$read(request).await;
+                let summary = |$response: &meshstore_api::proto::latest::$read_response| Summary {
+                    revision: $response.header.map_or(0, |header| header.revision),
                     count: $count as u64,
                 };
-                self.auditor.end(pending, answer, summary).await
+                self.auditor.end(pending, result, summary).await
             })*
 
             $(async fn $other(self: std::sync::Arc<Self>, request: Request<meshstore_api::proto::latest::$other_request>) -> Answer<meshstore_api::proto::latest::$other_response> {

@@ -125,35 +125,35 @@ mod tests {
     use crate::middleware::request::Origin;
 
     #[test]
-    fn what_nobody_vouched_for_or_nobody_listed_goes_nowhere() {
-        let ask = |principal: &Principal, path: &str| {
+    fn anonymous_callers_and_unlisted_methods_are_refused() {
+        let check = |principal: &Principal, path: &str| {
             let identity = Some(Arc::new(Identity::new(principal.clone(), Method::None, None)));
             check_access(&Head::new(path, Origin { identity, ..Origin::default() })).err().map(|status| status.code())
         };
         let put = "/meshstore.v1.Mesh/PutState";
         let peer = "/meshstore.v1.Peer/Append";
         let ada = Principal::Person("ada".into());
-        let nobody = Principal::Anonymous;
-        assert_eq!(ask(&nobody, put), Some(Code::PermissionDenied));
-        assert_eq!(ask(&ada, put), None);
-        assert_eq!(ask(&ada, peer), Some(Code::PermissionDenied));
-        assert_eq!(ask(&Principal::Node(1), peer), None);
-        assert_eq!(ask(&ada, "/meshstore.v1.Mesh/DropEverything"), Some(Code::Unimplemented));
+        let anonymous = Principal::Anonymous;
+        assert_eq!(check(&anonymous, put), Some(Code::PermissionDenied));
+        assert_eq!(check(&ada, put), None);
+        assert_eq!(check(&ada, peer), Some(Code::PermissionDenied));
+        assert_eq!(check(&Principal::Node(1), peer), None);
+        assert_eq!(check(&ada, "/meshstore.v1.Mesh/DropEverything"), Some(Code::Unimplemented));
         let reflection = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
-        assert_eq!(ask(&nobody, "/grpc.health.v1.Health/Check"), None);
-        assert_eq!(ask(&nobody, reflection), Some(Code::PermissionDenied));
-        assert_eq!(ask(&ada, reflection), None);
+        assert_eq!(check(&anonymous, "/grpc.health.v1.Health/Check"), None);
+        assert_eq!(check(&anonymous, reflection), Some(Code::PermissionDenied));
+        assert_eq!(check(&ada, reflection), None);
     }
 
     #[test]
-    fn a_fence_is_for_writes() {
-        let ask = |path: &str| {
+    fn a_fence_is_accepted_only_on_writes() {
+        let check = |path: &str| {
             let mut head = Head::new(&format!("/meshstore.v1.{path}"), Origin::default());
             head.headers.insert(FENCE, "".parse().unwrap());
             check_fence(&head).is_ok()
         };
         for path in ["Mesh/PutState", "Mesh/Transact", "Storage/Commit", "Broker/GrantAccess", "Policy/Grant"] {
-            assert!(ask(path), "{path}");
+            assert!(check(path), "{path}");
         }
         for path in [
             "Mesh/GetState",
@@ -164,7 +164,7 @@ mod tests {
             "Watch/Watch",
             "Audit/List",
         ] {
-            assert!(!ask(path), "{path}");
+            assert!(!check(path), "{path}");
         }
     }
 }

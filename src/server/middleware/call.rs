@@ -184,7 +184,7 @@ impl Call {
         permission: Permission,
     ) -> Result<impl Fn(&Message) -> Result<()> + use<>> {
         if let Some(permit) = self.permit.take() {
-            self.permit = Some(permit.and_some_message(permission, self.deadline).await?);
+            self.permit = Some(permit.and_any_message(permission, self.deadline).await?);
         }
         let permit = self.permit.clone();
         Ok(move |Message { from, to, .. }: &Message| {
@@ -194,8 +194,8 @@ impl Call {
 
     /// Waits until there is memory for a response of this many bytes. Call it right before building the response, so that the call
     /// does not hold the memory while it waits for something else. Errors: `ResourceExhausted`.
-    pub(crate) async fn reserve_answer(&self, bytes: usize) -> Result<()> {
-        self.memory.reserve_by(Part::Answer, bytes, self.deadline).await
+    pub(crate) async fn reserve_response(&self, bytes: usize) -> Result<()> {
+        self.memory.reserve_by(Part::Response, bytes, self.deadline).await
     }
 
     /// Makes a change. Returns the revision that contains it.
@@ -265,8 +265,8 @@ impl Call {
     ) -> Result<Response<A>, Status> {
         let target = self.enter(node).await?;
         let (view, stamp) = self.view_with_reservation(&target, options, revision).await?;
-        let answer = read(&view)?;
-        Ok(Response::new(A::with_header(read_header(stamp, node.id()), answer)))
+        let value = read(&view)?;
+        Ok(Response::new(A::with_header(read_header(stamp, node.id()), value)))
     }
 
     /// Like [`Self::view`], and reserves memory for the response. A view that is held while the call waits for memory keeps memtables
@@ -278,17 +278,17 @@ impl Call {
         revision: Option<u64>,
     ) -> Result<(View, ReadStamp)> {
         let (view, stamp) = self.view(target, options, revision).await?;
-        if self.memory.reserve(Part::Answer, limits::ANSWER_BYTES).is_ok() {
+        if self.memory.reserve(Part::Response, limits::ANSWER_BYTES).is_ok() {
             return Ok((view, stamp));
         }
         let options = options.unwrap_or_default();
         if self.transaction.is_some() || options.keep || exact_revision(options.revision, revision)?.is_some() {
-            self.reserve_answer(limits::ANSWER_BYTES).await?;
+            self.reserve_response(limits::ANSWER_BYTES).await?;
             return Ok((view, stamp));
         }
         let at_least = ReadMode::AtLeast(view.revision());
         drop(view);
-        self.reserve_answer(limits::ANSWER_BYTES).await?;
+        self.reserve_response(limits::ANSWER_BYTES).await?;
         let (view, later) = Box::pin(target.read(at_least, None, self.deadline)).await?;
         self.check_permit()?;
         Ok((view, ReadStamp { revision: later.revision, ..stamp }))
@@ -402,16 +402,16 @@ impl Call {
         view: View,
         search: impl Fn(&View) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.reserve_answer(INLINE_SEARCH_BYTES).await?;
+        self.reserve_response(INLINE_SEARCH_BYTES).await?;
         if let Some(found) = try_inline(&view, &search) {
             return found;
         }
         // A search holds nothing while it waits for its turn.
-        self.memory.count(Part::Answer, 0);
+        self.memory.count(Part::Response, 0);
         let turn = searches.begin(Purpose::Read, &self.principal, self.deadline).await?;
-        self.reserve_answer(working_bytes + limits::ANSWER_BYTES).await?;
+        self.reserve_response(working_bytes + limits::ANSWER_BYTES).await?;
         let found = turn.finish(executor, view, search).await;
-        self.memory.count(Part::Answer, limits::ANSWER_BYTES);
+        self.memory.count(Part::Response, limits::ANSWER_BYTES);
         found
     }
 }

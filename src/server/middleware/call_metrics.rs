@@ -69,8 +69,8 @@ impl CallMetrics {
             writes: (method.access != Access::Known && !method.waits).then_some(method.is_leaders),
             ..Counters::default()
         };
-        let of_clients = Rpc::all().iter().map(|rpc| rpc.method.filter(|method| method.access != Access::Peer));
-        let by_method = of_clients.map(|method| method.map(counters)).collect();
+        let client_methods = Rpc::all().iter().map(|rpc| rpc.method.filter(|method| method.access != Access::Peer));
+        let by_method = client_methods.map(|method| method.map(counters)).collect();
         Self {
             by_method,
             other: Counters::default(),
@@ -254,15 +254,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_is_counted_when_it_ends_or_is_given_up() {
+    async fn a_call_is_counted_when_it_ends_or_is_cancelled() {
         let calls = Arc::new(CallMetrics::new(Duration::from_secs(1), LoadLimits::new(100)));
         let recorder = Recorder { calls: Arc::clone(&calls), clock: Arc::new(RealClock) };
         let start = |method| recorder.start(&mut Head::new(&format!("/meshstore.v1.Mesh/{method}"), Origin::default()));
         CallTimer::stop(Some(start("GetState")), Ok(())).unwrap();
         CallTimer::stop(Some(start("PutState")), Err::<(), _>(Status::not_found("no"))).unwrap_err();
-        let given_up = start("ListState");
+        let cancelled = start("ListState");
         assert!(!text(&calls).contains("ListState"), "it is under way");
-        drop(given_up);
+        drop(cancelled);
         let text = text(&calls);
         for (method, code) in [("GetState", "Ok"), ("PutState", "NotFound"), ("ListState", "Cancelled")] {
             let line = format!("meshstore_calls_total{{method=\"Mesh/{method}\",code=\"{code}\"}} 1");

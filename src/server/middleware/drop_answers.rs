@@ -23,12 +23,12 @@ impl HangUp {
 }
 
 /// A write whose response may be lost.
-pub(super) struct DroppedAnswer<'d> {
+pub(super) struct DroppedResponse<'d> {
     is_due: &'d DropsAnswer,
     hang_up: HangUp,
 }
 
-impl<'d> DroppedAnswer<'d> {
+impl<'d> DroppedResponse<'d> {
     /// Opening a session is no write here: a client that cannot open one would never get to its write.
     pub(super) fn of(drops_answer: Option<&'d DropsAnswer>, head: &Head) -> Option<Self> {
         let is_due = drops_answer.filter(|_| head.rpc.needs_leader() && head.rpc.may_write())?;

@@ -47,7 +47,7 @@ use self::{
     authorise::Authorise,
     call_metrics::{CallTimer, Recorder},
     dispatch::Handlers,
-    drop_answers::{DroppedAnswer, DropsAnswer},
+    drop_answers::{DroppedResponse, DropsAnswer},
     forward::Forwarder,
     load_limits::{LoadLimits, reserve_request},
     request::{Head, Payload, Reply},
@@ -138,7 +138,7 @@ impl Middleware {
 
     async fn execute(&self, mut head: Box<Head>, payload: Payload) -> Result<Reply, Status> {
         let span = CallSpan::start(&mut head);
-        let dropped = DroppedAnswer::of(self.drops_answer.as_ref(), &head);
+        let dropped = DroppedResponse::of(self.drops_answer.as_ref(), &head);
         let reply = async {
             let write = transaction::join(&self.transactions, &mut head)?;
             let reply = self.route(head, payload).await;
@@ -161,13 +161,13 @@ impl Middleware {
         match (&self.forwarder, &payload) {
             (Some(forwarder), Payload::Message(message)) if head.rpc.is_paged && head.transaction.is_none() => {
                 let page = forwarder.keep_page_request(&head, message);
-                page.or_from_others(self.call_here_or_at_leader(head, payload)).boxed()
+                page.or_from_peers(self.call_or_forward(head, payload)).boxed()
             }
-            _ => self.call_here_or_at_leader(head, payload),
+            _ => self.call_or_forward(head, payload),
         }
     }
 
-    fn call_here_or_at_leader(&self, head: Box<Head>, payload: Payload) -> BoxFuture<'_, Result<Reply, Status>> {
+    fn call_or_forward(&self, head: Box<Head>, payload: Payload) -> BoxFuture<'_, Result<Reply, Status>> {
         match self.forwarder.as_ref().and_then(|forwarder| forwarder.leader_for(&head)) {
             Some(leader) => async move { leader.call(&head, payload).await }.boxed(),
             None => self.handlers.call(head, payload),

@@ -76,7 +76,7 @@ pub(crate) struct Head {
     pub(crate) audit_entry: Option<PendingEntry>,
 }
 
-/// Who makes a call, and over which connection.
+/// The caller of a call, and its connection.
 #[derive(Clone, Default)]
 pub(crate) struct Origin {
     /// `None` for a forwarded call, whose connection it shares with other callers.
@@ -207,8 +207,8 @@ impl Head {
 
 /// The header `traceparent`, if there is exactly one and it is valid.
 pub(crate) fn trace_of(headers: &HeaderMap) -> Option<TraceParent> {
-    let mut given = headers.get_all(const { header::HeaderName::from_static(TRACEPARENT) }).iter();
-    let only = given.next().filter(|_| given.next().is_none())?;
+    let mut provided = headers.get_all(const { header::HeaderName::from_static(TRACEPARENT) }).iter();
+    let only = provided.next().filter(|_| provided.next().is_none())?;
     TraceParent::parse(only.as_bytes())
 }
 
@@ -302,18 +302,21 @@ mod tests {
 
     #[test]
     fn a_call_keeps_a_valid_trace_and_otherwise_gets_one() {
-        const GIVEN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
-        const MADE: &str = "00-00000000000000000000000000000007-0000000000000007-00";
-        for (given, expected) in
-            [(vec![GIVEN], GIVEN), (vec![], MADE), (vec!["nonsense"], MADE), (vec![GIVEN, GIVEN], MADE)]
-        {
+        const PROVIDED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+        const GENERATED: &str = "00-00000000000000000000000000000007-0000000000000007-00";
+        for (provided, expected) in [
+            (vec![PROVIDED], PROVIDED),
+            (vec![], GENERATED),
+            (vec!["nonsense"], GENERATED),
+            (vec![PROVIDED, PROVIDED], GENERATED),
+        ] {
             let headers: Vec<_> =
-                given.iter().map(|value| (TRACEPARENT, *value)).chain([(TRACESTATE, "a=b")]).collect();
+                provided.iter().map(|value| (TRACEPARENT, *value)).chain([(TRACESTATE, "a=b")]).collect();
             let mut head = head(&headers, Extensions::new());
             head.ensure_trace(|| 7);
             let forwarded = head.to_http(Body::empty());
-            assert_eq!(Vec::from_iter(forwarded.headers().get_all(TRACEPARENT)), [expected], "{given:?}");
-            assert_eq!(forwarded.headers().contains_key(TRACESTATE), expected == GIVEN);
+            assert_eq!(Vec::from_iter(forwarded.headers().get_all(TRACEPARENT)), [expected], "{provided:?}");
+            assert_eq!(forwarded.headers().contains_key(TRACESTATE), expected == PROVIDED);
         }
     }
 

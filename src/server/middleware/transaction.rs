@@ -61,16 +61,16 @@ mod tests {
 
     #[test]
     fn a_call_that_cannot_be_in_a_transaction_is_refused_by_name() {
-        let ask = |path: &str, id: Option<&str>| {
+        let check = |path: &str, id: Option<&str>| {
             let mut head = Head::new(&format!("/meshstore.v1.{path}"), Origin::default());
             head.headers.extend(id.map(|id| (TRANSACTION.clone(), id.parse().unwrap())));
             join(&Transactions::default(), &mut head).map(|_| head.transaction.map(|transaction| transaction.id))
         };
-        assert_eq!(ask("Mesh/Transact", None), Ok(None));
-        assert_eq!(ask("Mesh/PutState", Some("tx-1")), Ok(Some("tx-1".into())));
+        assert_eq!(check("Mesh/Transact", None), Ok(None));
+        assert_eq!(check("Mesh/PutState", Some("tx-1")), Ok(Some("tx-1".into())));
         for path in ["Mesh/Transact", "Storage/Clear", "Storage/Commit", "Cluster/Status", "Mesh/StoreLargeMessage"] {
             let refused = Error::Refused(format!("{path} cannot be part of a transaction"));
-            assert_eq!(ask(path, Some("tx-1")), Err(refused));
+            assert_eq!(check(path, Some("tx-1")), Err(refused));
         }
     }
 }

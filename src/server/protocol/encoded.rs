@@ -59,24 +59,24 @@ impl Encoded {
 
 /// Sends a streaming response, with each message encoded into a buffer of its own, unless its handler has made the body.
 pub(crate) fn encode_separately<A: Message + 'static>(
-    mut answer: Response<BoxStream<'static, Result<A, Status>>>,
+    mut response: Response<BoxStream<'static, Result<A, Status>>>,
 ) -> Response<BoxStream<'static, Result<A, Status>>> {
-    if answer.extensions().get::<Encoded>().is_some() {
-        return answer;
+    if response.extensions().get::<Encoded>().is_some() {
+        return response;
     }
-    let messages = std::mem::replace(answer.get_mut(), stream::empty().boxed());
+    let messages = std::mem::replace(response.get_mut(), stream::empty().boxed());
     let encoded = messages.map(|message| Ok(framed_beginning(&message?, 0)?));
-    answer.extensions_mut().insert(Encoded::new(encoded.boxed()));
-    answer
+    response.extensions_mut().insert(Encoded::new(encoded.boxed()));
+    response
 }
 
 /// Gives a response the body that its handler has made, if it has made one.
-pub(crate) fn with_encoded_body(mut answer: http::Response<Body>) -> http::Response<Body> {
-    let encoded = answer.extensions_mut().remove::<Encoded>();
+pub(crate) fn with_encoded_body(mut response: http::Response<Body>) -> http::Response<Body> {
+    let encoded = response.extensions_mut().remove::<Encoded>();
     if let Some(body) = encoded.and_then(|Encoded(body)| body.lock().unwrap_or_else(PoisonError::into_inner).take()) {
-        *answer.body_mut() = body;
+        *response.body_mut() = body;
     }
-    answer
+    response
 }
 
 struct Messages {

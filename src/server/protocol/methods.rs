@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_among_themselves_are_not_asked_by_clients() {
+    fn exactly_the_peer_methods_require_peer_access() {
         for method in METHODS {
             assert_eq!(method.access == Access::Peer, method.path.starts_with("/meshstore.v1.Peer/"), "{method:?}");
         }
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_something_goes_to_the_leader() {
+    fn mutating_methods_are_routed_to_the_leader() {
         // These need more than read access, because of what they reveal.
         let reads =
             ["Audit/List", "Audit/Verify", "Broker/ValidateCollection", "Cluster/Backup", "Insight/ShowQueries"]
@@ -87,7 +87,7 @@ mod tests {
                 .chain(["Insight/ListArchives", "Insight/ReadArchive", "Cluster/Examine", "Erasure/ShowErasure"])
                 // This changes only the files of the node that is called.
                 .chain(["Cluster/RotateKey"]);
-        // Only the leader has the answer to this.
+        // Only the leader can serve this.
         let leaders_read = "/meshstore.v1.Mailbox/ListActivity";
         let reads: Vec<String> = reads.map(|name| format!("/meshstore.v1.{name}")).collect();
         for method in of_clients() {

@@ -136,12 +136,12 @@ fn check_request_size(bytes: usize) -> Result<(), Status> {
 }
 
 /// Refuses a request or a response that exceeds the size limit of gRPC messages.
-pub(crate) fn check_message_size(what: &str, bytes: usize) -> Result<(), Status> {
+pub(crate) fn check_message_size(subject: &str, bytes: usize) -> Result<(), Status> {
     let max = limits::CLIENT_DECODE_BYTES;
     if bytes <= max {
         return Ok(());
     }
-    Err(Status::out_of_range(format!("the {what} has {bytes} bytes; at most {max} are allowed")))
+    Err(Status::out_of_range(format!("the {subject} has {bytes} bytes; at most {max} are allowed")))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Deadlines of calls: gRPC's timeout header, into which the edges translate their own.
 //!
-//! It counts from the head of the request. Whoever passes a call on takes the time that has passed off the header, so the call is still
-//! answered before the caller gives up. The listener has no timer of its own: it could not respond in the caller's protocol.
+//! It counts from the head of the request. A node that forwards a call subtracts the elapsed time from the header, so the call
+//! is still answered before the caller gives up. The listener has no timer of its own: it could not respond in the caller's protocol.
 
 use std::time::Duration;
 
@@ -134,14 +134,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeout_that_is_none_is_refused() {
+    fn an_invalid_timeout_is_refused() {
         for text in ["", "S", "1", "1s", "-1S", "+1S", "123456789S", "1.5S", "1 S"] {
             assert_eq!(parse(text.as_bytes()), None, "{text}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_time_for_the_body_is_taken_off_the_header() {
+    async fn the_time_spent_reading_the_body_is_subtracted_from_the_timeout_header() {
         for (allowed, rest) in [("1S", "700m"), ("100m", "0m"), ("48H", "172799S")] {
             let mut headers = HeaderMap::new();
             headers.insert(TIMEOUT, HeaderValue::from_static(allowed));

@@ -10,7 +10,7 @@ use futures_util::{
     },
 };
 use meshstore_api::{
-    Error, Result as Answer,
+    Error, Result as ApiResult,
     model::{features, keyspace},
     proto::latest,
     proto::v1::{
@@ -78,7 +78,7 @@ impl Cluster {
 }
 
 /// The caller and the request id of a change. Errors: `InvalidArgument`.
-fn change_context(call: Call, request_id: &str) -> Answer<ChangeContext> {
+fn change_context(call: Call, request_id: &str) -> ApiResult<ChangeContext> {
     let request = match request_id {
         "" => 0,
         text => Some(text)
@@ -91,7 +91,7 @@ fn change_context(call: Call, request_id: &str) -> Answer<ChangeContext> {
 }
 
 /// Checks a node id from a request. Errors: `InvalidArgument`.
-fn check_node_id(node_id: u64) -> Answer<u64> {
+fn check_node_id(node_id: u64) -> ApiResult<u64> {
     if node_id == 0 { Err(Error::invalid("node_id", "0", "must be the id of a node, from 1")) } else { Ok(node_id) }
 }
 
@@ -335,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_unknown_is_empty_and_what_has_no_name_has_a_number() {
+    fn unknown_status_fields_are_empty_and_unnamed_keyspaces_are_numbered() {
         let status = meshstore_node::Status {
             cluster: Some(0xAB),
             keyspaces: vec![(keyspace::ROUTING_TABLE, 1, 2), (0xD0, 3, 4)],

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, watch};
 #[derive(Default)]
 pub(super) struct Coalesced<T> {
     /// How many computations have begun.
-    begun: AtomicU64,
+    started: AtomicU64,
     turn: Mutex<()>,
     latest: watch::Sender<Computed<T>>,
 }
@@ -26,17 +26,17 @@ struct Computed<T> {
 impl<T: Clone> Coalesced<T> {
     /// Runs `compute`, or returns the result of a computation that another caller has begun since this call.
     pub(super) async fn get(&self, compute: impl FnOnce() -> T) -> T {
-        let begun_before = self.begun.load(SeqCst);
+        let started_before = self.started.load(SeqCst);
         let mut latest = self.latest.subscribe();
         let shared = async {
-            latest.wait_for(|computed| computed.number > begun_before).await.map(|computed| computed.value.clone())
+            latest.wait_for(|computed| computed.number > started_before).await.map(|computed| computed.value.clone())
         };
         let _turn = tokio::select! {
             biased;
             Ok(value) = shared => return value,
             turn = self.turn.lock() => turn,
         };
-        let number = self.begun.fetch_add(1, SeqCst) + 1;
+        let number = self.started.fetch_add(1, SeqCst) + 1;
         let value = compute();
         self.latest.send_replace(Computed { number, value: value.clone() });
         value
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn callers_share_the_first_computation_that_begins_after_they_have_asked() {
+    async fn callers_share_the_first_computation_that_starts_after_their_request() {
         let coalesced = Coalesced::default();
         let computations = AtomicU64::new(0);
         let compute = || computations.fetch_add(1, SeqCst) + 1;

@@ -45,13 +45,13 @@ impl handlers::Erasure for Erasure {
             Subject::new("", "", &json!({ "keep": request.keep, "audit": request.audit }).to_string())
         };
         let entry = self.auditor.begin(&mut request, "erase", true, subject).await?;
-        let answer = async {
+        let result = async {
             let (call, v1::EraseRequest { attempt, keep, audit }) = Call::open(request).await?;
             self.node.require(features::ERASURE, call.deadline).await?;
             let order = Order { by: call.principal.clone(), keep, audit };
             call.change(&self.node, attempt, |view| erasure::begin(view, order.clone())).await
         };
-        self.auditor.end(entry, answer.await, |_| Summary::default()).await
+        self.auditor.end(entry, result.await, |_| Summary::default()).await
     }
 
     async fn show_erasure(

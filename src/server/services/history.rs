@@ -133,7 +133,7 @@ impl handlers::History for History {
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
             let (view, header) = present(node, &call, request.read).await?;
-            call.reserve_answer(limits::ANSWER_BYTES).await?;
+            call.reserve_response(limits::ANSWER_BYTES).await?;
             let page = PageRequest::from(request.page);
             let Page { items, next_cursor, .. } =
                 blocking(|| history::changes(&view, &actor, &target, &request.key, &page))?;
@@ -164,8 +164,8 @@ impl History {
             _ => return run(open(request, target, permission).await?).await,
         };
         let entry = self.auditor.begin(&mut request, operation, permission > Permission::Read, |_| subject).await?;
-        let answer = async { run(open(request, target, permission).await?).await }.await;
-        self.auditor.end(entry, answer, |_| Summary::default()).await
+        let result = async { run(open(request, target, permission).await?).await }.await;
+        self.auditor.end(entry, result, |_| Summary::default()).await
     }
 }
 

@@ -71,8 +71,8 @@ impl Policy {
         let Some(security) = self.node.security() else { return Ok(Vec::new()) };
         let mut rules = Vec::new();
         for GroupRole { issuer, group, role } in security.group_roles(principal) {
-            let of_role = policy::rules_of_role(view, role, &format!("group {group} of {issuer}"))?;
-            rules.extend(of_role.into_iter().filter(|held| held.rule.covers(needed)));
+            let role_rules = policy::rules_of_role(view, role, &format!("group {group} of {issuer}"))?;
+            rules.extend(role_rules.into_iter().filter(|held| held.rule.covers(needed)));
         }
         Ok(rules)
     }
@@ -97,16 +97,16 @@ impl Policy {
 }
 
 /// What the audit trail says about a change.
-fn subject(what: &serde_json::Value) -> Subject {
-    Subject::new("", "", &what.to_string())
+fn subject(fields: &serde_json::Value) -> Subject {
+    Subject::new("", "", &fields.to_string())
 }
 
 /// Like [`subject`], and says which of the values were applied if not all were.
-fn masked_subject(mut what: serde_json::Value, update_mask: &[String]) -> Subject {
-    if let Some(members) = what.as_object_mut().filter(|_| !update_mask.is_empty()) {
+fn masked_subject(mut fields: serde_json::Value, update_mask: &[String]) -> Subject {
+    if let Some(members) = fields.as_object_mut().filter(|_| !update_mask.is_empty()) {
         members.insert("update_mask".into(), json!(update_mask));
     }
-    subject(&what)
+    subject(&fields)
 }
 
 audited! {
@@ -215,7 +215,7 @@ impl handlers::Policy for Policy {
         let grantee = if caller.principal == principal { caller } else { principal.into() };
         let target = call.enter(self.node.as_ref()).await?;
         let (view, stamp) = call.view(&target, read, None).await?;
-        call.reserve_answer(limits::ANSWER_BYTES).await?;
+        call.reserve_response(limits::ANSWER_BYTES).await?;
         let explanation = explain_for(&view, &grantee, &needed)?;
         let response = v1::ExplainPolicyResponse::with_header(read_header(stamp, self.node.id()), explanation);
         let by_groups = list::convert(self.rules_by_groups(&view, &grantee.principal, &needed)?);

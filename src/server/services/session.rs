@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_lives_as_long_as_is_allowed() {
+    fn a_session_ttl_must_be_within_the_limits() {
         assert_eq!(checked_ttl(0), Ok(60_000));
         assert_eq!(checked_ttl(1_000), Ok(1_000));
         assert_eq!(checked_ttl(86_400_000), Ok(86_400_000));

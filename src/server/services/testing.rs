@@ -45,7 +45,7 @@ http = "127.0.0.1:7601"
 /// A network that reaches no other node and accepts no connections.
 struct NoNetwork;
 
-fn nowhere() -> io::Error {
+fn unreachable_error() -> io::Error {
     io::Error::from(io::ErrorKind::NetworkUnreachable)
 }
 
@@ -55,7 +55,7 @@ impl Net for NoNetwork {
     }
 
     fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Io>> {
-        Box::pin(future::ready(Err(nowhere())))
+        Box::pin(future::ready(Err(unreachable_error())))
     }
 }
 
@@ -65,7 +65,7 @@ impl Listener for NoNetwork {
     }
 
     fn local_address(&self) -> io::Result<std::net::SocketAddr> {
-        Err(nowhere())
+        Err(unreachable_error())
     }
 }
 
@@ -116,11 +116,12 @@ impl SingleNode {
     }
 
     async fn serve(&self, routes: Routes) -> Channel {
-        let (ours, theirs) = tokio::io::duplex(1 << 16);
+        let (client_io, server_io) = tokio::io::duplex(1 << 16);
         let server = Server::builder().add_routes(routes);
-        tokio::spawn(server.serve_with_incoming(tokio_stream::iter([Ok::<_, io::Error>(theirs)])));
-        let mut ours = Some(ours);
-        let connector = service_fn(move |_: Uri| future::ready(ours.take().map(TokioIo::new).ok_or_else(nowhere)));
+        tokio::spawn(server.serve_with_incoming(tokio_stream::iter([Ok::<_, io::Error>(server_io)])));
+        let mut client_io = Some(client_io);
+        let connector =
+            service_fn(move |_: Uri| future::ready(client_io.take().map(TokioIo::new).ok_or_else(unreachable_error)));
         Endpoint::from_static("http://node").connect_with_connector(connector).await.unwrap()
     }
 }

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_restart_may_cure_is_a_hang() {
+    fn only_stalls_that_a_restart_may_fix_count_as_hangs() {
         let without_quorum = || Vitals {
             diverged: false,
             leader: Leader::Unknown,

@@ -58,8 +58,9 @@ fn address(name: &OsStr) -> io::Result<SocketAddr> {
 /// How often the manager wants a sign of life from this process at least; `None` if it wants none.
 pub(super) fn watchdog() -> Option<Duration> {
     let limit = positive("WATCHDOG_USEC")?;
-    let is_ours = env::var_os("WATCHDOG_PID").is_none() || positive("WATCHDOG_PID")? == u64::from(process::id());
-    is_ours.then(|| Duration::from_micros(limit))
+    let is_for_this_process =
+        env::var_os("WATCHDOG_PID").is_none() || positive("WATCHDOG_PID")? == u64::from(process::id());
+    is_for_this_process.then(|| Duration::from_micros(limit))
 }
 
 /// The number in a variable. Warns if it has something else.

@@ -231,7 +231,7 @@ impl Pass<'_> {
                 loop {
                     let mut part = self.scan_next(after_id, until.clone()).await?;
                     new_stretches.read(&part, until.as_ref());
-                    self.bytes += part.due.iter().map(|one| one.bytes).sum::<usize>();
+                    self.bytes += part.due.iter().map(|document| document.bytes).sum::<usize>();
                     self.batch.append(&mut part.due);
                     if self.batch.len() >= BATCH_DOCUMENTS || self.bytes >= BATCH_BYTES {
                         self.flush_batch().await?;
@@ -336,7 +336,7 @@ impl Pass<'_> {
                         races += 1;
                         continue;
                     }
-                    DeleteOutcome::Refused(why) => deletion.held_by = why,
+                    DeleteOutcome::Refused(reason) => deletion.held_by = reason,
                     DeleteOutcome::Raced => {
                         let problem = "others write to the collections whose documents would go along, without a pause";
                         return Err(PassError::Problem(problem.into()));

@@ -65,26 +65,29 @@ impl Stretches {
 mod tests {
     use super::*;
 
-    fn part(behind: Option<&'static str>, looked: usize, quiet_until_ms: u64) -> ScanResult {
+    fn part(after: Option<&'static str>, scanned: usize, quiet_until_ms: u64) -> ScanResult {
         ScanResult {
-            behind: behind.map(|id| Bytes::from_static(id.as_bytes())),
-            looked,
+            behind: after.map(|id| Bytes::from_static(id.as_bytes())),
+            looked: scanned,
             quiet_until_ms,
             ..ScanResult::default()
         }
     }
 
     #[test]
-    fn there_are_no_more_stretches_than_documents_are_worth() {
+    fn small_scan_results_are_merged_into_larger_stretches() {
         let mut all = Stretches::none();
-        for (behind, looked, quiet_until_ms) in
+        for (after, scanned, quiet_until_ms) in
             [("b", MAX_SCANNED, 9), ("c", 0, 5), ("d", 10, 7), ("e", MAX_SCANNED - 10, 8), ("f", MAX_SCANNED, 0)]
         {
-            all.read(&part(Some(behind), looked, quiet_until_ms), None);
+            all.read(&part(Some(after), scanned, quiet_until_ms), None);
         }
         let last = Bytes::from_static(b"z");
         all.read(&part(None, MAX_SCANNED, 0), Some(&last));
-        let seen: Vec<_> = all.into_iter().map(|one| (one.until.unwrap(), one.documents, one.quiet_until_ms)).collect();
+        let seen: Vec<_> = all
+            .into_iter()
+            .map(|stretch| (stretch.until.unwrap(), stretch.documents, stretch.quiet_until_ms))
+            .collect();
         let expected = [("c", MAX_SCANNED, 5), ("e", MAX_SCANNED, 7), ("z", 2 * MAX_SCANNED, 0)];
         assert_eq!(seen, expected.map(|(id, documents, ms)| (Bytes::from_static(id.as_bytes()), documents, ms)));
     }

@@ -1,4 +1,4 @@
-//! The console's cookies: the token of who is logged in, and the secret of a login that is under way at a provider.
+//! The console's cookies: the logged-in user's token, and the secret of a login in progress at a provider.
 //!
 //! Scripts cannot read them, and other sites cannot make the browser send them. Behind a proxy the console may share its host
 //! with other applications. Only the page knows the path at which the browser sees it, so the page names it, and the cookies are

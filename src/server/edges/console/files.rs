@@ -19,7 +19,7 @@ struct File {
     path: &'static str,
     content_type: &'static str,
     content: &'static [u8],
-    /// Made for the first request.
+    /// Computed on the first request.
     compressed: OnceLock<Option<Vec<u8>>>,
 }
 
@@ -36,7 +36,7 @@ const fn file(path: &'static str, content_type: &'static str, content: &'static 
 }
 
 /// The response to a `GET` with these headers.
-pub(super) fn answer(path: &str, request: &HeaderMap) -> Response {
+pub(super) fn handle(path: &str, request: &HeaderMap) -> Response {
     let Some(file) = FILES.iter().find(|file| file.path == path) else {
         let known = "not found; this address serves the console at /, and /livez, /readyz and /metrics\n";
         return (StatusCode::NOT_FOUND, known).into_response();

@@ -133,7 +133,7 @@ impl Login {
         bearer(&self.cookies.token(headers)?)
     }
 
-    /// Who is logged in; `None` without a cookie. Errors: `Unauthenticated`; `Unavailable` if the token cannot be checked now.
+    /// The logged-in user; `None` without a cookie. Errors: `Unauthenticated`; `Unavailable` if the token cannot be checked now.
     pub(super) async fn user(&self, headers: &HeaderMap) -> Result<Option<Principal>> {
         let Some(authorization) = self.authorization(headers) else { return Ok(None) };
         let headers = HeaderMap::from_iter([(AUTHORIZATION, authorization)]);

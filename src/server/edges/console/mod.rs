@@ -40,7 +40,7 @@ use tower::ServiceExt as _;
 use self::{login::Login, notation::Conversion, sites::Sites};
 use super::{
     Api,
-    web::{not_for_pages, read_to_end, refusal},
+    web::{browser_refusal, read_to_end, refusal},
 };
 use crate::{middleware::load_limits::LoadLimits, protocol::methods};
 
@@ -105,31 +105,31 @@ impl Console {
     }
 
     /// Adds the CORS headers that let a page of this origin read a response, if it is the console of a member.
-    pub(crate) fn share(&self, origin: HeaderValue, answer: &mut HeaderMap) {
-        self.sites.share(origin, answer);
+    pub(crate) fn share(&self, origin: HeaderValue, response_headers: &mut HeaderMap) {
+        self.sites.share(origin, response_headers);
     }
 
     /// Handles a request that came over `connection`.
-    pub(crate) async fn answer(&self, request: Request, connection: Connection) -> Response {
-        if let Some(why) = self.disabled_reason {
-            return (StatusCode::NOT_FOUND, format!("this node serves no console: {why}\n")).into_response();
+    pub(crate) async fn handle(&self, request: Request, connection: Connection) -> Response {
+        if let Some(reason) = self.disabled_reason {
+            return (StatusCode::NOT_FOUND, format!("this node serves no console: {reason}\n")).into_response();
         }
         let origin = request.headers().get(ORIGIN).cloned();
-        let answered = match self.sites.admit(request.headers()) {
-            Ok(members) => self.route(request, connection, &members).await.map(|mut answer| {
+        let result = match self.sites.admit(request.headers()) {
+            Ok(members) => self.route(request, connection, &members).await.map(|mut response| {
                 let callable = members.iter().map(|(_, url)| url).chain(&self.supervisor_url);
-                sites::add_security_headers(callable, answer.headers_mut());
-                answer
+                sites::add_security_headers(callable, response.headers_mut());
+                response
             }),
             Err(error) => Err(error),
         };
-        let mut answer = answered.unwrap_or_else(|error| refusal(None, &error.into()).into_response());
-        answer.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-        answer.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+        let mut response = result.unwrap_or_else(|error| refusal(None, &error.into()).into_response());
+        response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
         if let Some(origin) = origin {
-            self.share(origin, answer.headers_mut());
+            self.share(origin, response.headers_mut());
         }
-        answer
+        response
     }
 
     async fn route(&self, request: Request, connection: Connection, members: &[(u64, String)]) -> Result<Response> {
@@ -138,7 +138,7 @@ impl Console {
         match *request.method() {
             Method::OPTIONS => return Ok(sites::preflight(headers)),
             Method::GET | Method::HEAD if path == "/console/node" => return Ok(self.node_info(headers, members).await),
-            Method::GET | Method::HEAD => return Ok(files::answer(path, headers)),
+            Method::GET | Method::HEAD => return Ok(files::handle(path, headers)),
             Method::POST => {}
             _ => return Ok(StatusCode::METHOD_NOT_ALLOWED.into_response()),
         }
@@ -169,8 +169,8 @@ impl Console {
             None => Some(Principal::Anonymous),
         };
         let principal = principal.ok_or_else(|| Error::Unauthenticated("log in to the console first".into()))?;
-        let answer = conversion.answer(request, principal, &self.load_limits).await;
-        Ok(answer.unwrap_or_else(|status| refusal(None, &status)).into_response())
+        let response = conversion.handle(request, principal, &self.load_limits).await;
+        Ok(response.unwrap_or_else(|status| refusal(None, &status)).into_response())
     }
 
     /// What the page needs to know before its first call.
@@ -203,9 +203,9 @@ impl Console {
 
     async fn call(&self, mut request: Request, connection: Connection) -> Result<Response> {
         if meshstore_etcd::wire::is_etcd(request.uri().path()) {
-            return Err(not_for_pages());
+            return Err(browser_refusal());
         }
-        if self.read_only && !only_reads(request.uri().path()) {
+        if self.read_only && !is_read_only(request.uri().path()) {
             return Err(Error::PermissionDenied("this console is read-only; see [console] in cluster.toml".into()));
         }
         let headers = request.headers_mut();
@@ -217,13 +217,13 @@ impl Console {
         // Only the token counts: a browser sends a certificate without a login. Where there are tokens, the connection has TLS or
         // does not leave the machine (`Config::console_is_off`).
         request.extensions_mut().insert(Connection { proof: Proof::Encrypted, ..connection });
-        let Ok(answer) = self.api.clone().oneshot(request.map(Body::new)).await;
-        Ok(answer.into_response())
+        let Ok(response) = self.api.clone().oneshot(request.map(Body::new)).await;
+        Ok(response.into_response())
     }
 }
 
 /// Every call that changes something goes to the leader. A multiplexed stream may carry any call.
-fn only_reads(path: &str) -> bool {
+fn is_read_only(path: &str) -> bool {
     match path {
         "/meshstore.v1.Cluster/ListMembers" | "/meshstore.v1.Mailbox/ListActivity" => true,
         "/meshstore.v1.Calls/Multiplex" => false,

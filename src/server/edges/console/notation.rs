@@ -78,7 +78,7 @@ type Parts = Box<dyn Iterator<Item = String> + Send>;
 
 impl Conversion {
     /// Errors: `InvalidArgument`; `DeadlineExceeded`; those of the memory budget.
-    pub(super) async fn answer(
+    pub(super) async fn handle(
         self,
         request: Request<Body>,
         principal: Principal,
@@ -146,7 +146,7 @@ struct MongoshParameters {
 
 fn from_mongosh(mut body: Bytes) -> Result<Parts> {
     let MongoshParameters { field } = take_parameters(&mut body)?;
-    let json = mongosh::to_json(utf8(&body)?).map_err(|why| Error::invalid(field, "", why))?;
+    let json = mongosh::to_json(utf8(&body)?).map_err(|reason| Error::invalid(field, "", reason))?;
     Ok(Box::new(iter::once(json)))
 }
 
@@ -209,8 +209,8 @@ fn import(mut body: Bytes, reserve_extra: impl Fn(usize) -> Result<()>) -> Resul
         reserve_extra(3 * body.len())?;
     }
     let mut summary = FileSummary::default();
-    let documents = read_file(body.into(), &parameters, &mut summary).unwrap_or_else(|why| {
-        summary.error = Some(why);
+    let documents = read_file(body.into(), &parameters, &mut summary).unwrap_or_else(|reason| {
+        summary.error = Some(reason);
         Box::new(iter::empty())
     });
     let documents = documents.take(parameters.limit.unwrap_or(usize::MAX));
@@ -269,7 +269,7 @@ fn export(mut body: Bytes, reserve_extra: impl Fn(usize) -> Result<()>) -> Resul
     let row_bytes = objects.lines().map(str::len).max().unwrap_or(0) * ROW_FACTOR;
     reserve_extra(row_bytes)?;
     for object in objects.lines() {
-        writer.observe(object).map_err(|why| Error::invalid("request", "", why))?;
+        writer.observe(object).map_err(|reason| Error::invalid("request", "", reason))?;
         reserve_extra(row_bytes + writer.memory_bytes())?;
     }
     // Without the byte order mark Excel does not read the file as UTF-8.

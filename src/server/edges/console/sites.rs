@@ -53,15 +53,17 @@ impl Sites {
 
     /// Checks `Host` and `Origin`. Returns the URLs at which the page reaches the members' consoles. Errors: `PermissionDenied`.
     pub(super) fn admit(&self, headers: &HeaderMap) -> Result<Vec<(u64, String)>> {
-        let given = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-        let host = given.parse::<Authority>().map(|given| given.host().to_ascii_lowercase()).unwrap_or_default();
+        let host_header = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+        let host =
+            host_header.parse::<Authority>().map(|parsed| parsed.host().to_ascii_lowercase()).unwrap_or_default();
         if host.trim_matches(['[', ']']).parse::<IpAddr>().is_err() && !self.names.contains(&host) {
             return Err(Error::PermissionDenied(format!(
                 "{host:?} is not a name of this node; if it is, add it to `hosts` under [console] in cluster.toml"
             )));
         }
-        let is_own =
-            |origin: &HeaderValue| ["http", "https"].iter().any(|scheme| *origin == format!("{scheme}://{given}"));
+        let is_own = |origin: &HeaderValue| {
+            ["http", "https"].iter().any(|scheme| *origin == format!("{scheme}://{host_header}"))
+        };
         if let Some(origin) = headers.get(ORIGIN).filter(|origin| !is_own(origin) && !self.is_member_origin(origin)) {
             return Err(Error::PermissionDenied(format!("pages of the origin {origin:?} may not call the console")));
         }
@@ -71,11 +73,11 @@ impl Sites {
     }
 
     /// Lets a page of this origin read a response, if it is the console of a member.
-    pub(super) fn share(&self, origin: HeaderValue, answer: &mut HeaderMap) {
-        answer.append(VARY, ORIGIN.into());
+    pub(super) fn share(&self, origin: HeaderValue, response_headers: &mut HeaderMap) {
+        response_headers.append(VARY, ORIGIN.into());
         if self.is_member_origin(&origin) {
-            answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-            answer.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+            response_headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+            response_headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         }
     }
 
@@ -111,15 +113,15 @@ pub(super) fn preflight(request: &HeaderMap) -> Response {
 }
 
 /// Adds the headers that keep the page to its own script and the URLs that it may call, and out of frames.
-pub(super) fn add_security_headers<'a>(callable: impl Iterator<Item = &'a String>, answer: &mut HeaderMap) {
+pub(super) fn add_security_headers<'a>(callable: impl Iterator<Item = &'a String>, response_headers: &mut HeaderMap) {
     // A policy cannot name an IPv6 address, only its port.
     let source = |url: &String| match (url.split_once('['), url.rsplit_once(']')) {
         (Some((scheme, _)), Some((_, port))) => format!(" {scheme}*{port}"),
         _ => format!(" {url}"),
     };
     let policy = HeaderValue::try_from(POLICY.to_owned() + &callable.map(source).collect::<String>());
-    answer.insert(CONTENT_SECURITY_POLICY, policy.unwrap_or(HeaderValue::from_static(POLICY)));
-    answer.insert(X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
-    answer.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
-    answer.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+    response_headers.insert(CONTENT_SECURITY_POLICY, policy.unwrap_or(HeaderValue::from_static(POLICY)));
+    response_headers.insert(X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
+    response_headers.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
+    response_headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
 }

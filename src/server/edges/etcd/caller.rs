@@ -62,7 +62,7 @@ const START_GRACE: Duration = Duration::from_secs(10);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The response to a call.
-pub(super) enum Answer {
+pub(super) enum CallResponse {
     One(Framed),
     /// A stream, or one message that may take longer than a call may.
     Many(Messages),
@@ -112,7 +112,7 @@ pub(super) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
     M::decode(message).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-fn answers_of(stream: Response<Body>) -> Messages {
+fn response_messages(stream: Response<Body>) -> Messages {
     messages(stream.into_body(), usize::MAX, Memory::default())
 }
 
@@ -175,30 +175,32 @@ impl Caller {
     }
 
     /// Dispatches a call by its gRPC path. Watches go through [`Self::watch_in_pieces`].
-    pub(super) async fn call(&self, path: &str, mut requests: Messages) -> Result<Answer, Status> {
+    pub(super) async fn call(&self, path: &str, mut requests: Messages) -> Result<CallResponse, Status> {
         if path == path::KEEP_ALIVE {
             let caller = self.clone();
             let keep_alive = move |request: wire::LeaseKeepAliveRequest| {
                 let caller = caller.clone();
                 async move {
                     let request = request.encode_to_vec().into();
-                    let answer = caller.unary(path::KEEP_ALIVE, request, caller.time_allowed, Purpose::Step).await;
-                    answer.map(Framed::into_message)
+                    let response = caller.unary(path::KEEP_ALIVE, request, caller.time_allowed, Purpose::Step).await;
+                    response.map(Framed::into_message)
                 }
             };
             // Decoded first, so that those that wait hold nothing but an id.
-            let answers =
+            let responses =
                 requests.map(|request| decode(request?)).map_ok(keep_alive).try_buffered(CONCURRENT_KEEP_ALIVES);
-            return Ok(Answer::Many(self.with_stream_end(answers.boxed())));
+            return Ok(CallResponse::Many(self.with_stream_end(responses.boxed())));
         }
         let request = single(&mut requests).await?;
         match methods::method(path) {
             Some(method) if [path::RANGE_STREAM, path::SNAPSHOT].contains(&path) => {
-                let answer = Box::pin(self.download(self.head(method.path), request)).await?;
-                Ok(Answer::Many(self.with_stream_end(answers_of(answer))))
+                let response = Box::pin(self.download(self.head(method.path), request)).await?;
+                Ok(CallResponse::Many(self.with_stream_end(response_messages(response))))
             }
-            Some(method) => self.unary(method.path, request, self.time_allowed, Purpose::Call).await.map(Answer::One),
-            None if path == path::AUTHENTICATE => Box::pin(self.log_in(decode(request)?)).await.map(Answer::One),
+            Some(method) => {
+                self.unary(method.path, request, self.time_allowed, Purpose::Call).await.map(CallResponse::One)
+            }
+            None if path == path::AUTHENTICATE => Box::pin(self.log_in(decode(request)?)).await.map(CallResponse::One),
             None => Box::pin(locks::call(self, path, request)).await,
         }
     }
@@ -215,7 +217,7 @@ impl Caller {
 
     /// Opens a stream of watches whose messages are small.
     pub(super) async fn watch(&self, requests: Messages) -> Result<Messages, Status> {
-        self.open_watch(requests).await.map(answers_of)
+        self.open_watch(requests).await.map(response_messages)
     }
 
     /// Opens a client's stream of watches.
@@ -230,19 +232,19 @@ impl Caller {
 
     /// The response to a range; `None` if it must be read by [`Self::large_range`] or [`Self::range_chunks`].
     pub(super) async fn small_range(&self, request: Bytes) -> Result<Option<Framed>, Status> {
-        let answer = self.unary(path::RANGE, request, self.time_allowed, Purpose::Call).await?;
-        Ok(Some(answer).filter(|answer| !answer.message().is_empty()))
+        let response = self.unary(path::RANGE, request, self.time_allowed, Purpose::Call).await?;
+        Ok(Some(response).filter(|response| !response.message().is_empty()))
     }
 
     /// The length of the encoded response to a range, and its parts.
     pub(super) async fn large_range(&self, request: Bytes) -> Result<(u32, Messages), Status> {
         let mut head = self.head(path::RANGE_STREAM);
         head.accepts_chunks = true;
-        let answer = self.download(head, request).await?;
-        let length = answer.headers().get(RANGE_BYTES).and_then(|length| length.to_str().ok()?.parse::<i32>().ok());
+        let response = self.download(head, request).await?;
+        let length = response.headers().get(RANGE_BYTES).and_then(|length| length.to_str().ok()?.parse::<i32>().ok());
         let too_large = "the response would have more than the 2 GiB of a gRPC message; use a limit, or RangeStream";
         let length = length.ok_or_else(|| Status::resource_exhausted(too_large))?;
-        Ok((length.cast_unsigned(), self.chunks_of(answer)))
+        Ok((length.cast_unsigned(), self.chunks_of(response)))
     }
 
     /// Like [`Self::large_range`], but without the length, which costs a second read of the range.
@@ -252,7 +254,7 @@ impl Caller {
 
     fn chunks_of(&self, range_stream: Response<Body>) -> Messages {
         // As a message, `Bytes` stands for the content of field 1.
-        let chunks = answers_of(range_stream).map(|wrapped| decode::<Bytes>(wrapped?));
+        let chunks = response_messages(range_stream).map(|wrapped| decode::<Bytes>(wrapped?));
         self.with_stream_end(chunks.boxed())
     }
 
@@ -317,13 +319,13 @@ impl Caller {
     }
 
     /// Counts the unread parts of a response against the node's limit.
-    pub(super) fn in_pieces(&self, answer: Body) -> Body {
-        self.shared.middleware.load_limits.in_pieces(answer, self.memory.clone(), self.origin.unread())
+    pub(super) fn in_pieces(&self, response: Body) -> Body {
+        self.shared.middleware.load_limits.in_pieces(response, self.memory.clone(), self.origin.unread())
     }
 
     /// Like [`Self::in_pieces`], for a stream that shares its connection with others.
-    pub(super) fn in_pieces_with_pauses(&self, answer: Body) -> Body {
-        self.shared.middleware.load_limits.in_pieces_with_pauses(answer, self.memory.clone(), self.origin.unread())
+    pub(super) fn in_pieces_with_pauses(&self, response: Body) -> Body {
+        self.shared.middleware.load_limits.in_pieces_with_pauses(response, self.memory.clone(), self.origin.unread())
     }
 
     fn lacks_leader(&self) -> bool {
@@ -361,17 +363,17 @@ impl Caller {
                 }
             })
         };
-        let answer = self.repeat(path, time, attempt).await?;
+        let reply = self.repeat(path, time, attempt).await?;
         // The stream of keep-alives counts its responses itself.
         if path != path::KEEP_ALIVE {
-            self.memory.count(Part::Answer, answer.len());
+            self.memory.count(Part::Response, reply.len());
         }
-        self.record_revision(path, answer.message());
+        self.record_revision(path, reply.message());
         if path.starts_with("/etcdserverpb.Auth/") {
             // The next call is authenticated by this node's state.
             Box::pin(self.shared.state.catch_up(&self.shared.node)).await;
         }
-        Ok(answer)
+        Ok(reply)
     }
 
     /// Stops counting the call as in flight. Releases the memory of its request if it has succeeded; otherwise that of its response,
@@ -381,7 +383,7 @@ impl Caller {
         if has_response {
             self.memory.count(Part::Request, 0);
         } else {
-            self.memory.count(Part::Answer, 0);
+            self.memory.count(Part::Response, 0);
         }
     }
 
@@ -398,7 +400,7 @@ impl Caller {
             [path::RANGE, path::RANGE_STREAM, path::KEEP_ALIVE, path::TIME_TO_LIVE, path::ALARM].contains(&path);
         loop {
             let status = match make(attempt).await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(status) if status.details().is_empty() => return Err(status),
                 Err(status) => status,
             };
@@ -420,9 +422,9 @@ impl Caller {
     }
 
     /// Notes the revision of a response that may have come from the leader.
-    fn record_revision(&self, path: &str, answer: &[u8]) {
+    fn record_revision(&self, path: &str, response: &[u8]) {
         if path != path::RANGE
-            && let Ok(wire::Done { header: Some(header) }) = wire::Done::decode(answer)
+            && let Ok(wire::Done { header: Some(header) }) = wire::Done::decode(response)
         {
             self.shared.state.record_acknowledged(header.revision.cast_unsigned());
         }

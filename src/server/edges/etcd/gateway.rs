@@ -17,7 +17,7 @@ use tonic::{Status, body::Body};
 
 use super::{
     Shared,
-    caller::{Answer, Caller},
+    caller::{CallResponse, Caller},
     json::{range_in_parts, requests, to_json},
     single,
     watch::{JsonLines, Pieces},
@@ -46,7 +46,7 @@ fn grpc_path(path: &str) -> Option<&'static str> {
     wire::GATEWAY.iter().find(|(known, _)| *known == call).map(|(_, grpc)| *grpc)
 }
 
-pub(super) async fn answer(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
+pub(super) async fn handle(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
     let json_response = |status, body: Value| respond(status, Body::new(Full::from(Bytes::from(body.to_string()))));
     let error_response = |http, status: &Status| {
         json_response(
@@ -74,11 +74,11 @@ pub(super) async fn answer(shared: Arc<Shared>, request: Request<Body>) -> Respo
 }
 
 fn respond(status: StatusCode, body: Body) -> Response<Body> {
-    let mut answer = Response::new(body);
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    answer.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
-    answer
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    response
 }
 
 async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -> Result<Body, Status> {
@@ -101,21 +101,21 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
     if path == wire::path::WATCH {
         return watch(&caller, kind, caller.watch_in_pieces(requests).await?);
     }
-    let mut answers = match caller.call(path, requests).await? {
-        Answer::One(message) => stream::iter([Ok(message.into_message())]).boxed(),
-        Answer::Many(messages) => messages,
+    let mut responses = match caller.call(path, requests).await? {
+        CallResponse::One(message) => stream::iter([Ok(message.into_message())]).boxed(),
+        CallResponse::Many(messages) => messages,
     };
     if !method.is_server_streaming() {
-        return whole(&caller, &kind, answers.try_next().await?.unwrap_or_default());
+        return whole(&caller, &kind, responses.try_next().await?.unwrap_or_default());
     }
     let memory = caller.memory.clone();
-    let answers = answers.map(move |message| to_json(&kind, message?, &memory)).boxed();
+    let responses = responses.map(move |message| to_json(&kind, message?, &memory)).boxed();
     // The stream ends with its first error.
-    let lines = stream::unfold(Some(answers), |open| async move {
-        let mut answers = open?;
-        let answer = answers.next().await?;
-        let open = answer.is_ok().then_some(answers);
-        Some((Ok::<_, Status>(http_body::Frame::data(line(answer))), open))
+    let lines = stream::unfold(Some(responses), |open| async move {
+        let mut responses = open?;
+        let response = responses.next().await?;
+        let open = response.is_ok().then_some(responses);
+        Some((Ok::<_, Status>(http_body::Frame::data(line(response))), open))
     });
     Ok(caller.in_pieces(Body::new(StreamBody::new(lines))))
 }
@@ -155,7 +155,7 @@ fn whole(caller: &Caller, kind: &MessageDescriptor, message: Bytes) -> Result<Bo
 }
 
 /// A response in a stream, or the error that ends it.
-fn line(answer: Result<Vec<u8>, Status>) -> Bytes {
+fn line(result: Result<Vec<u8>, Status>) -> Bytes {
     let error_line = |status: Status| {
         let http = http_status(status.code());
         let code = i32::from(status.code());
@@ -163,5 +163,5 @@ fn line(answer: Result<Vec<u8>, Status>) -> Bytes {
         let error = json!({ "grpc_code": code, "http_code": http.as_u16(), "message": status.message(), "http_status": reason });
         format!("{}\n", json!({ "error": error })).into()
     };
-    answer.map_or_else(error_line, |json| [&b"{\"result\":"[..], &json, b"}\n"].concat().into())
+    result.map_or_else(error_line, |json| [&b"{\"result\":"[..], &json, b"}\n"].concat().into())
 }

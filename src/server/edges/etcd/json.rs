@@ -132,7 +132,7 @@ fn drop_unknown_fields(kind: &MessageDescriptor, json: &mut Value) {
 
 /// A response as JSON. It is not refused for lack of memory, since it may acknowledge a write.
 pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes, memory: &Memory) -> Result<Vec<u8>, Status> {
-    memory.count(Part::Answer, to_json_bytes(kind, &message));
+    memory.count(Part::Response, to_json_bytes(kind, &message));
     let is_short = message.len() < SHORT_BYTES;
     let write = || {
         let unreadable =
@@ -144,7 +144,7 @@ pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes, memory: &Memory)
         Ok::<_, Status>(json.into_inner())
     };
     let json = if is_short { write() } else { blocking(write) }?;
-    memory.count(Part::Answer, json.len());
+    memory.count(Part::Response, json.len());
     Ok(json)
 }
 

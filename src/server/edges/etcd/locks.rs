@@ -27,7 +27,7 @@ use meshstore_etcd::{
 use prost::Message;
 use tonic::Status;
 
-use super::caller::{Answer, Caller, decode, to_etcd_status};
+use super::caller::{CallResponse, Caller, decode, to_etcd_status};
 use crate::{middleware::load_limits::Part, protocol::unary::Framed};
 
 /// The life of the lease that a candidate without one gets, in seconds.
@@ -38,10 +38,10 @@ fn encoded(message: &impl Message) -> Bytes {
 }
 
 /// Makes a call of these services.
-pub(super) async fn call(caller: &Caller, path: &str, request: Bytes) -> Result<Answer, Status> {
+pub(super) async fn call(caller: &Caller, path: &str, request: Bytes) -> Result<CallResponse, Status> {
     let own = caller.clone();
-    let streamed = |answer: BoxStream<'static, _>| Ok(Answer::Many(caller.with_stream_end(answer)));
-    let answer = match path {
+    let streamed = |response: BoxStream<'static, _>| Ok(CallResponse::Many(caller.with_stream_end(response)));
+    let response = match path {
         path::LOCK => {
             let wire::LockRequest { name, lease } = decode(request)?;
             let acquired = stream::once(campaign(own, wire::CampaignRequest { name, lease, value: Bytes::new() }));
@@ -78,7 +78,7 @@ pub(super) async fn call(caller: &Caller, path: &str, request: Bytes) -> Result<
         }
         _ => return Err(Status::unimplemented(format!("meshstore does not serve {path}"))),
     };
-    Ok(Answer::One(Framed::copy_of(&answer)))
+    Ok(CallResponse::One(Framed::copy_of(&response)))
 }
 
 /// Asks for the candidates, the oldest first.
@@ -213,7 +213,7 @@ async fn observe(caller: Caller, name: Bytes) -> Result<BoxStream<'static, Resul
         for event in message.events {
             match (event.r#type(), event.kv) {
                 (EventType::Put, Some(kv)) => candidates_by_key.insert(kv.key.clone(), kv),
-                (_, gone) => gone.and_then(|kv| candidates_by_key.remove(&kv.key)),
+                (_, deleted) => deleted.and_then(|kv| candidates_by_key.remove(&kv.key)),
             };
         }
         if let Err(refusal) = memory.reserve(Part::State, candidates_by_key.values().map(KeyValue::encoded_len).sum()) {
@@ -222,8 +222,8 @@ async fn observe(caller: Caller, name: Bytes) -> Result<BoxStream<'static, Resul
         let current_leader = candidates_by_key.values().min_by_key(|kv| kv.create_revision).cloned();
         let kv = current_leader.clone().filter(|_| current_leader != last_sent);
         last_sent = current_leader;
-        let answer = kv.map(|kv| encoded(&LeaderResponse { header: message.header, kv: Some(kv) }));
-        ready(if message.canceled { Err(COMPACTED.into()) } else { Ok(answer) })
+        let response = kv.map(|kv| encoded(&LeaderResponse { header: message.header, kv: Some(kv) }));
+        ready(if message.canceled { Err(COMPACTED.into()) } else { Ok(response) })
     };
     Ok(initial.chain(changes(&caller, watch, header).await?).try_filter_map(on_change).boxed())
 }

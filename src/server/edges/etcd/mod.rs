@@ -40,7 +40,7 @@ use tokio::{
 use tonic::{Code, Status, body::Body};
 use tower::{Layer, Service, service_fn};
 
-use self::caller::{Answer, Caller, to_etcd_status};
+use self::caller::{CallResponse, Caller, to_etcd_status};
 use super::web::{self, read_to_end};
 use crate::{
     middleware::{
@@ -138,12 +138,12 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error: 'static>> Servi
         } else if is_etcd && web::is_grpc_web(headers) {
             let shared = Arc::clone(&self.shared);
             let inner = service_fn(move |request| grpc(Arc::clone(&shared), request).map(Ok::<_, Infallible>));
-            let answer = web::from_grpc_web(request.map(read_to_end), inner);
-            Either::Right(answer.map(|Ok(answer)| Ok(answer)).boxed())
+            let response = web::from_grpc_web(request.map(read_to_end), inner);
+            Either::Right(response.map(|Ok(response)| Ok(response)).boxed())
         } else if probes::serves(path) {
-            Either::Right(std::future::ready(probes::answer(&self.shared, request.uri())).map(Ok).boxed())
+            Either::Right(std::future::ready(probes::handle(&self.shared, request.uri())).map(Ok).boxed())
         } else if gateway::serves(path) {
-            Either::Right(gateway::answer(Arc::clone(&self.shared), request.map(read_to_end)).map(Ok).boxed())
+            Either::Right(gateway::handle(Arc::clone(&self.shared), request.map(read_to_end)).map(Ok).boxed())
         } else {
             Either::Left(self.inner.call(request))
         }
@@ -153,12 +153,12 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error: 'static>> Servi
 async fn grpc(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
     let deadline = Timeout::start(request.headers()).deadline();
     let codes = shared.handled.get(request.uri().path());
-    let answer = timeout_at(deadline, grpc_call(Arc::clone(&shared), request)).await;
-    let answer = answer.unwrap_or_else(|_| Err(TIMED_OUT.into()));
+    let response = timeout_at(deadline, grpc_call(Arc::clone(&shared), request)).await;
+    let response = response.unwrap_or_else(|_| Err(TIMED_OUT.into()));
     if let Some(codes) = codes {
-        codes.count(answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        codes.count(response.as_ref().map_or_else(Status::code, |_| Code::Ok));
     }
-    answer.unwrap_or_else(Status::into_http)
+    response.unwrap_or_else(Status::into_http)
 }
 
 async fn grpc_call(shared: Arc<Shared>, request: Request<Body>) -> Result<Response<Body>, Status> {
@@ -176,8 +176,8 @@ async fn grpc_call(shared: Arc<Shared>, request: Request<Body>) -> Result<Respon
         caller.in_pieces_with_pauses(with_status(pieces.map_ok(watch::Piece::into_grpc).boxed()))
     } else {
         match caller.call(head.uri.path(), requests).await? {
-            Answer::One(message) => whole(&caller, message),
-            Answer::Many(messages) => {
+            CallResponse::One(message) => whole(&caller, message),
+            CallResponse::Many(messages) => {
                 let frames = messages.map_ok(|message| Framed::copy_of(&message).into_bytes());
                 caller.in_pieces_with_pauses(with_status(frames.boxed()))
             }

@@ -16,7 +16,7 @@ pub(super) fn serves(path: &str) -> bool {
     matches!(path, "/health" | "/metrics") || matches!(path.split('/').nth(1), Some("livez" | "readyz"))
 }
 
-pub(super) fn answer(shared: &Shared, uri: &Uri) -> Response<Body> {
+pub(super) fn handle(shared: &Shared, uri: &Uri) -> Response<Body> {
     let node = &shared.node;
     let query = Query(uri.query().unwrap_or_default());
     let path = uri.path().trim_start_matches('/');
@@ -24,13 +24,13 @@ pub(super) fn answer(shared: &Shared, uri: &Uri) -> Response<Body> {
     match path.split_once('/').unwrap_or((path, "")) {
         ("health", _) => health(node, &query),
         ("metrics", _) => respond(StatusCode::OK, "text/plain; version=0.0.4", metrics::text(node, &shared.handled)),
-        ("livez", only) => report(vec![readable], only, &query),
-        (_, only) => {
+        ("livez", selected) => report(vec![readable], selected, &query),
+        (_, selected) => {
             let stopping = shared.drain.borrow().then(|| "the node is stopping".into());
             let intact =
                 Check { name: "data_corruption", failure: node.check_state().err().map(|error| error.to_string()) };
             let current = Check { name: "linearizable_read", failure: node.check_ready().err().or(stopping) };
-            report(vec![intact, readable, current], only, &query)
+            report(vec![intact, readable, current], selected, &query)
         }
     }
 }
@@ -72,16 +72,16 @@ struct Check {
     failure: Option<String>,
 }
 
-/// Responds in the form of Kubernetes' own probes, for all checks or `only` one.
-fn report(mut checks: Vec<Check>, only: &str, query: &Query<'_>) -> Response<Body> {
-    checks.retain(|check| only.is_empty() || check.name == only);
+/// Responds in the form of Kubernetes' own probes, for all checks or only the `selected` one.
+fn report(mut checks: Vec<Check>, selected: &str, query: &Query<'_>) -> Response<Body> {
+    checks.retain(|check| selected.is_empty() || check.name == selected);
     if checks.is_empty() {
         return respond(StatusCode::NOT_FOUND, PLAIN, "there is no such check; ?verbose lists them\n".into());
     }
     checks.retain(|check| !query.excludes(check.name));
     let line = |Check { name, failure }: &Check| match failure {
         None => format!("[+]{name} ok\n"),
-        Some(why) => format!("[-]{name} failed: {why}\n"),
+        Some(reason) => format!("[-]{name} failed: {reason}\n"),
     };
     let lines: String = checks.iter().map(line).collect();
     if checks.iter().any(|check| check.failure.is_some()) {
@@ -92,8 +92,8 @@ fn report(mut checks: Vec<Check>, only: &str, query: &Query<'_>) -> Response<Bod
 }
 
 fn respond(status: StatusCode, content_type: &'static str, text: String) -> Response<Body> {
-    let mut answer = Response::new(Body::new(text));
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    answer
+    let mut response = Response::new(Body::new(text));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
 }

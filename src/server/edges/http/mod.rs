@@ -123,8 +123,8 @@ impl Http {
             .route_layer(from_fn_with_state(watch.clone(), allow_consoles))
             .fallback(console)
             .with_state(watch);
-        let api = ServiceExt::<Request<Body>>::map_response(router, |answer: Response| answer.map(Body::new));
-        let options = listener::Options { max_strangers: listener::stranger_limit(), can_hang_up: false };
+        let api = ServiceExt::<Request<Body>>::map_response(router, |response: Response| response.map(Body::new));
+        let options = listener::Options { max_unauthenticated: listener::unauthenticated_limit(), can_hang_up: false };
         // Runs until the end of the runtime.
         tokio::spawn(listener::serve(listener, Api::new(api), options, pending::<()>()));
         Ok(self)
@@ -181,7 +181,7 @@ async fn console(
     }
     let current = phase.borrow().clone();
     match current {
-        Phase::Serving { console: Some(console), .. } => console.answer(request, connection).await,
+        Phase::Serving { console: Some(console), .. } => console.handle(request, connection).await,
         Phase::Serving { console: None, .. } => StatusCode::NOT_FOUND.into_response(),
         _ => ([("refresh", "2")], ready(State(phase)).await).into_response(),
     }
@@ -190,11 +190,11 @@ async fn console(
 /// Lets the consoles of other members read health and metrics.
 async fn allow_consoles(State(phase): State<watch::Receiver<Phase>>, request: Request, next: Next) -> Response {
     let origin = request.headers().get(ORIGIN).cloned();
-    let mut answer = next.run(request).await;
+    let mut response = next.run(request).await;
     if let Some(origin) = origin
         && let Phase::Serving { console: Some(console), .. } = &*phase.borrow()
     {
-        console.share(origin, answer.headers_mut());
+        console.share(origin, response.headers_mut());
     }
-    answer
+    response
 }

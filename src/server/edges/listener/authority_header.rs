@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_becomes_a_name_and_nothing_else_changes() {
+    fn an_address_list_is_rewritten_to_a_valid_authority_and_nothing_else_changes() {
         let call = |authority: &str| {
             let padded = [[3, 0, 0, 0, 0, 9].as_slice(), &fields(authority), b"a:b"].concat();
             let call = frame(HEADERS, END_HEADERS | PADDED | PRIORITY, &padded);
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_may_be_one_of_the_table() {
+    fn an_authority_with_an_indexed_header_name_is_rewritten() {
         let call = |authority: &str| {
             [PREFACE.to_vec(), frame(HEADERS, END_HEADERS, &[vec![0x83, 0x41], text(authority)].concat())].concat()
         };
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_may_come_in_several_frames() {
+    fn header_fields_may_span_several_frames() {
         let list = fields("a:1,b:2");
         let name = fields("a:1,b.2");
         let split = |fields: &[u8]| {
@@ -417,14 +417,14 @@ mod tests {
     }
 
     #[test]
-    fn http_1_stays_as_it_is() {
+    fn http_1_passes_through_unchanged() {
         let request =
             [b"POST /meshstore.v1.Mesh/".as_slice(), &frame(HEADERS, END_HEADERS, &fields("a:1,b:2"))].concat();
         assert_eq!(passed(&request), (request, true));
     }
 
     #[test]
-    fn whatever_comes_is_passed_on() {
+    fn random_header_bytes_pass_through_with_the_same_length() {
         let mut seed = 1_u32;
         for _ in 0..2_000 {
             let bytes = (0..200).map(|_| {

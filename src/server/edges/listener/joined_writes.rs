@@ -31,17 +31,17 @@ impl<C> JoinedWrites<C> {
 impl<C: AsyncWrite + Unpin> JoinedWrites<C> {
     /// Writes the whole buffer. Returns how many bytes of `more` went with it.
     fn poll_write_buffer(&mut self, cx: &mut Context<'_>, more: &[u8]) -> Poll<io::Result<usize>> {
-        let mut written_of_more = 0;
+        let mut written_from_more = 0;
         while !self.buffer.is_empty() {
             let parts = [IoSlice::new(&self.buffer), IoSlice::new(more)];
             let written = ready!(Pin::new(&mut self.connection).poll_write_vectored(cx, &parts))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            written_of_more = written.saturating_sub(self.buffer.len());
-            self.buffer.drain(..written - written_of_more);
+            written_from_more = written.saturating_sub(self.buffer.len());
+            self.buffer.drain(..written - written_from_more);
         }
-        Poll::Ready(Ok(written_of_more))
+        Poll::Ready(Ok(written_from_more))
     }
 }
 
@@ -89,21 +89,21 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_bytes_arrive_in_order_however_few_the_connection_takes() {
+    async fn all_bytes_arrive_in_order_despite_partial_writes() {
         let lengths = [9, 1_024, 40_000, 1, BUFFER_BYTES - 1, 1, BUFFER_BYTES, BUFFER_BYTES + 1, 7];
         let parts: Vec<Vec<u8>> = lengths.map(|length| (0..length).map(|at| (at % 251) as u8).collect()).into();
-        for room in [1, 100, 1_033, BUFFER_BYTES, 1 << 20] {
-            let (near, mut far) = duplex(room);
+        for capacity in [1, 100, 1_033, BUFFER_BYTES, 1 << 20] {
+            let (sending_end, mut receiving_end) = duplex(capacity);
             let mut arrived = Vec::new();
             let write = async {
-                let mut joined = JoinedWrites::new(near);
+                let mut joined = JoinedWrites::new(sending_end);
                 for part in &parts {
                     joined.write_all(part).await?;
                 }
                 joined.flush().await
             };
-            tokio::try_join!(write, far.read_to_end(&mut arrived)).unwrap();
-            assert!(arrived == parts.concat(), "room for {room} bytes");
+            tokio::try_join!(write, receiving_end.read_to_end(&mut arrived)).unwrap();
+            assert!(arrived == parts.concat(), "room for {capacity} bytes");
         }
     }
 }

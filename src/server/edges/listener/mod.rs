@@ -65,21 +65,21 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// The buffers of an HTTP/1.1 connection, and so the longest head of a request.
 const HTTP_1_BUFFER_BYTES: usize = 64 << 10;
 
-/// A connection on which nobody had authenticated when it was last looked at.
-struct Stranger {
+/// A connection on which nobody had authenticated when it was last checked.
+struct UnauthenticatedConnection {
     link: Link,
     task: AbortHandle,
 }
 
 pub(crate) struct Options {
     /// The most connections on which nobody has authenticated.
-    pub(crate) max_strangers: usize,
+    pub(crate) max_unauthenticated: usize,
     /// Whether requests carry a [`HangUp`].
     pub(crate) can_hang_up: bool,
 }
 
 /// How many connections without credentials a listener keeps. They must not fill it, since a full listener refuses every caller.
-pub(crate) fn stranger_limit() -> usize {
+pub(crate) fn unauthenticated_limit() -> usize {
     limits::STRANGERS.min(connection_limit() / 4 * 3)
 }
 
@@ -88,7 +88,7 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, options: Op
     let protocols = Arc::new(protocols());
     let draining = watch::Sender::new(false);
     let mut connections = JoinSet::new();
-    let mut strangers = VecDeque::new();
+    let mut unauthenticated = VecDeque::new();
     let mut stop = pin!(stop);
     loop {
         let mut io = tokio::select! {
@@ -107,20 +107,21 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, options: Op
             ConnectionService { api: api.clone(), connection, link: link.clone(), hang_up, pending: pending.clone() };
         let serving = serve_connection(io, service, Arc::clone(&protocols), draining.subscribe(), retired);
         let task = connections.spawn(Gathering::new(Box::pin(serving), pending));
-        strangers.push_back(Stranger { link, task });
-        close_oldest(&mut strangers, options.max_strangers);
+        unauthenticated.push_back(UnauthenticatedConnection { link, task });
+        close_oldest(&mut unauthenticated, options.max_unauthenticated);
     }
     drop(listener);
     draining.send_replace(true);
     while connections.join_next().await.is_some() {}
 }
 
-fn close_oldest(strangers: &mut VecDeque<Stranger>, max: usize) {
-    if strangers.len() > limits::STRANGERS.min(max) {
-        strangers.retain(|Stranger { link, task }| !link.is_authenticated() && !task.is_finished());
+fn close_oldest(unauthenticated: &mut VecDeque<UnauthenticatedConnection>, max: usize) {
+    if unauthenticated.len() > limits::STRANGERS.min(max) {
+        unauthenticated
+            .retain(|UnauthenticatedConnection { link, task }| !link.is_authenticated() && !task.is_finished());
     }
-    if strangers.len() > max
-        && let Some(oldest) = strangers.pop_front()
+    if unauthenticated.len() > max
+        && let Some(oldest) = unauthenticated.pop_front()
     {
         tracing::debug!(most = max, "closing the oldest connection on which nobody has authenticated");
         oldest.task.abort();
@@ -223,17 +224,17 @@ impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> S
         if let Some(hang_up) = &self.hang_up {
             request.extensions_mut().insert(hang_up.clone());
         }
-        let answer = self.api.call(request.map(Body::new));
+        let response = self.api.call(request.map(Body::new));
         let pending = self.pending.begin();
-        let stranger = (!self.link.is_authenticated()).then(|| self.link.clone());
-        let finish = move |answer| {
+        let unauthenticated_link = (!self.link.is_authenticated()).then(|| self.link.clone());
+        let finish = move |response| {
             drop(pending);
-            match stranger {
-                Some(link) => link.limit(answer),
-                None => answer,
+            match unauthenticated_link {
+                Some(link) => link.limit(response),
+                None => response,
             }
         };
-        answer.map_ok(finish).boxed()
+        response.map_ok(finish).boxed()
     }
 }
 

@@ -77,22 +77,22 @@ impl StalledClient {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_never_makes_room_is_cut_off_though_it_answers_pings() {
+async fn a_client_that_never_reads_is_disconnected_even_if_it_acks_pings() {
     const WINDOW: usize = 65_535;
     let load_limits = Arc::new(LoadLimits::new(2));
-    let answer = |_: Request<Body>| async {
+    let handler = |_: Request<Body>| async {
         Ok::<_, Infallible>(Response::new(Body::new(Full::new(Bytes::from(vec![7; 4 * WINDOW])))))
     };
-    let api = Api::new(LimitLayer(Arc::clone(&load_limits)).layer(tower::service_fn(answer)));
-    let (ours, theirs) = duplex(1 << 20);
+    let api = Api::new(LimitLayer(Arc::clone(&load_limits)).layer(tower::service_fn(handler)));
+    let (client_io, server_io) = duplex(1 << 20);
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let serving = tokio::spawn(serve(
-        Box::new(SingleConnection(Some(theirs))),
+        Box::new(SingleConnection(Some(server_io))),
         api,
-        super::Options { max_strangers: 1, can_hang_up: false },
+        super::Options { max_unauthenticated: 1, can_hang_up: false },
         stopped,
     ));
-    let mut client = StalledClient(ours);
+    let mut client = StalledClient(client_io);
     client.call(PUT).await;
     let (bytes, pings) = client.until_the_end().await;
     assert_eq!(bytes, WINDOW, "what there was room for");

@@ -182,7 +182,7 @@ pub struct Exchange {
     in_flight: FuturesUnordered<InFlight>,
     /// By the number of each call in flight: dropping the sender cancels the call.
     cancel_handles: BTreeMap<u64, oneshot::Sender<Infallible>>,
-    /// Completes when the node stops; `None` once the client was told that the stream closes.
+    /// Completes when the node stops; `None` once the client was notified that the stream is closing.
     stopping: Option<BoxFuture<'static, ()>>,
     /// The status with which the stream ends once all calls have completed.
     failure: Option<Status>,
@@ -232,30 +232,30 @@ impl Exchange {
     fn start_call(&mut self, call: MultiplexedCall) -> Result<(), Status> {
         self.caller.check()?;
         let MultiplexedCall { number, method, request, headers } = call;
-        let (handle, given_up) = oneshot::channel();
+        let (handle, cancel_signal) = oneshot::channel();
         self.cancel_handles.insert(number, handle);
         let response = match self.caller.head(&method, &headers) {
             // As a part of the stream's message, the request would keep all of that in memory, uncounted.
             Ok(head) => (self.dispatch)(head, Bytes::copy_from_slice(&request)),
             Err(error) => ready(Err(error.into())).boxed(),
         };
-        self.in_flight.push(InFlight { number, response, given_up });
+        self.in_flight.push(InFlight { number, response, cancel_signal });
         Ok(())
     }
 
-    fn drain_ready_answers(&mut self, cx: &mut Context<'_>) -> Vec<MultiplexedAnswer> {
-        let mut answers = Vec::new();
+    fn drain_ready_responses(&mut self, cx: &mut Context<'_>) -> Vec<MultiplexedAnswer> {
+        let mut responses = Vec::new();
         let mut bytes = 0;
         while bytes < BATCH_BYTES
-            && let Poll::Ready(Some(answer)) = self.in_flight.poll_next_unpin(cx)
+            && let Poll::Ready(Some(response)) = self.in_flight.poll_next_unpin(cx)
         {
-            bytes += answer.response.len();
+            bytes += response.response.len();
             // Cancelled calls get no response.
-            if self.cancel_handles.remove(&answer.number).is_some() {
-                answers.push(answer);
+            if self.cancel_handles.remove(&response.number).is_some() {
+                responses.push(response);
             }
         }
-        answers
+        responses
     }
 }
 
@@ -267,7 +267,7 @@ impl Stream for Exchange {
         loop {
             this.accept_calls(cx);
             let in_flight_before = this.in_flight.len();
-            let answers = this.drain_ready_answers(cx);
+            let responses = this.drain_ready_responses(cx);
             // A failure is reported only after the last response. Until then the client must not send further calls here.
             let fails_later = this.failure.is_some() && !this.in_flight.is_empty();
             let closing =
@@ -275,8 +275,8 @@ impl Stream for Exchange {
             if closing {
                 this.stopping = None;
             }
-            if closing || !answers.is_empty() {
-                return Poll::Ready(Some(Ok(MultiplexResponse { answers, closing })));
+            if closing || !responses.is_empty() {
+                return Poll::Ready(Some(Ok(MultiplexResponse { answers: responses, closing })));
             }
             if this.calls.is_none() && this.in_flight.is_empty() {
                 return Poll::Ready(this.failure.take().map(Err));
@@ -293,7 +293,7 @@ impl Stream for Exchange {
 struct InFlight {
     number: u64,
     response: Responding,
-    given_up: oneshot::Receiver<Infallible>,
+    cancel_signal: oneshot::Receiver<Infallible>,
 }
 
 impl Future for InFlight {
@@ -302,7 +302,7 @@ impl Future for InFlight {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<MultiplexedAnswer> {
         let response = match self.response.poll_unpin(cx) {
             Poll::Ready(response) => response,
-            Poll::Pending if self.given_up.poll_unpin(cx).is_ready() => {
+            Poll::Pending if self.cancel_signal.poll_unpin(cx).is_ready() => {
                 Err(Status::cancelled("the caller cancelled it"))
             }
             Poll::Pending => return Poll::Pending,

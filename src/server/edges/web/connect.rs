@@ -74,12 +74,14 @@ impl Connect {
             let unknown = format!("unknown method {path}; a path is like /meshstore.v1.Storage/Get");
             return Err(refusal(Some(StatusCode::NOT_FOUND), &Status::unimplemented(unknown)).into());
         };
-        let given = content_type(request.headers());
+        let request_type = content_type(request.headers());
         let content_types = if streams(&method) { STREAM } else { UNARY };
-        let Some((content_type, codec)) = content_types.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(given))
+        let Some((content_type, codec)) =
+            content_types.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(request_type))
         else {
             let [(json, _), (protobuf, _)] = content_types;
-            let error = Error::invalid("Content-Type", given, format!("must be {json} or {protobuf} for this call"));
+            let error =
+                Error::invalid("Content-Type", request_type, format!("must be {json} or {protobuf} for this call"));
             return Err(refusal(Some(StatusCode::UNSUPPORTED_MEDIA_TYPE), &error.into()).into());
         };
         Ok(Self { method, content_type, codec })
@@ -124,9 +126,9 @@ impl Connect {
     fn is_gzip(&self, headers: &HeaderMap) -> Result<bool, Status> {
         let name = if streams(&self.method) { "connect-content-encoding" } else { "content-encoding" };
         match headers.get(name) {
-            Some(given) if given == "gzip" => Ok(true),
-            Some(given) if given != "identity" => {
-                Err(Status::unimplemented(format!("{name} {given:?} is not supported; use gzip or identity")))
+            Some(encoding) if encoding == "gzip" => Ok(true),
+            Some(encoding) if encoding != "identity" => {
+                Err(Status::unimplemented(format!("{name} {encoding:?} is not supported; use gzip or identity")))
             }
             _ => Ok(false),
         }
@@ -168,22 +170,22 @@ impl Connect {
     }
 
     /// Translates a gRPC response.
-    pub(super) async fn answer(self, answer: Response<Body>, memory: Memory) -> Response<Body> {
-        let refused = Status::from_header_map(answer.headers()).filter(|status| status.code() != Code::Ok);
-        let frames = refused.map_or_else(|| Ok(Frames::of_answer(answer.into_body())), Err);
+    pub(super) async fn convert_response(self, response: Response<Body>, memory: Memory) -> Response<Body> {
+        let refused = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
+        let frames = refused.map_or_else(|| Ok(Frames::of_response(response.into_body())), Err);
         let kind = HeaderValue::from_static(self.content_type);
-        let mut answer = match streams(&self.method) {
-            true => Response::new(self.answer_stream(frames, memory)),
+        let mut response = match streams(&self.method) {
+            true => Response::new(self.response_stream(frames, memory)),
             false => match self.only_message(frames, &memory).await {
                 Ok(message) => Response::new(Body::new(Full::new(message))),
                 Err(status) => refusal(None, &status),
             },
         };
-        answer.headers_mut().entry(CONTENT_TYPE).or_insert(kind);
-        if let Some(length) = answer.body().size_hint().exact() {
-            answer.headers_mut().insert(CONTENT_LENGTH, length.into());
+        response.headers_mut().entry(CONTENT_TYPE).or_insert(kind);
+        if let Some(length) = response.body().size_hint().exact() {
+            response.headers_mut().insert(CONTENT_LENGTH, length.into());
         }
-        answer
+        response
     }
 
     /// The next message of the response, in the caller's codec.
@@ -191,10 +193,10 @@ impl Connect {
         let Some(Frame { mut message, .. }) = frames.next().await? else { return Ok(None) };
         if self.codec == Codec::Json {
             // Not refused, since it may acknowledge a write. While it is counted, the caller's next responses wait.
-            memory.count(Part::Answer, to_json_bytes(&self.method.output(), &message));
+            memory.count(Part::Response, to_json_bytes(&self.method.output(), &message));
             message = run_by_size(message.len(), || json::from_protobuf(self.method.output(), message))?.into();
         }
-        memory.count(Part::Answer, message.len());
+        memory.count(Part::Response, message.len());
         Ok(Some(message))
     }
 
@@ -208,8 +210,8 @@ impl Connect {
         }
     }
 
-    fn answer_stream(self, frames: Result<Frames, Status>, memory: Memory) -> Body {
-        let next = |open: Option<AnswerStream>| async move {
+    fn response_stream(self, frames: Result<Frames, Status>, memory: Memory) -> Body {
+        let next = |open: Option<ResponseStream>| async move {
             let mut open = open?;
             let next = match &mut open.frames {
                 Ok(frames) => open.call.next_message(frames, &open.memory).await,
@@ -223,12 +225,12 @@ impl Connect {
             };
             Some((Ok::<_, Status>(http_body::Frame::data(frame.encoded())), open))
         };
-        Body::new(StreamBody::new(stream::unfold(Some(AnswerStream { call: self, frames, memory }), next)))
+        Body::new(StreamBody::new(stream::unfold(Some(ResponseStream { call: self, frames, memory }), next)))
     }
 }
 
 /// A stream of responses that has not ended.
-struct AnswerStream {
+struct ResponseStream {
     call: Connect,
     frames: Result<Frames, Status>,
     memory: Memory,
@@ -280,8 +282,8 @@ fn gunzip(message: &[u8]) -> Result<Bytes, Status> {
 }
 
 /// The time in Connect's timeout header.
-fn time_allowed(given: &HeaderValue) -> Result<Duration, Error> {
-    let text = given.to_str().unwrap_or_default();
+fn time_allowed(header: &HeaderValue) -> Result<Duration, Error> {
+    let text = header.to_str().unwrap_or_default();
     text.parse()
         .map(Duration::from_millis)
         .map_err(|_| Error::invalid(TIMEOUT, text, "must be a number of milliseconds"))

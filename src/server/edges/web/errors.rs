@@ -15,17 +15,17 @@ use tonic_types::pb;
 
 /// The response to a unary call that has failed. Without `http`, the HTTP status follows from the code.
 pub(crate) fn refusal(http: Option<StatusCode>, status: &Status) -> Response<Body> {
-    let mut answer = Response::new(Body::new(Full::<bytes::Bytes>::from(
+    let mut response = Response::new(Body::new(Full::<bytes::Bytes>::from(
         serde_json::to_vec(&error_json(status)).unwrap_or_default(),
     )));
-    *answer.status_mut() = http.unwrap_or(http_status(status.code()));
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    *response.status_mut() = http.unwrap_or(http_status(status.code()));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if let error @ Error::ResourceExhausted { retry_after_ms, .. } = error_from_status(status)
         && !error.is_full()
     {
-        answer.headers_mut().insert(RETRY_AFTER, retry_after_ms.div_ceil(1_000).into());
+        response.headers_mut().insert(RETRY_AFTER, retry_after_ms.div_ceil(1_000).into());
     }
-    answer
+    response
 }
 
 /// An error as JSON, with the message before the details, since people read it.

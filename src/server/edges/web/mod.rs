@@ -108,35 +108,35 @@ where
         }
         let edge = Arc::clone(&self.edge);
         let inner = self.inner.clone();
-        Either::Right(Box::pin(async move { edge.answer(request.map(read_to_end), inner).await }))
+        Either::Right(Box::pin(async move { edge.handle(request.map(read_to_end), inner).await }))
     }
 }
 
 impl Edge {
-    async fn answer<S: Grpc>(&self, request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
+    async fn handle<S: Grpc>(&self, request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
         let page = match self.origins.admit(request.headers()) {
             Ok(page) => page,
             Err(error) => return Ok(refusal(None, &error.into())),
         };
-        let mut answer = match (request.method(), &page) {
-            (&Method::POST, Some(_)) if wire::is_etcd(request.uri().path()) => refusal(None, &not_for_pages().into()),
+        let mut response = match (request.method(), &page) {
+            (&Method::POST, Some(_)) if wire::is_etcd(request.uri().path()) => refusal(None, &browser_refusal().into()),
             (&Method::POST, _) => self.translate(request, inner).await?,
             (&Method::OPTIONS, Some(page)) => page.preflight(request.headers()),
             (method, _) => {
                 let rule = "must be POST; this address takes calls like POST /meshstore.v1.Storage/Get. The console \
                             and all metrics are at the node's HTTP address";
-                let wrong = Error::invalid("method", method.as_str(), rule);
-                let mut answer = refusal(Some(StatusCode::METHOD_NOT_ALLOWED), &wrong.into());
-                answer.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
-                answer
+                let invalid_method = Error::invalid("method", method.as_str(), rule);
+                let mut response = refusal(Some(StatusCode::METHOD_NOT_ALLOWED), &invalid_method.into());
+                response.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
+                response
             }
         };
         // A browser must not take the text of users for a page.
-        answer.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+        response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
         if let Some(page) = page {
-            page.allow(answer.headers_mut());
+            page.allow(response.headers_mut());
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn translate<S: Grpc>(&self, request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
@@ -153,15 +153,17 @@ impl Edge {
         let principal = is_known.then(|| origin.principal().clone());
         let memory = match self.load_limits.admit_to_edge(principal, origin.link.as_ref()) {
             Ok(memory) => memory,
-            Err(error) => return Ok(connect.answer(Status::from(error).into_http(), Memory::default()).await),
+            Err(error) => {
+                return Ok(connect.convert_response(Status::from(error).into_http(), Memory::default()).await);
+            }
         };
-        let answer = match connect.request(request, is_known, &memory).await {
+        let response = match connect.request(request, is_known, &memory).await {
             Ok(request) => inner.oneshot(request).await?,
             Err(status) => status.into_http(),
         };
         memory.count(Part::Request, 0);
-        let answer = connect.answer(answer, memory.clone()).await;
-        Ok(answer.map(|body| self.load_limits.in_pieces(body, memory, origin.unread())))
+        let response = connect.convert_response(response, memory.clone()).await;
+        Ok(response.map(|body| self.load_limits.in_pieces(body, memory, origin.unread())))
     }
 }
 
@@ -172,7 +174,7 @@ pub(crate) async fn from_grpc_web<S: Grpc>(mut request: Request<Body>, inner: S)
 }
 
 /// The refusal of a call of etcd's API from a web page.
-pub(crate) fn not_for_pages() -> Error {
+pub(crate) fn browser_refusal() -> Error {
     Error::PermissionDenied("web pages may not call etcd's API; its keys are in the namespace `etcd` of our own".into())
 }
 
@@ -196,11 +198,11 @@ pub(crate) fn is_grpc_web(headers: &HeaderMap) -> bool {
 /// The headers that belong to the call, and those named in `more`. The others describe the HTTP request (its length, cookies,
 /// the connection), and must not be forwarded to the leader.
 fn call_headers(headers: &HeaderMap, more: &[&str]) -> HeaderMap {
-    let belongs = |name: &str| {
+    let is_call_header = |name: &str| {
         ["meshstore-", "grpc-"].iter().any(|prefix| name.starts_with(prefix))
             || [AUTHORIZATION.as_str(), TRACEPARENT, TRACESTATE].contains(&name)
             || more.contains(&name)
     };
-    let selected = headers.iter().filter(|(name, _)| belongs(name.as_str()));
+    let selected = headers.iter().filter(|(name, _)| is_call_header(name.as_str()));
     selected.map(|(name, value)| (name.clone(), value.clone())).collect()
 }

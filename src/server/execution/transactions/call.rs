@@ -121,20 +121,20 @@ impl<'a, H: TransactionHost> TransactionCall<'a, H> {
     }
 
     /// Ends the transaction if the result says that it cannot go on.
-    fn abort_on_error<T>(&self, answer: Result<T>) -> Result<T> {
-        match answer {
-            Err(Error::TransactionAborted(why)) => Err(self.abort(why)),
+    fn abort_on_error<T>(&self, result: Result<T>) -> Result<T> {
+        match result {
+            Err(Error::TransactionAborted(reason)) => Err(self.abort(reason)),
             Err(Error::ViewTooOld { revision, .. }) if self.slot.snapshot.is_some() => {
                 Err(self.abort(too_old(revision)))
             }
-            answer => answer,
+            result => result,
         }
     }
 
-    fn abort(&self, why: String) -> Error {
-        let why = format!("{why}; nothing of it was written");
-        self.transactions.end(&self.slot, Ending::Aborted(why.clone()));
-        Error::TransactionAborted(why)
+    fn abort(&self, reason: String) -> Error {
+        let reason = format!("{reason}; nothing of it was written");
+        self.transactions.end(&self.slot, Ending::Aborted(reason.clone()));
+        Error::TransactionAborted(reason)
     }
 
     /// Buffers a write in the transaction, and returns the outcome that it would have.
@@ -149,7 +149,7 @@ impl<'a, H: TransactionHost> TransactionCall<'a, H> {
         if self.counts_reads.load(Ordering::Relaxed) {
             self.add_reads(&mut transaction);
         }
-        self.check_room(requested)?;
+        self.check_capacity(requested)?;
         let staged = self.with_committed(&base, |committed| {
             let outcome = transaction.stage(committed, &guards.compares, requested, *attempt)?;
             self.rely_on_fence(&mut transaction)?;
@@ -187,7 +187,7 @@ impl<'a, H: TransactionHost> TransactionCall<'a, H> {
         Ok(())
     }
 
-    fn check_room(&self, requested: &core::Transaction) -> Result<()> {
+    fn check_capacity(&self, requested: &core::Transaction) -> Result<()> {
         let bytes = bytes_of(&requested.then);
         let pending_bytes = self.pending_bytes();
         let max = self.store.max_pending_bytes();
@@ -215,8 +215,9 @@ impl SnapshotSource {
     fn translate_error<T>(&self, result: Result<T>) -> Result<T> {
         result.map_err(|error| match error {
             Error::ViewTooOld { revision, .. } => {
-                let why = self.abort_reason.get_or_init(|| format!("{}; nothing of it was written", too_old(revision)));
-                Error::TransactionAborted(why.clone())
+                let reason =
+                    self.abort_reason.get_or_init(|| format!("{}; nothing of it was written", too_old(revision)));
+                Error::TransactionAborted(reason.clone())
             }
             error => error,
         })
@@ -256,28 +257,30 @@ impl<H: TransactionHost> Core for TransactionCall<'_, H> {
     }
 
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
-        let began = self.revision();
-        let is_mode_allowed = match (mode, began) {
+        let snapshot_revision = self.revision();
+        let is_mode_allowed = match (mode, snapshot_revision) {
             (ReadMode::Stale(_), _) => false,
-            (ReadMode::AtLeast(least), Some(began)) => least <= began,
+            (ReadMode::AtLeast(min_revision), Some(snapshot_revision)) => min_revision <= snapshot_revision,
             (ReadMode::AtLeast(_) | ReadMode::Linearizable, _) => true,
         };
         if !is_mode_allowed {
-            let rule = match began {
-                Some(began) => format!("must be left out: the transaction reads revision {began}"),
+            let rule = match snapshot_revision {
+                Some(snapshot_revision) => {
+                    format!("must be left out: the transaction reads revision {snapshot_revision}")
+                }
                 None => "must not be stale: the transaction reads committed data".into(),
             };
             return Err(Error::invalid("read.mode", "", rule));
         }
-        let (base, stamp) = match began {
-            Some(began) if revision.is_some_and(|revision| revision != began) => {
-                let rule = format!("must be {began}, the revision that the transaction reads, or left out");
+        let (base, stamp) = match snapshot_revision {
+            Some(snapshot_revision) if revision.is_some_and(|revision| revision != snapshot_revision) => {
+                let rule = format!("must be {snapshot_revision}, the revision that the transaction reads, or left out");
                 return Err(Error::invalid("read.revision", revision.unwrap_or_default().to_string(), rule));
             }
             // The view that is kept has no deadline. While it is open, another one of the same revision can always be opened.
-            Some(began) => {
-                self.abort_on_error(self.store.read(ReadMode::AtLeast(began), Some(began), deadline).await)?
-            }
+            Some(snapshot_revision) => self.abort_on_error(
+                self.store.read(ReadMode::AtLeast(snapshot_revision), Some(snapshot_revision), deadline).await,
+            )?,
             None => self.store.read(mode, revision, deadline).await?,
         };
         Ok((self.overlay(Arc::new(base))?, stamp))
@@ -362,8 +365,8 @@ impl<H: TransactionHost> Drop for TransactionCall<'_, H> {
         self.add_reads(&mut transaction);
         self.slot.set_memory_bytes(transaction.memory_bytes());
         drop(transaction);
-        if let Some(why) = self.abort_reason.get() {
-            self.transactions.end(&self.slot, Ending::Aborted(why.clone()));
+        if let Some(reason) = self.abort_reason.get() {
+            self.transactions.end(&self.slot, Ending::Aborted(reason.clone()));
         }
     }
 }

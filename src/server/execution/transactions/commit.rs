@@ -22,7 +22,7 @@ use crate::execution::{Caller, permissions::proposal_permit};
 const MAX_PROPOSALS: usize = 4;
 
 /// The result of a commit that no further attempt can change.
-type FinalAnswer = Result<u64>;
+type FinalResult = Result<u64>;
 
 impl Transactions {
     /// Commits a transaction. Returns the revision that contains its writes, or the one that it read if it wrote nothing.
@@ -42,7 +42,7 @@ impl Transactions {
         despite_refusals: bool,
     ) -> Result<u64> {
         let found = self.find(store, id, &caller.principal)?;
-        let Lookup::Open(slot) = found else { return self.answer_repeated_commit(store, &caller, found, id).await };
+        let Lookup::Open(slot) = found else { return self.resolve_repeated_commit(store, &caller, found, id).await };
         let _turn = self.wait_for_turn(&slot, caller.deadline).await?;
         let phase = lock(&slot.phase).clone();
         let call = call_id(&caller);
@@ -69,7 +69,7 @@ impl Transactions {
             }
             Phase::Ended => {
                 let found = self.find(store, id, &caller.principal)?;
-                return self.answer_repeated_commit(store, &caller, found, id).await;
+                return self.resolve_repeated_commit(store, &caller, found, id).await;
             }
         }
         let read_only_revision = {
@@ -134,15 +134,15 @@ impl Transactions {
                 }
             };
             if !is_undecided(&outcome) {
-                let answer = answer_of(store, caller, &guards, outcome);
-                self.end(slot, ending_of(caller, &answer));
-                return answer;
+                let result = commit_result(store, caller, &guards, outcome);
+                self.end(slot, ending_of(caller, &result));
+                return result;
             }
             if !is_in_doubt {
                 *lock(&slot.phase) = Phase::Open;
             }
             if outcome != Outcome::Raced {
-                return answer_of(store, caller, &guards, outcome);
+                return commit_result(store, caller, &guards, outcome);
             }
             if let Some(error) = self.find_conflict(store, slot, &guards, caller).await? {
                 return self.abort_after_race(store, caller, slot, error, is_in_doubt).await;
@@ -162,14 +162,14 @@ impl Transactions {
         error: Error,
         is_in_doubt: bool,
     ) -> Result<u64> {
-        let answer = if is_in_doubt {
+        let result = if is_in_doubt {
             *lock(&slot.closing_error) = Some(error.clone());
             close_call(store, caller, error).await?
         } else {
             Err(error)
         };
-        self.end(slot, ending_of(caller, &answer));
-        answer
+        self.end(slot, ending_of(caller, &result));
+        result
     }
 
     /// Finds out on the newest state what others have changed of what the transaction depends on.
@@ -191,11 +191,11 @@ impl Transactions {
         let since = lock(&slot.transaction).revision();
         let scopes = |requested: &[ScopeId]| store.scopes(requested);
         let base = CommittedState { source: &view as &dyn Source, scopes: &scopes, wall_ms: 0 };
-        Ok(transaction::describe_conflict(&base, &view, &slot.principal, guards, since)?.map(|why| aborted(&why)))
+        Ok(transaction::describe_conflict(&base, &view, &slot.principal, guards, since)?.map(|reason| aborted(&reason)))
     }
 
     /// Handles a commit of a transaction that is not open. If an earlier attempt may have committed it, only the log can tell.
-    async fn answer_repeated_commit<H: TransactionHost>(
+    async fn resolve_repeated_commit<H: TransactionHost>(
         &self,
         store: &H,
         caller: &Caller,
@@ -209,9 +209,9 @@ impl Transactions {
                 Err(error.clone())
             }
             Lookup::Ended(Ending::Unknown(call)) if is_retry && *call == call_id(caller) => {
-                let answer = close_call(store, caller, aborted("it timed out before its commit was finished")).await?;
-                self.set_ending(id, ending_of(caller, &answer));
-                answer
+                let result = close_call(store, caller, aborted("it timed out before its commit was finished")).await?;
+                self.set_ending(id, ending_of(caller, &result));
+                result
             }
             _ if is_retry => close_call(store, caller, found.error(id)).await?,
             _ => Err(found.error(id)),
@@ -262,20 +262,20 @@ fn call_id(caller: &Caller) -> Option<CallId> {
     caller.attempt.map(|attempt| CallId { session: attempt.session, sequence: attempt.sequence })
 }
 
-fn aborted(why: &str) -> Error {
-    Error::TransactionAborted(format!("{why}; nothing of it was written"))
+fn aborted(reason: &str) -> Error {
+    Error::TransactionAborted(format!("{reason}; nothing of it was written"))
 }
 
 /// Closes the call in the log, and returns `error` as its result; or that of an earlier attempt, if one was executed.
 ///
 /// Errors: those of a write. Then the outcome of the commit is still not known.
-async fn close_call<H: TransactionHost>(store: &H, caller: &Caller, error: Error) -> Result<FinalAnswer> {
+async fn close_call<H: TransactionHost>(store: &H, caller: &Caller, error: Error) -> Result<FinalResult> {
     let Caller { principal, attempt, deadline, .. } = caller.clone();
     let Some(attempt) = attempt else { return Ok(Err(error)) };
     match store.refuse(principal, attempt, error.to_string(), deadline).await? {
         Outcome::Refused { refusal: Refusal::Layer(_), .. } => Ok(Err(error)),
-        outcome if is_undecided(&outcome) => answer_of(store, caller, &[], outcome).map(Ok),
-        outcome => Ok(answer_of(store, caller, &[], outcome)),
+        outcome if is_undecided(&outcome) => commit_result(store, caller, &[], outcome).map(Ok),
+        outcome => Ok(commit_result(store, caller, &[], outcome)),
     }
 }
 
@@ -287,8 +287,8 @@ fn is_undecided(outcome: &Outcome) -> bool {
     )
 }
 
-/// What the client is told of an outcome. A refusal names only documents of the collections in `guards`.
-fn answer_of<H: TransactionHost>(store: &H, caller: &Caller, guards: &[Compare], outcome: Outcome) -> Result<u64> {
+/// The client's result for an outcome. A refusal names only documents of the collections in `guards`.
+fn commit_result<H: TransactionHost>(store: &H, caller: &Caller, guards: &[Compare], outcome: Outcome) -> Result<u64> {
     let Outcome::Refused { refusal, .. } = &outcome else {
         return Ok(Meaning::default().translate(outcome, caller.attempt.map(|attempt| attempt.session))?.revision);
     };
@@ -296,8 +296,8 @@ fn answer_of<H: TransactionHost>(store: &H, caller: &Caller, guards: &[Compare],
     Err(error.unwrap_or_else(|_| Error::Refused("its writes conflict with what others have written".into())))
 }
 
-fn ending_of(caller: &Caller, answer: &FinalAnswer) -> Ending {
-    match answer {
+fn ending_of(caller: &Caller, result: &FinalResult) -> Ending {
+    match result {
         Ok(revision) => Ending::Committed { revision: *revision, proposed: true },
         Err(error) => Ending::CommitFailed { call: call_id(caller), error: error.clone() },
     }

@@ -1,4 +1,4 @@
-//! How open transactions end without a commit: by timeout, by a change of leader, or when the store closes. An ending is
+//! How open transactions end without a commit: by timeout, by a change of leader, or when the store closes. The outcome is
 //! remembered for a while.
 
 use std::{
@@ -13,8 +13,9 @@ use super::{Ending, OpenTransaction, Phase, TransactionHost, Transactions, id::I
 
 /// How many ended transactions are remembered.
 const MAX_ENDED: usize = 10_000;
-/// How often expired transactions are looked for.
+/// How often to check for expired transactions.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
 impl Transactions {
     /// Ends expired transactions at regular intervals, for as long as the future is polled.
     pub async fn run<H: TransactionHost>(self, store: H) {
@@ -125,7 +126,7 @@ impl Transactions {
 }
 
 impl OpenTransaction {
-    /// Writes its calls to the audit trail as failed. They changed nothing, but may have shown something.
+    /// Writes its calls to the audit trail as failed. They changed nothing, but may have returned data.
     fn audit_as_failed(&self) {
         lock(&self.audit_entries).drain(..).for_each(|audit_entry| audit_entry.audit_as_failed());
     }

@@ -44,8 +44,8 @@ impl FromStr for Id {
 }
 
 /// The error for an id that is malformed, or whose transaction has ended.
-pub(super) fn invalid(id: &str, why: &str) -> Error {
-    Error::invalid("transaction", id, format!("Invalid transaction id: it {why}"))
+pub(super) fn invalid(id: &str, reason: &str) -> Error {
+    Error::invalid("transaction", id, format!("Invalid transaction id: it {reason}"))
 }
 
 #[cfg(test)]
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_read_as_it_was_given_out_and_not_otherwise() {
+    fn an_id_parses_only_in_its_canonical_form() {
         let id = Id { node: 3, term: 17, number: 0xAB << 100 };
         let text = id.to_string();
         assert_eq!(text, "tx-3-17-00000ab0000000000000000000000000");

@@ -77,7 +77,7 @@ pub trait TransactionHost: Core {
     fn revision(&self) -> u64 {
         self.accounts(&[]).0
     }
-    /// The log time, in milliseconds. By default it stands still.
+    /// The log time, in milliseconds. By default it does not advance.
     fn log_time_ms(&self) -> u64 {
         0
     }
@@ -329,7 +329,7 @@ impl Transactions {
         Ok(ended.map_or(Lookup::Unknown, |(_, ending)| Lookup::Ended(ending.clone())))
     }
 
-    /// Waits until no other call of the transaction is under way. Errors: `DeadlineExceeded`.
+    /// Waits until no other call of the transaction is in flight. Errors: `DeadlineExceeded`.
     async fn wait_for_turn(
         &self,
         slot: &Arc<OpenTransaction>,
@@ -398,7 +398,7 @@ fn ended_error(id: &str, ending: &Ending) -> Error {
     match ending {
         Ending::Committed { revision, .. } => invalid(id, &format!("has been committed, at revision {revision}")),
         Ending::RolledBack => invalid(id, "has been rolled back"),
-        Ending::Aborted(why) => Error::TransactionAborted(why.clone()),
+        Ending::Aborted(reason) => Error::TransactionAborted(reason.clone()),
         Ending::CommitFailed { error: error @ Error::TransactionAborted(_), .. } => error.clone(),
         Ending::CommitFailed { error, .. } => {
             Error::TransactionAborted(format!("its commit was refused ({error}); nothing of it was written"))

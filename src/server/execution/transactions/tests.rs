@@ -63,12 +63,12 @@ impl Source for Pairs {
 
 /// What happens to the next proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum ProposalOutcome {
     /// It is applied and acknowledged.
-    Answered,
+    Acknowledged,
     /// It is applied, but the response is lost.
-    Unanswered,
-    /// It is still on its way when the caller gives up.
+    ResponseLost,
+    /// It is still in flight when the caller gives up.
     Delayed,
     /// It is certainly not applied.
     Refused,
@@ -81,10 +81,10 @@ struct Store {
     pairs: Pairs,
     term: u64,
     numbers: u128,
-    fates: VecDeque<Fate>,
+    injected_outcomes: VecDeque<ProposalOutcome>,
     delayed: Vec<Proposal>,
     /// The older state that this node shows until it has caught up as a new leader.
-    behind: Option<(u64, Pairs)>,
+    stale_state: Option<(u64, Pairs)>,
 }
 
 /// A cluster of one node.
@@ -94,9 +94,17 @@ impl SingleNode {
     fn new() -> Self {
         let state = State::default();
         let pairs = Pairs::default();
-        let fates = VecDeque::new();
+        let injected_outcomes = VecDeque::new();
         let delayed = vec![];
-        let one = Self(Mutex::new(Store { state, pairs, term: 1, numbers: 0, fates, delayed, behind: None }));
+        let one = Self(Mutex::new(Store {
+            state,
+            pairs,
+            term: 1,
+            numbers: 0,
+            injected_outcomes,
+            delayed,
+            stale_state: None,
+        }));
         let open = one.apply(proposal(None, Guards::default(), Action::OpenSession { ttl_ms: 60_000 }));
         assert!(matches!(open, Outcome::Applied { revision: 1, .. }));
         one
@@ -111,31 +119,31 @@ impl SingleNode {
 
     /// Lets a proposal meet the next fate.
     async fn submit(&self, proposal: Proposal) -> Result<Outcome> {
-        let fate = lock(&self.0).fates.pop_front();
-        match fate {
-            None | Some(Fate::Answered) => Ok(self.apply(proposal)),
-            Some(Fate::Unanswered) => {
+        let injected = lock(&self.0).injected_outcomes.pop_front();
+        match injected {
+            None | Some(ProposalOutcome::Acknowledged) => Ok(self.apply(proposal)),
+            Some(ProposalOutcome::ResponseLost) => {
                 self.apply(proposal);
                 Err(unknown())
             }
-            Some(Fate::Refused) => Err(Error::Unavailable { reason: "no leader".into(), leader: None }),
-            Some(Fate::Delayed) => {
+            Some(ProposalOutcome::Refused) => Err(Error::Unavailable { reason: "no leader".into(), leader: None }),
+            Some(ProposalOutcome::Delayed) => {
                 lock(&self.0).delayed.push(proposal);
                 Err(unknown())
             }
-            Some(Fate::Abandoned) => {
+            Some(ProposalOutcome::Abandoned) => {
                 lock(&self.0).delayed.push(proposal);
                 std::future::pending().await
             }
         }
     }
 
-    fn next(&self, fate: Fate) {
-        lock(&self.0).fates.push_back(fate);
+    fn next(&self, injected: ProposalOutcome) {
+        lock(&self.0).injected_outcomes.push_back(injected);
     }
 
     /// Simulates that another node led in between, so that this one leads in a new term.
-    fn leads_anew(&self) {
+    fn new_term(&self) {
         lock(&self.0).term += 1;
     }
 
@@ -161,16 +169,16 @@ impl Core for SingleNode {
     fn at_hand(&self) -> Result<View> {
         let store = lock(&self.0);
         let newest = || (store.state.meta().revision, store.pairs.clone());
-        let (revision, pairs) = store.behind.clone().unwrap_or_else(newest);
+        let (revision, pairs) = store.stale_state.clone().unwrap_or_else(newest);
         Ok(View::new(revision, Box::new(pairs)))
     }
 
     fn is_current(&self) -> bool {
-        lock(&self.0).behind.is_none()
+        lock(&self.0).stale_state.is_none()
     }
 
     async fn read(&self, _: ReadMode, revision: Option<u64>, _: Instant) -> Result<(View, ReadStamp)> {
-        lock(&self.0).behind = None;
+        lock(&self.0).stale_state = None;
         let view = self.at_hand()?;
         assert!(revision.is_none_or(|revision| revision == view.revision()), "no older one is kept here");
         Ok((view, ReadStamp::default()))
@@ -235,238 +243,250 @@ fn without_session() -> Caller {
     Caller { attempt: None, ..caller(1, 1) }
 }
 
-async fn put(all: &Transactions, host: &SingleNode, id: &str, key: &str, value: &str) -> Result<Outcome> {
+async fn put(transactions: &Transactions, host: &SingleNode, id: &str, key: &str, value: &str) -> Result<Outcome> {
     let write = values::put(key, value.to_owned().into()).unwrap();
     let principal = "ada".into();
     let guards = Guards::default();
     let request = Request { principal, attempt: None, guards, transaction: write.transaction, permit: None };
-    all.begin_call(host, id, "ada", None, soon()).await?.propose(request, soon()).await
+    transactions.begin_call(host, id, "ada", None, soon()).await?.propose(request, soon()).await
 }
 
 /// Begins a transaction that writes `key`.
-async fn begun(all: &Transactions, host: &SingleNode, key: &str) -> String {
-    let id = all.begin(host, "ada", Options::default(), soon()).await.unwrap().id;
-    put(all, host, &id, key, "written").await.unwrap();
+async fn begin_with_write(transactions: &Transactions, host: &SingleNode, key: &str) -> String {
+    let id = transactions.begin(host, "ada", Options::default(), soon()).await.unwrap().id;
+    put(transactions, host, &id, key, "written").await.unwrap();
     id
 }
 
-fn aborted<T: std::fmt::Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::TransactionAborted(why)) => why,
+fn aborted<T: std::fmt::Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::TransactionAborted(reason)) => reason,
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test]
-async fn a_commit_whose_answer_was_lost_is_answered_when_it_is_repeated() {
-    for leads_anew in [false, true] {
-        let all = Transactions::default();
+async fn a_retried_commit_gets_the_result_whose_response_was_lost() {
+    for new_term in [false, true] {
+        let transactions = Transactions::default();
         let host = SingleNode::new();
-        let id = begun(&all, &host, "key").await;
-        host.next(Fate::Unanswered);
-        assert_eq!(all.commit_transaction(&host, caller(1, 1), &id, false).await, Err(unknown()));
+        let id = begin_with_write(&transactions, &host, "key").await;
+        host.next(ProposalOutcome::ResponseLost);
+        assert_eq!(transactions.commit_transaction(&host, caller(1, 1), &id, false).await, Err(unknown()));
         host.put("key", "overwritten");
-        if leads_anew {
-            host.leads_anew();
+        if new_term {
+            host.new_term();
         }
-        assert_eq!(all.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
-        assert_eq!(all.commit_transaction(&host, caller(1, 3), &id, false).await, Ok(2));
+        assert_eq!(transactions.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
+        assert_eq!(transactions.commit_transaction(&host, caller(1, 3), &id, false).await, Ok(2));
         assert_eq!(host.value("key").unwrap(), "overwritten", "it was not done again");
     }
 }
 
 #[tokio::test]
-async fn a_commit_that_may_come_later_is_made_by_who_keeps_it_and_closed_by_another() {
-    for leads_anew in [false, true] {
-        for fate in [Fate::Delayed, Fate::Abandoned] {
-            let all = Transactions::default();
+async fn an_in_doubt_commit_is_completed_by_its_leader_and_aborted_by_a_new_one() {
+    for new_term in [false, true] {
+        for injected in [ProposalOutcome::Delayed, ProposalOutcome::Abandoned] {
+            let transactions = Transactions::default();
             let host = SingleNode::new();
-            let id = begun(&all, &host, "key").await;
-            host.next(fate);
+            let id = begin_with_write(&transactions, &host, "key").await;
+            host.next(injected);
             let first =
-                tokio::time::timeout(Duration::ZERO, all.commit_transaction(&host, caller(1, 1), &id, false)).await;
+                tokio::time::timeout(Duration::ZERO, transactions.commit_transaction(&host, caller(1, 1), &id, false))
+                    .await;
             assert!(matches!(first, Err(_) | Ok(Err(Error::Unknown(_)))), "{first:?}");
-            if leads_anew {
-                host.leads_anew();
+            if new_term {
+                host.new_term();
                 assert!(
-                    aborted(all.commit_transaction(&host, caller(1, 2), &id, false).await)
+                    aborted(transactions.commit_transaction(&host, caller(1, 2), &id, false).await)
                         .contains("lost with its leader")
                 );
             } else {
-                assert_eq!(all.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
+                assert_eq!(transactions.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
             }
             let late = lock(&host.0).delayed.remove(0);
             let late = host.apply(late);
-            match leads_anew {
+            match new_term {
                 true => assert!(matches!(late, Outcome::Refused { refusal: Refusal::Layer(_), .. }), "{late:?}"),
                 false => assert!(matches!(late, Outcome::Applied { revision: 2, .. }), "{late:?}"),
             }
-            assert_eq!(host.value("key").is_some(), !leads_anew);
+            assert_eq!(host.value("key").is_some(), !new_term);
         }
     }
 }
 
 /// Begins a transaction whose commit is delayed until another write has changed what it read.
-async fn overtaken_in_doubt(all: &Transactions, host: &SingleNode) -> String {
+async fn overtaken_in_doubt(transactions: &Transactions, host: &SingleNode) -> String {
     host.put("key", "0");
-    let id = all.begin(host, "ada", Options::default(), soon()).await.unwrap().id;
-    let inside = all.begin_call(host, &id, "ada", None, soon()).await.unwrap();
+    let id = transactions.begin(host, "ada", Options::default(), soon()).await.unwrap().id;
+    let inside = transactions.begin_call(host, &id, "ada", None, soon()).await.unwrap();
     values::get(&inside.at_hand().unwrap(), "key").unwrap();
     drop(inside);
-    put(all, host, &id, "key", "1").await.unwrap();
-    host.next(Fate::Delayed);
-    assert_eq!(all.commit_transaction(host, caller(1, 1), &id, false).await, Err(unknown()));
+    put(transactions, host, &id, "key", "1").await.unwrap();
+    host.next(ProposalOutcome::Delayed);
+    assert_eq!(transactions.commit_transaction(host, caller(1, 1), &id, false).await, Err(unknown()));
     host.put("key", "2");
     id
 }
 
 #[tokio::test]
-async fn an_abort_whose_answer_was_lost_is_still_an_abort() {
-    for fate in [Fate::Unanswered, Fate::Delayed] {
-        let all = Transactions::default();
+async fn an_abort_whose_response_was_lost_is_still_an_abort() {
+    for injected in [ProposalOutcome::ResponseLost, ProposalOutcome::Delayed] {
+        let transactions = Transactions::default();
         let host = SingleNode::new();
-        let id = overtaken_in_doubt(&all, &host).await;
-        host.next(Fate::Answered);
-        host.next(fate);
-        assert_eq!(all.commit_transaction(&host, caller(1, 2), &id, false).await, Err(unknown()));
-        let why = aborted(all.commit_transaction(&host, caller(1, 3), &id, false).await);
-        assert!(why.contains("state key was changed by others"), "{why}");
+        let id = overtaken_in_doubt(&transactions, &host).await;
+        host.next(ProposalOutcome::Acknowledged);
+        host.next(injected);
+        assert_eq!(transactions.commit_transaction(&host, caller(1, 2), &id, false).await, Err(unknown()));
+        let reason = aborted(transactions.commit_transaction(&host, caller(1, 3), &id, false).await);
+        assert!(reason.contains("state key was changed by others"), "{reason}");
         assert_eq!(host.value("key").unwrap(), "2");
     }
 }
 
 #[tokio::test]
 async fn a_repeated_commit_fails_as_its_first_attempt_did() {
-    let all = Transactions::default();
+    let transactions = Transactions::default();
     let host = SingleNode::new();
-    let id = begun(&all, &host, "key").await;
+    let id = begin_with_write(&transactions, &host, "key").await;
     for attempt in 1..=2 {
         let fenced = Caller { fence: Some(Fence { lock: "lost".into(), token: 1 }), ..caller(1, attempt) };
-        let answer = all.commit_transaction(&host, fenced, &id, false).await;
-        assert!(matches!(answer, Err(Error::Fenced { .. })), "{answer:?}");
+        let result = transactions.commit_transaction(&host, fenced, &id, false).await;
+        assert!(matches!(result, Err(Error::Fenced { .. })), "{result:?}");
     }
-    assert!(aborted(all.commit_transaction(&host, caller(2, 1), &id, false).await).contains("its commit was refused"));
+    assert!(
+        aborted(transactions.commit_transaction(&host, caller(2, 1), &id, false).await)
+            .contains("its commit was refused")
+    );
 }
 
 #[tokio::test]
-async fn one_that_was_overtaken_after_an_attempt_in_doubt_never_comes_later() {
-    let all = Transactions::default();
+async fn an_in_doubt_commit_that_was_aborted_by_a_conflict_is_never_applied_later() {
+    let transactions = Transactions::default();
     let host = SingleNode::new();
-    let id = overtaken_in_doubt(&all, &host).await;
-    let why = aborted(all.commit_transaction(&host, caller(1, 2), &id, false).await);
-    assert!(why.contains("state key was changed by others"), "{why}");
+    let id = overtaken_in_doubt(&transactions, &host).await;
+    let reason = aborted(transactions.commit_transaction(&host, caller(1, 2), &id, false).await);
+    assert!(reason.contains("state key was changed by others"), "{reason}");
     let late = lock(&host.0).delayed.remove(0);
     assert!(matches!(host.apply(late), Outcome::Refused { refusal: Refusal::Layer(_), .. }));
-    assert_eq!(aborted(all.commit_transaction(&host, caller(1, 3), &id, false).await), why);
+    assert_eq!(aborted(transactions.commit_transaction(&host, caller(1, 3), &id, false).await), reason);
     assert_eq!(host.value("key").unwrap(), "2");
 }
 
 #[tokio::test]
-async fn without_a_session_nobody_claims_to_know() {
-    let all = Transactions::default();
+async fn without_a_session_an_in_doubt_commit_stays_unknown() {
+    let transactions = Transactions::default();
     let host = SingleNode::new();
-    let id = begun(&all, &host, "key").await;
-    host.next(Fate::Unanswered);
-    assert_eq!(all.commit_transaction(&host, without_session(), &id, false).await, Err(unknown()));
-    for answer in [
-        all.commit_transaction(&host, without_session(), &id, false).await,
-        all.commit_transaction(&host, caller(1, 1), &id, false).await,
+    let id = begin_with_write(&transactions, &host, "key").await;
+    host.next(ProposalOutcome::ResponseLost);
+    assert_eq!(transactions.commit_transaction(&host, without_session(), &id, false).await, Err(unknown()));
+    for result in [
+        transactions.commit_transaction(&host, without_session(), &id, false).await,
+        transactions.commit_transaction(&host, caller(1, 1), &id, false).await,
     ] {
-        assert!(matches!(answer, Err(Error::Unknown(_))), "{answer:?}");
+        assert!(matches!(result, Err(Error::Unknown(_))), "{result:?}");
     }
-    assert!(matches!(all.rollback(&host, caller(1, 1), &id).await, Err(Error::InvalidArgument { .. })));
-    assert!(put(&all, &host, &id, "key", "again").await.is_err());
-    host.leads_anew();
+    assert!(matches!(transactions.rollback(&host, caller(1, 1), &id).await, Err(Error::InvalidArgument { .. })));
+    assert!(put(&transactions, &host, &id, "key", "again").await.is_err());
+    host.new_term();
     assert!(
-        aborted(all.commit_transaction(&host, without_session(), &id, false).await).contains("unless another commit")
+        aborted(transactions.commit_transaction(&host, without_session(), &id, false).await)
+            .contains("unless another commit")
     );
 }
 
 #[tokio::test]
-async fn what_was_refused_for_sure_is_still_open() {
-    let all = Transactions::default();
+async fn a_transaction_stays_open_after_a_definite_refusal_of_its_commit() {
+    let transactions = Transactions::default();
     let host = SingleNode::new();
-    let id = begun(&all, &host, "key").await;
-    host.next(Fate::Refused);
-    assert!(matches!(all.commit_transaction(&host, caller(1, 1), &id, false).await, Err(Error::Unavailable { .. })));
-    put(&all, &host, &id, "other", "written").await.unwrap();
-    let of_no_session = Caller { attempt: caller(1, 1).attempt.map(|a| Attempt { session: 99, ..a }), ..caller(1, 1) };
+    let id = begin_with_write(&transactions, &host, "key").await;
+    host.next(ProposalOutcome::Refused);
+    assert!(matches!(
+        transactions.commit_transaction(&host, caller(1, 1), &id, false).await,
+        Err(Error::Unavailable { .. })
+    ));
+    put(&transactions, &host, &id, "other", "written").await.unwrap();
+    let unknown_session =
+        Caller { attempt: caller(1, 1).attempt.map(|a| Attempt { session: 99, ..a }), ..caller(1, 1) };
     assert_eq!(
-        all.commit_transaction(&host, of_no_session, &id, false).await,
+        transactions.commit_transaction(&host, unknown_session, &id, false).await,
         Err(Error::SessionExpired { session: 99 })
     );
-    assert_eq!(all.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
+    assert_eq!(transactions.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
     assert!(host.value("other").is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn those_whose_time_is_over_are_let_go_also_if_nobody_calls() {
-    let all = Transactions::default();
+async fn expired_transactions_are_released_without_further_calls() {
+    let transactions = Transactions::default();
     let host = SingleNode::new();
-    let id = begun(&all, &host, "key").await;
-    let in_doubt = begun(&all, &host, "doubt").await;
-    host.next(Fate::Unanswered);
-    assert_eq!(all.commit_transaction(&host, caller(1, 1), &in_doubt, false).await, Err(unknown()));
-    assert!(all.open() == 2 && all.shared.bytes.load(Ordering::Relaxed) > 0);
-    let keeping = all.clone().run(SingleNode::new());
+    let id = begin_with_write(&transactions, &host, "key").await;
+    let in_doubt = begin_with_write(&transactions, &host, "doubt").await;
+    host.next(ProposalOutcome::ResponseLost);
+    assert_eq!(transactions.commit_transaction(&host, caller(1, 1), &in_doubt, false).await, Err(unknown()));
+    assert!(transactions.open() == 2 && transactions.shared.bytes.load(Ordering::Relaxed) > 0);
+    let sweeper = transactions.clone().run(SingleNode::new());
     let half = Duration::from_millis(limits::TRANSACTION_TIMEOUT_DEFAULT_MS / 2);
-    tokio::time::timeout(half, keeping).await.unwrap_err();
-    assert_eq!(all.open(), 2);
-    let keeping = all.clone().run(SingleNode::new());
-    tokio::time::timeout(half + 2 * SWEEP_INTERVAL, keeping).await.unwrap_err();
-    assert_eq!((all.open(), all.shared.bytes.load(Ordering::Relaxed)), (0, 0));
+    tokio::time::timeout(half, sweeper).await.unwrap_err();
+    assert_eq!(transactions.open(), 2);
+    let sweeper = transactions.clone().run(SingleNode::new());
+    tokio::time::timeout(half + 2 * SWEEP_INTERVAL, sweeper).await.unwrap_err();
+    assert_eq!((transactions.open(), transactions.shared.bytes.load(Ordering::Relaxed)), (0, 0));
     let timed_out = "it timed out after 30000 ms; nothing of it was written";
-    assert_eq!(aborted(put(&all, &host, &id, "key", "late").await), timed_out);
-    assert_eq!(aborted(all.commit_transaction(&host, caller(2, 1), &id, false).await), timed_out);
+    assert_eq!(aborted(put(&transactions, &host, &id, "key", "late").await), timed_out);
+    assert_eq!(aborted(transactions.commit_transaction(&host, caller(2, 1), &id, false).await), timed_out);
     assert_eq!(
-        all.commit_transaction(&host, caller(1, 2), &in_doubt, false).await,
+        transactions.commit_transaction(&host, caller(1, 2), &in_doubt, false).await,
         Ok(2),
         "the state knows what became of it"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_that_was_never_sent_is_known_as_that_when_its_time_is_over() {
-    let all = Transactions::default();
+async fn an_unapplied_in_doubt_commit_is_reported_as_aborted_after_the_timeout() {
+    let transactions = Transactions::default();
     let host = SingleNode::new();
-    let id = begun(&all, &host, "key").await;
-    host.next(Fate::Delayed);
-    assert_eq!(all.commit_transaction(&host, caller(1, 1), &id, false).await, Err(unknown()));
-    let keeping = all.clone().run(SingleNode::new());
+    let id = begin_with_write(&transactions, &host, "key").await;
+    host.next(ProposalOutcome::Delayed);
+    assert_eq!(transactions.commit_transaction(&host, caller(1, 1), &id, false).await, Err(unknown()));
+    let sweeper = transactions.clone().run(SingleNode::new());
     let time = Duration::from_millis(limits::TRANSACTION_TIMEOUT_DEFAULT_MS) + 2 * SWEEP_INTERVAL;
-    tokio::time::timeout(time, keeping).await.unwrap_err();
+    tokio::time::timeout(time, sweeper).await.unwrap_err();
     assert!(
-        matches!(all.commit_transaction(&host, caller(2, 1), &id, false).await, Err(Error::InvalidArgument { .. })),
+        matches!(
+            transactions.commit_transaction(&host, caller(2, 1), &id, false).await,
+            Err(Error::InvalidArgument { .. })
+        ),
         "not its own call"
     );
-    let why = aborted(all.commit_transaction(&host, caller(1, 2), &id, false).await);
-    assert!(why.contains("it timed out before its commit was finished; nothing of it was written"), "{why}");
+    let reason = aborted(transactions.commit_transaction(&host, caller(1, 2), &id, false).await);
+    assert!(reason.contains("it timed out before its commit was finished; nothing of it was written"), "{reason}");
     let late = lock(&host.0).delayed.remove(0);
     assert!(matches!(host.apply(late), Outcome::Refused { refusal: Refusal::Layer(_), .. }), "and never will be");
-    assert_eq!(aborted(put(&all, &host, &id, "key", "late").await), why);
+    assert_eq!(aborted(put(&transactions, &host, &id, "key", "late").await), reason);
     assert_eq!(host.value("key"), None);
 }
 
 #[tokio::test]
-async fn a_call_waits_for_the_one_before_until_its_deadline() {
-    let all = Transactions::default();
+async fn a_call_waits_for_the_previous_call_until_its_deadline() {
+    let transactions = Transactions::default();
     let host = SingleNode::new();
-    let id = begun(&all, &host, "key").await;
-    let first = all.begin_call(&host, &id, "ada", None, soon()).await.unwrap();
-    let second = all.begin_call(&host, &id, "ada", None, Instant::now()).await;
+    let id = begin_with_write(&transactions, &host, "key").await;
+    let first = transactions.begin_call(&host, &id, "ada", None, soon()).await.unwrap();
+    let second = transactions.begin_call(&host, &id, "ada", None, Instant::now()).await;
     assert!(matches!(second.map(drop), Err(Error::DeadlineExceeded { may_have_applied: false, .. })));
     drop(first);
-    all.begin_call(&host, &id, "ada", None, soon()).await.unwrap();
+    transactions.begin_call(&host, &id, "ada", None, soon()).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_new_leader_decides_nothing_before_it_has_what_was_acknowledged() {
+async fn a_new_leader_decides_nothing_until_it_has_all_acknowledged_writes() {
     let one = SingleNode::new();
     one.put("a", "1");
     let revision = one.at_hand().unwrap().revision();
     let pairs = lock(&one.0).pairs.clone();
     one.put("b", "1");
-    lock(&one.0).behind = Some((revision, pairs));
+    lock(&one.0).stale_state = Some((revision, pairs));
     // The guards cover the records that were found, not those that were missing.
     let decide = |view: &View| {
         let found = ["a", "b"].into_iter().filter(|key| values::get(view, key).is_ok()).count();
@@ -477,7 +497,7 @@ async fn a_new_leader_decides_nothing_before_it_has_what_was_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_later_attempt_that_cannot_be_decided_yet_ends_nothing() {
+async fn a_transient_error_on_a_retry_does_not_close_the_call() {
     let host = SingleNode::new();
     let write = || values::put("key", "value".into()).map(|write| Decision { write: Some(write), found: () });
     let busy = || Error::ResourceExhausted { reason: "an index is being built".into(), retry_after_ms: 200 };

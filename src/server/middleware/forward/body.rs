@@ -17,7 +17,7 @@ use tonic::{Status, body::Body};
 
 use super::{BoxError, checksum::Checksum};
 
-/// What was sent of a message. Shared with whoever waits for the response.
+/// What was sent of a message. Shared with the task that waits for the response.
 #[derive(Clone, Default)]
 pub(super) struct SendProgress(Arc<Flags>);
 

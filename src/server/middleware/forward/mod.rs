@@ -177,15 +177,15 @@ impl Forwarder {
         let request = Request::from_parts(parts, Body::new(body));
 
         let link = Link::to(&self.peers, id, member, Lane::Forward).map_err(|error| unavailable(error.to_string()))?;
-        let answer = tokio::time::timeout_at(deadline, link.oneshot(request)).await;
+        let result = tokio::time::timeout_at(deadline, link.oneshot(request)).await;
         if sent.exceeded_limit() {
             return Ok(too_large(max).into_http());
         }
-        match &answer {
+        match &result {
             Ok(Ok(_)) => self.peers.note_answer(id, Lane::Forward),
             _ => self.peers.note_failure(id, Lane::Forward),
         }
-        let error = match answer {
+        let error = match result {
             Ok(Ok(mut response)) => {
                 let lost = Error::Unknown(format!("the response of the leader, node {id}, was interrupted or damaged"));
                 if !has_status(response.headers()) {
@@ -279,7 +279,7 @@ impl<S> Layer<S> for AcceptForwarded {
     }
 }
 
-/// A service that is told who the caller is.
+/// A service that verifies a forwarded call, and passes the identity of its caller to the inner service.
 #[derive(Clone)]
 pub struct AcceptService<S>(S);
 
@@ -314,8 +314,8 @@ where
                 request.extensions_mut().insert(forwarded);
                 let max = max_bytes(request.uri().path());
                 let streamed = request.uri().path() == LARGE_MESSAGE_PATH;
-                let answer = self.0.call(request.map(|body| VerifiedBody::new(body, sum, max, streamed)));
-                Either::Right(Box::pin(answer.map_ok(move |response| with_checksum(response, number))))
+                let responding = self.0.call(request.map(|body| VerifiedBody::new(body, sum, max, streamed)));
+                Either::Right(Box::pin(responding.map_ok(move |response| with_checksum(response, number))))
             }
             Err(status) => Either::Right(Box::pin(ready(Ok(with_checksum(status.into_http(), number))))),
         }

@@ -26,26 +26,23 @@ impl Forwarder {
 
 impl PageRequest<'_> {
     /// This node's own response, unless that says that the revision is gone and another node has the page.
-    pub(crate) async fn or_from_others(
-        self,
-        own: impl Future<Output = Result<Reply, Status>>,
-    ) -> Result<Reply, Status> {
+    pub(crate) async fn or_from_peers(self, own: impl Future<Output = Result<Reply, Status>>) -> Result<Reply, Status> {
         match own.await {
             Err(status) if matches!(Error::from(status.clone()), Error::ViewTooOld { .. }) => {
-                Box::pin(self.ask_others()).await.ok_or(status)
+                Box::pin(self.fetch_from_peers()).await.ok_or(status)
             }
             own => own,
         }
     }
 
     /// The first successful response. A silent node must leave time to tell the caller that there is none.
-    async fn ask_others(&self) -> Option<Reply> {
+    async fn fetch_from_peers(&self) -> Option<Reply> {
         let time = self.head.deadline().ok()?.duration_since(tokio::time::Instant::now()) / 2;
         let others = self.forwarder.leadership.others().into_iter();
-        let ask = |(id, member)| {
+        let fetch = |(id, member)| {
             Peer { forwarder: self.forwarder, id, member }.call(&self.head, Payload::Message(self.message.clone()))
         };
-        let calls: FuturesUnordered<_> = others.map(ask).collect();
+        let calls: FuturesUnordered<_> = others.map(fetch).collect();
         tokio::time::timeout(time, calls.filter_map(|reply| ready(reply.ok())).next()).await.ok()?
     }
 }

@@ -80,7 +80,7 @@ impl Session for Service {
     }
 }
 
-fn room() -> Arc<Space> {
+fn disk_space() -> Arc<Space> {
     Arc::new(Space::new(Arc::new(RealClock), "data".as_ref()))
 }
 
@@ -96,9 +96,9 @@ impl NodeInfo for NoMembers {
     }
 }
 
-struct Lead(Mutex<LeaderView>);
+struct FakeLeadership(Mutex<LeaderView>);
 
-impl Leadership for Lead {
+impl Leadership for FakeLeadership {
     fn leader(&self) -> LeaderView {
         self.0.lock().unwrap().clone()
     }
@@ -135,7 +135,7 @@ async fn leader(service: Service) -> (LeaderView, Served) {
 
 /// Node 1, with its client listener.
 struct Follower {
-    leadership: Arc<Lead>,
+    leadership: Arc<FakeLeadership>,
     service: Service,
     channel: Channel,
     _served: Served,
@@ -144,11 +144,11 @@ struct Follower {
 async fn follower(view: LeaderView) -> Follower {
     let net: Arc<dyn Net> = Arc::new(RealNet);
     let (listener, address) = bind().await;
-    let leadership = Arc::new(Lead(Mutex::new(view)));
+    let leadership = Arc::new(FakeLeadership(Mutex::new(view)));
     let service = Service { name: 1, ..Service::default() };
     let layer = ForwardLayer::new(Forward {
         leadership: leadership.clone(),
-        peers: Peers::new(net.clone(), identity(1), Arc::new(Freshness::new(Arc::new(RealClock))), room()),
+        peers: Peers::new(net.clone(), identity(1), Arc::new(Freshness::new(Arc::new(RealClock))), disk_space()),
         status,
         principal: |_| Principal::Service("billing".into()),
     });
@@ -164,8 +164,8 @@ impl Follower {
     }
 
     async fn open(&self) -> Result<u64, Status> {
-        let answer = self.client().open_session(OpenSessionRequest { ttl_ms: 5 }).await?;
-        Ok(answer.into_inner().session)
+        let response = self.client().open_session(OpenSessionRequest { ttl_ms: 5 }).await?;
+        Ok(response.into_inner().session)
     }
 }
 
@@ -189,8 +189,8 @@ async fn a_write_is_served_by_the_leader_for_the_caller_that_the_follower_verifi
     let fence = fence_header(&Fence { lock: "l".into(), token: 7 });
     request.metadata_mut().insert_bin(FENCE, fence);
     request.metadata_mut().insert(TRANSACTION, "tx".parse().unwrap());
-    let answer = follower.client().open_session(request).await.unwrap();
-    assert_eq!(*answer.get_ref(), OpenSessionResponse { session: 2, ttl_ms: 5 });
+    let response = follower.client().open_session(request).await.unwrap();
+    assert_eq!(*response.get_ref(), OpenSessionResponse { session: 2, ttl_ms: 5 });
 
     let received = service.received.lock().unwrap().clone();
     let [(forwarded, headers)] = &received[..] else { panic!("{received:?}") };
@@ -200,14 +200,14 @@ async fn a_write_is_served_by_the_leader_for_the_caller_that_the_follower_verifi
     assert_eq!(headers.get("trace").unwrap(), "abc");
     assert_eq!(headers.get(TRANSACTION).unwrap(), "tx");
     assert!(headers.contains_key(FENCE), "a fence goes where its write goes");
-    for gone in ["authorization", "x-meshstore-anything", "x-meshstore-forwarded"] {
-        assert!(headers.get(gone).is_none(), "{gone}");
+    for stripped in ["authorization", "x-meshstore-anything", "x-meshstore-forwarded"] {
+        assert!(headers.get(stripped).is_none(), "{stripped}");
     }
     assert!(follower.service.received.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn a_refusal_comes_back_as_the_leader_said_it() {
+async fn the_leaders_refusal_is_returned_unchanged() {
     let (view, _leader) = leader(Service::default()).await;
     let follower = follower(view).await;
     let refusal = follower.client().keep_session(KeepSessionRequest { session: 9 }).await.unwrap_err();
@@ -216,7 +216,7 @@ async fn a_refusal_comes_back_as_the_leader_said_it() {
 }
 
 #[tokio::test]
-async fn without_another_leader_the_node_answers_itself() {
+async fn without_another_leader_the_call_is_served_locally() {
     let follower = follower(LeaderView::Me).await;
     assert_eq!(follower.open().await.unwrap(), 1);
     *follower.leadership.0.lock().unwrap() = LeaderView::Unknown;
@@ -240,7 +240,7 @@ async fn a_leader_that_cannot_be_reached_has_certainly_applied_nothing() {
 }
 
 #[tokio::test]
-async fn a_leader_that_dies_meanwhile_may_have_applied_it() {
+async fn a_leader_that_dies_during_a_call_may_have_applied_it() {
     let service = Service::default();
     let stuck = service.stuck.clone();
     // A runtime of its own, so that the leader can be shut down with everything that it has.
@@ -268,7 +268,7 @@ async fn the_callers_deadline_holds_on_the_way_to_the_leader() {
         .unwrap();
     let service = ForwardLayer::new(Forward {
         leadership: follower.leadership.clone(),
-        peers: Peers::new(Arc::new(RealNet), identity(1), Arc::new(Freshness::new(Arc::new(RealClock))), room()),
+        peers: Peers::new(Arc::new(RealNet), identity(1), Arc::new(Freshness::new(Arc::new(RealClock))), disk_space()),
         status,
         principal: |_| Principal::Anonymous,
     })
@@ -293,7 +293,7 @@ async fn post(follower: &Follower, headers: &[(&str, &str)], body: Bytes) -> Sta
 }
 
 #[tokio::test]
-async fn what_is_too_large_or_malformed_never_reaches_the_leader() {
+async fn an_oversized_or_malformed_request_never_reaches_the_leader() {
     let service = Service::default();
     let (view, _leader) = leader(service.clone()).await;
     let follower = follower(view).await;
@@ -305,22 +305,22 @@ async fn what_is_too_large_or_malformed_never_reaches_the_leader() {
 
 #[test]
 fn a_timeout_is_digits_and_a_unit() {
-    let of = |text: &str| {
+    let parse = |text: &str| {
         let mut headers = HeaderMap::new();
         headers.insert(TIMEOUT, text.parse().unwrap());
         time_allowed(&headers)
     };
-    assert_eq!(of("2S"), Ok(Duration::from_secs(2)));
-    assert_eq!(of("99999999n"), Ok(Duration::from_nanos(99_999_999)));
-    assert_eq!(of("99999999H"), Ok(Duration::from_millis(limits::DEADLINE_MAX_MS)));
+    assert_eq!(parse("2S"), Ok(Duration::from_secs(2)));
+    assert_eq!(parse("99999999n"), Ok(Duration::from_nanos(99_999_999)));
+    assert_eq!(parse("99999999H"), Ok(Duration::from_millis(limits::DEADLINE_MAX_MS)));
     assert_eq!(time_allowed(&HeaderMap::new()), Ok(Duration::from_millis(limits::DEADLINE_DEFAULT_MS)));
-    for wrong in ["", "m", "5", "5x", "-5m", "123456789m", "5é"] {
-        assert!(matches!(of(wrong), Err(Error::InvalidArgument { .. })), "{wrong:?}");
+    for malformed in ["", "m", "5", "5x", "-5m", "123456789m", "5é"] {
+        assert!(matches!(parse(malformed), Err(Error::InvalidArgument { .. })), "{malformed:?}");
     }
 }
 
 #[tokio::test]
-async fn only_peers_pass_calls_on() {
+async fn only_peers_may_forward_calls() {
     let service = Service::default();
     let (view, _leader) = leader(service.clone()).await;
     let LeaderView::Other { member, .. } = &view else { panic!("{view:?}") };
@@ -338,7 +338,7 @@ async fn only_peers_pass_calls_on() {
 }
 
 /// Sends a call to the peer listener as node 1. Returns the status of the response.
-async fn passed_on(service: &Service, message: &'static [u8], trailers: HeaderMap) -> Status {
+async fn forward_to_peer(service: &Service, message: &'static [u8], trailers: HeaderMap) -> Status {
     let frames = [Ok::<_, BoxError>(Frame::data(Bytes::from_static(message))), Ok(Frame::trailers(trailers))];
     let mut request = Request::post("/meshstore.v1.Session/OpenSession").header("content-type", "application/grpc");
     request = request.header(FORWARDED, "service/billing").extension(Caller { node: 1, directory: 0xD1 });
@@ -350,32 +350,32 @@ async fn passed_on(service: &Service, message: &'static [u8], trailers: HeaderMa
 
 /// A call is held until its checksum is verified, but a peer cannot fill the memory with one.
 #[tokio::test]
-async fn no_more_is_held_of_a_call_than_it_may_take() {
+async fn an_oversized_forwarded_call_is_refused() {
     let service = Service::default();
     let message = vec![0; limits::CLIENT_DECODE_BYTES + FRAME_BYTES + 1].leak();
-    let status = passed_on(&service, message, HeaderMap::new()).await;
+    let status = forward_to_peer(&service, message, HeaderMap::new()).await;
     assert_eq!(status.code(), Code::OutOfRange, "{status}");
     assert!(service.received.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn a_call_that_was_damaged_on_its_way_is_not_executed() {
+async fn a_call_that_was_damaged_in_transit_is_not_executed() {
     let service = Service::default();
     let intact = b"\0\0\0\0\x02\x08\x05";
     let mut sum = Checksum::of_call("/meshstore.v1.Session/OpenSession", b"service/billing");
     sum.add(intact);
     let mut trailers = HeaderMap::new();
     sum.put(&mut trailers, None);
-    let of_another = passed_on(&service, b"\0\0\0\0\x02\x08\x04", trailers.clone()).await;
-    let without = passed_on(&service, intact, HeaderMap::new()).await;
+    let other_call = forward_to_peer(&service, b"\0\0\0\0\x02\x08\x04", trailers.clone()).await;
+    let without = forward_to_peer(&service, intact, HeaderMap::new()).await;
     // Its length alone would have it refused as too large, as if the caller had sent that.
-    let of_another_length = passed_on(&service, b"\0\xFF\0\0\x02\x08\x05", trailers.clone()).await;
-    for status in [of_another, without, of_another_length] {
+    let wrong_length = forward_to_peer(&service, b"\0\xFF\0\0\x02\x08\x05", trailers.clone()).await;
+    for status in [other_call, without, wrong_length] {
         assert!(matches!(Error::from(status.clone()), Error::Unavailable { .. }), "{status}");
         assert!(status.message().contains("was damaged in transit between two nodes"), "{status}");
     }
     assert!(service.received.lock().unwrap().is_empty());
-    assert_eq!(passed_on(&service, intact, trailers).await.code(), Code::Ok);
+    assert_eq!(forward_to_peer(&service, intact, trailers).await.code(), Code::Ok);
     assert_eq!(service.received.lock().unwrap().len(), 1);
 }
 
@@ -388,7 +388,7 @@ fn a_call_whose_headers_were_damaged_is_not_executed() {
     sent.insert(FORWARDED, HeaderValue::from_static("service/billing"));
     sent.insert(TRANSACTION, HeaderValue::from_static("tx"));
     sent.insert(FENCE, HeaderValue::from_static("AQID"));
-    let of_an_older = sent.clone();
+    let from_older_release = sent.clone();
     seal_headers(PATH, &mut sent);
     let accepted = |path: &str, headers: &HeaderMap| {
         let mut request = Request::post(path).extension(Caller { node: 1, directory: 0xD1 }).body(()).unwrap();
@@ -396,17 +396,17 @@ fn a_call_whose_headers_were_damaged_is_not_executed() {
         accept(&mut request)
     };
     assert!(accepted(PATH, &sent).is_ok());
-    assert!(accepted(PATH, &of_an_older).is_ok(), "a node of an older version");
+    assert!(accepted(PATH, &from_older_release).is_ok(), "a node of an older version");
     let refused = |path: &str, headers: &HeaderMap| {
-        let mut answer = accepted(path, headers).unwrap_err().into_http::<Body>();
-        assert!(was_damaged(answer.headers_mut()), "so that the connection is let go");
-        let error = Error::from(Status::from_header_map(answer.headers()).unwrap());
+        let mut response = accepted(path, headers).unwrap_err().into_http::<Body>();
+        assert!(was_damaged(response.headers_mut()), "so that the connection is let go");
+        let error = Error::from(Status::from_header_map(response.headers()).unwrap());
         assert!(matches!(error, Error::Unavailable { .. }), "{error}");
     };
     refused("/meshstore.v1.Session/OpenSessioo", &sent);
-    let mut of_no_time = sent.clone();
-    of_no_time.insert(TIMEOUT, HeaderValue::from_static("2000}"));
-    refused(PATH, &of_no_time);
+    let mut damaged_timeout = sent.clone();
+    damaged_timeout.insert(TIMEOUT, HeaderValue::from_static("2000}"));
+    refused(PATH, &damaged_timeout);
     for name in [FORWARDED.as_str(), TRANSACTION, FENCE] {
         let mut lost = sent.clone();
         let mut changed = sent.clone();
@@ -419,7 +419,7 @@ fn a_call_whose_headers_were_damaged_is_not_executed() {
 
 /// tonic cannot tell a request that its caller has cancelled from one that has ended.
 #[tokio::test]
-async fn a_large_message_that_breaks_off_has_not_ended() {
+async fn an_interrupted_large_message_ends_with_an_error() {
     let frames = [Ok(Frame::data(Bytes::from_static(b"\0\0\0\0\0"))), Err(Status::cancelled("reset"))];
     let body = StreamBody::new(futures_util::stream::iter(frames));
     let mut body = VerifiedBody::new(body, Checksum::default(), LARGE_BYTES, true);
@@ -430,16 +430,16 @@ async fn a_large_message_that_breaks_off_has_not_ended() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_not_what_was_sent_says_that_the_outcome_is_unknown() {
+async fn a_damaged_response_reports_an_unknown_outcome() {
     let data = || Ok(Frame::data(Bytes::from_static(b"\0\0\0")));
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", HeaderValue::from_static("0"));
-    let unsummed = trailers.clone();
+    let without_checksum = trailers.clone();
     let mut sum = Checksum::default();
     sum.add(b"\0\0\0");
-    let mut of_another = trailers.clone();
+    let mut other_call = trailers.clone();
     let mut unnumbered = trailers.clone();
-    sum.put(&mut of_another, Some(HeaderValue::from(8)));
+    sum.put(&mut other_call, Some(HeaderValue::from(8)));
     sum.put(&mut unnumbered, None);
     sum.put(&mut trailers, Some(HeaderValue::from(7)));
     let mut damaged = trailers.clone();
@@ -448,29 +448,30 @@ async fn an_answer_that_is_not_what_was_sent_says_that_the_outcome_is_unknown() 
     for (frames, expected) in [
         (vec![data(), Err(Status::internal("connection reset"))], &lost),
         (vec![data()], &lost),
-        (vec![data(), Ok(Frame::trailers(unsummed))], &lost),
+        (vec![data(), Ok(Frame::trailers(without_checksum))], &lost),
         (vec![data(), Ok(Frame::trailers(damaged))], &lost),
         (vec![data(), data(), Ok(Frame::trailers(trailers.clone()))], &lost),
         // An intact response that reaches the wrong call, because a bit in the number of its stream was flipped.
-        (vec![data(), Ok(Frame::trailers(of_another))], &lost),
+        (vec![data(), Ok(Frame::trailers(other_call))], &lost),
         (vec![data(), Ok(Frame::trailers(unnumbered))], &lost),
         (vec![data(), Ok(Frame::trailers(trailers))], &(Code::Ok, String::new())),
     ] {
         let body = StreamBody::new(futures_util::stream::iter(frames));
-        let answer = ResponseBody::new(Body::new(body), HeaderValue::from(7), Status::unknown("lost"), Box::new(|| ()))
-            .collect()
-            .await
-            .unwrap();
-        let status = Status::from_header_map(answer.trailers().unwrap()).unwrap();
+        let response =
+            ResponseBody::new(Body::new(body), HeaderValue::from(7), Status::unknown("lost"), Box::new(|| ()))
+                .collect()
+                .await
+                .unwrap();
+        let status = Status::from_header_map(response.trailers().unwrap()).unwrap();
         assert_eq!(&(status.code(), status.message().to_owned()), expected);
         // Damaged bytes must not be passed on.
-        let handed_on: &[u8] = if expected == &lost { b"" } else { b"\0\0\0" };
-        assert_eq!(answer.to_bytes(), handed_on);
+        let delivered: &[u8] = if expected == &lost { b"" } else { b"\0\0\0" };
+        assert_eq!(response.to_bytes(), delivered);
     }
 }
 
 #[test]
-fn a_refusal_of_another_call_is_not_taken_for_this_ones() {
+fn a_refusal_of_another_call_is_not_accepted_for_this_call() {
     let mut refusal = HeaderMap::new();
     let this = HeaderValue::from(7);
     refusal.insert("grpc-status", HeaderValue::from_static("9"));

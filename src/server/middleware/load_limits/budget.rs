@@ -44,14 +44,14 @@ pub(super) enum Owner {
     /// The renewals, joins and link reports of a principal, which its other calls must not crowd out.
     Urgent(Principal),
     /// A caller without credentials, by the number of its connection.
-    Stranger(u64),
+    Unauthenticated(u64),
 }
 
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Principal(principal) | Self::Urgent(principal) => principal.fmt(f),
-            Self::Stranger(_) => f.write_str("a connection without credentials"),
+            Self::Unauthenticated(_) => f.write_str("a connection without credentials"),
         }
     }
 }
@@ -62,7 +62,7 @@ pub(crate) enum Part {
     /// The request that is being read, converted or executed.
     Request,
     /// The response that is being built or sent.
-    Answer,
+    Response,
     /// What a stream keeps between its messages.
     State,
     /// The buffer in which a stream's requests are decoded.
@@ -106,7 +106,7 @@ struct Account {
 #[derive(Clone, Copy, Default)]
 struct Usage {
     request: usize,
-    answer: usize,
+    response: usize,
     state: usize,
     buffer: usize,
     overdraws: bool,
@@ -116,19 +116,19 @@ impl Usage {
     fn with(self, part: Part, bytes: usize) -> Self {
         match part {
             Part::Request => Self { request: bytes, ..self },
-            Part::Answer => Self { answer: bytes, ..self },
+            Part::Response => Self { response: bytes, ..self },
             Part::State => Self { state: bytes, ..self },
             Part::Buffer => Self { buffer: bytes, ..self },
         }
     }
 
     fn bytes(self) -> usize {
-        (self.request + self.answer + self.state + self.buffer).max(CALL_BYTES)
+        (self.request + self.response + self.state + self.buffer).max(CALL_BYTES)
     }
 
     /// Whether the call is large without what a stream keeps, which may last forever.
     fn is_temporarily_large(self) -> bool {
-        self.request + self.answer > SMALL_BYTES
+        self.request + self.response > SMALL_BYTES
     }
 }
 
@@ -196,7 +196,7 @@ impl Budget {
 
     /// Whether a call may hold `bytes`, if the account and the `total` of the node do not include it yet.
     fn is_within_share(&self, owner: &Owner, account: &Account, total: usize, bytes: usize) -> bool {
-        if matches!(owner, Owner::Stranger(_)) {
+        if matches!(owner, Owner::Unauthenticated(_)) {
             return account.reserved + bytes <= limits::STRANGER_BYTES;
         }
         // After this call, `factor` times what the principal holds must still be free.
@@ -215,14 +215,14 @@ impl Budget {
         !account.is_overdrawn
             && total + bytes <= self.max_bytes(owner)
             && total + bytes + account.reserved <= self.bytes
-            && !matches!(owner, Owner::Stranger(_))
+            && !matches!(owner, Owner::Unauthenticated(_))
     }
 
     /// The most that one call can ever hold.
     fn max_bytes(&self, owner: &Owner) -> usize {
         match owner {
             Owner::Principal(_) | Owner::Urgent(_) => self.bytes - self.bytes / 8,
-            Owner::Stranger(_) => limits::STRANGER_BYTES,
+            Owner::Unauthenticated(_) => limits::STRANGER_BYTES,
         }
     }
 
@@ -232,7 +232,7 @@ impl Budget {
                 "the calls of {owner} hold its share of the {} MiB that this node has for all callers ([limits] memory_mib)",
                 self.bytes >> 20
             ),
-            Owner::Stranger(_) => format!("the calls of {owner} may hold {} KiB", limits::STRANGER_BYTES >> 10),
+            Owner::Unauthenticated(_) => format!("the calls of {owner} may hold {} KiB", limits::STRANGER_BYTES >> 10),
         };
         Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
     }
@@ -245,7 +245,7 @@ impl Budget {
                 bytes.div_ceil(1 << 20),
                 self.max_bytes(owner) >> 20
             ),
-            Owner::Stranger(_) => format!(
+            Owner::Unauthenticated(_) => format!(
                 "the request is too large: without credentials it may take {} KiB of this node's memory",
                 limits::STRANGER_BYTES >> 10
             ),
@@ -398,12 +398,12 @@ impl Reservation {
         let may_overdraw =
             after.is_temporarily_large() && budget.may_overdraw(owner, account, total_of_others, after.bytes());
         // A stream grows and reads requests while it has memory for its next response, which it will give back.
-        let fits_without_answer =
-            || budget.is_within_share(owner, account, total_of_others, after.with(Part::Answer, 0).bytes());
+        let fits_without_response =
+            || budget.is_within_share(owner, account, total_of_others, after.with(Part::Response, 0).bytes());
         let is_granted = match part {
-            Part::State => fits_without_answer(),
-            Part::Request | Part::Buffer => is_within_share || may_overdraw || fits_without_answer(),
-            Part::Answer => is_within_share || may_overdraw,
+            Part::State => fits_without_response(),
+            Part::Request | Part::Buffer => is_within_share || may_overdraw || fits_without_response(),
+            Part::Response => is_within_share || may_overdraw,
         };
         // A large call that has overdrawn goes on doing so, even if others have taken the capacity since.
         after.overdraws = !is_within_share && (may_overdraw || before.overdraws && after.is_temporarily_large());
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn large_calls_leave_room_for_small_ones_and_for_other_principals() {
+    fn large_calls_leave_memory_for_small_ones_and_for_other_principals() {
         let budget = budget();
         let large = fill(&budget, "greedy", 16 * MIB);
         assert_eq!(large.len(), 17, "a quarter of the budget, and one call that overdraws");
@@ -479,20 +479,20 @@ mod tests {
     }
 
     #[test]
-    fn many_greedy_principals_stay_within_the_budget_and_a_stranger_is_still_heard() {
+    fn greedy_principals_stay_within_the_budget_and_anonymous_calls_are_admitted() {
         let budget = budget();
         let reserved: Vec<_> = (0..50).map(|number| fill(&budget, &number.to_string(), 10 * MIB)).collect();
         assert!(budget.reserved() <= 1_024 * MIB && !reserved[0].is_empty());
-        call(&budget, "modest").reserve(Part::Answer, MIB).unwrap();
-        let stranger = budget.admit(Owner::Stranger(1), Stage::Handler).unwrap();
-        stranger.reserve(Part::Request, limits::STRANGER_BYTES).unwrap();
-        assert!(matches!(stranger.reserve(Part::Request, limits::STRANGER_BYTES + 1), Err(Error::Refused(_))));
-        assert!(budget.admit(Owner::Stranger(1), Stage::Handler).is_err());
-        assert!(budget.admit(Owner::Stranger(2), Stage::Handler).is_ok());
+        call(&budget, "modest").reserve(Part::Response, MIB).unwrap();
+        let unauthenticated = budget.admit(Owner::Unauthenticated(1), Stage::Handler).unwrap();
+        unauthenticated.reserve(Part::Request, limits::STRANGER_BYTES).unwrap();
+        assert!(matches!(unauthenticated.reserve(Part::Request, limits::STRANGER_BYTES + 1), Err(Error::Refused(_))));
+        assert!(budget.admit(Owner::Unauthenticated(1), Stage::Handler).is_err());
+        assert!(budget.admit(Owner::Unauthenticated(2), Stage::Handler).is_ok());
     }
 
     #[test]
-    fn what_no_call_can_have_is_not_worth_a_retry() {
+    fn an_oversized_request_is_not_retryable() {
         let refused = call(&budget(), "a").reserve(Part::Request, 900 * MIB);
         assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("may have 896 MiB")), "{refused:?}");
     }
@@ -502,37 +502,37 @@ mod tests {
         let budget = budget();
         let stream = call(&budget, "a");
         assert!(stream.reserve(Part::State, 300 * MIB).is_err());
-        stream.reserve(Part::Answer, 300 * MIB).unwrap();
+        stream.reserve(Part::Response, 300 * MIB).unwrap();
         assert!(stream.reserve(Part::State, 300 * MIB).is_err());
         stream.reserve(Part::State, MIB).unwrap();
         let other = call(&budget, "a");
-        assert!(other.reserve(Part::Answer, 300 * MIB).is_err());
-        stream.count(Part::Answer, 0);
-        other.reserve(Part::Answer, 300 * MIB).unwrap();
+        assert!(other.reserve(Part::Response, 300 * MIB).is_err());
+        stream.count(Part::Response, 0);
+        other.reserve(Part::Response, 300 * MIB).unwrap();
     }
 
     #[test]
-    fn a_stream_reads_a_small_request_while_other_answers_fill_the_share() {
+    fn a_stream_reads_a_small_request_while_other_responses_fill_the_share() {
         let budget = budget();
         let stream = call(&budget, "a");
-        stream.reserve(Part::Answer, limits::ANSWER_BYTES).unwrap();
+        stream.reserve(Part::Response, limits::ANSWER_BYTES).unwrap();
         let others = fill(&budget, "a", limits::ANSWER_BYTES);
         others[0].count(Part::State, limits::ANSWER_BYTES);
-        assert!(stream.reserve(Part::Answer, limits::ANSWER_BYTES + 100).is_err());
+        assert!(stream.reserve(Part::Response, limits::ANSWER_BYTES + 100).is_err());
         stream.reserve(Part::Request, 100).unwrap();
         assert!(stream.reserve(Part::Request, 16 * MIB).is_err());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_waits_for_room_until_its_deadline() {
+    async fn a_call_waits_for_memory_until_its_deadline() {
         let budget = budget();
         let first = call(&budget, "a");
-        first.reserve(Part::Answer, 384 * MIB).unwrap();
+        first.reserve(Part::Response, 384 * MIB).unwrap();
         let second = call(&budget, "a");
         let soon = || Instant::now() + Duration::from_secs(1);
-        let late = second.reserve_by(Part::Answer, 384 * MIB, soon()).await;
+        let late = second.reserve_by(Part::Response, 384 * MIB, soon()).await;
         assert!(matches!(late, Err(Error::ResourceExhausted { retry_after_ms: RETRY_AFTER_MS, .. })), "{late:?}");
-        let mut waiting = std::pin::pin!(second.reserve_by(Part::Answer, 384 * MIB, soon()));
+        let mut waiting = std::pin::pin!(second.reserve_by(Part::Response, 384 * MIB, soon()));
         assert!(waiting.as_mut().now_or_never().is_none());
         drop(first);
         waiting.await.unwrap();
@@ -544,8 +544,8 @@ mod tests {
         let large = fill(&budget, "a", 16 * MIB);
         let stalled = call(&budget, "a");
         let next = call(&budget, "a");
-        let mut stalled = pin!(stalled.wait_for(Part::Answer, 100 * MIB));
-        let mut next = pin!(next.reserve_by(Part::Answer, 100 * MIB, Instant::now() + Duration::from_secs(1)));
+        let mut stalled = pin!(stalled.wait_for(Part::Response, 100 * MIB));
+        let mut next = pin!(next.reserve_by(Part::Response, 100 * MIB, Instant::now() + Duration::from_secs(1)));
         assert!(stalled.as_mut().now_or_never().is_none() && next.as_mut().now_or_never().is_none());
         drop(large);
         next.await.unwrap();

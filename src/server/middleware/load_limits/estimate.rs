@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn brackets_in_strings_are_no_parts() {
+    fn brackets_in_strings_do_not_count_as_json_structure() {
         let parts = JsonParts::of(br#"{"a\"[{,": [1, 2]}"#);
         assert_eq!(parts, JsonParts { values: 3, objects: 1, lists: 1 });
     }

@@ -72,7 +72,7 @@ impl Frames {
     }
 
     /// For a response from this node's handlers.
-    pub(crate) fn of_answer(body: Body) -> Self {
+    pub(crate) fn of_response(body: Body) -> Self {
         Self::of_request(body, |_| Ok(()), Memory::default())
     }
 
@@ -120,8 +120,8 @@ impl Frames {
 
     async fn read_until(&mut self, length: usize) -> Result<(), Status> {
         while self.buffer.len() < length {
-            let cut_short = || Error::invalid("request", "", "must not end in the middle of a message");
-            self.buffer.extend_from_slice(&next_bytes_in_time(&mut self.body).await?.ok_or_else(cut_short)?);
+            let truncated = || Error::invalid("request", "", "must not end in the middle of a message");
+            self.buffer.extend_from_slice(&next_bytes_in_time(&mut self.body).await?.ok_or_else(truncated)?);
         }
         Ok(())
     }

@@ -1,5 +1,4 @@
-//! What a listener knows of a connection, and the limit on responses that it keeps for a caller who has not authenticated (a
-//! *stranger*).
+//! What a listener knows of a connection, and the limit on responses that it keeps for a caller that has not authenticated.
 //!
 //! Such responses (refusals, health, metrics, the console's files) pass no step that limits calls. So they are counted here,
 //! until the HTTP library has dropped their bytes.
@@ -31,7 +30,7 @@ struct Shared {
     number: u64,
     is_authenticated: AtomicBool,
     unread: Arc<Unread>,
-    /// Bytes of responses to a stranger that were not sent yet.
+    /// Bytes of responses to an unauthenticated caller that were not sent yet.
     unsent_bytes: AtomicUsize,
 }
 
@@ -59,10 +58,10 @@ impl Link {
         self.0.is_authenticated.load(Relaxed)
     }
 
-    /// The response to send: this one, or an empty refusal if a stranger has left too much unread.
-    pub(crate) fn limit(self, mut answer: Response<Body>) -> Response<Body> {
-        if self.is_authenticated() || answer.body().is_end_stream() {
-            return answer;
+    /// The response to send: this one, or an empty refusal if an unauthenticated caller has left too much unread.
+    pub(crate) fn limit(self, mut response: Response<Body>) -> Response<Body> {
+        if self.is_authenticated() || response.body().is_end_stream() {
+            return response;
         }
         if self.0.unsent_bytes.load(Relaxed) > limits::STRANGER_BYTES {
             let mut refusal = Response::new(Body::empty());
@@ -71,11 +70,11 @@ impl Link {
             return refusal;
         }
         // The wrapped body no longer knows its length.
-        if let Some(length) = answer.body().size_hint().exact() {
-            answer.headers_mut().entry(CONTENT_LENGTH).or_insert(length.into());
+        if let Some(length) = response.body().size_hint().exact() {
+            response.headers_mut().entry(CONTENT_LENGTH).or_insert(length.into());
         }
         let count = move |data| Bytes::from_owner(Unsent::new(data, Arc::clone(&self.0)));
-        answer.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&count))))
+        response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&count))))
     }
 }
 

@@ -3,17 +3,17 @@
 //! a time after which to retry.
 //!
 //! Every call is [admitted](LoadLimits::admit), whichever edge it came through, and gets its `Memory` from the node's one `budget`.
-//! The `request` is reserved by an `estimate` of its decoded size, and the `answer` is counted until it is read. A handler reserves
-//! for what it builds. An edge reserves from the same budget for what it converts.
+//! The `request` is reserved by an `estimate` of its decoded size, and the `response` is counted until it is read. A handler
+//! reserves for what it builds. An edge reserves from the same budget for what it converts.
 //!
 //! A stream also ends with its credentials.
 
-mod answer;
 mod budget;
 pub(crate) mod estimate;
 pub(crate) mod frames;
 pub(crate) mod link;
 mod request;
+mod response;
 
 use std::sync::{
     Arc,
@@ -31,9 +31,9 @@ use tokio::time::{sleep_until, timeout_at};
 use tonic::{Status, body::Body};
 
 use self::{
-    answer::{ChunkedBody, MeteredStream},
     budget::{Budget, Owner, Stage},
     link::Link,
+    response::{ChunkedBody, MeteredStream},
 };
 pub(crate) use self::{
     budget::{Memory, Part},
@@ -125,7 +125,7 @@ impl LoadLimits {
         Ok(match reply {
             Reply::Message(message) => {
                 // The caller may put off reading it.
-                memory.count(Part::Answer, message.len());
+                memory.count(Part::Response, message.len());
                 unary::response(self.in_pieces(message.into_response_body(), memory, unread))
             }
             Reply::Stream(response) => response.map(|body| match early_end {
@@ -138,22 +138,22 @@ impl LoadLimits {
     }
 
     /// Hands out a response in pieces, and counts what is not read of it.
-    pub(crate) fn in_pieces<B>(self: &Arc<Self>, answer: B, memory: Memory, unread: Arc<Unread>) -> Body
+    pub(crate) fn in_pieces<B>(self: &Arc<Self>, response: B, memory: Memory, unread: Arc<Unread>) -> Body
     where
         B: http_body::Body<Data = Bytes, Error = Status> + Send + Unpin + 'static,
     {
-        Body::new(ChunkedBody::new(answer, Arc::clone(self), memory, unread))
+        Body::new(ChunkedBody::new(response, Arc::clone(self), memory, unread))
     }
 
     /// Like [`Self::in_pieces`], for a stream whose pauses should not end the other calls of its connection.
-    pub(crate) fn in_pieces_with_pauses(self: &Arc<Self>, answer: Body, memory: Memory, unread: Arc<Unread>) -> Body {
-        Body::new(ChunkedBody::new(answer, Arc::clone(self), memory, unread).tolerating_pauses())
+    pub(crate) fn in_pieces_with_pauses(self: &Arc<Self>, response: Body, memory: Memory, unread: Arc<Unread>) -> Body {
+        Body::new(ChunkedBody::new(response, Arc::clone(self), memory, unread).tolerating_pauses())
     }
 }
 
 /// The owner of a call's memory. Marks the connection as authenticated if there is a principal.
 fn owner(principal: Option<Principal>, link: Option<&Link>) -> Owner {
-    let Some(principal) = principal else { return Owner::Stranger(link.map_or(0, Link::number)) };
+    let Some(principal) = principal else { return Owner::Unauthenticated(link.map_or(0, Link::number)) };
     if let Some(link) = link {
         link.mark_authenticated();
     }

@@ -19,11 +19,11 @@ const BYTES: usize = limits::PIECE_BYTES * 2 + 1;
 fn service(
     load_limits: &Arc<LoadLimits>,
 ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone {
-    let answer = |_: Request<Body>| async {
+    let handler = |_: Request<Body>| async {
         let body = Full::new(Bytes::from(vec![7; BYTES])).map_err(|never| match never {});
         Ok::<_, Infallible>(Response::new(Body::new(body)))
     };
-    LimitLayer(Arc::clone(load_limits)).layer(tower::service_fn(answer))
+    LimitLayer(Arc::clone(load_limits)).layer(tower::service_fn(handler))
 }
 
 fn request(path: &str, name: &str) -> Request<Body> {
@@ -37,11 +37,11 @@ fn code(response: &Response<Body>) -> Code {
 }
 
 #[tokio::test]
-async fn a_principal_has_so_many_calls_under_way_until_their_answers_are_read() {
+async fn a_call_counts_against_its_principals_limit_until_its_response_is_read() {
     let load_limits = Arc::new(LoadLimits::new(2));
     let service = service(&load_limits);
     let call = async |path: &str, name: &str| service.clone().oneshot(request(path, name)).await.unwrap();
-    let answers = [call(PUT, "a").await, call(PUT, "a").await];
+    let responses = [call(PUT, "a").await, call(PUT, "a").await];
     let refused = call(PUT, "a").await;
     assert_eq!(code(&refused), Code::ResourceExhausted);
     let error = Error::from(Status::from_header_map(refused.headers()).unwrap());
@@ -52,14 +52,14 @@ async fn a_principal_has_so_many_calls_under_way_until_their_answers_are_read() 
     assert_eq!(code(&call(PUT, "b").await), Code::Ok, "others are not touched");
     assert_eq!(code(&call("/grpc.health.v1.Health/Check", "a").await), Code::Ok);
     assert_eq!(load_limits.calls(), 2);
-    drop(answers);
+    drop(responses);
     assert_eq!((load_limits.calls(), load_limits.unread_bytes()), (0, 0));
     let _watches = [call(WATCH, "a").await, call(WATCH, "a").await];
     assert_eq!(code(&call(PUT, "a").await), Code::Ok, "open watches are no calls under way");
 }
 
 #[tokio::test]
-async fn an_answer_is_handed_out_in_pieces_and_is_unread_until_the_next_is_wanted() {
+async fn a_response_is_sent_in_pieces_that_count_as_unread_until_the_next_poll() {
     let load_limits = Arc::new(LoadLimits::new(2));
     let mut request = request(PUT, "a");
     let connection = Connection::default();
@@ -74,7 +74,7 @@ async fn an_answer_is_handed_out_in_pieces_and_is_unread_until_the_next_is_wante
 }
 
 #[tokio::test]
-async fn while_too_much_is_unread_nothing_is_taken() {
+async fn calls_are_refused_while_too_many_response_bytes_are_unread() {
     let load_limits = Arc::new(LoadLimits::with_memory(usize::MAX, 20 * BYTES));
     let mut bodies = Vec::new();
     let mut refused = false;

@@ -58,25 +58,25 @@ audited! {
     }
     reads {
         show_collection(ShowCollectionRequest) -> ShowCollectionResponse:
-            "show", |request| subject!(request.collection), |answer| answer.collection.iter().len();
+            "show", |request| subject!(request.collection), |response| response.collection.iter().len();
         list_collections(ListCollectionsRequest) -> ListCollectionsResponse:
-            "list-collections", |request| Subject::new(&request.service, "", &request.owner), |answer| answer.collections.len();
+            "list-collections", |request| Subject::new(&request.service, "", &request.owner), |response| response.collections.len();
         validate_collection(ValidateCollectionRequest) -> ValidateCollectionResponse:
-            "validate", |request| subject!(request.collection), |answer| answer.checked;
+            "validate", |request| subject!(request.collection), |response| response.checked;
         get_document(GetDocumentRequest) -> GetDocumentResponse:
-            "get", |request| subject!(request.collection, json!({ "_id": request.id })), |answer| answer.document.iter().len();
+            "get", |request| subject!(request.collection, json!({ "_id": request.id })), |response| response.document.iter().len();
         find(FindRequest) -> FindResponse:
-            "find", |request| subject!(request.collection, filter_json), |answer| answer.documents.len();
+            "find", |request| subject!(request.collection, filter_json), |response| response.documents.len();
         count_documents(CountDocumentsRequest) -> CountDocumentsResponse:
-            "count", |request| subject!(request.collection, filter_json), |answer| answer.count;
+            "count", |request| subject!(request.collection, filter_json), |response| response.count;
         distinct(DistinctRequest) -> DistinctResponse:
-            "distinct", |request| subject!(request.collection, filter_json), |answer| answer.values_json.len();
+            "distinct", |request| subject!(request.collection, filter_json), |response| response.values_json.len();
         aggregate(AggregateRequest) -> AggregateResponse:
-            "aggregate", |request| subject!(request.collection, pipeline_json), |answer| answer.documents_json.len();
+            "aggregate", |request| subject!(request.collection, pipeline_json), |response| response.documents_json.len();
         list_grants(ListGrantsRequest) -> ListGrantsResponse:
-            "list-grants", |request| subject!(request.collection), |answer| answer.grants.len();
+            "list-grants", |request| subject!(request.collection), |response| response.grants.len();
         list_access_requests(ListAccessRequestsRequest) -> ListAccessRequestsResponse:
-            "list-requests", |request| Subject::new(&request.service, "", &request.owner), |answer| answer.requests.len();
+            "list-requests", |request| Subject::new(&request.service, "", &request.owner), |response| response.requests.len();
     }
     others {}
 }

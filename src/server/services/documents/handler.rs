@@ -164,7 +164,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         let v1::Projection { include, exclude } = projection.unwrap_or_default();
         let target = self.call.enter(self.store).await?;
         let (view, stamp) = self.call.view(&target, read, None).await?;
-        self.call.reserve_answer(limits::ANSWER_BYTES).await?;
+        self.call.reserve_response(limits::ANSWER_BYTES).await?;
         let document = read::get_document(&view, &self.actor, &collection, &id, &include, &exclude)?;
         self.recheck_access(&view, &collection, &[])?;
         Ok(v1::GetDocumentResponse {
@@ -374,7 +374,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         let call = &self.call;
         let target = call.enter(self.store).await?;
         let search = self.searches.begin(Purpose::Change, &call.principal, call.deadline).await?;
-        call.reserve_answer(DECISION_BYTES).await?;
+        call.reserve_response(DECISION_BYTES).await?;
         let store = Intercepted::new(target, self.plan_sink());
         let store = Intercepted::new(store, search);
         Ok(Intercepted::new(store, DecisionMemory(call.memory.clone())))
@@ -386,10 +386,10 @@ struct DecisionMemory(Memory);
 
 impl Interceptor for DecisionMemory {
     async fn before_read(&self, deadline: Instant) -> Result<()> {
-        self.0.reserve_by(Part::Answer, DECISION_BYTES, deadline).await
+        self.0.reserve_by(Part::Response, DECISION_BYTES, deadline).await
     }
 
     fn before_propose(&self) {
-        self.0.count(Part::Answer, limits::TRANSACTION_BYTES);
+        self.0.count(Part::Response, limits::TRANSACTION_BYTES);
     }
 }

@@ -24,7 +24,7 @@ pub struct InProcess<'a, H> {
     pub transactions: &'a Transactions,
     /// The scheduler of its searches.
     pub searches: &'a Searches,
-    /// Who calls.
+    /// The caller.
     pub principal: &'a Principal,
     /// The id of the transaction that the call is part of, if any.
     pub transaction: Option<&'a str>,
@@ -48,8 +48,8 @@ impl<H: TransactionHost> InProcess<'_, H> {
                 match path {
                     $(concat!("/meshstore.v1.Broker/", $method) => {
                         let request = latest::$request::decode(request).map_err(|error| Error::invalid("request", "", error.to_string()))?;
-                        let answer = Box::pin(handler(&request.service)?.$name(request));
-                        Ok(answer.await?.encode_to_vec())
+                        let responding = Box::pin(handler(&request.service)?.$name(request));
+                        Ok(responding.await?.encode_to_vec())
                     })*
                     _ => Err(Error::Refused("this call needs the backend cluster".into())),
                 }

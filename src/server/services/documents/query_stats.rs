@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_used_shapes_go() {
+    fn the_least_used_shapes_are_evicted() {
         let stats = QueryStats::new(7, Duration::MAX);
         let note = |number| stats.counters().record(shape(number), &Explanation::default(), 10, Vec::new);
         (0..2).for_each(|_| note(0));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_gone_through_is_added_up() {
+    fn statistics_accumulate_per_shape_and_index() {
         let stats = QueryStats::new(7, Duration::MAX);
         let by = |name: &str| Access::Index { name: name.into(), fields: 1, ranges: 1, ordered: false };
         for access in [Access::Scan, by("item_1"), Access::Keys, by("item_1")] {

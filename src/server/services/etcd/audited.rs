@@ -112,11 +112,11 @@ impl AuditedRequest for TxnRequest {
 }
 
 fn first_key(txn: &TxnRequest) -> &[u8] {
-    let of_operation = txn::operations(txn).into_iter().find_map(|request| match request {
+    let operation_key = txn::operations(txn).into_iter().find_map(|request| match request {
         request_op::Request::RequestPut(put) => Some(&put.key),
         request_op::Request::RequestDeleteRange(delete) => Some(&delete.key),
         request_op::Request::RequestRange(range) => Some(&range.key),
         request_op::Request::RequestTxn(_) => None,
     });
-    of_operation.map_or(&[], |key| key)
+    operation_key.map_or(&[], |key| key)
 }

@@ -86,8 +86,10 @@ impl Etcd {
             true => User { password: None },
             false => User { password: Some(self.new_password(&request, password, &hashed_password).await?) },
         };
-        self.change_policy(request, "put-user", json!({ "user": name }), |view, by| users::add(view, by, &name, &user))
-            .await
+        self.change_policy(request, "put-user", json!({ "user": name }), |view, author| {
+            users::add(view, author, &name, &user)
+        })
+        .await
     }
 
     pub(super) async fn user_change_password(
@@ -111,7 +113,8 @@ impl Etcd {
     ) -> Answer<Done> {
         let (request, wire::AuthUserGrantRoleRequest { user, role }) = split(request);
         let subject = grant_subject(&user, &role);
-        self.change_policy(request, "grant-rule", subject, |view, by| users::grant_role(view, by, &user, &role)).await
+        self.change_policy(request, "grant-rule", subject, |view, author| users::grant_role(view, author, &user, &role))
+            .await
     }
 
     pub(super) async fn user_revoke_role(
@@ -215,8 +218,8 @@ impl Etcd {
         let entry =
             self.auditor.begin(&mut request, operation, true, |()| Subject::new("", "", &subject.to_string())).await?;
         let revision = self.propose_policy(request, &decide).await.map_err(Status::from);
-        let answer = revision.map(|revision| Response::new(Done { header: self.header(revision) }));
-        self.auditor.end(entry, answer, |_| Summary::default()).await
+        let result = revision.map(|revision| Response::new(Done { header: self.header(revision) }));
+        self.auditor.end(entry, result, |_| Summary::default()).await
     }
 
     async fn propose_policy(

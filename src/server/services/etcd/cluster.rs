@@ -40,7 +40,7 @@ fn peer_address(urls: &[String]) -> Result<&str> {
 
 fn alarms(status: &Status) -> impl Iterator<Item = (AlarmType, &String)> {
     let all = [(AlarmType::Nospace, &status.writes_refused), (AlarmType::Corrupt, &status.divergence)];
-    all.into_iter().filter_map(|(kind, why)| Some((kind, why.as_ref()?)))
+    all.into_iter().filter_map(|(kind, reason)| Some((kind, reason.as_ref()?)))
 }
 
 impl Etcd {
@@ -120,9 +120,9 @@ impl Etcd {
     /// Alarms end with their cause. So there is none to disarm, and the response to that lists none.
     pub(super) async fn alarm(self: Arc<Self>, request: Request<wire::AlarmRequest>) -> Answer<wire::AlarmResponse> {
         let status = blocking(|| self.node.status(false));
-        let of_member = |(kind, _): (AlarmType, _)| AlarmMember { member_id: status.node_id, alarm: kind.into() };
+        let to_alarm = |(kind, _): (AlarmType, _)| AlarmMember { member_id: status.node_id, alarm: kind.into() };
         let alarms = match request.message.action() {
-            AlarmAction::Get => alarms(&status).map(of_member).collect(),
+            AlarmAction::Get => alarms(&status).map(to_alarm).collect(),
             AlarmAction::Deactivate => Vec::new(),
             AlarmAction::Activate => return Err(Error::Refused("only the nodes themselves raise alarms".into()).into()),
         };
@@ -140,7 +140,7 @@ impl Etcd {
             raft_index: status.committed_index,
             raft_term: status.term,
             raft_applied_index: status.applied_index,
-            errors: alarms(&status).map(|(_, why)| why.clone()).collect(),
+            errors: alarms(&status).map(|(_, reason)| reason.clone()).collect(),
             db_size_in_use: bytes,
             is_learner: status.role == "learner",
             storage_version: CLUSTER_VERSION.into(),

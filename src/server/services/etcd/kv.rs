@@ -85,7 +85,7 @@ impl Etcd {
         }
         self.node.require(features::HISTORY, call.deadline).await?;
         // The guards of other transactions would not notice a write with an old revision.
-        let _exclusive = self.write_alone(call.deadline).await?;
+        let _exclusive = self.write_exclusively(call.deadline).await?;
         let principal = call.principal.clone();
         let decide = |view: &View| Ok(Decision { write: import::decide(view, &principal, &request)?, found: () });
         let done = change(self.node.as_ref(), call.caller(None)?, decide).await?;

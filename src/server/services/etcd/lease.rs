@@ -82,20 +82,20 @@ impl Etcd {
         let (call, wire::LeaseTimeToLiveRequest { id, keys }) = Call::open(request).await?;
         let view = self.view(&call, false).await?;
         let header = self.header(view.revision());
-        let mut answer = wire::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
+        let mut response = wire::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
         if let Some(found) = lease::find(&view, id.cast_unsigned(), self.node.log_time_ms())? {
             if let Some(permit) = call.permit {
                 permit.check_lease_in(&view, found.id, &found.principal)?;
             }
-            answer.ttl = seconds(found.remaining_ms);
-            answer.granted_ttl = seconds(found.ttl_ms);
+            response.ttl = seconds(found.remaining_ms);
+            response.granted_ttl = seconds(found.ttl_ms);
             if keys {
                 let scope = raw::scope(&view, NAMESPACE)?;
                 let attached = lease::keys(&view, found.id)?.into_iter().filter(|key| Some(key.scope()) == scope);
-                answer.keys = attached.map(|key| key.user_bytes()).collect();
+                response.keys = attached.map(|key| key.user_bytes()).collect();
             }
         }
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     pub(super) async fn leases(self: Arc<Self>, request: Request<wire::Empty>) -> Answer<wire::LeaseLeasesResponse> {

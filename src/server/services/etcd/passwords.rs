@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_of_a_password_is_frozen() {
+    fn password_key_derivation_is_stable() {
         assert_eq!(derive_key("secret", 7).unwrap().public_key()[..8], [75, 28, 167, 233, 253, 234, 145, 37]);
     }
 }

@@ -43,8 +43,8 @@ impl Etcd {
         }
         let entry =
             self.auditor.begin(&mut request, "etcd-range", false, |range| Subject::etcd_key(&range.key)).await?;
-        let answer = self.open_range_stream(request).await;
-        self.auditor.end(entry, answer, |_| Summary::default()).await
+        let result = self.open_range_stream(request).await;
+        self.auditor.end(entry, result, |_| Summary::default()).await
     }
 
     pub(super) fn chunks(&self, view: &View, request: RangeRequest) -> Result<Chunks> {
@@ -55,7 +55,7 @@ impl Etcd {
         let needs_length = request.head.accepts_chunks;
         let (call, request) = Call::open(request).await?;
         range::check(&request)?;
-        call.reserve_answer(2 * (CHUNK_BYTES + self.state.settings.request_bytes)).await?;
+        call.reserve_response(2 * (CHUNK_BYTES + self.state.settings.request_bytes)).await?;
         let view = self.range_view(&call, &request).await?;
         if !chunks::serve(&view, &request)? {
             return Err(Status::unimplemented(
@@ -65,18 +65,18 @@ impl Etcd {
         let chunks = self.chunks(&view, request)?;
         let length = needs_length.then(|| blocking(|| chunks.encoded_len(&view))).transpose()?;
         // From here on the stream is polled only while there is memory for a chunk.
-        call.memory.count(Part::Answer, 0);
+        call.memory.count(Part::Response, 0);
         // The first view ends at the call's deadline.
         let reader = Reader { view: self.node.view_of(view.revision())?, node: Arc::clone(&self.node), call, chunks };
         let responses = stream::try_unfold(reader, |mut reader| async move {
             let chunk = blocking(|| reader.next())?;
             Ok(chunk.map(|chunk| (RangeStreamResponse { range_response: Some(chunk) }, reader)))
         });
-        let mut answer = Response::new(responses.boxed());
+        let mut response = Response::new(responses.boxed());
         if let Some(length) = length {
-            answer.metadata_mut().insert(RANGE_BYTES, length.into());
+            response.metadata_mut().insert(RANGE_BYTES, length.into());
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 

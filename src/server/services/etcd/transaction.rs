@@ -51,30 +51,30 @@ impl Etcd {
         request: &wire::RangeRequest,
         accepts_chunks: bool,
     ) -> Result<wire::RangeResponse> {
-        let max = max_answer_bytes(call);
+        let max = max_response_bytes(call);
         let mut budgets = RANGE_BUDGETS.into_iter().filter(|bytes| *bytes < max);
         let mut view = self.range_view(call, request).await?;
         let mut bytes = budgets.next().unwrap_or(max);
-        call.reserve_answer(MEMORY_FACTOR * bytes).await?;
+        call.reserve_response(MEMORY_FACTOR * bytes).await?;
         loop {
             let mut budget = ResponseBudget::new(bytes);
             let read = || match !request.range_end.is_empty() && chunks::serve(&view, request)? {
                 true => self.chunks(&view, request.clone())?.join(&view, &mut budget),
                 false => range::read(&mut Keys::new(&view)?, &WatchHistory(&self.node), request, &mut budget),
             };
-            let answer = run_by_size(reads_one_current_key(request), read);
+            let response = run_by_size(reads_one_current_key(request), read);
             let is_large = budget.was_too_small() && bytes >= WHOLE_RANGE_BYTES.min(max);
             if is_large && accepts_chunks && chunks::serve(&view, request)? {
                 return Ok(wire::RangeResponse::default());
             }
             if !budget.was_too_small() || bytes == max {
-                return Ok(wire::RangeResponse { header: self.header(view.revision()), ..answer? });
+                return Ok(wire::RangeResponse { header: self.header(view.revision()), ..response? });
             }
             // The wait may be long, so the call holds neither memory nor a view meanwhile.
             drop(view);
-            call.memory.count(Part::Answer, 0);
+            call.memory.count(Part::Response, 0);
             bytes = budgets.next().unwrap_or(max);
-            call.reserve_answer(MEMORY_FACTOR * bytes).await?;
+            call.reserve_response(MEMORY_FACTOR * bytes).await?;
             view = Box::pin(self.range_view(call, request)).await?;
         }
     }
@@ -133,10 +133,10 @@ impl Etcd {
         let principal = call.principal.clone();
         let is_small = is_small(txn);
         if !is_small {
-            call.reserve_answer(limits::MANY_BYTES).await?;
+            call.reserve_response(limits::MANY_BYTES).await?;
         }
         let memory = call.memory.clone();
-        let max = max_answer_bytes(&call);
+        let max = max_response_bytes(&call);
         let decide = |view: &View| {
             let mut bytes = limits::MANY_BYTES;
             // Nothing is proposed yet, so a transaction for whose response there is no memory can still be refused.
@@ -152,22 +152,22 @@ impl Etcd {
                         Some(write) if is_bounded => self.unspillable_bytes(view, write, memory.max_bytes())?,
                         _ => DELETED_KEY_BYTES * deleted,
                     };
-                    memory.reserve(Part::Answer, MEMORY_FACTOR * found.encoded_len() + deletion_bytes)?;
+                    memory.reserve(Part::Response, MEMORY_FACTOR * found.encoded_len() + deletion_bytes)?;
                     return Ok(Decision { write, found });
                 }
                 bytes = max.min(4 * bytes);
-                memory.reserve(Part::Answer, MEMORY_FACTOR * bytes)?;
+                memory.reserve(Part::Response, MEMORY_FACTOR * bytes)?;
             }
         };
-        let (revision, mut answer) = if txn::writes(txn) {
+        let (revision, mut response) = if txn::writes(txn) {
             let Done { revision, found, .. } = self.change(call.caller(None)?, DependsOn::View, decide).await?;
             (revision, found.unwrap_or_default())
         } else {
             let view = self.view(&call, false).await?;
             (view.revision(), decide(&view)?.found)
         };
-        txn::finish(&mut answer, super::header(&self.node, revision));
-        Ok(answer)
+        txn::finish(&mut response, super::header(&self.node, revision));
+        Ok(response)
     }
 
     /// How much of a large deletion some member would have to keep in memory, because its disk cannot hold the spill.
@@ -218,7 +218,7 @@ impl Etcd {
             Err(Error::Conflict(_)) => drop(shared),
             done => return done,
         }
-        let _exclusive = self.write_alone(deadline).await?;
+        let _exclusive = self.write_exclusively(deadline).await?;
         Box::pin(change_depending(node, caller, depends_on, &decide)).await
     }
 
@@ -235,23 +235,23 @@ impl Etcd {
     }
 
     /// Waits for the writes that are in flight, and holds back the next ones.
-    pub(super) async fn write_alone(&self, deadline: Instant) -> Result<RwLockWriteGuard<'_, ()>> {
+    pub(super) async fn write_exclusively(&self, deadline: Instant) -> Result<RwLockWriteGuard<'_, ()>> {
         tokio::time::timeout_at(deadline, self.state.write_lock.write()).await.map_err(|_| conflict())
     }
 }
 
 /// The size of the largest response that is built whole.
-fn max_answer_bytes(call: &Call) -> usize {
+fn max_response_bytes(call: &Call) -> usize {
     limits::ETCD_RANGE_BYTES.min(call.memory.max_bytes() / (MEMORY_FACTOR + 1))
 }
 
 fn deleted_keys(txn: &TxnResponse) -> usize {
-    let of_part = |part: &wire::ResponseOp| match &part.response {
+    let count_in = |part: &wire::ResponseOp| match &part.response {
         Some(response_op::Response::ResponseDeleteRange(range)) => range.deleted.try_into().unwrap_or_default(),
         Some(response_op::Response::ResponseTxn(nested)) => deleted_keys(nested),
         _ => 0,
     };
-    txn.responses.iter().map(of_part).sum()
+    txn.responses.iter().map(count_in).sum()
 }
 
 fn conflict() -> Error {

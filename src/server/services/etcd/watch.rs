@@ -84,9 +84,9 @@ impl Etcd {
         let messages = stream::try_unfold(watch_stream, |mut watch_stream| async move {
             Ok(Some((watch_stream.next().await?, watch_stream)))
         });
-        let mut answer = Response::new(stream::empty().boxed());
-        answer.extensions_mut().insert(Encoded::new(messages.boxed()));
-        Ok(answer)
+        let mut response = Response::new(stream::empty().boxed());
+        response.extensions_mut().insert(Encoded::new(messages.boxed()));
+        Ok(response)
     }
 }
 
@@ -316,9 +316,9 @@ impl WatchStream {
             Some(recent) if self.is_scope_checked && self.scope == self.followed_scope => return Ok(recent),
             recent => recent,
         };
-        let Some(kept) = history::on_disk(view)? else { return self.changes_in_memory_after(view, position) };
-        if !kept.covers(view, position)? {
-            let uncovered = Error::NoLongerCovered { revision: position, oldest: kept.start.revision };
+        let Some(retained) = history::on_disk(view)? else { return self.changes_in_memory_after(view, position) };
+        if !retained.covers(view, position)? {
+            let uncovered = Error::NoLongerCovered { revision: position, oldest: retained.start.revision };
             return match self.changes_in_memory_after(view, position) {
                 Err(Error::NoLongerCovered { .. }) => Err(uncovered),
                 batch => batch,
@@ -326,7 +326,7 @@ impl WatchStream {
         }
         self.scope = self.followed_scope;
         self.is_scope_checked = true;
-        recent.map_or_else(|| blocking(|| self.watcher.kept_changes_after(view, &[kept], position)), Ok)
+        recent.map_or_else(|| blocking(|| self.watcher.kept_changes_after(view, &[retained], position)), Ok)
     }
 
     /// The same, for a position before the history on disk.

@@ -98,9 +98,9 @@ impl Insight {
     /// The archives. Errors: `Refused` if there is no location for them.
     fn archives(&self) -> Result<&Archives> {
         self.state.archives.as_ref().ok_or_else(|| {
-            let why = "archives are kept where the cluster keeps its backups, but no such place is configured: add \
+            let reason = "archives are kept where the cluster keeps its backups, but no such place is configured: add \
                        [backup] to cluster.toml on all nodes and restart them, or turn off the archive";
-            Error::Refused(why.into())
+            Error::Refused(reason.into())
         })
     }
 
@@ -242,13 +242,13 @@ audited! {
     }
     reads {
         list_sizes(ListSizesRequest) -> ListSizesResponse:
-            "list-sizes", |request| Subject::new(&request.service, "", &request.owner), |answer| answer.sizes.len();
+            "list-sizes", |request| Subject::new(&request.service, "", &request.owner), |response| response.sizes.len();
         show_document_retention(ShowDocumentRetentionRequest) -> ShowDocumentRetentionResponse:
-            "show-retention", |request| subject!(request.collection, ""), |answer| 1;
+            "show-retention", |request| subject!(request.collection, ""), |response| 1;
         list_archives(ListArchivesRequest) -> ListArchivesResponse:
-            "list-archives", |request| subject!(request.collection, ""), |answer| answer.archives.len();
+            "list-archives", |request| subject!(request.collection, ""), |response| response.archives.len();
         read_archive(ReadArchiveRequest) -> ReadArchiveResponse:
-            "read-archive", |request| subject!(request.collection, json!({ "archive": request.name })), |answer| 1;
+            "read-archive", |request| subject!(request.collection, json!({ "archive": request.name })), |response| 1;
     }
     others {
         show_queries(ShowQueriesRequest) -> ShowQueriesResponse;

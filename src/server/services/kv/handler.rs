@@ -362,7 +362,7 @@ impl<H: TransactionHost> Handler<'_, H> {
     ) -> Result<(v1::ReadHeader, T)> {
         let target = self.call.enter(self.store).await?;
         let (view, stamp) = self.call.view(&target, options, None).await?;
-        self.call.reserve_answer(limits::ANSWER_BYTES).await?;
+        self.call.reserve_response(limits::ANSWER_BYTES).await?;
         Ok((self.header(stamp), read(&view)?))
     }
 
@@ -376,7 +376,7 @@ impl<H: TransactionHost> Handler<'_, H> {
         read: impl FnOnce(&View) -> Result<Page<T>>,
     ) -> Result<(v1::ReadHeader, Page<T>)> {
         let (view, stamp) = self.call.view(target, options, revision).await?;
-        self.call.reserve_answer(limits::ANSWER_BYTES).await?;
+        self.call.reserve_response(limits::ANSWER_BYTES).await?;
         let page = read(&view)?;
         Ok((self.finish_page(&view, stamp, page.items.len(), limit, &page.next_cursor), page))
     }

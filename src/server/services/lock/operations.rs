@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_waits_for_a_while_and_leaves_time_to_answer() {
+    async fn a_lock_wait_is_bounded_and_leaves_time_to_respond() {
         let waits_ms = |ms| (wait_deadline(Instant::now() + Duration::from_millis(ms)) - Instant::now()).as_millis();
         assert_eq!([0, 200, 1_000, 10_000].map(waits_ms), [0, 100, 750, 3_000]);
     }

@@ -295,8 +295,8 @@ impl handlers::Mailbox for Mailbox {
             let settings = settings::effective(view, &mailbox)?;
             Ok((status::report(view, &mailbox, now(&node))?, settings))
         };
-        let (header, shown) = call.scan(&self.node, &self.searches, read, show).await?;
-        Ok(Response::new(ReadResponse::with_header(header, shown)))
+        let (header, details) = call.scan(&self.node, &self.searches, read, show).await?;
+        Ok(Response::new(ReadResponse::with_header(header, details)))
     }
 
     async fn list(

@@ -59,8 +59,8 @@ pub(super) async fn require_queues(node: &Node, deadline: Instant) -> Result<()>
         }
         Ok(())
     };
-    let unfinished = |why: String| Error::Unavailable {
-        reason: format!("the stored messages are being put into their queues, which happens once{why}; try again"),
+    let unfinished = |reason: String| Error::Unavailable {
+        reason: format!("the stored messages are being put into their queues, which happens once{reason}; try again"),
         leader: None,
     };
     match timeout_at(deadline, run).await {

@@ -77,7 +77,7 @@ pub(super) async fn receive(
         node.check_leads()?;
         let view = node.local_view_until(caller.deadline)?;
         let (write, plan) = consumer.plan(&view, to_acknowledge, may_requeue)?;
-        let is_time_over = Instant::now() >= until;
+        let is_timed_out = Instant::now() >= until;
         match plan.step {
             Step::AwaitEarlierAttempt => {
                 drop(view);
@@ -85,8 +85,8 @@ pub(super) async fn receive(
                 sleep(BUSY_INTERVAL).await;
                 continue;
             }
-            Step::Wait if !is_time_over && to_acknowledge.is_none() => {
-                let wake_at = consumer.next_look(&view)?.min(until);
+            Step::Wait if !is_timed_out && to_acknowledge.is_none() => {
+                let wake_at = consumer.next_check(&view)?.min(until);
                 drop(view);
                 // Either way the loop looks again.
                 let _ = timeout_at(wake_at, queue.woken()).await;
@@ -118,8 +118,8 @@ pub(super) async fn receive(
             Step::Requeue { .. } => may_requeue = false,
             Step::Return => return Ok(received),
             // An acknowledgement may have unblocked a message.
-            Step::Wait if is_time_over && acknowledged == 0 => return Ok(received),
-            Step::Tidy { .. } | Step::Wait | Step::AwaitEarlierAttempt => {}
+            Step::Wait if is_timed_out && acknowledged == 0 => return Ok(received),
+            Step::CleanUp { .. } | Step::Wait | Step::AwaitEarlierAttempt => {}
         }
     }
 }
@@ -171,8 +171,8 @@ struct Plan<'a> {
 enum Step<'a> {
     /// Puts messages back whose claim is over.
     Requeue { _reservation: Reservation<'a> },
-    /// Clears the way: blocks messages, deletes expired ones, or moves the mail of a renamed node.
-    Tidy { _reservation: Option<Reservation<'a>> },
+    /// Unblocks the queue: blocks messages, deletes expired ones, or moves the mail of a renamed node.
+    CleanUp { _reservation: Option<Reservation<'a>> },
     /// Returns these messages. Those that an earlier attempt has claimed need no reservation.
     Deliver { mail: Vec<ClaimedMail>, _reservation: Option<Reservation<'a>> },
     /// An earlier attempt of this call is about to claim messages. This one must return those, not with later ones.
@@ -219,7 +219,7 @@ impl<'a> Consumer<'a> {
         if moves::concern(view, mailbox)? {
             // A move may change the acknowledged messages, too, so it waits for the next transaction.
             let write = moves::step(view)?.filter(|_| acknowledged.keys.is_empty()).unwrap_or_default();
-            return Ok((write, Step::Tidy { _reservation: None }));
+            return Ok((write, Step::CleanUp { _reservation: None }));
         }
         let survey = if may_requeue { self.survey_if_due(view, &mut consumers)? } else { ClaimSurvey::default() };
         if *request_id != 0 && consumers.request_ids.contains(request_id) {
@@ -233,7 +233,7 @@ impl<'a> Consumer<'a> {
                 receive::requeue(view, mailbox, now.log_time_ms, survey, &consumers.reserved)?;
             if keys.iter().any(|key| acknowledged.keys.contains(key)) {
                 // That claim has run out a moment after the acknowledgement was decided on.
-                return Ok((Write::default(), Step::Tidy { _reservation: None }));
+                return Ok((Write::default(), Step::CleanUp { _reservation: None }));
             }
             if !keys.is_empty() {
                 return Ok((write, Step::Requeue { _reservation: self.reserve(&mut consumers, keys, None) }));
@@ -253,7 +253,7 @@ impl<'a> Consumer<'a> {
         }
         consumers.end_turn();
         if mail.is_empty() {
-            return Ok((write, Step::Tidy { _reservation: Some(self.reserve(&mut consumers, keys, None)) }));
+            return Ok((write, Step::CleanUp { _reservation: Some(self.reserve(&mut consumers, keys, None)) }));
         }
         consumers.claiming.insert(*request_id);
         consumers.add_holder(*request_id, request.lease);
@@ -306,8 +306,8 @@ impl<'a> Consumer<'a> {
         Reservation { queue: self.queue, keys, claimant }
     }
 
-    /// When to look again if no message arrives.
-    fn next_look(&self, view: &View) -> Result<Instant> {
+    /// When to check again if no message arrives.
+    fn next_check(&self, view: &View) -> Result<Instant> {
         // What is overdue is being put back by another call, which then wakes this one.
         let due_in =
             |due_ms: u64| Duration::from_millis(due_ms.saturating_sub(self.node.log_time_ms())).max(BUSY_INTERVAL);

@@ -73,7 +73,7 @@ impl MeshCache {
     }
 }
 
-/// Routes messages, and finds whether there were any. Errors: `InvalidArgument`; `NotFound` for the node; those of a write.
+/// Routes messages, and returns whether there were any. Errors: `InvalidArgument`; `NotFound` for the node; those of a write.
 pub(super) async fn route(node: &Node, cache: &MeshCache, caller: Caller, request: &Route) -> Result<Done<bool>> {
     node.require(features::SERVICES, caller.deadline).await?;
     let decide = |view: &View| {

@@ -63,7 +63,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
 /// When a caller who was refused because of too many uploads should retry, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 /// If the queue asks for a longer delay than this, the disk is full, and waiting does not help.
-const LONGEST_WAIT_MS: u64 = 1_000;
+const MAX_WAIT_MS: u64 = 1_000;
 /// Time limit for abandoning an upload, and for reading a chunk.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -206,7 +206,7 @@ impl Proposer {
     async fn put(self, chunk: Chunk) -> Result<()> {
         loop {
             match self.propose(large::chunk(self.id, chunk.clone()), self.deadline).await {
-                Err(Error::ResourceExhausted { retry_after_ms, .. }) if retry_after_ms <= LONGEST_WAIT_MS => {
+                Err(Error::ResourceExhausted { retry_after_ms, .. }) if retry_after_ms <= MAX_WAIT_MS => {
                     let retry_at = Instant::now() + Duration::from_millis(retry_after_ms);
                     if retry_at >= self.deadline {
                         return Err(chunk_timeout());

@@ -100,7 +100,7 @@ audited! {
     }
     reads {
         list_migrations(ListMigrationsRequest) -> ListMigrationsResponse:
-            "list-migrations", |request| Subject::new(&request.service, "", ""), |answer| answer.migrations.len();
+            "list-migrations", |request| Subject::new(&request.service, "", ""), |response| response.migrations.len();
     }
     others {}
 }

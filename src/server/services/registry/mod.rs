@@ -90,14 +90,14 @@ impl Registry {
         Ok(Response::new(v1::RegistryItem { revision, leader_id: self.node.id(), item_json }))
     }
 
-    async fn ask<T: RequiredPermissions + Questions>(&self, request: Request<T>) -> Answer<v1::RegistryItems> {
+    async fn query<T: RequiredPermissions + Questions>(&self, request: Request<T>) -> Answer<v1::RegistryItems> {
         let (call, request) = Call::open(request).await?;
         let (options, question) = request.question()?;
         let target = call.enter(self.node.as_ref()).await?;
         let (view, stamp) = call.view(&target, options, None).await?;
         let now_ms = self.node.wall_ms();
-        let answer = move |view: &View| operations::answer(view, now_ms, &question);
-        let items = call.search(self.node.executor(), &self.searches, view, answer).await?;
+        let run_query = move |view: &View| operations::answer(view, now_ms, &question);
+        let items = call.search(self.node.executor(), &self.searches, view, run_query).await?;
         Ok(Response::new(ReadResponse::with_header(read_header(stamp, self.node.id()), items)))
     }
 }
@@ -123,15 +123,15 @@ audited! {
     }
     reads {
         get_registry_item(GetRegistryItemRequest) -> RegistryItems:
-            "get", |request| subject!(request.repository, json!({ "id": request.id })), |answer| answer.items_json.len();
+            "get", |request| subject!(request.repository, json!({ "id": request.id })), |response| response.items_json.len();
         list_registry_items(ListRegistryItemsRequest) -> RegistryItems:
-            "find", |request| subject!(request.repository, request.filter_json), |answer| answer.items_json.len();
+            "find", |request| subject!(request.repository, request.filter_json), |response| response.items_json.len();
         search_contracts(SearchContractsRequest) -> RegistryItems:
-            "search", |request| subject!("contracts", json!({ "words": request.words })), |answer| answer.items_json.len();
+            "search", |request| subject!("contracts", json!({ "words": request.words })), |response| response.items_json.len();
         diff_contract(DiffContractRequest) -> RegistryItems:
-            "diff", |request| subject!("versions", json!({ "id": request.id })), |answer| answer.items_json.len();
+            "diff", |request| subject!("versions", json!({ "id": request.id })), |response| response.items_json.len();
         get_validation_statistics(GetValidationStatisticsRequest) -> RegistryItems:
-            "statistics", |request| subject!("validations", json!({ "id": request.contract_id })), |answer| answer.items_json.len();
+            "statistics", |request| subject!("validations", json!({ "id": request.contract_id })), |response| response.items_json.len();
     }
     others {
         get_registry_settings(GetRegistrySettingsRequest) -> RegistryItems;
@@ -158,7 +158,7 @@ macro_rules! calls {
             }
 
             $(async fn $question(self: Arc<Self>, request: Request<latest::$query>) -> Answer<v1::RegistryItems> {
-                self.ask(request).await
+                self.query(request).await
             })*
         }
     };

@@ -69,8 +69,8 @@ impl handlers::Watch for Watch {
         };
         // The audit trail records the beginning of the watch, but not its messages.
         let pending = self.auditor.begin(&mut request, "watch", false, |_| subject).await?;
-        let answer = self.begin(request).await;
-        self.auditor.end(pending, answer, |_| Summary::default()).await
+        let result = self.begin(request).await;
+        self.auditor.end(pending, result, |_| Summary::default()).await
     }
 }
 
@@ -105,9 +105,9 @@ impl Watch {
             let open = messages.is_ok().then_some((watch, reader, slot));
             Some((messages.map_err(Status::from), open))
         });
-        let mut answer = Response::new(stream::empty().boxed());
-        answer.extensions_mut().insert(Encoded::new(messages.boxed()));
-        Ok(answer)
+        let mut response = Response::new(stream::empty().boxed());
+        response.extensions_mut().insert(Encoded::new(messages.boxed()));
+        Ok(response)
     }
 }
 

@@ -28,15 +28,15 @@ fn values(namespace: &str) -> v1::WatchRequest {
 }
 
 /// A watch that often reports progress.
-fn often(namespace: &str) -> v1::WatchRequest {
+fn with_frequent_progress(namespace: &str) -> v1::WatchRequest {
     v1::WatchRequest { progress_ms: limits::WATCH_PROGRESS_MIN_MS, ..values(namespace) }
 }
 
 async fn watch(channel: &Channel, request: v1::WatchRequest) -> Streaming<v1::WatchResponse> {
-    let mut told = WatchClient::new(channel.clone()).watch(request).await.unwrap().into_inner();
-    let first = told.message().await.unwrap().unwrap();
+    let mut responses = WatchClient::new(channel.clone()).watch(request).await.unwrap().into_inner();
+    let first = responses.message().await.unwrap().unwrap();
     assert!(matches!(first.told, Some(watch_response::Told::Started(_))));
-    told
+    responses
 }
 
 async fn set(channel: &Channel, namespace: &str, key: &str, value: &str) -> u64 {
@@ -47,10 +47,10 @@ async fn set(channel: &Channel, namespace: &str, key: &str, value: &str) -> u64 
 }
 
 /// All changes up to a revision, as they came.
-async fn until(told: &mut Streaming<v1::WatchResponse>, revision: u64) -> Vec<v1::WatchChanges> {
+async fn until(responses: &mut Streaming<v1::WatchResponse>, revision: u64) -> Vec<v1::WatchChanges> {
     let mut all = Vec::new();
     loop {
-        match told.message().await.unwrap().unwrap().told.unwrap() {
+        match responses.message().await.unwrap().unwrap().told.unwrap() {
             watch_response::Told::Changes(changes) => all.push(changes),
             watch_response::Told::Progress(progress) if progress.revision >= revision => return all,
             watch_response::Told::Progress(_) => {}
@@ -60,13 +60,13 @@ async fn until(told: &mut Streaming<v1::WatchResponse>, revision: u64) -> Vec<v1
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_shares_messages_gets_the_same_as_who_does_not() {
+async fn watchers_get_the_same_changes_with_and_without_shared_messages() {
     let single = SingleNode::start().await;
     let channel = single.connect().await;
     let first = set(&channel, "shop", "a", "0").await;
     let mut many = Vec::new();
     for _ in 0..8 {
-        many.push(watch(&channel, often("shop")).await);
+        many.push(watch(&channel, with_frequent_progress("shop")).await);
     }
     for n in 0..50 {
         set(&channel, "shop", &format!("k{}", n % 7), &n.to_string()).await;
@@ -77,7 +77,7 @@ async fn who_shares_messages_gets_the_same_as_who_does_not() {
             StorageClient::new(channel.clone()).clear(clear).await.unwrap();
         }
         if n == 30 {
-            many.push(watch(&channel, often("shop")).await);
+            many.push(watch(&channel, with_frequent_progress("shop")).await);
         }
     }
     let last = set(&channel, "shop", "z", "1").await;
@@ -85,7 +85,11 @@ async fn who_shares_messages_gets_the_same_as_who_does_not() {
     let prefix = v1::WatchKeys { keys: Some(v1::watch_keys::Keys::Prefix(String::new())) };
     let one = v1::WatchValues { namespace: "shop".into(), keys: Some(prefix), ..v1::WatchValues::default() };
     let after = Some(watch_request::Start::AfterRevision(first));
-    let request = v1::WatchRequest { what: Some(watch_request::What::Values(one)), start: after, ..often("shop") };
+    let request = v1::WatchRequest {
+        what: Some(watch_request::What::Values(one)),
+        start: after,
+        ..with_frequent_progress("shop")
+    };
     let expected = until(&mut watch(&channel, request).await, last).await;
     assert_eq!(expected.len(), 53);
     let late = many.pop().unwrap();
@@ -109,15 +113,15 @@ fn messages(mut bytes: &[u8]) -> usize {
 }
 
 #[tokio::test]
-async fn a_message_for_many_is_encoded_once() {
+async fn a_message_for_many_watchers_is_encoded_once() {
     let single = SingleNode::start().await;
     let channel = single.connect().await;
     let node = &single.running.node;
     set(&channel, "shop", "a", "0").await;
     let encoded = AtomicUsize::new(0);
-    let encode = |told: WatchMessage| {
-        encoded.fetch_add(usize::from(matches!(told, WatchMessage::Changes { .. })), SeqCst);
-        framed(&v1::WatchResponse::from(told))
+    let encode = |sent: WatchMessage| {
+        encoded.fetch_add(usize::from(matches!(sent, WatchMessage::Changes { .. })), SeqCst);
+        framed(&v1::WatchResponse::from(sent))
     };
     let mut many = Vec::new();
     for _ in 0..100 {
@@ -130,14 +134,14 @@ async fn a_message_for_many_is_encoded_once() {
         for n in 0..10 {
             set(&channel, "shop", "a", &n.to_string()).await;
         }
-        for (watch, told) in &mut many {
-            let before = messages(told);
-            while messages(told) < before + 10 {
-                told.extend_from_slice(&watch.next(encode).await.unwrap());
+        for (watch, sent) in &mut many {
+            let before = messages(sent);
+            while messages(sent) < before + 10 {
+                sent.extend_from_slice(&watch.next(encode).await.unwrap());
             }
         }
     }
-    assert!(many.iter().all(|(_, told)| *told == many[0].1));
+    assert!(many.iter().all(|(_, sent)| *sent == many[0].1));
     assert_eq!(encoded.load(SeqCst), 30);
     drop(many);
     single.running.stop().await.unwrap();
@@ -152,8 +156,8 @@ async fn open(node: &Node, request: WatchRequest) -> operations::Watch {
 
 /// The encoded changes of a watch, up to the one with this value.
 async fn changes_until(watch: &mut operations::Watch, value: &str) -> Vec<u8> {
-    let encode = |told: WatchMessage| match told {
-        WatchMessage::Changes { .. } => framed(&v1::WatchResponse::from(told)),
+    let encode = |sent: WatchMessage| match sent {
+        WatchMessage::Changes { .. } => framed(&v1::WatchResponse::from(sent)),
         _ => Ok(Default::default()),
     };
     let mut changes = Vec::new();
@@ -164,7 +168,7 @@ async fn changes_until(watch: &mut operations::Watch, value: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn watchers_who_differ_in_one_thing_get_none_of_each_others_messages() {
+async fn watchers_that_differ_in_one_option_share_no_messages() {
     const LAST: &str = "\"the last value\"";
     let single = SingleNode::start().await;
     let channel = single.connect().await;
@@ -183,7 +187,7 @@ async fn watchers_who_differ_in_one_thing_get_none_of_each_others_messages() {
     let request = |namespace: &str, keys, attributes| WatchRequest {
         target: Target::Values { namespace: namespace.into(), keys, attributes },
         start: Start::After(first),
-        ..often("").try_into().unwrap()
+        ..with_frequent_progress("").try_into().unwrap()
     };
     let plain = request("shop", Keys::All, false);
     let requests = [
@@ -214,22 +218,22 @@ async fn watchers_who_differ_in_one_thing_get_none_of_each_others_messages() {
 }
 
 #[tokio::test]
-async fn who_takes_shared_messages_notices_that_the_values_have_moved() {
+async fn a_watcher_on_shared_messages_follows_a_cleared_namespace() {
     let single = SingleNode::start().await;
     let channel = single.connect().await;
     let node = &single.running.node;
     set(&channel, "shop", "a", "0").await;
-    let mut giver = open(node, often("shop").try_into().unwrap()).await;
-    let mut taker = open(node, often("shop").try_into().unwrap()).await;
+    let mut first_watcher = open(node, with_frequent_progress("shop").try_into().unwrap()).await;
+    let mut second_watcher = open(node, with_frequent_progress("shop").try_into().unwrap()).await;
     let clear = v1::StorageClearRequest { attempt: None, namespace: Some("shop".into()) };
     StorageClient::new(channel.clone()).clear(clear).await.unwrap();
     set(&channel, "shop", "a", "\"shared\"").await;
-    assert!(changes_until(&mut giver, "shared").await == changes_until(&mut taker, "shared").await);
+    assert!(changes_until(&mut first_watcher, "shared").await == changes_until(&mut second_watcher, "shared").await);
     // Nobody makes this message for the taker, so it has to know where the values are now.
     set(&channel, "shop", "a", "\"his own\"").await;
-    let own = tokio::time::timeout(Duration::from_secs(60), changes_until(&mut taker, "his own")).await;
-    assert!(own.expect("the change comes") == changes_until(&mut giver, "his own").await);
-    drop((giver, taker));
+    let own = tokio::time::timeout(Duration::from_secs(60), changes_until(&mut second_watcher, "his own")).await;
+    assert!(own.expect("the change comes") == changes_until(&mut first_watcher, "his own").await);
+    drop((first_watcher, second_watcher));
     single.running.stop().await.unwrap();
 }
 
@@ -239,8 +243,8 @@ async fn a_transaction_of_several_messages_reaches_each_watcher_whole() {
     let channel = single.connect().await;
     let node = &single.running.node;
     set(&channel, "shop", "a", "0").await;
-    let mut giver = open(node, often("shop").try_into().unwrap()).await;
-    let mut taker = open(node, often("shop").try_into().unwrap()).await;
+    let mut first_watcher = open(node, with_frequent_progress("shop").try_into().unwrap()).await;
+    let mut second_watcher = open(node, with_frequent_progress("shop").try_into().unwrap()).await;
     let large = |key: &str| {
         let json = format!("\"{}\"", key.repeat(limits::PAGE_BYTES / 2));
         let value = Some(StorageValue { value: Some(storage_value::Value::Json(json)) });
@@ -250,15 +254,15 @@ async fn a_transaction_of_several_messages_reaches_each_watcher_whole() {
     let many = v1::StorageSetManyRequest { namespace: "shop".into(), sets, ..v1::StorageSetManyRequest::default() };
     StorageClient::new(channel.clone()).set_many(many).await.unwrap();
     set(&channel, "shop", "a", "\"the end\"").await;
-    let given = changes_until(&mut giver, "the end").await;
-    assert_eq!(messages(&given), 3, "two for the transaction");
-    assert!(changes_until(&mut taker, "the end").await == given);
-    drop((giver, taker));
+    let first_changes = changes_until(&mut first_watcher, "the end").await;
+    assert_eq!(messages(&first_changes), 3, "two for the transaction");
+    assert!(changes_until(&mut second_watcher, "the end").await == first_changes);
+    drop((first_watcher, second_watcher));
     single.running.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revoked_watcher_gets_nothing_that_others_share() {
+async fn a_revoked_watcher_gets_no_shared_messages() {
     let single = SingleNode::start().await;
     let operator = single.connect().await;
     let billing = Principal::Service("billing".into());
@@ -268,8 +272,11 @@ async fn a_revoked_watcher_gets_nothing_that_others_share() {
     let grant =
         v1::GrantPolicyRequest { to: to.clone(), granted: granted.clone(), ..v1::GrantPolicyRequest::default() };
     PolicyClient::new(operator.clone()).grant(grant).await.unwrap();
-    let mut revoked = watch(&single.connect_as(billing).await, often("shop")).await;
-    let mut others = [watch(&operator, often("shop")).await, watch(&operator, often("shop")).await];
+    let mut revoked = watch(&single.connect_as(billing).await, with_frequent_progress("shop")).await;
+    let mut others = [
+        watch(&operator, with_frequent_progress("shop")).await,
+        watch(&operator, with_frequent_progress("shop")).await,
+    ];
     let before = set(&operator, "shop", "a", "1").await;
     assert_eq!(until(&mut revoked, before).await.len(), 1);
     let revoke = v1::RevokePolicyRequest { attempt: None, to, granted };
@@ -304,7 +311,7 @@ async fn polls_for_next(watch: &mut operations::Watch) -> (usize, v1::WatchRespo
 }
 
 #[tokio::test]
-async fn a_watch_sleeps_through_the_writes_of_others() {
+async fn a_watch_is_not_woken_by_unrelated_writes() {
     let single = SingleNode::start().await;
     let channel = single.connect().await;
     let node = &single.running.node;
@@ -320,8 +327,11 @@ async fn a_watch_sleeps_through_the_writes_of_others() {
     ];
     let mut waiting = Vec::new();
     for target in targets {
-        let request =
-            WatchRequest { target, progress_ms: limits::WATCH_PROGRESS_MAX_MS, ..often("").try_into().unwrap() };
+        let request = WatchRequest {
+            target,
+            progress_ms: limits::WATCH_PROGRESS_MAX_MS,
+            ..with_frequent_progress("").try_into().unwrap()
+        };
         let mut watch = open(node, request).await;
         polls_for_next(&mut watch).await;
         waiting.push(tokio::spawn(async move { polls_for_next(&mut watch).await }));

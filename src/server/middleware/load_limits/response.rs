@@ -64,11 +64,11 @@ impl<B> ChunkedBody<B> {
         if self.rest.is_empty() {
             // Even an empty rest keeps the frame's buffer alive.
             self.rest = Bytes::new();
-            self.memory.count(Part::Answer, 0);
+            self.memory.count(Part::Response, 0);
         }
     }
 
-    fn hand_out(&mut self) -> Frame<Bytes> {
+    fn next_piece(&mut self) -> Frame<Bytes> {
         let piece = self.rest.split_to(limits::PIECE_BYTES.min(self.rest.len()));
         let is_limited = self.load_limits.unread_bytes() >= self.tolerated_bytes;
         self.last_piece = Some(LastPiece { number: is_limited.then(|| self.unread.handed()), bytes: piece.len() });
@@ -90,9 +90,9 @@ impl<B: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for ChunkedBody
                 None => return Poll::Ready(None),
             };
             self.load_limits.unread.fetch_add(self.rest.len(), Relaxed);
-            self.memory.count(Part::Answer, self.rest.len());
+            self.memory.count(Part::Response, self.rest.len());
         }
-        Poll::Ready(Some(Ok(self.hand_out())))
+        Poll::Ready(Some(Ok(self.next_piece())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -117,33 +117,33 @@ pub(super) struct MeteredStream {
     /// `None` once the stream was ended.
     inner: Option<Body>,
     memory: Memory,
-    room: Option<BoxFuture<'static, Result<()>>>,
+    reservation: Option<BoxFuture<'static, Result<()>>>,
     end: BoxFuture<'static, Status>,
 }
 
 impl MeteredStream {
     /// The stream ends with the status of `end`, if that comes first. That cuts off a message that spans frames of `inner`.
     pub(super) fn new(inner: Body, memory: Memory, end: BoxFuture<'static, Status>) -> Self {
-        Self { inner: Some(inner), memory, room: None, end }
+        Self { inner: Some(inner), memory, reservation: None, end }
     }
 
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
-        if self.room.is_none() {
-            match self.memory.reserve(Part::Answer, limits::ANSWER_BYTES) {
+    fn poll_reservation(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        if self.reservation.is_none() {
+            match self.memory.reserve(Part::Response, limits::ANSWER_BYTES) {
                 Err(Error::ResourceExhausted { .. }) => {}
                 reserved => return Poll::Ready(reserved),
             }
         }
         let memory = self.memory.clone();
-        let wait = async move { memory.wait_for(Part::Answer, limits::ANSWER_BYTES).await };
-        let reserved = ready!(self.room.get_or_insert_with(|| wait.boxed()).poll_unpin(cx));
-        self.room = None;
+        let wait = async move { memory.wait_for(Part::Response, limits::ANSWER_BYTES).await };
+        let reserved = ready!(self.reservation.get_or_insert_with(|| wait.boxed()).poll_unpin(cx));
+        self.reservation = None;
         Poll::Ready(reserved)
     }
 
     fn end_with(&mut self, status: &Status) -> Polled {
         self.inner = None;
-        self.room = None;
+        self.reservation = None;
         let mut trailers = HeaderMap::new();
         Poll::Ready(Some(status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
     }
@@ -160,7 +160,7 @@ impl HttpBody for MeteredStream {
         if let Poll::Ready(status) = self.end.poll_unpin(cx) {
             return self.end_with(&status);
         }
-        if let Err(error) = ready!(self.poll_room(cx)) {
+        if let Err(error) = ready!(self.poll_reservation(cx)) {
             return self.end_with(&error.into());
         }
         let polled = self.inner.as_mut().map_or(Poll::Ready(None), |inner| Pin::new(inner).poll_frame(cx));
@@ -170,7 +170,7 @@ impl HttpBody for MeteredStream {
             Poll::Ready(_) => self.inner = None,
             Poll::Pending => {}
         }
-        self.memory.count(Part::Answer, 0);
+        self.memory.count(Part::Response, 0);
         polled
     }
 

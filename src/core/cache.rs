@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_results_stay_within_the_memory() {
+    fn cached_results_stay_within_the_memory_limit() {
         let part = Cache::new(10_000).of_version(SCOPE, 7);
         let has = |name: &str| part.get::<()>(name).is_some();
         part.put("too large".into(), Arc::new(()), 5_001);

@@ -32,7 +32,7 @@ pub enum Change {
     },
 }
 
-/// Records whose changes a watcher wants to hear of.
+/// Records whose changes a watcher subscribes to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Interest {
     /// The record with this key.

@@ -60,7 +60,7 @@ mod tests {
     const NOW_MS: u64 = 1_800_000_000_000;
 
     #[test]
-    fn a_later_epoch_is_above_an_earlier_one_whichever_backup_it_is_made_of() {
+    fn a_later_epoch_is_above_an_earlier_one_whichever_backup_is_restored() {
         let first = first_revision(7, NOW_MS);
         let of_the_first = first_revision(first + 900, NOW_MS + 1);
         let of_the_same_backup = first_revision(7, NOW_MS + 2);
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_clock_takes_no_revision_back() {
+    fn a_wrong_clock_never_lowers_the_revision() {
         let used = first_revision(7, NOW_MS);
         for wall_ms in [0, NOW_MS - 1, NOW_MS, NOW_MS * 100, u64::MAX] {
             assert_eq!(first_revision(used, wall_ms), used + JUMP_WITHOUT_CLOCK);

@@ -42,7 +42,7 @@ pub fn count(view: &View, records: ScopeId, start: &[u8], end: Option<&[u8]>) ->
         count_pairs(view, records, start, end)
     } else if present.revision() == view.revision() {
         count_pairs(present, scope(records), start, end)
-    } else if History::of(present, records)?.is_some_and(|kept| kept.start.revision <= view.revision()) {
+    } else if History::of(present, records)?.is_some_and(|history| history.start.revision <= view.revision()) {
         count_past(present, view.revision(), records.key(start), end.map(|end| records.key(end)))
     } else {
         count_pairs(view, records, start, end)

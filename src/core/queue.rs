@@ -36,15 +36,15 @@ impl QueueLengths {
     }
 
     pub(crate) fn add(&mut self, index: u32, step: i64) {
-        let place = self.0.partition_point(|length| length.index < index);
-        match self.0.get_mut(place).filter(|length| length.index == index) {
+        let position = self.0.partition_point(|length| length.index < index);
+        match self.0.get_mut(position).filter(|length| length.index == index) {
             Some(length) => {
                 length.entries = length.entries.saturating_add_signed(step);
                 if length.entries == 0 {
-                    self.0.remove(place);
+                    self.0.remove(position);
                 }
             }
-            None if step > 0 => self.0.insert(place, IndexLength { index, entries: step.unsigned_abs() }),
+            None if step > 0 => self.0.insert(position, IndexLength { index, entries: step.unsigned_abs() }),
             None => {}
         }
     }
@@ -73,9 +73,9 @@ impl QueueLengths {
 
 /// The key of a queue entry as it is stored: with the revision before the ordinal.
 pub(crate) fn stamped(entry_key: &[u8], revision: u64) -> Vec<u8> {
-    let (front, ordinal) = entry_key.split_at(entry_key.len().saturating_sub(ORDINAL_BYTES));
+    let (prefix, ordinal) = entry_key.split_at(entry_key.len().saturating_sub(ORDINAL_BYTES));
     let mut key = Vec::with_capacity(entry_key.len() + size_of_val(&revision));
-    key.put_slice(front);
+    key.put_slice(prefix);
     key.put_u64(revision);
     key.put_slice(ordinal);
     key

@@ -92,10 +92,10 @@ pub fn is_permanent(scope: ScopeId) -> bool {
 
 /// The weight of a record. `key` is its full key, with the scope.
 pub fn weigh_record(key: &[u8], record: &Record) -> Weight {
-    let mut form = Canonical::new();
-    form.bytes(key);
-    form.bytes(&record.value);
-    form.numbers([
+    let mut canonical = Canonical::new();
+    canonical.bytes(key);
+    canonical.bytes(&record.value);
+    canonical.numbers([
         record.create_revision,
         record.mod_revision,
         record.version,
@@ -105,20 +105,20 @@ pub fn weigh_record(key: &[u8], record: &Record) -> Weight {
         record.entries.len() as u64,
     ]);
     for entry in &record.entries {
-        form.number(u64::from(entry.scope));
-        form.bytes(&entry.key);
-        form.bytes(&entry.payload);
-        form.number(u64::from(entry.unique));
+        canonical.number(u64::from(entry.scope));
+        canonical.bytes(&entry.key);
+        canonical.bytes(&entry.payload);
+        canonical.number(u64::from(entry.unique));
     }
-    form.number(record.references.len() as u64);
+    canonical.number(record.references.len() as u64);
     for reference in &record.references {
-        form.bytes(reference.key.as_bytes());
-        form.number(match reference.mode {
+        canonical.bytes(reference.key.as_bytes());
+        canonical.number(match reference.mode {
             ReferenceMode::Cascade => 0,
             ReferenceMode::Restrict => 1,
         });
     }
-    form.weigh(key, record.value.len())
+    canonical.weigh(key, record.value.len())
 }
 
 /// The size of a record in a result, in bytes. It does not depend on how the record is stored, so it is the same on every node.
@@ -130,10 +130,10 @@ pub fn answer_bytes(key: &[u8], record: &Record) -> usize {
 
 /// The weight of a derived pair: an index entry, a referrer or an expiry.
 pub fn weigh_derived(key: &[u8], value: &[u8]) -> Weight {
-    let mut form = Canonical::new();
-    form.bytes(key);
-    form.bytes(value);
-    form.weigh(key, value.len())
+    let mut canonical = Canonical::new();
+    canonical.bytes(key);
+    canonical.bytes(value);
+    canonical.weigh(key, value.len())
 }
 
 /// The canonical form of a pair, which is hashed. Frozen: it may never change, or state hashes of different releases would

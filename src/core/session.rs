@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_is_one_request() {
+    fn a_sequence_number_identifies_one_request() {
         let mut sessions = Sessions::default();
         sessions.open(5, "ada", 1_000, 0);
         let call = |sequence, request| Call { session: 5, sequence, answered_below: 1, request };
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_of_its_request_is_stored_as_it_always_was() {
+    fn a_call_without_a_request_hash_keeps_the_old_encoding() {
         let refused = Outcome::Refused { revision: 4, refusal: Refusal::Layer("no".into()) };
         let earlier = Outcome::AppliedEarlier { revision: 300, succeeded: false };
         for outcome in [applied(3), earlier, Outcome::Raced, refused, Outcome::SessionExpired] {

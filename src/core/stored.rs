@@ -111,9 +111,9 @@ impl<'p> Fields<'p> {
     }
 
     fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (taken, rest) = self.0.split_first_chunk()?;
+        let (head, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
-        Some(*taken)
+        Some(*head)
     }
 
     fn flag(&mut self) -> Option<bool> {
@@ -197,8 +197,8 @@ mod tests {
             };
             let stored = encode(&record);
             assert!(Fields(&stored[codec::HEADER_BYTES..]).record(&stored) == decode_copied(b"key", &stored).ok());
-            let is_short_cut = Fields(&stored[codec::HEADER_BYTES..]).record_without_references().is_some();
-            assert_eq!(is_short_cut, record.references.is_empty());
+            let uses_fast_path = Fields(&stored[codec::HEADER_BYTES..]).record_without_references().is_some();
+            assert_eq!(uses_fast_path, record.references.is_empty());
             let mut damaged = stored.to_vec();
             damaged[stored.len() / 2] ^= 1;
             assert!(decode(b"key", &damaged.clone().into()).is_err());

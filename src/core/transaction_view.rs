@@ -174,7 +174,7 @@ impl Reads {
         if self.scopes.contains(&scope) {
             return;
         }
-        let is_noted = match is_record_keyspace(scope.keyspace) {
+        let is_tracked = match is_record_keyspace(scope.keyspace) {
             true => self.record_ranges.insert(start, end, count),
             false => {
                 index_range::has_ranges(scope)
@@ -182,7 +182,7 @@ impl Reads {
                     && self.index_ranges.insert(start, end, count)
             }
         };
-        if !is_noted {
+        if !is_tracked {
             self.note_scope(scope);
         }
     }

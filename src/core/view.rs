@@ -21,7 +21,7 @@ use crate::{
     scope, stored,
 };
 
-/// Provides the stored pairs of a view. A source that meets a fault reports it to its node and returns `Unavailable`.
+/// Provides the stored pairs of a view. A source that hits a fault reports it to its node and returns `Unavailable`.
 pub trait Source: Send + Sync {
     /// The stored value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>>;
@@ -36,7 +36,7 @@ pub trait Source: Send + Sync {
         Ok(all.into_iter().rev().take(limit).collect())
     }
 
-    /// Checks that somebody still waits for the result. Errors: `DeadlineExceeded`.
+    /// Checks that the caller still waits for the result. Errors: `DeadlineExceeded`.
     fn check(&self) -> Result<()> {
         Ok(())
     }
@@ -53,8 +53,8 @@ pub trait Source: Send + Sync {
     /// Receives the explanation of a search in a collection. Most sources ignore it.
     fn searched(&self, _collection: &str, _explanation: &Explanation) {}
 
-    /// Where to keep what is computed from the pairs of a scope; `None` if it must be computed each time. A transaction has no
-    /// cache: it must note what it reads, and shows its own writes.
+    /// The cache for results computed from the pairs of a scope; `None` if they must be computed each time. A transaction has no
+    /// cache: it must track what it reads, and shows its own writes.
     fn cache(&self, _scope: ScopeId) -> Option<ScopeCache> {
         None
     }
@@ -183,7 +183,7 @@ impl View {
         }
     }
 
-    /// The view by which permissions are decided: the present for one of the past, otherwise this one.
+    /// The view by which permissions are decided: the current one if this view is historical, otherwise this one.
     pub fn for_permissions(&self) -> &Self {
         self.source.present().unwrap_or(self)
     }
@@ -204,7 +204,7 @@ impl View {
         self.source.committed().is_some()
     }
 
-    /// Checks that somebody still waits for the result. To be called from time to time during long computations between reads.
+    /// Checks that the caller still waits for the result. To be called from time to time during long computations between reads.
     ///
     /// Errors: `DeadlineExceeded`.
     pub fn check(&self) -> Result<()> {
@@ -249,8 +249,8 @@ impl View {
         let read = || Ok(!self.pairs(scope, start, end, 1)?.is_empty());
         let Some(cache) = self.source.cache(scope) else { return read() };
         let name = scope.key(start);
-        match cache.get_by_key::<HasAny>(&name).filter(|known| known.end.as_deref() == end) {
-            Some(known) => Ok(known.found),
+        match cache.get_by_key::<HasAny>(&name).filter(|cached| cached.end.as_deref() == end) {
+            Some(cached) => Ok(cached.found),
             None => read()
                 .inspect(|&found| cache.put_by_key(&name, Arc::new(HasAny { end: end.map(Into::into), found }), 0)),
         }
@@ -375,13 +375,15 @@ impl View {
 
     /// The first key of a scope that has [older versions](View::versions), after `after` if given. It may have no record.
     pub fn next_key_with_versions(&self, scope: ScopeId, after: Option<&Key>) -> Result<Option<Key>> {
-        let all = derived::history_scope(scope).key(&[scope.keyspace]).as_bytes().clone();
-        let start =
-            after.and_then(|after| key::prefix_end(&derived::history_prefix(after))).unwrap_or_else(|| all.clone());
-        let Some((pair_key, _)) = self.source.range(&start, key::prefix_end(&all).as_deref(), 1)?.pop() else {
+        let common_prefix = derived::history_scope(scope).key(&[scope.keyspace]).as_bytes().clone();
+        let start = after
+            .and_then(|after| key::prefix_end(&derived::history_prefix(after)))
+            .unwrap_or_else(|| common_prefix.clone());
+        let Some((pair_key, _)) = self.source.range(&start, key::prefix_end(&common_prefix).as_deref(), 1)?.pop()
+        else {
             return Ok(None);
         };
-        let unescaped = pair_key.get(all.len()..).and_then(key::unescape);
+        let unescaped = pair_key.get(common_prefix.len()..).and_then(key::unescape);
         let (user_bytes, _) =
             unescaped.ok_or_else(|| self.source.fault(Fault::bug("an older version without a key")))?;
         Ok(Some(scope.key(&user_bytes)))
@@ -412,9 +414,10 @@ impl View {
         let malformed =
             || self.source.fault(Fault::new(format!("a referrer of {} is malformed", redact::key(target.as_bytes()))));
         let prefix = derived::referrers_prefix(target);
-        let all = [prefix.as_ref(), key_prefix].concat();
-        let start = after.map_or_else(|| all.clone(), |after| [prefix.as_ref(), after.as_bytes(), &[0]].concat());
-        let pairs = self.source.range(&start, key::prefix_end(&all).as_deref(), limit)?;
+        let common_prefix = [prefix.as_ref(), key_prefix].concat();
+        let start =
+            after.map_or_else(|| common_prefix.clone(), |after| [prefix.as_ref(), after.as_bytes(), &[0]].concat());
+        let pairs = self.source.range(&start, key::prefix_end(&common_prefix).as_deref(), limit)?;
         let parse = |(pair_key, value): (Bytes, Bytes)| derived::parse_referrer(&pair_key, &value, prefix.len());
         pairs.into_iter().map(|pair| parse(pair).map(|(key, _)| key).ok_or_else(malformed)).collect()
     }

@@ -104,9 +104,9 @@ impl VoteRequest {
         Self { vote: request.vote, last_log_id: request.last_log_id, leadership_transfer }
     }
 
-    /// The request for the openraft of a voter that has the vote `own`.
-    pub(crate) fn for_voter(&self, own: Vote) -> openraft::raft::VoteRequest<TypeConfig> {
-        let leadership_transfer_from = self.is_authorised_by(own.into()).then_some(own);
+    /// The request for the openraft of a voter that has the vote `local_vote`.
+    pub(crate) fn for_voter(&self, local_vote: Vote) -> openraft::raft::VoteRequest<TypeConfig> {
+        let leadership_transfer_from = self.is_authorised_by(local_vote.into()).then_some(local_vote);
         openraft::raft::VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from }
     }
 }
@@ -114,7 +114,7 @@ impl VoteRequest {
 impl fmt::Display for VoteRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let last = self.last_log_id.map(position_of).unwrap_or_default();
-        let occasion = if self.leadership_transfer { ", in a leadership transfer" } else { "" };
-        write!(f, "{} with a log up to {last}{occasion}", self.vote)
+        let context = if self.leadership_transfer { ", in a leadership transfer" } else { "" };
+        write!(f, "{} with a log up to {last}{context}", self.vote)
     }
 }

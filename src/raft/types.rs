@@ -130,7 +130,7 @@ impl LogEntry {
         }
     }
 
-    /// The entry as plain data, for those who read the log.
+    /// The entry as plain data, for readers of the log.
     ///
     /// Errors: its batch cannot be decoded. Its checksums were right, so the node is broken.
     pub fn opened(&self) -> Result<consensus_log::RaftEntry, Fault> {

@@ -91,8 +91,8 @@ pub struct SnapshotHead {
 /// responses.
 ///
 /// Errors: it belongs to another call.
-pub fn answers(call: u64, answered: u64) -> Result<(), DecodeError> {
-    if answered == 0 || answered == call { Ok(()) } else { Err(mismatch("the answer to this call")) }
+pub fn answers(call: u64, echoed_call: u64) -> Result<(), DecodeError> {
+    if echoed_call == 0 || echoed_call == call { Ok(()) } else { Err(mismatch("the answer to this call")) }
 }
 
 /// Checksum of a read index and the call that it belongs to.
@@ -103,10 +103,10 @@ pub fn read_index_sum(index: u64, call: u64) -> u32 {
 /// The read index in the response to this call.
 ///
 /// Errors: it belongs to another call, or its checksum is wrong.
-pub fn open_read_index(call: u64, answer: v1::ReadIndexResponse) -> Result<u64, DecodeError> {
-    let v1::ReadIndexResponse { index, call: answered, crc32c } = answer;
+pub fn open_read_index(call: u64, response: v1::ReadIndexResponse) -> Result<u64, DecodeError> {
+    let v1::ReadIndexResponse { index, call: echoed_call, crc32c } = response;
     // Older binaries send neither.
-    if (answered, crc32c) != (0, 0) && (answered, crc32c) != (call, read_index_sum(index, call)) {
+    if (echoed_call, crc32c) != (0, 0) && (echoed_call, crc32c) != (call, read_index_sum(index, call)) {
         return Err(mismatch("the answer to this call"));
     }
     Ok(index)
@@ -121,9 +121,9 @@ pub fn follows_sum(request: &v1::FollowsRequest, follows: bool) -> u32 {
 /// Decodes whether a node confirms the leadership that `request` names.
 ///
 /// Errors: it belongs to another request, or its checksum is wrong.
-pub fn open_follows(request: &v1::FollowsRequest, answer: &v1::FollowsResponse) -> Result<bool, DecodeError> {
-    if answer.crc32c == follows_sum(request, answer.follows) {
-        Ok(answer.follows)
+pub fn open_follows(request: &v1::FollowsRequest, response: &v1::FollowsResponse) -> Result<bool, DecodeError> {
+    if response.crc32c == follows_sum(request, response.follows) {
+        Ok(response.follows)
     } else {
         Err(mismatch("the answer to this call"))
     }
@@ -135,8 +135,8 @@ pub fn state_hash_sum(index: u64, hash: &str) -> u32 {
 }
 
 /// The hash in a response about this index; `None` if there is none, or the checksum is wrong.
-pub fn open_state_hash(index: u64, answer: &v1::StateHashResponse) -> Option<u128> {
-    let v1::StateHashResponse { hash, crc32c } = answer;
+pub fn open_state_hash(index: u64, response: &v1::StateHashResponse) -> Option<u128> {
+    let v1::StateHashResponse { hash, crc32c } = response;
     let is_intact = *crc32c == 0 || *crc32c == state_hash_sum(index, hash);
     from_hex(hash).filter(|_| is_intact)
 }
@@ -157,9 +157,9 @@ pub fn append(request: Append) -> v1::AppendRequest {
 }
 
 /// Adds to an append what its sender knows to be the newest state at this moment.
-pub fn set_lead(request: &mut v1::AppendRequest, lead: Option<Lead>) {
-    request.quorum_age_ms = lead.map_or(u64::MAX, |lead| lead.quorum_age_ms);
-    request.applied_index = lead.map(|lead| lead.applied_index);
+pub fn set_lead(request: &mut v1::AppendRequest, leadership: Option<Lead>) {
+    request.quorum_age_ms = leadership.map_or(u64::MAX, |leadership| leadership.quorum_age_ms);
+    request.applied_index = leadership.map(|leadership| leadership.applied_index);
 }
 
 /// What an append's sender knew to be the newest state; `None` if it did not know. Older binaries do not say it.
@@ -178,8 +178,8 @@ pub fn append_sum(request: &v1::AppendRequest) -> u32 {
 }
 
 /// Checksum of the response to an append and the fields sent with it.
-pub fn appended_sum(answer: &v1::AppendResponse) -> u32 {
-    let v1::AppendResponse { envelope, pulse, disk, call, sum: _ } = answer;
+pub fn appended_sum(response: &v1::AppendResponse) -> u32 {
+    let v1::AppendResponse { envelope, pulse, disk, call, sum: _ } = response;
     let disk = disk
         .iter()
         .flat_map(|disk| [disk.free_bytes, disk.needed_bytes, u64::from(disk.short), u64::from(disk.full)].into_iter());
@@ -219,8 +219,8 @@ pub fn open_append(request: v1::AppendRequest) -> Result<Append, DecodeError> {
 }
 
 /// Encodes the response to an append.
-pub fn appended(answer: &Appended) -> Bytes {
-    seal(&Message::Appended(match answer {
+pub fn appended(response: &Appended) -> Bytes {
+    seal(&Message::Appended(match response {
         Appended::Success => AppendAnswer::Success,
         Appended::PartialSuccess(id) => AppendAnswer::Partial(id.map(position_of)),
         Appended::Conflict => AppendAnswer::Conflict,
@@ -231,17 +231,17 @@ pub fn appended(answer: &Appended) -> Bytes {
 /// Decodes the response to an append, with the fields sent with it.
 ///
 /// Errors: those of [`open_appended`]; a wrong checksum.
-pub fn open_append_answer(answer: &v1::AppendResponse) -> Result<Appended, DecodeError> {
-    verify_checksum(answer.call, answer.sum, || appended_sum(answer))?;
-    open_appended(&answer.envelope)
+pub fn open_append_answer(response: &v1::AppendResponse) -> Result<Appended, DecodeError> {
+    verify_checksum(response.call, response.sum, || appended_sum(response))?;
+    open_appended(&response.envelope)
 }
 
 /// Decodes the response to an append.
 ///
 /// Errors: the bytes are damaged, or another message. So with all functions whose names begin with `open`.
 pub fn open_appended(bytes: &[u8]) -> Result<Appended, DecodeError> {
-    let Message::Appended(answer) = open(bytes)? else { return Err(mismatch("the answer to an append")) };
-    Ok(match answer {
+    let Message::Appended(response) = open(bytes)? else { return Err(mismatch("the answer to an append")) };
+    Ok(match response {
         AppendAnswer::Success => Appended::Success,
         AppendAnswer::Partial(position) => Appended::PartialSuccess(position.map(log_id_of)),
         AppendAnswer::Conflict => Appended::Conflict,
@@ -265,11 +265,11 @@ pub fn open_vote(bytes: &[u8]) -> Result<VoteRequest, DecodeError> {
 }
 
 /// Encodes the response to a request for a vote.
-pub fn voted(answer: &VoteResponse) -> Bytes {
+pub fn voted(response: &VoteResponse) -> Bytes {
     seal(&Message::Voted {
-        vote: answer.vote.into(),
-        granted: answer.vote_granted,
-        last: answer.last_log_id.map(position_of),
+        vote: response.vote.into(),
+        granted: response.vote_granted,
+        last: response.last_log_id.map(position_of),
     })
 }
 
@@ -295,8 +295,8 @@ pub fn open_transfer(bytes: &[u8]) -> Result<Transfer, DecodeError> {
 }
 
 /// Encodes the response to a request for a leadership transfer.
-pub fn transferred(answer: &Transferred) -> Bytes {
-    seal(&Message::Transferred(match answer {
+pub fn transferred(response: &Transferred) -> Bytes {
+    seal(&Message::Transferred(match response {
         Ok(()) => TransferAnswer::Accepted,
         Err(TransferLeaderError::VoteChanged { expected, actual }) => {
             TransferAnswer::VoteChanged { expected: (*expected).into(), actual: (*actual).into() }
@@ -309,8 +309,8 @@ pub fn transferred(answer: &Transferred) -> Bytes {
 
 /// Decodes the response to a request for a leadership transfer.
 pub fn open_transferred(bytes: &[u8]) -> Result<Transferred, DecodeError> {
-    let Message::Transferred(answer) = open(bytes)? else { return Err(mismatch("the answer to a transfer")) };
-    Ok(match answer {
+    let Message::Transferred(response) = open(bytes)? else { return Err(mismatch("the answer to a transfer")) };
+    Ok(match response {
         TransferAnswer::Accepted => Ok(()),
         TransferAnswer::VoteChanged { expected, actual } => {
             Err(TransferLeaderError::VoteChanged { expected: expected.into(), actual: actual.into() })
@@ -370,8 +370,8 @@ pub fn open_fetched(bytes: &[u8]) -> Result<SnapshotHead, DecodeError> {
 }
 
 /// Encodes the response to a snapshot.
-pub fn installed(answer: &Installed) -> Bytes {
-    seal(&Message::Installed { vote: answer.vote.into() })
+pub fn installed(response: &Installed) -> Bytes {
+    seal(&Message::Installed { vote: response.vote.into() })
 }
 
 /// Decodes the response to a snapshot.
@@ -488,10 +488,10 @@ mod tests {
     }
 
     #[test]
-    fn no_message_passes_for_another() {
+    fn no_message_decodes_as_another_kind() {
         for (message, _) in golden() {
             let bytes = seal(&message);
-            let taken = [
+            let accepted = [
                 open_append(v1::AppendRequest { head: bytes.clone(), entries: vec![], ..Default::default() }).is_ok(),
                 open_appended(&bytes).is_ok(),
                 open_vote(&bytes).is_ok(),
@@ -501,19 +501,19 @@ mod tests {
                 open_snapshot(&bytes).is_ok(),
                 open_installed(&bytes).is_ok(),
             ];
-            assert_eq!(taken.into_iter().filter(|taken| *taken).count(), 1, "{message:?}");
+            assert_eq!(accepted.into_iter().filter(|accepted| *accepted).count(), 1, "{message:?}");
         }
     }
 
     #[test]
-    fn an_answer_to_another_call_is_refused() {
+    fn a_response_to_another_call_is_refused() {
         assert!(answers(7, 7).is_ok() && answers(7, 8).is_err());
         assert!(answers(7, 0).is_ok(), "of an older program");
-        let answer = |index, call| v1::ReadIndexResponse { index, call, crc32c: read_index_sum(index, call) };
-        assert_eq!(open_read_index(7, answer(100, 7)).unwrap(), 100);
-        assert!(open_read_index(7, answer(100, 8)).is_err());
-        assert!(open_read_index(7, v1::ReadIndexResponse { index: 99, ..answer(100, 7) }).is_err());
-        assert!(open_read_index(7, v1::ReadIndexResponse { crc32c: 0, ..answer(100, 7) }).is_err());
+        let response = |index, call| v1::ReadIndexResponse { index, call, crc32c: read_index_sum(index, call) };
+        assert_eq!(open_read_index(7, response(100, 7)).unwrap(), 100);
+        assert!(open_read_index(7, response(100, 8)).is_err());
+        assert!(open_read_index(7, v1::ReadIndexResponse { index: 99, ..response(100, 7) }).is_err());
+        assert!(open_read_index(7, v1::ReadIndexResponse { crc32c: 0, ..response(100, 7) }).is_err());
         let older = v1::ReadIndexResponse { index: 100, ..Default::default() };
         assert_eq!(open_read_index(7, older).unwrap(), 100);
     }
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_goes_over_the_wire_as_it_stands_in_the_log() {
+    fn an_entry_has_the_same_bytes_on_the_wire_as_in_the_log() {
         let batch = Command(Bytes::from_static(b"a sealed batch"));
         let mut entry = LogEntry::new(log_id_of(Position { term: 7, index: 301 }), EntryPayload::Normal(batch));
         let sealed = entry.sealed();
@@ -571,10 +571,10 @@ mod tests {
         ];
         let entry = (any::<u64>(), payload);
         (any::<u32>(), collection::vec(entry, 0..5)).prop_map(|(first, entries)| {
-            let place = |(at, (term, payload)): (u64, (u64, EntryPayload<_, _>))| {
+            let entry_at = |(at, (term, payload)): (u64, (u64, EntryPayload<_, _>))| {
                 LogEntry::new(log_id_of(Position { term, index: u64::from(first) + at }), payload)
             };
-            (0..).zip(entries).map(place).collect()
+            (0..).zip(entries).map(entry_at).collect()
         })
     }
 
@@ -603,15 +603,15 @@ mod tests {
         ) {
             let request = VoteRequest { vote: ballot, last_log_id: last, leadership_transfer: flag };
             prop_assert_eq!(open_vote(&vote(&request)).unwrap(), request);
-            let answer = VoteResponse { vote: ballot, vote_granted: flag, last_log_id: last };
-            prop_assert_eq!(open_voted(&voted(&answer)).unwrap(), answer);
+            let response = VoteResponse { vote: ballot, vote_granted: flag, last_log_id: last };
+            prop_assert_eq!(open_voted(&voted(&response)).unwrap(), response);
             let request = Transfer::new(ballot, to, last);
             prop_assert_eq!(open_transfer(&transfer(&request)).unwrap(), request);
-            for answer in [Ok(()), Err(TransferLeaderError::LogNotFlushed { expected: last, actual })] {
-                prop_assert_eq!(open_transferred(&transferred(&answer)).unwrap(), answer);
+            for response in [Ok(()), Err(TransferLeaderError::LogNotFlushed { expected: last, actual })] {
+                prop_assert_eq!(open_transferred(&transferred(&response)).unwrap(), response);
             }
-            for answer in [Appended::Success, Appended::PartialSuccess(last), Appended::HigherVote(ballot)] {
-                prop_assert_eq!(open_appended(&appended(&answer)).unwrap(), answer);
+            for response in [Appended::Success, Appended::PartialSuccess(last), Appended::HigherVote(ballot)] {
+                prop_assert_eq!(open_appended(&appended(&response)).unwrap(), response);
             }
         }
 
@@ -644,7 +644,7 @@ mod tests {
 
     /// What a flipped bit makes of a message on the wire: a field changes, or is taken for another and left out.
     #[test]
-    fn an_append_is_taken_as_it_was_sent_or_not_at_all() {
+    fn an_append_decodes_as_it_was_sent_or_not_at_all() {
         use prost::Message as _;
         let mut request = after_two((3..6).map(plain).collect());
         request.echo = Some(pulse(9_000));
@@ -660,46 +660,46 @@ mod tests {
                 assert!(open_append(request.clone()).is_err(), "bit {bit}: {request:?}");
             }
         }
-        let answer = v1::AppendResponse {
+        let response = v1::AppendResponse {
             envelope: appended(&Appended::Success),
             pulse: Some(pulse(9_000)),
             disk: Some(v1::DiskSpace { free_bytes: 1 << 40, needed_bytes: 1 << 30, short: false, full: false }),
             call: 5,
             sum: 0,
         };
-        let answer = v1::AppendResponse { sum: appended_sum(&answer), ..answer };
-        assert_eq!(open_append_answer(&answer), Ok(Appended::Success));
-        let sent = answer.encode_to_vec();
+        let response = v1::AppendResponse { sum: appended_sum(&response), ..response };
+        assert_eq!(open_append_answer(&response), Ok(Appended::Success));
+        let sent = response.encode_to_vec();
         for bit in 0..sent.len() * 8 {
             let mut damaged = sent.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            if let Ok(answer) = v1::AppendResponse::decode(damaged.as_slice()) {
+            if let Ok(response) = v1::AppendResponse::decode(damaged.as_slice()) {
                 assert!(
-                    open_append_answer(&answer).is_err() || answers(5, answer.call).is_err(),
-                    "bit {bit}: {answer:?}"
+                    open_append_answer(&response).is_err() || answers(5, response.call).is_err(),
+                    "bit {bit}: {response:?}"
                 );
             }
         }
     }
 
     #[test]
-    fn a_hash_is_that_of_the_index_that_was_asked_for() {
+    fn a_state_hash_is_bound_to_the_requested_index() {
         let hash = format!("{:032x}", 77);
-        let answer = v1::StateHashResponse { crc32c: state_hash_sum(4_096, &hash), hash };
-        assert_eq!(open_state_hash(4_096, &answer), Some(77));
-        assert_eq!(open_state_hash(8_192, &answer), None);
-        let damaged = v1::StateHashResponse { hash: format!("{:032x}", 76), ..answer.clone() };
+        let response = v1::StateHashResponse { crc32c: state_hash_sum(4_096, &hash), hash };
+        assert_eq!(open_state_hash(4_096, &response), Some(77));
+        assert_eq!(open_state_hash(8_192, &response), None);
+        let damaged = v1::StateHashResponse { hash: format!("{:032x}", 76), ..response.clone() };
         assert_eq!(open_state_hash(4_096, &damaged), None);
-        let older = v1::StateHashResponse { crc32c: 0, ..answer };
+        let older = v1::StateHashResponse { crc32c: 0, ..response };
         assert_eq!(open_state_hash(4_096, &older), Some(77));
     }
 
     /// Also of an older binary, which sends no sum.
     #[test]
-    fn entries_follow_each_other() {
+    fn appended_entries_must_be_consecutive() {
         let request = |entries: &[u64]| after_two(entries.iter().map(|index| plain(*index)).collect());
-        for taken in [&[][..], &[3], &[3, 4, 5]] {
-            assert!(open_append(request(taken)).is_ok(), "{taken:?}");
+        for accepted in [&[][..], &[3], &[3, 4, 5]] {
+            assert!(open_append(request(accepted)).is_ok(), "{accepted:?}");
         }
         for refused in [&[4][..], &[3, 5], &[3, 4, 4], &[3, 2], &[2, 3]] {
             assert!(open_append(request(refused)).is_err(), "{refused:?}");

@@ -266,14 +266,14 @@ pub fn open_any(bytes: &[u8]) -> Result<(Envelope<&[u8]>, usize), DecodeError> {
     Ok((Envelope { kind, version, flags, payload }, HEADER_BYTES + length as usize))
 }
 
-/// Opens bytes that must be exactly one envelope of this kind, with a version of at most `known`.
-pub fn open(bytes: &[u8], kind: Kind, known: u8) -> Result<Envelope<&[u8]>, DecodeError> {
+/// Opens bytes that must be exactly one envelope of this kind, with a version of at most `max_version`.
+pub fn open(bytes: &[u8], kind: Kind, max_version: u8) -> Result<Envelope<&[u8]>, DecodeError> {
     let (envelope, length) = open_any(bytes)?;
     if envelope.kind != kind as u8 {
         return Err(DecodeError::Foreign(kind));
     }
-    if envelope.version > known || envelope.version == 0 {
-        return Err(DecodeError::Newer { kind, version: envelope.version, known });
+    if envelope.version > max_version || envelope.version == 0 {
+        return Err(DecodeError::Newer { kind, version: envelope.version, known: max_version });
     }
     if length != bytes.len() {
         return Err(DecodeError::Payload(format!("{} bytes follow", bytes.len() - length)));
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn every_damaged_byte_is_noticed() {
+    fn every_damaged_byte_is_detected() {
         let sealed = encode(Kind::Record, &b"some payload".to_vec());
         for at in 0..sealed.len() {
             let mut bytes = sealed.to_vec();
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forged_length_takes_no_memory() {
+    fn a_forged_length_allocates_no_memory() {
         for length in [1 << 20, 1 << 45, u64::MAX >> 1, u64::MAX] {
             let payload = encode_payload(&(length, 7u8));
             assert!(decode_payload::<Bytes>(&payload).is_err());
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_of_its_size_lets_every_payload_through() {
+    fn every_payload_decodes_within_the_limit_for_its_size() {
         for count in [0, 1, 0xFFFE, 0x1_0000, 0x30_0000] {
             let widest = vec![0u128; count];
             assert_eq!(decode_payload(&encode_payload(&widest)), Ok(widest));

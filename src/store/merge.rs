@@ -58,7 +58,7 @@ pub(crate) struct Merge<S, H = Pair> {
     /// The sources whose head was taken, by their position.
     unread: Vec<usize>,
     /// Whether keys come in descending order.
-    back: bool,
+    reverse: bool,
 }
 
 struct SourceHead<H> {
@@ -70,23 +70,23 @@ impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Merge<S, H> {
     /// Merges sources that are given newest first.
     pub(crate) fn new(sources: impl IntoIterator<Item = S>) -> Self {
         let sources: Vec<S> = sources.into_iter().collect();
-        Self { heads: Vec::with_capacity(sources.len()), unread: (0..sources.len()).collect(), sources, back: false }
+        Self { heads: Vec::with_capacity(sources.len()), unread: (0..sources.len()).collect(), sources, reverse: false }
     }
 
     /// Like [`Merge::new`], for sources in descending order of keys.
-    pub(crate) fn back(sources: impl IntoIterator<Item = S>) -> Self {
-        Self { back: true, ..Self::new(sources) }
+    pub(crate) fn reversed(sources: impl IntoIterator<Item = S>) -> Self {
+        Self { reverse: true, ..Self::new(sources) }
     }
 
     /// Inserts a head in order. The search begins at the front, since the next key often comes from the same source again.
     fn insert(&mut self, source: usize, head: H) {
         let comes_later = |other: &SourceHead<H>| {
             let by_key = other.head.key().cmp(head.key());
-            let by_key = if self.back { by_key.reverse() } else { by_key };
+            let by_key = if self.reverse { by_key.reverse() } else { by_key };
             by_key.then(other.source.cmp(&source)).is_gt()
         };
-        let place = self.heads.iter().rposition(comes_later).map_or(0, |later| later + 1);
-        self.heads.insert(place, SourceHead { source, head });
+        let position = self.heads.iter().rposition(comes_later).map_or(0, |later| later + 1);
+        self.heads.insert(position, SourceHead { source, head });
     }
 
     fn next_pair(&mut self) -> Result<Option<Pair>, Fault> {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_source_decides() {
+    fn the_newest_source_wins() {
         let newest = source(&[("b", None), ("d", Some("new"))]);
         let oldest = source(&[("a", Some("1")), ("b", Some("2")), ("d", Some("old")), ("e", Some("5"))]);
         let merged: Vec<String> = Merge::new([newest, oldest])
@@ -146,20 +146,20 @@ mod tests {
     fn a_gap_hides_nothing() {
         let pair = |key: &'static str| Next::Pair((Bytes::from(key), Some(Bytes::from(key))));
         let gap = |key: &'static str| Next::Gap(Bytes::from(key));
-        let merged = |back, newest: Vec<Next>, oldest: Vec<Next>| {
+        let merged = |reverse, newest: Vec<Next>, oldest: Vec<Next>| {
             let sources = [newest, oldest].map(|source| source.into_iter().map(Ok));
-            let merge = if back { Merge::back(sources) } else { Merge::new(sources) };
+            let merge = if reverse { Merge::reversed(sources) } else { Merge::new(sources) };
             merge.map(|pair| pair.unwrap().0).collect::<Vec<_>>()
         };
         let newest = vec![gap("b"), gap("c"), pair("d"), gap("f")];
         let oldest = vec![pair("a"), pair("b"), gap("d"), pair("e")];
         assert_eq!(merged(false, newest.clone(), oldest.clone()), ["a", "b", "d", "e"]);
-        let back = |source: Vec<Next>| source.into_iter().rev().collect();
-        assert_eq!(merged(true, back(newest), back(oldest)), ["e", "d", "b", "a"]);
+        let reversed = |source: Vec<Next>| source.into_iter().rev().collect();
+        assert_eq!(merged(true, reversed(newest), reversed(oldest)), ["e", "d", "b", "a"]);
     }
 
     #[test]
-    fn an_error_ends_it() {
+    fn an_error_ends_the_merge() {
         let broken: Source<'static> = Box::new(std::iter::once(Err(Fault::new("broken"))));
         let mut merged = Merge::new([broken, source(&[("a", Some("1"))])]);
         assert!(merged.next().unwrap().is_err());

@@ -1,7 +1,7 @@
 //! Throttles background work: a steady share of a core instead of bursts.
 //!
 //! All nodes of a cluster flush at about the same log position, so without pauses the work that follows a flush would slow down
-//! clients on all of them at once. So a worker rests after each step, unless somebody waits for its result.
+//! clients on all of them at once. So a worker pauses after each step, unless its result is awaited.
 
 use std::{
     sync::atomic::{AtomicI64, Ordering},
@@ -42,10 +42,10 @@ impl Pace {
         Self(clock.monotonic())
     }
 
-    /// Ends the step. Returns when to take the next one: at once if `hurry`.
-    pub(crate) fn next(&self, clock: &dyn Clock, hurry: bool) -> Step {
+    /// Ends the step. Returns when to take the next one: at once if `is_urgent`.
+    pub(crate) fn next(&self, clock: &dyn Clock, is_urgent: bool) -> Step {
         let pause = clock.monotonic().saturating_sub(self.0).saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
-        if hurry || pause.is_zero() { Step::Again } else { Step::WaitFor(pause) }
+        if is_urgent || pause.is_zero() { Step::Again } else { Step::WaitFor(pause) }
     }
 }
 
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_in_which_the_machine_slept_is_no_reason_to_rest_for_hours() {
+    fn the_pause_is_capped_after_a_step_in_which_the_machine_slept() {
         let clock = ManualClock::default();
         let step = |took_ms: u64| {
             clock.set_ms(1_000);

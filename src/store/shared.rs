@@ -35,7 +35,7 @@ pub(crate) struct Shared {
     update_lock: Mutex<()>,
     pub(crate) last_writes: LastWrites,
     views: Mutex<OpenViews>,
-    /// Tables that were replaced. They stay here until no reader has them, so that the flusher is the one who frees them.
+    /// Tables that were replaced. They stay here until no reader has them, so that the flusher is the one that frees them.
     retired: Mutex<Vec<Arc<Tables>>>,
     /// The last rewrite that was requested.
     rewrite: Mutex<Rewrite>,
@@ -176,7 +176,7 @@ impl Shared {
         self.update(|tables| {
             let files = self.files.set();
             if files.generation == tables.files.generation {
-                self.views().overtake(tables, files.revision());
+                self.views().pin_before_publish(tables, files.revision());
                 tables.frozen.retain(|frozen| !files.has_reached(&frozen.checkpoint));
                 tables.files = files;
             }

@@ -427,14 +427,14 @@ impl Store {
 
     /// Open views before this revision hold a rewrite up; 0 if none does.
     pub fn views_holding_up(&self, rewrite: Rewrite) -> u64 {
-        self.0.views().pinned_before(|tables| rewrite.is_held_up_by(&tables.files))
+        self.0.views().pinned_before(|tables| rewrite.is_blocked_by(&tables.files))
     }
 
     /// Ends the views that hold a rewrite up. Their readers get [`ViewError::TooOld`].
     pub fn end_views_holding_up(&self, rewrite: Rewrite) {
         let ended: Vec<_> = {
             let mut views = self.0.views();
-            std::iter::from_fn(|| views.end_oldest(|tables| rewrite.is_held_up_by(&tables.files))).collect()
+            std::iter::from_fn(|| views.end_oldest(|tables| rewrite.is_blocked_by(&tables.files))).collect()
         };
         self.0.retired().extend(ended);
         self.0.wake_workers();

@@ -118,7 +118,7 @@ impl<B: Base> Overlay<'_, B> {
         if delete_set.too_many {
             return Err(Refusal::TooManyReferrers(root.clone()).into());
         }
-        self.has_met_restriction |= !delete_set.restricting.is_empty();
+        self.has_seen_restrict |= !delete_set.restricting.is_empty();
         self.remove(root, Some(old))?;
         self.check_replaced_bytes()?;
         for record_key in delete_set.keys.iter().skip(1) {
@@ -134,8 +134,8 @@ impl<B: Base> Overlay<'_, B> {
         if self.deleted_records == 0 {
             return Ok(true);
         }
-        if let Some(known) = self.referenced_scopes.get(&scope) {
-            return Ok(*known);
+        if let Some(cached) = self.referenced_scopes.get(&scope) {
+            return Ok(*cached);
         }
         let prefix = derived::scope_referrers_prefix(scope);
         let is_referenced = !self.pairs_in(&prefix, key::prefix_end(&prefix).as_deref(), 1)?.is_empty();

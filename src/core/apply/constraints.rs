@@ -21,7 +21,7 @@ impl<B: Base> Overlay<'_, B> {
         // A deletion has read all referrers of what it deleted, and deleted those that cascade. So a referrer can be left only if it
         // restricts, or was written since.
         let mut written = self.changed_records.values().filter_map(|change| change.new.as_ref());
-        let may_dangle = self.has_met_restriction || written.any(|record| !record.references.is_empty());
+        let may_dangle = self.has_seen_restrict || written.any(|record| !record.references.is_empty());
         if may_dangle {
             self.for_each_changed_key(|overlay, record_key| {
                 match overlay.changed_records.get(&record_key).and_then(|change| change.new.as_ref()) {

@@ -4,12 +4,12 @@
 //! A transaction of its own deletes the records that are due, before the proposal that let log time advance. It takes effect
 //! even if that proposal is refused.
 //!
-//! Nobody proposed an expiry, so it cannot be refused:
+//! An expiry has no proposer, so it cannot be refused:
 //!
 //! * A record that a `restrict` reference holds is postponed by [`EXPIRY_PUT_OFF_MS`]. Readers see no change, and its
 //!   `mod_revision` stays.
-//! * If more records cascade than one transaction may delete, or larger ones, the expiry is split. The deepest records go first,
-//!   and each part is a revision without dangling references. If no part can be deleted, the record is postponed.
+//! * If more records cascade than one transaction may delete, or larger ones, the expiry is split. The deepest records are deleted
+//!   first, and each part is a revision without dangling references. If no part can be deleted, the record is postponed.
 //! * A record whose expiry is split gets a transaction to itself.
 //!
 //! The result includes when the next record is due, and that must never be too late. A replica that lost this value in a restart

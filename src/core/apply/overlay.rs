@@ -114,7 +114,7 @@ pub(crate) struct Overlay<'a, B> {
     pub(crate) deleted_records: usize,
     pub(crate) max_deleted_records: usize,
     /// Whether a `restrict` reference to a deleted record was seen. Its owner must be deleted, too, before the transaction ends.
-    pub(crate) has_met_restriction: bool,
+    pub(crate) has_seen_restrict: bool,
     /// Bytes of replaced and deleted records.
     pub(crate) replaced_bytes: usize,
     pub(crate) max_replaced_bytes: usize,
@@ -145,7 +145,7 @@ impl<'a, B: Base> Overlay<'a, B> {
             displaced: Vec::new(),
             deleted_records: 0,
             max_deleted_records: DELETES,
-            has_met_restriction: false,
+            has_seen_restrict: false,
             replaced_bytes: 0,
             max_replaced_bytes: REPLACED_BYTES,
             result_bytes: 0,
@@ -296,13 +296,13 @@ impl<'a, B: Base> Overlay<'a, B> {
         mut visit: impl FnMut(Bytes, Bytes) -> Result<bool, E>,
     ) -> Result<(), E> {
         let mut from = Bytes::copy_from_slice(start);
-        let mut left = limit;
+        let mut remaining = limit;
         let mut page_size = FIRST_PAGE;
-        while left > 0 {
-            let page_limit = left.min(page_size);
+        while remaining > 0 {
+            let page_limit = remaining.min(page_size);
             let page = self.pairs_in(&from, Some(end), page_limit)?;
             page_size = next_page_size(&page);
-            left = if page.len() < page_limit { 0 } else { left - page_limit };
+            remaining = if page.len() < page_limit { 0 } else { remaining - page_limit };
             if let Some((last, _)) = page.last() {
                 from = key::successor(last).into();
             }

@@ -22,18 +22,18 @@ pub(crate) struct CountedQueue {
 
 impl<B: Base> Overlay<'_, B> {
     /// If a derived pair that was added or removed is an entry of a queue, updates the length of that queue.
-    pub(super) fn count_queue_entry(&mut self, pair: &DerivedPair<'_>, step: i64) -> Result<(), Fault> {
+    pub(super) fn count_queue_entry(&mut self, pair: &DerivedPair<'_>, delta: i64) -> Result<(), Fault> {
         let Some((index, entry_key)) = pair.queue_entry() else { return Ok(()) };
         let Some(escaped_name) = first_part(entry_key) else { return Ok(()) };
         if let Some(counted) = self.counted_queues.get_mut(escaped_name) {
-            counted.lengths.add(index, step);
+            counted.lengths.add(index, delta);
             return Ok(());
         }
         let Some((name, _)) = key::unescape(escaped_name) else { return Ok(()) };
         let pair_key = queue::lengths_key(&name);
         let stored = self.pair(&pair_key)?;
         let mut lengths = QueueLengths::decode(stored.as_deref().unwrap_or_default());
-        lengths.add(index, step);
+        lengths.add(index, delta);
         self.change_bytes += 2 * name.len() + QUEUE_OVERHEAD_BYTES;
         self.counted_queues.insert(escaped_name.to_vec(), Box::new(CountedQueue { pair_key, stored, lengths }));
         Ok(())

@@ -34,7 +34,7 @@ pub struct KeptChange {
     pub revision: u64,
     /// When it was made, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Who made it. Empty if the record has expired, or its lease.
+    /// The principal that made the change. Empty if the record or its lease has expired.
     pub principal: String,
     /// The record before it, without the entries of indexes that users define.
     pub old: Option<Record>,
@@ -176,8 +176,8 @@ impl History {
                 parse_replacements(view, self.scope, &last)?.pop().map(|deleted| deleted.replaced)
             }
         };
-        let kept = revision.filter(|revision| *revision > self.start.revision);
-        kept.map(|revision| KeptChange::read(view, key, revision)).transpose()
+        let retained = revision.filter(|revision| *revision > self.start.revision);
+        retained.map(|revision| KeptChange::read(view, key, revision)).transpose()
     }
 
     /// The last revision that shows the scope as it was at a time, in milliseconds since 1970; `None` if the history begins later.
@@ -209,15 +209,10 @@ pub struct Commits {
     pub until: u64,
 }
 
-/// The next changes of the keys that `is_wanted`, after a revision that all these histories cover. It reads a bounded number of
+/// The next changes of the keys that `filter` accepts, after a revision that all these histories cover. It reads a bounded number of
 /// bytes, but always whole revisions.
-pub fn commits_after(
-    view: &View,
-    histories: &[History],
-    after: u64,
-    is_wanted: impl Fn(&Key) -> bool,
-) -> Result<Commits> {
-    Ok(read_commits(view, histories, after, is_wanted, COMMITS_BYTES, u64::MAX)?.commits)
+pub fn commits_after(view: &View, histories: &[History], after: u64, filter: impl Fn(&Key) -> bool) -> Result<Commits> {
+    Ok(read_commits(view, histories, after, filter, COMMITS_BYTES, u64::MAX)?.commits)
 }
 
 /// What follows a revision in some histories.
@@ -234,10 +229,10 @@ pub fn next_commits(
     view: &View,
     histories: &[History],
     after: u64,
-    is_wanted: impl Fn(&Key) -> bool,
+    filter: impl Fn(&Key) -> bool,
     bytes: u64,
 ) -> Result<NextCommits> {
-    let ReadCommits { commits, is_next_large } = read_commits(view, histories, after, is_wanted, bytes, 2 * bytes)?;
+    let ReadCommits { commits, is_next_large } = read_commits(view, histories, after, filter, bytes, 2 * bytes)?;
     if !is_next_large || !commits.commits.is_empty() {
         return Ok(NextCommits::Small(commits));
     }
@@ -257,7 +252,7 @@ fn read_commits(
     view: &View,
     histories: &[History],
     after: u64,
-    is_wanted: impl Fn(&Key) -> bool,
+    filter: impl Fn(&Key) -> bool,
     enough_bytes: u64,
     max_bytes: u64,
 ) -> Result<ReadCommits> {
@@ -279,7 +274,7 @@ fn read_commits(
                 return Ok(false);
             }
             bytes += change.bytes;
-            if is_wanted(&change.key) {
+            if filter(&change.key) {
                 let new = change.new_record(view)?;
                 bytes += CHANGE_BYTES + new.as_ref().map_or(0, |record| record.value.len() as u64);
                 by_revision.entry(revision).or_default().push(Change::Record { key: change.key, old: change.old, new });

@@ -1,7 +1,7 @@
 //! The pairs of a history. Frozen: the state hash covers their bytes.
 //!
 //! A *change* is ordered by revision, and holds the record that it replaced. A *replacement* is a small entry of an index by key,
-//! which says from when until when that record was the current one. A creation has none.
+//! which gives the range of revisions in which that record was current. A creation has none.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -46,7 +46,7 @@ pub fn replacements_scope(records: ScopeId) -> ScopeId {
     derived_scope(keyspace::REPLACEMENTS, records)
 }
 
-/// Whether a scope has a number of its own for these two.
+/// Whether a scope has a unique number from which these two scopes can be derived.
 pub(crate) fn can_keep_changes(records: ScopeId) -> bool {
     records.scope == keyspace::NO_SCOPE || records.scope >= keyspace::FIRST_DYNAMIC_SCOPE
 }

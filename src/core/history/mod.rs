@@ -128,7 +128,7 @@ impl History {
 
     /// Decodes a record of [`SCOPE`].
     pub fn decode(view: &View, key: &Key, record: &Record) -> Result<Self> {
-        let broken = |why: String| view.fault(Fault::bug(format!("the history {key} cannot be read: {why}")));
+        let broken = |reason: String| view.fault(Fault::bug(format!("the history {key} cannot be read: {reason}")));
         let scope = key::scope_of(&key.user_bytes()).ok_or_else(|| broken("its key names no scope".into()))?;
         let StoredHistory { start, limits } =
             codec::decode(Kind::History, &record.value).map_err(|error| broken(error.to_string()))?;

@@ -76,12 +76,12 @@ impl ReplacedSince {
             end.map(|end| Replacement::position(end, 0)).or_else(|| prefix_end(&replacements_scope(scope).prefix()));
         let pairs = present.range(&Replacement::position(start, 0), end.as_deref(), REPLACEMENTS)?;
         let mut replacements = parse_replacements(present, scope, &pairs)?;
-        let cut_short = replacements.get(REPLACEMENTS - 1).map(|last| last.key.clone());
-        if let Some(key) = &cut_short {
+        let truncated_at = replacements.get(REPLACEMENTS - 1).map(|last| last.key.clone());
+        if let Some(key) = &truncated_at {
             replacements.extend(replacement_spanning(present, key, revision)?);
         }
         replacements.retain(|replacement| replacement.spans(revision));
-        Ok(Self { replacements, next: cut_short.map(|key| scope.key(&key::successor(&key.user_bytes()))) })
+        Ok(Self { replacements, next: truncated_at.map(|key| scope.key(&key::successor(&key.user_bytes()))) })
     }
 }
 
@@ -101,8 +101,8 @@ impl Past {
     }
 
     fn coverage(&self, scope: ScopeId) -> Result<Coverage> {
-        let mut known = self.coverage.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(coverage) = known.get(&scope) {
+        let mut cached = self.coverage.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(coverage) = cached.get(&scope) {
             return Ok(*coverage);
         }
         let last_change = (self.last_change)(scope);
@@ -112,7 +112,7 @@ impl Past {
             Some(History { start, .. }) => Coverage::TooOld { oldest: start.revision },
             None => Coverage::TooOld { oldest: last_change.unwrap_or(self.present.revision()) },
         };
-        known.insert(scope, coverage);
+        cached.insert(scope, coverage);
         Ok(coverage)
     }
 
@@ -135,16 +135,16 @@ impl Past {
         let end = end.filter(|end| key::scope_of(end) == Some(scope)).map(|end| self.key(end)).transpose()?;
         let mut pairs = Vec::new();
         while pairs.len() < limit && end.as_ref().is_none_or(|end| start < *end) {
-            let wanted = limit - pairs.len();
+            let needed = limit - pairs.len();
             let mut found = BTreeMap::new();
-            let records_end = self.find_present(&start, end.as_ref(), wanted, &mut found)?;
+            let records_end = self.find_present(&start, end.as_ref(), needed, &mut found)?;
             let replaced =
                 ReplacedSince::read(&self.present, self.revision, &start, records_end.as_ref().or(end.as_ref()))?;
             found.extend(replaced.replacements.into_iter().map(|one| (one.key, Found::ReplacedAt(one.replaced))));
             let window_end = replaced.next.or(records_end);
             let in_window = found.into_iter().take_while(|(key, _)| window_end.as_ref().is_none_or(|end| key < end));
-            for (key, place) in in_window.take(wanted) {
-                pairs.push((key.as_bytes().clone(), self.load(&key, place)?));
+            for (key, location) in in_window.take(needed) {
+                pairs.push((key.as_bytes().clone(), self.load(&key, location)?));
             }
             let Some(next) = window_end else { break };
             start = next;
@@ -157,11 +157,11 @@ impl Past {
         &self,
         start: &Key,
         end: Option<&Key>,
-        wanted: usize,
+        needed: usize,
         found: &mut BTreeMap<Key, Found>,
     ) -> Result<Option<Key>> {
         let end = end.map(|end| end.as_bytes().clone()).or_else(|| prefix_end(&start.scope().prefix()));
-        let limit = wanted.clamp(RECORDS_MIN, RECORDS_MAX);
+        let limit = needed.clamp(RECORDS_MIN, RECORDS_MAX);
         let pairs = self.present.range(start.as_bytes(), end.as_deref(), limit)?;
         let stopped = pairs.get(limit - 1).map(|(last, _)| self.key(&key::successor(last))).transpose()?;
         for (key, value) in pairs {

@@ -346,8 +346,8 @@ impl Pending {
         let loaded_scopes = std::mem::take(&mut self.loaded_scopes);
         let operations = self.operations();
         self.load_scopes(committed, &operations, loaded_scopes)?;
-        let nothing = BTreeMap::new();
-        let base = PendingBase::new(committed.source, &nothing);
+        let empty = BTreeMap::new();
+        let base = PendingBase::new(committed.source, &empty);
         let mut overlay = Overlay::new(&self.meta, &base, committed.wall_ms);
         match run(&mut overlay, &operations) {
             Ok(_) => {}

@@ -29,7 +29,7 @@ fn keep(store: &mut Store, scope: ScopeId) {
     store.done(history::begin(scope, Default::default(), None).into());
 }
 
-fn kept(store: &Store, scope: ScopeId) -> History {
+fn history_of(store: &Store, scope: ScopeId) -> History {
     History::of(&present(store), scope).unwrap().unwrap()
 }
 
@@ -78,7 +78,7 @@ fn take(store: &mut Store, scope: ScopeId, step: Step) {
         Step::Expire => drop(store.pass(store.now_ms + 1)),
         Step::Compact { percent, drops } => {
             let until = store.revision() * percent / 100;
-            let put = kept(store, scope).compacted(&present(store), until).unwrap().put();
+            let put = history_of(store, scope).compacted(&present(store), until).unwrap().put();
             store.done(
                 [put].into_iter().chain(drops.then_some(Operation::DropChanges { scope, from: 0, until })).collect(),
             );
@@ -96,8 +96,8 @@ fn replay(view: &View, history: History, mut after: u64) -> Vec<Commit> {
     commits
 }
 
-fn changes(commit: &Commit, is_wanted: impl Fn(&Key) -> bool) -> bool {
-    commit.changes.iter().any(|change| matches!(change, Change::Record { key, .. } if is_wanted(key)))
+fn changes(commit: &Commit, filter: impl Fn(&Key) -> bool) -> bool {
+    commit.changes.iter().any(|change| matches!(change, Change::Record { key, .. } if filter(key)))
 }
 
 proptest! {
@@ -122,7 +122,7 @@ proptest! {
 
         crate::spills::check_bounded_replay(store.batches(), 20_000);
         let view = present(&store);
-        let history = kept(&store, scope);
+        let history = history_of(&store, scope);
         let at = |revision| Past::view(view.clone(), revision, |_| None).unwrap();
         let span = nth_key(scope, from)..nth_key(scope, to);
         for (&revision, state) in &states {
@@ -201,8 +201,8 @@ fn revisions_that_a_restore_may_have_lost_are_not_served() {
     let read = |revision| Past::view(present(&store), revision, |_| None)?.record(&key("k"));
     assert_eq!(read(last).unwrap().unwrap().value, "in the backup");
     assert!(matches!(read(last + 1), Err(Error::ViewTooOld { .. })));
-    assert!(!kept(&store, STATE).covers(&present(&store), last + 1).unwrap());
-    let compacted = kept(&store, STATE).compacted(&present(&store), last + 1).unwrap();
+    assert!(!history_of(&store, STATE).covers(&present(&store), last + 1).unwrap());
+    let compacted = history_of(&store, STATE).compacted(&present(&store), last + 1).unwrap();
     let revision = compacted.revision_at(&present(&store), store.wall_ms - 1).unwrap().unwrap();
     assert_eq!(read(revision).unwrap().unwrap().value, "in the backup");
 }

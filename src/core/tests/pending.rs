@@ -31,8 +31,9 @@ use proptest::prelude::*;
 fn buffer(store: &Store, pending: &mut Pending, operations: &[Operation]) -> StageOutcome {
     let readable = store.readable();
     let meta = store.state.meta();
-    let scopes =
-        |wanted: &[ScopeId]| (meta.last_scope, wanted.iter().map(|scope| meta.scopes.get(scope).copied()).collect());
+    let scopes = |requested: &[ScopeId]| {
+        (meta.last_scope, requested.iter().map(|scope| meta.scopes.get(scope).copied()).collect())
+    };
     let ground = CommittedState { source: &readable, scopes: &scopes, wall_ms: store.wall_ms };
     pending.stage(&ground, &[], &[], operations, WriteLimits { bytes: usize::MAX, with: &|_| true }).unwrap()
 }
@@ -40,8 +41,9 @@ fn buffer(store: &Store, pending: &mut Pending, operations: &[Operation]) -> Sta
 fn view_with(store: &Store, pending: &Pending) -> (View, SharedReads) {
     let reads: SharedReads = Arc::new(Reads::new(ReadLimits { compares: 100, bytes: 1 << 20 }).into());
     let pending = Arc::new(pending.clone());
-    let shown = TransactionView { ground: Arc::new(store.readable()), pending, reads: Some(Arc::clone(&reads)) };
-    (View::new(store.revision(), Box::new(shown)), reads)
+    let transaction_view =
+        TransactionView { ground: Arc::new(store.readable()), pending, reads: Some(Arc::clone(&reads)) };
+    (View::new(store.revision(), Box::new(transaction_view)), reads)
 }
 
 /// Whether a proposal that is guarded by these reads is applied.
@@ -61,7 +63,7 @@ fn reads_hold(store: &mut Store, reads: &SharedReads, since: u64) -> bool {
 const KEYS: usize = 6;
 
 /// One of a few keys, in a permanent scope and in two created ones.
-fn place(scopes: [ScopeId; 2], number: usize) -> Key {
+fn nth_key(scopes: [ScopeId; 2], number: usize) -> Key {
     match number % 3 {
         0 => state(&format!("k{}", number / 3)),
         scope => scopes[scope - 1].key(format!("k{}", number / 3).as_bytes()),
@@ -78,7 +80,7 @@ enum WriteSpec {
 impl WriteSpec {
     fn operation(&self, scopes: [ScopeId; 2], index: u32) -> Operation {
         match self {
-            Self::Delete { key } => delete(&place(scopes, *key)),
+            Self::Delete { key } => delete(&nth_key(scopes, *key)),
             Self::Put { key, value, entry: shared, unique: own, of } => {
                 let named = |name: u8| format!("e{name}");
                 let mut entries: Vec<Entry> = Vec::new();
@@ -86,12 +88,12 @@ impl WriteSpec {
                 entries.extend(shared.map(|name| entry(index, &named(name), "")));
                 entries.extend(own.map(|name| unique(1, &named(name))));
                 let reference = |(target, held): (usize, bool)| {
-                    let target = place(scopes, target);
+                    let target = nth_key(scopes, target);
                     if held { restrict(&target) } else { cascade(&target) }
                 };
                 let references = of.map(reference).into_iter().collect();
                 let value = Put { entries, references, ..Put::value(format!("v{value}")) };
-                Operation::Put { key: place(scopes, *key), put: value }
+                Operation::Put { key: nth_key(scopes, *key), put: value }
             }
         }
     }
@@ -107,8 +109,8 @@ fn write_spec() -> impl Strategy<Value = WriteSpec> {
     ]
 }
 
-fn calls(most: usize) -> impl Strategy<Value = Vec<Vec<WriteSpec>>> {
-    prop::collection::vec(prop::collection::vec(write_spec(), 1..4), 0..most)
+fn calls(max_calls: usize) -> impl Strategy<Value = Vec<Vec<WriteSpec>>> {
+    prop::collection::vec(prop::collection::vec(write_spec(), 1..4), 0..max_calls)
 }
 
 /// A store with two scopes (one of which keeps history), an index, and the given earlier writes.
@@ -151,10 +153,10 @@ fn all(source: &dyn Source, revision: u64) -> BTreeMap<Bytes, Option<Record>> {
 }
 
 /// Leaves out everything that depends on the number of writes: history, versions, revisions and times.
-fn left(all: BTreeMap<Bytes, Option<Record>>) -> BTreeMap<Bytes, Option<Record>> {
+fn without_write_metadata(all: BTreeMap<Bytes, Option<Record>>) -> BTreeMap<Bytes, Option<Record>> {
     let kept = all.into_iter().filter(|(pair_key, _)| pair_key[0] != keyspace::HISTORY);
-    let timeless = kept.map(|(pair_key, record)| {
-        let timeless = record.map(|record| Record {
+    let normalised = kept.map(|(pair_key, record)| {
+        let normalised = record.map(|record| Record {
             create_revision: 0,
             mod_revision: 0,
             version: 0,
@@ -162,12 +164,12 @@ fn left(all: BTreeMap<Bytes, Option<Record>>) -> BTreeMap<Bytes, Option<Record>>
             updated_at_ms: 0,
             ..record
         });
-        (pair_key, timeless)
+        (pair_key, normalised)
     });
-    timeless.collect()
+    normalised.collect()
 }
 
-fn unnoted(store: &Store, pending: &Pending) -> TransactionView {
+fn untracked_view(store: &Store, pending: &Pending) -> TransactionView {
     TransactionView { ground: Arc::new(store.readable()), pending: Arc::new(pending.clone()), reads: None }
 }
 
@@ -189,12 +191,12 @@ proptest! {
                 _ => prop_assert!(false, "{:?} and {:?}", taken, outcome),
             }
         }
-        let shown = unnoted(&committed, &pending);
+        let visible = untracked_view(&committed, &pending);
         let revision = committed.revision() + 1;
-        let before = all(&shown, revision);
+        let before = all(&visible, revision);
         committed.done(pending.operations());
         prop_assert_eq!(&before, &all(&committed.readable(), revision));
-        prop_assert_eq!(left(before), left(all(&one_by_one.readable(), 0)));
+        prop_assert_eq!(without_write_metadata(before), without_write_metadata(all(&one_by_one.readable(), 0)));
         prop_assert!(pending.is_empty() || pending.bytes() > 0);
     }
 
@@ -216,24 +218,24 @@ proptest! {
         let ground = CommittedState { source: &readable, scopes: &scopes, wall_ms: store.wall_ms };
         let laid = pending.laid_over(&ground).unwrap();
         let revision = store.revision() + 1;
-        let shown = laid.map(|laid| all(&unnoted(&store, &laid), revision));
-        match (shown, store.transact(Transaction::blind(pending.operations()))) {
-            (Ok(shown), Outcome::Applied { .. }) => prop_assert_eq!(shown, all(&store.readable(), revision)),
+        let visible = laid.map(|laid| all(&untracked_view(&store, &laid), revision));
+        match (visible, store.transact(Transaction::blind(pending.operations()))) {
+            (Ok(visible), Outcome::Applied { .. }) => prop_assert_eq!(visible, all(&store.readable(), revision)),
             (Err(why), Outcome::Refused { refusal, .. }) => prop_assert_eq!(why, refusal),
             (laid, outcome) => prop_assert!(false, "{:?} and {:?}", laid, outcome),
         }
     }
 }
 
-type Look<'a> = &'a dyn Fn(&View);
+type ReadFn<'a> = &'a dyn Fn(&View);
 
 /// The guards on reads: a list is guarded as far as it was read, a record by its last write, and an index of mail by its scope.
 #[test]
-fn what_was_looked_at_must_be_as_it_was() {
+fn a_read_conflicts_with_later_changes_to_the_data_it_read() {
     let names = |view: &View, limit| -> Vec<Key> {
         view.records(STATE, b"a", Some(b"n"), limit).unwrap().into_iter().map(|(key, _)| key).collect()
     };
-    let look: [(&str, Look<'_>); 4] = [
+    let read_fns: [(&str, ReadFn<'_>); 4] = [
         ("record", &|view| drop(view.record(&state("c")).unwrap())),
         ("list", &|view| assert_eq!(names(view, 10).len(), 3)),
         ("beginning", &|view| assert_eq!(names(view, 2), [state("b"), state("c")])),
@@ -248,16 +250,16 @@ fn what_was_looked_at_must_be_as_it_was() {
         ("another gone", delete(&state("d")), [false, true, false, false]),
         ("entered", put_entries(&state("z"), vec![entry(1, "e", "")]), [false, false, false, true]),
     ];
-    for (what, change, conflicts) in changes {
-        for ((how, look), conflict) in look.iter().zip(conflicts) {
+    for (change_name, change, conflicts) in changes {
+        for ((read_name, read), conflict) in read_fns.iter().zip(conflicts) {
             let mut store = Store::new();
             store.done(vec![put(&state("b"), "0"), put(&state("c"), "0"), put(&state("d"), "0")]);
             let (view, reads) = view_with(&store, &Pending::default());
-            look(&view);
+            read(&view);
             let since = store.revision();
-            assert!(reads_hold(&mut store, &reads, since), "{how}: nothing has changed");
+            assert!(reads_hold(&mut store, &reads, since), "{read_name}: nothing has changed");
             store.done(vec![change.clone()]);
-            assert_eq!(reads_hold(&mut store, &reads, since), !conflict, "{how}, {what}");
+            assert_eq!(reads_hold(&mut store, &reads, since), !conflict, "{read_name}, {change_name}");
         }
     }
 }
@@ -267,7 +269,7 @@ fn what_was_looked_at_must_be_as_it_was() {
 #[test]
 fn a_range_of_an_index_conflicts_only_with_changes_in_it() {
     type Change = fn(&Indexed) -> Vec<Operation>;
-    type IndexLook = fn(&Indexed, &View);
+    type IndexReadFn = fn(&Indexed, &View);
     let changes: [(&str, Change, [bool; 5]); 10] = [
         ("another key", |at| vec![at.put("z", "9")], [false; 5]),
         ("before the range", |at| vec![at.put("z", "1")], [false; 5]),
@@ -284,27 +286,27 @@ fn a_range_of_an_index_conflicts_only_with_changes_in_it() {
         ),
         ("another's referrer", |at| vec![put_references(&at.key("z"), vec![cascade(&at.key("b"))])], [false; 5]),
     ];
-    let looks: [(&str, IndexLook); 5] = [
+    let read_fns: [(&str, IndexReadFn); 5] = [
         ("range", |at, view| assert_eq!(view.entries(at.index, b"2", Some(b"7"), 10).unwrap().len(), 2)),
         ("first", |at, view| assert_eq!(view.entries(at.index, b"2", Some(b"7"), 1).unwrap().len(), 1)),
         ("taken", |at, view| assert!(view.owner(at.unique, b"5").unwrap().is_some())),
         ("free", |at, view| assert!(view.owner(at.unique, b"6").unwrap().is_none())),
         ("referrers", |at, view| assert_eq!(view.referrers(&at.key("a"), 10).unwrap(), [])),
     ];
-    for (what, change, conflicts) in changes {
-        for ((how, look), conflict) in looks.into_iter().zip(conflicts) {
+    for (change_name, change, conflicts) in changes {
+        for ((read_name, read), conflict) in read_fns.into_iter().zip(conflicts) {
             let mut store = Store::new();
             let indexed = Indexed::create(&mut store);
             store.done(vec![indexed.put("a", "3"), indexed.put("b", "5")]);
             let (view, reads) = view_with(&store, &Pending::default());
-            look(&indexed, &view);
+            read(&indexed, &view);
             let since = store.revision();
             store.done(change(&indexed));
-            assert_eq!(reads_hold(&mut store, &reads, since), !conflict, "{how}, {what}");
+            assert_eq!(reads_hold(&mut store, &reads, since), !conflict, "{read_name}, {change_name}");
             let mut widened: Vec<_> = reads.lock().unwrap().others(since).collect();
             index_range::widen(&mut widened);
-            assert!(matches!(widened[..], [Compare::Scope { .. }]), "{how}: {widened:?}");
-            assert!(!(conflict && store.holds(widened)), "{how}, {what}");
+            assert!(matches!(widened[..], [Compare::Scope { .. }]), "{read_name}: {widened:?}");
+            assert!(!(conflict && store.holds(widened)), "{read_name}, {change_name}");
         }
     }
 }
@@ -336,7 +338,7 @@ impl Indexed {
 
 /// Reading one's own write needs no guard, unless the result depends on what was there before, as a version or a list does.
 #[test]
-fn own_writes_are_looked_at_without_a_look_below() {
+fn reading_own_writes_needs_a_guard_only_if_it_depends_on_committed_data() {
     let mut store = Store::new();
     store.done(vec![put(&state("a"), "0"), put(&state("b"), "0")]);
     let mut pending = Pending::default();
@@ -360,7 +362,7 @@ fn own_writes_are_looked_at_without_a_look_below() {
 /// The pages of a list become one guarded range. If that is too long for a compare, the whole scope is guarded. Reads that need
 /// too many guards are refused.
 #[test]
-fn reads_are_joined_and_bounded() {
+fn tracked_reads_are_merged_and_bounded() {
     let mut store = Store::new();
     for hundred in 0..12 {
         store.done((0..100).map(|n| put(&state(&format!("{hundred:02}{n:02}")), "x")).collect());
@@ -377,9 +379,9 @@ fn reads_are_joined_and_bounded() {
     list(&view, Some(b"10"));
     let since = store.revision();
     let ranges = |reads: &SharedReads| {
-        let noted: Vec<Compare> = reads.lock().unwrap().others(since).collect();
+        let tracked: Vec<Compare> = reads.lock().unwrap().others(since).collect();
         let of = |compare: &Compare| if let Compare::Unchanged { count, .. } = compare { Some(*count) } else { None };
-        noted.iter().map(of).collect::<Vec<_>>()
+        tracked.iter().map(of).collect::<Vec<_>>()
     };
     assert_eq!(ranges(&reads), [Some(1_000)], "joined");
     assert!(reads_hold(&mut store, &reads, since));

@@ -176,7 +176,7 @@ fn the_transactions_of_an_entry_share_its_memory() {
 }
 
 #[test]
-fn a_history_gives_a_large_revision_piece_by_piece_until_it_is_compacted() {
+fn a_history_returns_a_large_revision_in_pieces_until_it_is_compacted() {
     let mut store = Store::new();
     let scope = scope_with_history(&mut store);
     store.done((0..100).map(|n| put(&nth(scope, n), "value")).collect());
@@ -186,8 +186,8 @@ fn a_history_gives_a_large_revision_piece_by_piece_until_it_is_compacted() {
     let deletion = store.applied.commits[0].clone();
     let present = |store: &Store| View::new(store.revision(), Box::new(store.readable()));
     let view = present(&store);
-    let kept = History::of(&view, scope).unwrap().unwrap();
-    let next = |after| history::next_commits(&view, &[kept], after, |_| true, 2_000).unwrap();
+    let history = History::of(&view, scope).unwrap().unwrap();
+    let next = |after| history::next_commits(&view, &[history], after, |_| true, 2_000).unwrap();
 
     assert!(matches!(next(start), NextCommits::Small(small) if small.until == start + 1 && small.commits.len() == 1));
     let NextCommits::Large(large) = next(start + 1) else { panic!("the deletion was read whole") };
@@ -195,7 +195,7 @@ fn a_history_gives_a_large_revision_piece_by_piece_until_it_is_compacted() {
     assert_eq!(large.find(&view, &nth(scope, 42)).unwrap().as_ref(), deletion.changes.get(42));
     assert_eq!(large.find(&view, &key("elsewhere")).unwrap(), None);
 
-    store.done(vec![kept.compacted(&view, deletion.revision).unwrap().put()]);
+    store.done(vec![history.compacted(&view, deletion.revision).unwrap().put()]);
     let uncovered = meshstore_api::Error::NoLongerCovered { revision: start + 1, oldest: deletion.revision };
     assert_eq!(large.find(&present(&store), &nth(scope, 42)), Err(uncovered));
 }

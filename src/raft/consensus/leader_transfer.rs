@@ -36,7 +36,7 @@ impl Consensus {
     /// Asks a member to become leader, and waits a while until this node's term as the leader is over.
     pub async fn hand_over(&self, to: NodeId) {
         let Leadership::Me { term } = self.leadership() else { return };
-        self.give_up_lease(term);
+        self.relinquish_lease(term);
         // An error means that Raft has stopped.
         let _ = self.raft().trigger().transfer_leader(to).await;
         let replaced = move |metrics: &RaftMetrics<TypeConfig>| {
@@ -49,7 +49,7 @@ impl Consensus {
     }
 
     /// Ends lease reads for this term. Must be called before another node is asked to become leader.
-    pub(crate) fn give_up_lease(&self, term: u64) {
+    pub(crate) fn relinquish_lease(&self, term: u64) {
         self.transfer_term.fetch_max(term, Ordering::AcqRel);
     }
 
@@ -58,7 +58,7 @@ impl Consensus {
         self.deposed_term.send_replace(term);
     }
 
-    /// Waits a while until it is known who leads.
+    /// Waits a while until the leader is known.
     pub async fn leader_known(&self) {
         let known = |metrics: &RaftMetrics<TypeConfig>| metrics.current_leader.is_some();
         let _ = self.raft().wait(Some(TRANSFER_TIMEOUT)).metrics(known, "the leader is known").await;

@@ -2,7 +2,7 @@
 //!
 //! Learners come and go in one entry, since no quorum counts them. Voters come and go one at a time, by a joint membership
 //! in which both the old and the new voters must agree, and then the new one alone. A leader that dies between the two
-//! leaves the joint one, and whoever leads next goes on from there ([`Consensus::settle`]). A second change waits for the
+//! leaves the joint one, and the next leader continues from there ([`Consensus::settle`]). A second change waits for the
 //! first to be committed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use openraft::{
     errors::{ChangeMembershipError, ClientWriteError, Fatal, RaftError},
 };
 
-use super::{Consensus, not_leading};
+use super::{Consensus, not_leader_error};
 use crate::types::{Member, NodeId, TypeConfig};
 
 /// The members as of the newest membership in this node's log, which may not be committed yet.
@@ -117,7 +117,7 @@ fn change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> E
     match error {
         RaftError::Fatal(Fatal::Stopped) => Error::Unknown("the node stopped before it responded".into()),
         RaftError::Fatal(fatal) => Error::Unknown(format!("the node is stopping: {fatal}")),
-        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => not_leading(Some(&forward)),
+        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => not_leader_error(Some(&forward)),
         RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
             Error::Unknown("the leader changed before the change of the membership was acknowledged".into())
         }

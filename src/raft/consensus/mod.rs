@@ -72,7 +72,7 @@ pub struct Consensus {
     deposed_term: watch::Sender<u64>,
 }
 
-/// Who leads, as far as this node knows.
+/// The leader, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Leadership {
     /// This node, in this term.
@@ -211,7 +211,7 @@ impl Consensus {
         }
     }
 
-    /// Who leads.
+    /// The current leader.
     pub fn leadership(&self) -> Leadership {
         match self.raft.as_leader() {
             Ok(leader) if self.is_deposed_in(*leader.to_committed_leader_id()) => Leadership::Unknown,
@@ -242,24 +242,24 @@ impl Consensus {
         term: u64,
     ) -> Result<impl Future<Output = Result<(Position, Vec<Outcome>), Error>> + use<>, Error> {
         let stopped = |_| Error::Unknown("the node stopped before it responded".into());
-        let (responder, answer) = OneshotResponder::new_pair();
+        let (responder, result) = OneshotResponder::new_pair();
         self.raft
             .write(Command(batch))
             .responder(responder)
             .with_leader(CommittedLeaderId::new(term))
             .await
-            .map_err(|_| not_leading(None))?;
+            .map_err(|_| not_leader_error(None))?;
         let discarded = || Error::Unknown("the leader changed before the write was acknowledged".into());
         let mut deposed_term = self.deposed_term.subscribe();
         Ok(async move {
-            let answer = tokio::select! {
+            let result = tokio::select! {
                 biased;
-                answer = answer => answer.map_err(stopped)?,
+                result = result => result.map_err(stopped)?,
                 _ = deposed_term.wait_for(|deposed| *deposed >= term) => return Err(discarded()),
             };
-            match answer {
+            match result {
                 Ok(written) => Ok((position_of(written.log_id), written.data.outcomes)),
-                Err(ClientWriteError::ForwardToLeader(forward)) => Err(not_leading(Some(&forward))),
+                Err(ClientWriteError::ForwardToLeader(forward)) => Err(not_leader_error(Some(&forward))),
                 Err(ClientWriteError::LogEntryDiscarded(_)) => Err(discarded()),
                 Err(other) => Err(Error::Unknown(other.to_string())),
             }
@@ -277,7 +277,7 @@ impl Consensus {
         match self.raft.get_read_log_id(option).await {
             Ok((read, _)) => Ok(read.index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-                Err(not_leading(Some(&forward)))
+                Err(not_leader_error(Some(&forward)))
             }
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                 Err(unavailable("the leader cannot reach a quorum".into()))
@@ -289,25 +289,25 @@ impl Consensus {
     /// Lease read, on the leader: the ReadIndex without asking a quorum; `None` if it must be asked. `applied` returns the last
     /// applied position.
     ///
-    /// A node that has heard of a leader votes for no other for the longest election timeout, and after a restart for the
+    /// A node that has heard from a leader votes for no other for the longest election timeout, and after a restart for the
     /// shortest ([`self::vote_hold`]). So within the shortest, counted from when a quorum last followed this node, nobody else
     /// can have been elected and have committed anything. A tenth is kept as a margin for clock drift.
     pub fn leased_index(&self, applied: impl FnOnce() -> Position) -> Option<u64> {
         let lease = Duration::from_millis(self.raft.config().election_timeout_min) * 9 / 10;
         let lease = if Bug::LongLease.is_on() { lease * 100 } else { lease };
-        // `lead` measures the quorum's age by a clock that keeps running while the machine is suspended.
-        let lead = self.lead(applied)?;
+        // `leadership` measures the quorum's age by a clock that keeps running while the machine is suspended.
+        let leadership = self.lead(applied)?;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         // openraft withholds this node's own vote based on the acknowledgements that it has processed, which may be fewer than
-        // `lead` counts. So the lease must hold by openraft's measure, too.
+        // `leadership` counts. So the lease must hold by openraft's measure, too.
         let is_only_voter = metrics.membership_config.voter_ids().all(|voter| voter == self.node_id);
         let has_recent_quorum =
             is_only_voter || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < lease);
         // A node that was asked to become leader may be elected at any time.
         let is_transferring = self.transfer_term.load(Ordering::Acquire) == metrics.current_term;
-        let leads = metrics.state == ServerState::Leader && Duration::from_millis(lead.quorum_age_ms) < lease;
-        (leads && has_recent_quorum && !is_transferring).then_some(lead.applied_index)
+        let is_leader = metrics.state == ServerState::Leader && Duration::from_millis(leadership.quorum_age_ms) < lease;
+        (is_leader && has_recent_quorum && !is_transferring).then_some(leadership.applied_index)
     }
 
     /// Tells Raft that storage has flushed, which makes a newer snapshot, so that it may purge the log.
@@ -342,9 +342,9 @@ impl Consensus {
         let Some(replication) = &metrics.replication else { return false };
         let Some(last_ack) = &metrics.heartbeat else { return false };
         replication.iter().any(|(id, matched)| {
-            let answers =
+            let is_responsive =
                 last_ack.get(id).and_then(Option::as_ref).is_some_and(|last_ack| last_ack.elapsed() <= within);
-            answers && matched.as_ref().map_or(0, |matched| matched.index) < needed
+            is_responsive && matched.as_ref().map_or(0, |matched| matched.index) < needed
         })
     }
 
@@ -419,7 +419,7 @@ impl Consensus {
     pub fn lead(&self, applied: impl FnOnce() -> Position) -> Option<Lead> {
         let quorum_age_ms = self.quorum_age_ms()?;
         let Leadership::Me { term } = self.leadership() else { return None };
-        // Read last, so that it covers everything that was applied before that quorum was heard.
+        // Read last, so that it covers everything that was applied before that quorum responded.
         let applied = applied();
         (applied.term >= term).then(|| Lead { quorum_age_ms, applied_index: self.commit_index(applied.index) })
     }
@@ -427,8 +427,8 @@ impl Consensus {
     /// On the leader: an index that is committed, and beyond which no node has applied anything of this leader's term. `applied`
     /// is the index that is applied here, which may be less: apply waits when storage cannot keep up.
     ///
-    /// Followers apply only what they are told, so this is taken from the appends as they leave. The commit index in openraft's
-    /// metrics and the one in the log will not do: both are written after the followers are told.
+    /// Followers apply only up to the commit index that they are sent, so this is taken from the appends as they leave. The commit
+    /// index in openraft's metrics and the one in the log will not do: both are written after it is sent to the followers.
     pub fn commit_index(&self, applied: u64) -> u64 {
         if Bug::AppliedReadIndex.is_on() {
             return applied;
@@ -503,7 +503,7 @@ impl LeadershipWatch {
     }
 }
 
-pub(crate) fn not_leading(forward: Option<&ForwardToLeader<TypeConfig>>) -> Error {
+pub(crate) fn not_leader_error(forward: Option<&ForwardToLeader<TypeConfig>>) -> Error {
     let leader = forward.and_then(|forward| forward.leader_node.as_ref()).map(|member| member.client_address.clone());
     let lacks_quorum = forward.is_some_and(|forward| forward.reason == ForwardReason::LeaseExpired);
     let reason = if lacks_quorum { NO_QUORUM } else { "this node is not the leader" };
@@ -516,7 +516,7 @@ mod tests {
     use crate::types::log_id_of;
 
     #[test]
-    fn who_was_never_heard_from_has_matched_nothing() {
+    fn a_member_that_never_responded_has_no_match_index() {
         let at = |index| log_id_of(Position { term: 1, index });
         let replication = BTreeMap::from([(1, Some(at(5))), (2, None), (3, Some(at(0)))]);
         assert_eq!(matched(&replication), BTreeMap::from([(1, 5), (3, 0)]));

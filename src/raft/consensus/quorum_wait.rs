@@ -33,7 +33,7 @@ impl Consensus {
         let timeout = Duration::from_millis(self.raft().config().election_timeout_max);
         let mut metrics = self.raft().metrics();
         // A leader that was just elected has had no response yet.
-        let left = silence(&metrics.borrow_watched())
+        let remaining = silence(&metrics.borrow_watched())
             .map_or(timeout, |since| (timeout * MAX_SILENT_TIMEOUTS).saturating_sub(since));
         let lacks_quorum = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.state == ServerState::Leader && silence(metrics).is_none_or(|since| since >= timeout)
@@ -46,7 +46,7 @@ impl Consensus {
             }
             true
         };
-        timeout_at(until.min(Instant::now() + left), ended).await.unwrap_or(false)
+        timeout_at(until.min(Instant::now() + remaining), ended).await.unwrap_or(false)
     }
 }
 

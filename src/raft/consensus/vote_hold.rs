@@ -1,8 +1,8 @@
 //! Withholds votes after a restart, to keep the leader lease safe.
 //!
-//! A node that has heard of a leader votes for no other for a while. The leader counts on that when it serves reads without
+//! A node that has heard from a leader votes for no other for a while. The leader counts on that when it serves reads without
 //! asking a quorum ([`Consensus::leased_index`](super::Consensus::leased_index)). But a node that restarts does not
-//! know when it last heard of its leader. So it votes for nobody for the shortest election timeout. The exceptions are that
+//! know when it last heard from its leader. So it votes for nobody for the shortest election timeout. The exceptions are that
 //! leader itself and a successor that it has named: in both cases it no longer relies on its lease.
 
 use std::time::Duration;
@@ -27,10 +27,10 @@ struct Restriction {
 
 impl VoteHold {
     /// Begins when a node starts with this vote in its log.
-    pub fn begin(vote: Option<StoredVote>, own: NodeId, time: Duration) -> Self {
-        // Before a node votes for somebody else, it has heard of no leader for longer than this. So only a vote for an elected
+    pub fn begin(vote: Option<StoredVote>, local_node: NodeId, time: Duration) -> Self {
+        // Before a node votes for another candidate, it has heard from no leader for longer than this. So only a vote for an elected
         // leader matters.
-        let followed = vote.filter(|vote| vote.committed && vote.node != own);
+        let followed = vote.filter(|vote| vote.committed && vote.node != local_node);
         Self(followed.map(|vote| Restriction { leader: vote, until: Instant::now() + time }))
     }
 
@@ -76,21 +76,21 @@ mod tests {
         assert!(!hold.refuses(&VoteRequest { leadership_transfer: true, ..request_from(3) }));
         let of_later_leader = VoteHold::begin(Some(StoredVote { term: 8, node: 1, committed: true }), 2, TIME);
         assert!(of_later_leader.refuses(&VoteRequest { leadership_transfer: true, ..request_from(3) }));
-        let begun = Instant::now();
+        let started = Instant::now();
         hold.ended().await;
-        assert_eq!(begun.elapsed(), TIME);
+        assert_eq!(started.elapsed(), TIME);
         assert!(!hold.refuses(&request_from(3)));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_followed_no_other_votes_at_once() {
+    async fn a_node_that_followed_no_other_votes_at_once() {
         let vote = |node, committed| Some(StoredVote { term: 7, node, committed });
         for vote in [None, vote(2, true), vote(1, false)] {
             let hold = VoteHold::begin(vote, 2, TIME);
             assert!(!hold.refuses(&request_from(3)), "{vote:?}");
-            let begun = Instant::now();
+            let started = Instant::now();
             hold.ended().await;
-            assert_eq!(begun.elapsed(), Duration::ZERO);
+            assert_eq!(started.elapsed(), Duration::ZERO);
         }
     }
 }

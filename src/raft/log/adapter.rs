@@ -133,12 +133,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let last = position(entries.last());
         let _span = tracing::debug_span!("append", %first, %last).entered();
         tracing::debug!("appended to the log");
-        let traced = StageStart::now().map(|begun| (self.log.clone(), begun));
+        let traced = StageStart::now().map(|started| (self.log.clone(), started));
         let done = move |result: Result<(), Fault>| {
             if result.is_ok() {
                 tracing::debug!(%first, %last, "synced");
-                if let Some((log, begun)) = traced {
-                    log.timeline().note(first.index..=last.index, begun);
+                if let Some((log, started)) = traced {
+                    log.timeline().note(first.index..=last.index, started);
                 }
             }
             callback.io_completed(result.map_err(to_io_error));
@@ -150,7 +150,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.log.truncate_after(last.map(position_of)).map_err(to_io_error)
     }
 
-    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.log.purge(position_of(upto)).await.map_err(to_io_error)
+    async fn purge(&mut self, up_to: LogId) -> io::Result<()> {
+        self.log.purge(position_of(up_to)).await.map_err(to_io_error)
     }
 }

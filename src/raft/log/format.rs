@@ -145,12 +145,12 @@ impl Checkpoint {
         }
     }
 
-    /// Purges the entries up to `upto`, which may be beyond the last one.
-    pub(super) fn purge(&mut self, upto: Position) {
-        if Some(upto.index) > index_of(self.purged) {
-            self.purged = Some(upto);
-            if Some(upto.index) >= index_of(self.last) {
-                self.last = Some(upto);
+    /// Purges the entries up to `up_to`, which may be beyond the last one.
+    pub(super) fn purge(&mut self, up_to: Position) {
+        if Some(up_to.index) > index_of(self.purged) {
+            self.purged = Some(up_to);
+            if Some(up_to.index) >= index_of(self.last) {
+                self.last = Some(up_to);
             }
         }
     }
@@ -176,8 +176,8 @@ pub(super) fn parse_segment_name(name: &str) -> Option<u64> {
 
 /// The first offset at or after `offset` where a batch header fits: it must not cross a sector.
 pub(super) fn next_header_offset(offset: u64) -> u64 {
-    let left = SECTOR - offset % SECTOR;
-    if left < BATCH_BYTES { offset + left } else { offset }
+    let remaining = SECTOR - offset % SECTOR;
+    if remaining < BATCH_BYTES { offset + remaining } else { offset }
 }
 
 #[cfg(test)]
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn names_say_sequence_and_first_index() {
+    fn segment_names_contain_sequence_and_first_index() {
         assert_eq!(segment_name(12, 345), "00000012-00000000000000000345.log");
         assert_eq!(parse_segment_name("00000012-00000000000000000345.log"), Some(12));
         for foreign in ["spare", "00000012.log", "0000001x-00000000000000000345.log", "1-2.log"] {

@@ -36,7 +36,7 @@ pub(super) struct Index {
 }
 
 /// Entries that follow each other in one segment, to be read without any lock: what is written there is never
-/// overwritten, and a removed file can still be read by those who have it open.
+/// overwritten, and a removed file can still be read through handles that are still open.
 pub(super) struct Run {
     path: Arc<Path>,
     file: Arc<dyn File>,
@@ -92,9 +92,9 @@ impl Index {
 
     /// Forgets the entries after `last`; `None`: all.
     pub(super) fn truncate(&mut self, last: Option<u64>) {
-        let kept_end = last.map_or(0, |last| last.saturating_add(1));
+        let retained_end = last.map_or(0, |last| last.saturating_add(1));
         for segment in self.segments.iter_mut().rev().filter(|segment| !segment.offsets.is_empty()) {
-            let kept = usize::try_from(kept_end.saturating_sub(segment.first)).unwrap_or(usize::MAX);
+            let kept = usize::try_from(retained_end.saturating_sub(segment.first)).unwrap_or(usize::MAX);
             segment.offsets.truncate(kept);
             if kept > 0 {
                 break;
@@ -102,10 +102,10 @@ impl Index {
         }
     }
 
-    /// Forgets the entries up to `upto`, by whole segments.
-    pub(super) fn purge(&mut self, upto: u64) {
+    /// Forgets the entries up to `up_to`, by whole segments.
+    pub(super) fn purge(&mut self, up_to: u64) {
         for segment in self.segments.iter_mut().filter(|segment| !segment.offsets.is_empty()) {
-            if segment.end() > upto.saturating_add(1) {
+            if segment.end() > up_to.saturating_add(1) {
                 break;
             }
             segment.offsets = Vec::new();
@@ -148,17 +148,17 @@ impl Index {
     pub(super) fn runs(&self, range: Range<u64>, max_bytes: usize) -> Result<(Vec<Run>, usize), u64> {
         let mut runs: Vec<Run> = Vec::new();
         let mut at = range.start;
-        let mut left = max_bytes;
-        while at < range.end && (left > 0 || runs.is_empty()) {
-            let (run, cut) = self.run(at..range.end, left).ok_or(at)?;
+        let mut remaining = max_bytes;
+        while at < range.end && (remaining > 0 || runs.is_empty()) {
+            let (run, cut) = self.run(at..range.end, remaining).ok_or(at)?;
             at = run.end();
-            left = left.saturating_sub(run.span());
+            remaining = remaining.saturating_sub(run.span());
             runs.push(run);
             if cut {
                 break;
             }
         }
-        Ok((runs, left))
+        Ok((runs, remaining))
     }
 
     /// The part of `range` that is in the same segment as its first entry, up to `max_bytes` but at least one entry, and
@@ -169,9 +169,9 @@ impl Index {
         let to = usize::try_from(range.end.min(segment.end()) - segment.first).ok()?;
         let offsets = segment.offsets.get(from..to)?;
         let start = *offsets.first()?;
-        let fit = offsets.partition_point(|offset| (offset - start) as usize <= max_bytes).max(1);
-        let cut = fit < offsets.len();
-        let offsets = offsets.iter().copied().take(fit).collect();
+        let count = offsets.partition_point(|offset| (offset - start) as usize <= max_bytes).max(1);
+        let cut = count < offsets.len();
+        let offsets = offsets.iter().copied().take(count).collect();
         let Segment { path, file, cipher, .. } = segment;
         Some((Run { path: path.clone(), file: file.clone(), cipher: cipher.clone(), first: range.start, offsets }, cut))
     }
@@ -224,8 +224,8 @@ impl Run {
         Ok(buffer.into())
     }
 
-    fn damaged(&self, offset: u32, what: impl std::fmt::Display) -> Fault {
-        Fault::damaged(&self.path, u64::from(offset), what)
+    fn damaged(&self, offset: u32, reason: impl std::fmt::Display) -> Fault {
+        Fault::damaged(&self.path, u64::from(offset), reason)
     }
 }
 
@@ -287,7 +287,7 @@ mod tests {
 
     /// The limit is for all runs together, also if the next entry is larger than what is left of it.
     #[test]
-    fn no_more_is_read_than_was_asked_for() {
+    fn no_more_is_read_than_was_requested() {
         let index = index(&[5..10, 10..500]);
         let read =
             |range, bytes| index.runs(range, bytes).map(|(runs, _)| runs.iter().map(|run| run.offsets.len()).collect());
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_reaches_over_segments_and_new_entries_follow() {
+    fn truncation_spans_segments_and_new_entries_follow() {
         let mut index = index(&[5..10, 10..12]);
         index.truncate(Some(7));
         assert_eq!(found(&index, 7..20), Some((7, 1)));
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_goes_when_all_that_was_ever_in_it_is_purged() {
+    fn a_segment_is_removed_when_every_entry_it_ever_held_is_purged() {
         let mut index = index(&[5..10, 10..12]);
         index.truncate(Some(7));
         index.purge(7);

@@ -4,7 +4,7 @@
 //! ([`writer`]). What queues while an fsync runs becomes the next batch, with one fsync for all of it (group commit). So records
 //! are never reordered (a vote among entries must not be), and a record costs less the more there are.
 //!
-//! * Appended entries can be read at once, from an in-memory tail ([`tail`]); the caller is told when they are durable. Older
+//! * Appended entries can be read at once, from an in-memory tail ([`tail`]); the caller is notified when they are durable. Older
 //!   ones are read from the segments through an index of four bytes an entry ([`index`]).
 //! * Segments are files filled with zeros ahead of time ([`segment`]); the bytes in them are [`mod@format`].
 //!   Their entries may be encrypted ([`cipher`]).
@@ -113,7 +113,7 @@ struct Shared {
     /// Notifies when the purge floor rises, and when the log ends.
     floor: watch::Sender<()>,
     /// Segments with lower sequence numbers are retired.
-    first_wanted_segment: AtomicU64,
+    first_retained_segment: AtomicU64,
     /// Entries up to this index must be purged, even if a member is still being sent them.
     overdue_index: watch::Sender<u64>,
     /// Segments with lower sequence numbers are removed, durably.
@@ -165,7 +165,7 @@ impl Log {
             appended: watch::Sender::new(durable),
             durable: watch::Sender::new(durable),
             floor: watch::Sender::new(()),
-            first_wanted_segment: AtomicU64::new(0),
+            first_retained_segment: AtomicU64::new(0),
             overdue_index: watch::Sender::new(0),
             first_stored_segment: AtomicU64::new(0),
             statistics: Counters::default(),
@@ -251,27 +251,27 @@ impl Log {
             bytes += entry.sealed().len();
             bytes <= max_bytes
         };
-        let fit = entries.iter_mut().map(fits).take_while(|fits| *fits).count();
-        entries.truncate(fit.max(1));
+        let count = entries.iter_mut().map(fits).take_while(|fits| *fits).count();
+        entries.truncate(count.max(1));
         Ok(entries)
     }
 
-    /// Appends entries. When this returns they can be read. `done` is called (from the writer's thread) when they are
+    /// Appends entries. When this returns they can be read. `callback` is called (from the writer's thread) when they are
     /// durable, or when they never will be.
     ///
-    /// Errors: the log has ended, or the entries do not follow the last one; then `done` is dropped without being called.
+    /// Errors: the log has ended, or the entries do not follow the last one; then `callback` is dropped without being called.
     pub fn append(
         &self,
         entries: Vec<LogEntry>,
-        done: impl FnOnce(Result<(), Fault>) + Send + 'static,
+        callback: impl FnOnce(Result<(), Fault>) + Send + 'static,
     ) -> Result<(), Fault> {
         if Bug::AckBeforeSync.is_on() {
             self.change(|state| state.append(entries, Box::new(|_| ())))?;
-            done(Ok(()));
+            callback(Ok(()));
             return Ok(());
         }
         self.change(|state| {
-            state.append(entries, Box::new(done))?;
+            state.append(entries, Box::new(callback))?;
             self.0.appended.send_replace(index_of(state.checkpoint.last).unwrap_or(0));
             Ok(())
         })
@@ -281,9 +281,9 @@ impl Log {
     pub async fn save_vote(&self, vote: StoredVote) -> Result<(), Fault> {
         let (sender, saved) = oneshot::channel();
         // Fails if the caller has stopped waiting.
-        let done = Box::new(move |result| drop(sender.send(result)));
+        let callback = Box::new(move |result| drop(sender.send(result)));
         self.change(|state| {
-            state.save_vote(vote, done);
+            state.save_vote(vote, callback);
             Ok(())
         })?;
         if Bug::VoteNotSynced.is_on() {
@@ -325,23 +325,23 @@ impl Log {
         self.truncate_after(self.purged())
     }
 
-    /// Purges entries up to `upto`, as far as the purge floor allows, and the rest when the floor rises. If `upto` is beyond
+    /// Purges entries up to `up_to`, as far as the purge floor allows, and the rest when the floor rises. If `up_to` is beyond
     /// the last entry (a snapshot was installed) it becomes the log's end. That cannot be done in part, so this waits until
     /// the floor reaches it.
-    pub async fn purge(&self, upto: Position) -> Result<(), Fault> {
+    pub async fn purge(&self, up_to: Position) -> Result<(), Fault> {
         let mut floor_changes = self.0.floor.subscribe();
         loop {
             {
                 let mut state = self.0.state();
                 state.check_open()?;
-                if !state.must_wait(upto) {
-                    state.request_purge(upto);
+                if !state.must_wait(up_to) {
+                    state.request_purge(up_to);
                     self.0.signal.raise();
                     return Ok(());
                 }
             }
             // Happens each time a snapshot was received.
-            tracing::debug!(%upto, "postponing a purge beyond the end of the log until storage has these entries");
+            tracing::debug!(upto = %up_to, "postponing a purge beyond the end of the log until storage has these entries");
             if floor_changes.changed().await.is_err() {
                 return Err(Fault::bug("the log was closed while it was in use"));
             }
@@ -401,18 +401,18 @@ impl Log {
     /// Has the writer go on in a new segment, so that all present ones can be removed once their entries are purged.
     pub fn retire_segments(&self) {
         let newest = self.0.state().index.newest_sequence().unwrap_or(0);
-        self.0.first_wanted_segment.store(newest + 1, Relaxed);
+        self.0.first_retained_segment.store(newest + 1, Relaxed);
         self.0.signal.raise();
     }
 
     /// What keeps those segments.
     pub fn retirement(&self) -> Retirement {
-        let first_wanted = self.0.first_wanted_segment.load(Relaxed);
+        let first_retained = self.0.first_retained_segment.load(Relaxed);
         let index = &self.0.state().index;
-        if index.newest_sequence() < Some(first_wanted) {
+        if index.newest_sequence() < Some(first_retained) {
             Retirement::Rolling
-        } else if self.0.first_stored_segment.load(Relaxed) < first_wanted {
-            Retirement::AwaitsPurge(index.highest_before(first_wanted).unwrap_or(0))
+        } else if self.0.first_stored_segment.load(Relaxed) < first_retained {
+            Retirement::AwaitsPurge(index.highest_before(first_retained).unwrap_or(0))
         } else {
             Retirement::Done
         }
@@ -485,7 +485,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Marks the log as closed, and notifies those who wait for that.
+    /// Marks the log as closed, and notifies the waiters.
     fn finish_close(&self) {
         let waiting = {
             let mut state = self.state();
@@ -498,15 +498,15 @@ impl Shared {
         }
     }
 
-    /// Ends the log, and tells the reason to all who wait: for the failed batch (`callbacks`), for what is queued, and for the
+    /// Ends the log, and reports the reason to all waiters: for the failed batch (`callbacks`), for what is queued, and for the
     /// close.
     fn end(&self, fault: &Fault, callbacks: Vec<Callback>) {
         let (queued, waiting) = {
             let mut state = self.state();
             (state.end(fault), state.closing.take())
         };
-        for done in callbacks.into_iter().chain(queued) {
-            done(Err(fault.clone()));
+        for callback in callbacks.into_iter().chain(queued) {
+            callback(Err(fault.clone()));
         }
         for sender in waiting.into_iter().flatten() {
             // Fails if the caller has stopped waiting.

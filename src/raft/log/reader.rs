@@ -53,10 +53,10 @@ pub(super) fn check_version(path: &Path, offset: u64, envelope: &Envelope<&[u8]>
         Kind::LogPurge,
         Kind::LogSynced,
     ];
-    let at = |what: &dyn std::fmt::Display| Fault::new(format!("{} at offset {offset}: {what}", path.display()));
+    let at = |reason: &dyn std::fmt::Display| Fault::new(format!("{} at offset {offset}: {reason}", path.display()));
     let Some(kind) = known.into_iter().find(|kind| *kind as u8 == envelope.kind) else {
-        let what = format!("a record of kind {} is unknown to this program; use a newer meshstore", envelope.kind);
-        return Err(at(&what));
+        let reason = format!("a record of kind {} is unknown to this program; use a newer meshstore", envelope.kind);
+        return Err(at(&reason));
     };
     if envelope.version == 0 || envelope.version > MAX_VERSION {
         return Err(at(&DecodeError::Newer { kind, version: envelope.version, known: MAX_VERSION }));
@@ -93,8 +93,8 @@ impl SegmentReader {
     }
 
     /// A damage fault that names this file and an offset.
-    pub(super) fn damaged(&self, at: u64, what: impl std::fmt::Display) -> Fault {
-        Fault::damaged(&self.path, at, what)
+    pub(super) fn damaged(&self, at: u64, reason: impl std::fmt::Display) -> Fault {
+        Fault::damaged(&self.path, at, reason)
     }
 
     /// Reads the batch header or marker at `offset`.
@@ -113,7 +113,7 @@ impl SegmentReader {
         }
         let batch = Batch::decode(envelope.payload).map_err(|error| self.damaged(offset, error))?;
         let records = offset + BATCH_BYTES..(offset + BATCH_BYTES).saturating_add(batch.bytes);
-        if !self.is_ours(&batch, offset) || records.end > self.bytes.len() as u64 {
+        if !self.belongs_here(&batch, offset) || records.end > self.bytes.len() as u64 {
             return Err(self.damaged(offset, "a batch header that belongs elsewhere"));
         }
         if batch.synced.segment == self.sequence {
@@ -122,7 +122,7 @@ impl SegmentReader {
         Ok(HeaderSlot::Batch { records, marker })
     }
 
-    fn is_ours(&self, batch: &Batch, offset: u64) -> bool {
+    fn belongs_here(&self, batch: &Batch, offset: u64) -> bool {
         batch.log == self.log && batch.at.segment == self.sequence && batch.at.offset == offset
     }
 
@@ -148,9 +148,11 @@ impl SegmentReader {
 
     /// Decides whether the unreadable bytes at `bad_offset`, in the log's last segment, are a torn end (`Ok`) or damage. The batch
     /// or header that they belong to reaches up to `batch_end`.
-    pub(super) fn check_torn_end(&self, bad_offset: u64, batch_end: u64, what: &str) -> Result<(), Fault> {
+    pub(super) fn check_torn_end(&self, bad_offset: u64, batch_end: u64, reason: &str) -> Result<(), Fault> {
         if let Some(at) = self.find_sync_proof(bad_offset) {
-            return Err(self.damaged(bad_offset, format!("{what}; the record at {at} shows that this part was synced")));
+            return Err(
+                self.damaged(bad_offset, format!("{reason}; the record at {at} shows that this part was synced"))
+            );
         }
         // Sectors that a power cut kept from being written are still zeros.
         let mut at = bad_offset;
@@ -161,7 +163,7 @@ impl SegmentReader {
             torn = is_zero(self.slice(at..next));
             at = next;
         }
-        if torn { Ok(()) } else { Err(self.damaged(bad_offset, what)) }
+        if torn { Ok(()) } else { Err(self.damaged(bad_offset, reason)) }
     }
 
     /// The offset of a later batch header or marker which says that the bytes at `bad_offset` were synced.
@@ -189,7 +191,7 @@ impl SegmentReader {
         let (envelope, _) = codec::open_any(bytes).ok()?;
         let header = [Kind::LogBatch as u8, Kind::LogSynced as u8].contains(&envelope.kind);
         let batch = Batch::decode(envelope.payload).ok().filter(|_| header)?;
-        (self.is_ours(&batch, at) && batch.synced.segment == self.sequence).then_some(batch)
+        (self.belongs_here(&batch, at) && batch.synced.segment == self.sequence).then_some(batch)
     }
 
     /// Prepares the segment for being written from `end` on: writes again what is not known to be synced, fills what lies

@@ -1,7 +1,7 @@
 //! Crash recovery of the write-ahead log: replays it at start, and cuts off a torn write at its end.
 //!
 //! A batch is written only when the previous one is synced, and its header says so. So after a crash only the last batch can
-//! be incomplete, and nobody was told that it is durable. A batch is replayed as a whole or not at all.
+//! be incomplete, and it was never acknowledged as durable. A batch is replayed as a whole or not at all.
 //!
 //! What cannot be read is *damage* if
 //! * it lies before the end of a segment that a later one follows, or
@@ -76,8 +76,8 @@ pub(super) fn recover(environment: &Environment, directory: &Path, options: Opti
     };
     for ((found, path), expected) in segments.iter().zip(oldest..) {
         if expected != *found {
-            let what = if *found < expected { "present twice" } else { "missing" };
-            return Err(Fault::new(format!("log segment {expected:08} is {what} before {}", path.display())));
+            let reason = if *found < expected { "present twice" } else { "missing" };
+            return Err(Fault::new(format!("log segment {expected:08} is {reason} before {}", path.display())));
         }
     }
     let mut replay = Replay::default();
@@ -133,12 +133,12 @@ impl OpenSegment {
         let header: SegmentHeader =
             codec::decode_payload(envelope.payload).map_err(|error| Fault::damaged(&path, 0, error))?;
         if header.sequence != sequence {
-            let what = format!("its header names segment {:08}", header.sequence);
-            return Err(Fault::damaged(&path, 0, what));
+            let reason = format!("its header names segment {:08}", header.sequence);
+            return Err(Fault::damaged(&path, 0, reason));
         }
         if header.bytes != length {
-            let what = format!("it has {length} bytes instead of {}", header.bytes);
-            return Err(Fault::damaged(&path, header.bytes.min(length), what));
+            let reason = format!("it has {length} bytes instead of {}", header.bytes);
+            return Err(Fault::damaged(&path, header.bytes.min(length), reason));
         }
         let header_end = cipher.header_offset() + header_bytes as u64;
         Ok(Self { path, file, cipher, header, header_end, length })
@@ -201,13 +201,13 @@ impl Replay {
             let header_offset = next_header_offset(at);
             let (records, marker) = match reader.header(header_offset)? {
                 HeaderSlot::Batch { records, marker } => (records, marker),
-                HeaderSlot::Unreadable(what) => {
-                    return end_if_torn(reader, at, header_offset..header_offset + BATCH_BYTES, end, &what);
+                HeaderSlot::Unreadable(reason) => {
+                    return end_if_torn(reader, at, header_offset..header_offset + BATCH_BYTES, end, &reason);
                 }
             };
             // A batch counts wholly or not at all, so all of it is checked before any record is taken.
-            if let Err((offset, what)) = reader.check(&records)? {
-                return end_if_torn(reader, at, offset..records.end, end, &what);
+            if let Err((offset, reason)) = reader.check(&records)? {
+                return end_if_torn(reader, at, offset..records.end, end, &reason);
             }
             at = records.end;
             self.replay_records(reader, records)?;
@@ -224,7 +224,7 @@ impl Replay {
         while at < records.end {
             let (envelope, length) = reader.open(at).map_err(|error| reader.damaged(at, error))?;
             let replayed = self.replay_record(reader, at, &envelope, length);
-            replayed.map_err(|what| reader.damaged(at, what))?;
+            replayed.map_err(|reason| reader.damaged(at, reason))?;
             at += length as u64;
         }
         Ok(())
@@ -274,15 +274,15 @@ impl Replay {
         Ok(())
     }
 
-    fn purge(&mut self, upto: Position) -> Result<(), String> {
-        self.checkpoint.purge(upto);
+    fn purge(&mut self, up_to: Position) -> Result<(), String> {
+        self.checkpoint.purge(up_to);
         let purged = index_of(self.checkpoint.purged);
         let last = index_of(self.checkpoint.last);
         if purged < last && !self.has_entry(purged.map_or(0, |purged| purged.saturating_add(1))) {
-            return Err(format!("it purges up to {upto}, but the next entry is missing"));
+            return Err(format!("it purges up to {up_to}, but the next entry is missing"));
         }
-        self.index.purge(upto.index);
-        self.terms.purge(upto.index, last);
+        self.index.purge(up_to.index);
+        self.terms.purge(up_to.index, last);
         Ok(())
     }
 
@@ -297,8 +297,8 @@ impl Replay {
         if last_deleted > index_of(checkpoint.purged) {
             let oldest = index.oldest_sequence().unwrap_or(0);
             let missing = oldest.saturating_sub(1);
-            let what = format!("log segment {missing:08} is missing in {}: entries before", directory.display());
-            return Err(Fault::new(format!("{what} segment {oldest:08} are not purged")));
+            let reason = format!("log segment {missing:08} is missing in {}: entries before", directory.display());
+            return Err(Fault::new(format!("{reason} segment {oldest:08} are not purged")));
         }
         let Some(log) = log else { return Err(Fault::bug("a log without segments was read")) };
         Ok(Recovered { log, checkpoint, index, terms, current, unmarked })
@@ -307,10 +307,10 @@ impl Replay {
 
 /// Returns `at` as the end of the log, if the unreadable bytes in `bad` are a torn end and not damage. In a segment with an
 /// `end`, which another segment follows, they are always damage.
-fn end_if_torn(reader: &SegmentReader, at: u64, bad: Range<u64>, end: Option<u64>, what: &str) -> Result<u64, Fault> {
+fn end_if_torn(reader: &SegmentReader, at: u64, bad: Range<u64>, end: Option<u64>, reason: &str) -> Result<u64, Fault> {
     if end.is_some() {
-        return Err(reader.damaged(bad.start, what));
+        return Err(reader.damaged(bad.start, reason));
     }
-    reader.check_torn_end(bad.start, bad.end, what)?;
+    reader.check_torn_end(bad.start, bad.end, reason)?;
     Ok(at)
 }

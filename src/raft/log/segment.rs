@@ -41,7 +41,7 @@ impl Spare {
         Ok(Self { path, file: Arc::from(file), filled: 0, bytes })
     }
 
-    /// What is missing until it is ready, in bytes.
+    /// How many bytes remain to be filled.
     pub(super) fn missing(&self) -> u64 {
         self.bytes.saturating_sub(self.filled)
     }
@@ -58,26 +58,26 @@ impl Spare {
     }
 
     /// Whether [`fill`](Self::fill) has something to do.
-    pub(super) fn is_behind(&self, upto: u64) -> bool {
-        let upto = upto.min(self.bytes);
-        upto > self.filled && (upto == self.bytes || upto - self.filled >= FILL_BYTES)
+    pub(super) fn is_behind(&self, up_to: u64) -> bool {
+        let up_to = up_to.min(self.bytes);
+        up_to > self.filled && (up_to == self.bytes || up_to - self.filled >= FILL_BYTES)
     }
 
-    /// Fills it up to `upto`, unless less than a piece is missing (the last piece may be shorter).
-    pub(super) fn fill(&mut self, upto: u64) -> Result<(), Fault> {
-        if !self.is_behind(upto) {
+    /// Fills it up to `up_to`, unless less than a piece is missing (the last piece may be shorter).
+    pub(super) fn fill(&mut self, up_to: u64) -> Result<(), Fault> {
+        if !self.is_behind(up_to) {
             return Ok(());
         }
-        let upto = upto.min(self.bytes);
-        write_zeros(&*self.file, self.filled, upto)
+        let up_to = up_to.min(self.bytes);
+        write_zeros(&*self.file, self.filled, up_to)
             .and_then(|()| self.file.sync())
             .map_err(|error| Fault::io("cannot prepare", &self.path, &error))?;
-        self.filled = upto;
+        self.filled = up_to;
         Ok(())
     }
 
-    /// Makes it a segment. The header is durable before the file gets its name, so a segment without a whole header is
-    /// damage.
+    /// Makes it a segment. The header is durable before the file gets its name, so a segment without a complete header
+    /// is damaged.
     pub(super) fn into_segment(
         mut self,
         disk: &dyn Disk,

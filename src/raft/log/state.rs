@@ -71,7 +71,7 @@ pub(super) struct State {
     pub(super) idle: bool,
     /// Why nothing is accepted any more.
     pub(super) ended: Option<Fault>,
-    /// Who waits for the close.
+    /// The waiters for the close.
     pub(super) closing: Option<Vec<oneshot::Sender<Result<(), Fault>>>>,
 }
 
@@ -104,13 +104,13 @@ impl State {
         }
     }
 
-    /// Whether somebody waits for the close.
+    /// Whether a close was requested.
     pub(super) fn is_closing(&self) -> bool {
         self.closing.is_some()
     }
 
     /// Appends entries, which can be read at once. If one does not follow the one before it, none is added.
-    pub(super) fn append(&mut self, entries: Vec<LogEntry>, done: Callback) -> Result<(), Fault> {
+    pub(super) fn append(&mut self, entries: Vec<LogEntry>, callback: Callback) -> Result<(), Fault> {
         let mut after = self.checkpoint;
         for entry in &entries {
             after.append(position(entry)).map_err(Fault::bug)?;
@@ -123,14 +123,14 @@ impl State {
             self.tail.push(entry, sealed.len());
             self.queue.push_back(Operation::Entry(entry_position, sealed));
         }
-        self.queue.push_back(Operation::Notify(done));
+        self.queue.push_back(Operation::Notify(callback));
         Ok(())
     }
 
     /// Queues a vote.
-    pub(super) fn save_vote(&mut self, vote: StoredVote, done: Callback) {
+    pub(super) fn save_vote(&mut self, vote: StoredVote, callback: Callback) {
         self.queue.push_back(Operation::Vote(vote));
-        self.queue.push_back(Operation::Notify(done));
+        self.queue.push_back(Operation::Notify(callback));
     }
 
     /// Notes the committed position.
@@ -144,18 +144,18 @@ impl State {
     /// Removes the entries that follow `after`.
     pub(super) fn truncate(&mut self, after: Option<Position>) {
         self.checkpoint.truncate(after);
-        let kept = index_of(self.checkpoint.last);
-        self.tail.truncate(kept);
-        self.index.truncate(kept);
-        self.terms.truncate(kept);
-        self.pending_truncations.push_back(kept);
+        let last_retained = index_of(self.checkpoint.last);
+        self.tail.truncate(last_retained);
+        self.index.truncate(last_retained);
+        self.terms.truncate(last_retained);
+        self.pending_truncations.push_back(last_retained);
         self.queue.push_back(Operation::Truncate(after));
     }
 
-    /// Asks for a purge up to `upto`, and does it now as far as the floor allows.
-    pub(super) fn request_purge(&mut self, upto: Position) {
-        if index_of(self.purge_target) < Some(upto.index) {
-            self.purge_target = Some(upto);
+    /// Asks for a purge up to `up_to`, and does it now as far as the floor allows.
+    pub(super) fn request_purge(&mut self, up_to: Position) {
+        if index_of(self.purge_target) < Some(up_to.index) {
+            self.purge_target = Some(up_to);
         }
         self.purge_up_to_floor();
     }
@@ -164,24 +164,24 @@ impl State {
     pub(super) fn purge_up_to_floor(&mut self) -> bool {
         let Some(purge_target) = self.purge_target else { return false };
         let Some(floor) = self.floor else { return false };
-        let upto = if floor.index < purge_target.index { floor } else { purge_target };
+        let up_to = if floor.index < purge_target.index { floor } else { purge_target };
         let purged = index_of(self.checkpoint.purged);
         let last = index_of(self.checkpoint.last);
         // A floor beyond the log's end does not purge that far: only an explicit purge (for a snapshot) does.
-        if Some(upto.index) <= purged || (Some(upto.index) > last && upto != purge_target) {
+        if Some(up_to.index) <= purged || (Some(up_to.index) > last && up_to != purge_target) {
             return false;
         }
-        self.checkpoint.purge(upto);
-        self.tail.purge(upto.index);
-        self.index.purge(upto.index);
-        self.terms.purge(upto.index, index_of(self.checkpoint.last));
-        self.queue.push_back(Operation::Purge(upto));
+        self.checkpoint.purge(up_to);
+        self.tail.purge(up_to.index);
+        self.index.purge(up_to.index);
+        self.terms.purge(up_to.index, index_of(self.checkpoint.last));
+        self.queue.push_back(Operation::Purge(up_to));
         true
     }
 
-    /// Whether a purge up to `upto` would go beyond the log's end, while the floor does not allow it yet.
-    pub(super) fn must_wait(&self, upto: Position) -> bool {
-        index_of(self.checkpoint.last) < Some(upto.index) && index_of(self.floor) < Some(upto.index)
+    /// Whether a purge up to `up_to` would go beyond the log's end, while the floor does not allow it yet.
+    pub(super) fn must_wait(&self, up_to: Position) -> bool {
+        index_of(self.checkpoint.last) < Some(up_to.index) && index_of(self.floor) < Some(up_to.index)
     }
 
     /// The index of the first entry; if there is none, the index that the next one will have.
@@ -215,10 +215,11 @@ impl State {
         let start = range.start.max(self.first_index());
         let on_disk = self.tail.first().map_or(end, |first| first.min(end));
         let runs = self.index.runs(start..on_disk, max_bytes);
-        let (runs, left) = runs.map_err(|at| Fault::bug(format!("log entry {at} is neither in memory nor on disk")))?;
+        let (runs, remaining) =
+            runs.map_err(|at| Fault::bug(format!("log entry {at} is neither in memory nor on disk")))?;
         let at = runs.last().map_or(start, Run::end);
-        let reaches_tail = at >= on_disk && at < end && (left > 0 || runs.is_empty());
-        let tail = if reaches_tail { self.tail.read(at..end, left) } else { Vec::new() };
+        let reaches_tail = at >= on_disk && at < end && (remaining > 0 || runs.is_empty());
+        let tail = if reaches_tail { self.tail.read(at..end, remaining) } else { Vec::new() };
         Ok((runs, tail))
     }
 
@@ -240,9 +241,9 @@ impl State {
 
     /// Takes operations for one batch of about `max_bytes`, at least one if there is any.
     pub(super) fn take(&mut self, max_bytes: usize) -> Vec<Operation> {
-        let fit = self.next_batch(max_bytes).count();
-        self.operations_taken += fit as u64;
-        self.queue.drain(..fit).collect()
+        let count = self.next_batch(max_bytes).count();
+        self.operations_taken += count as u64;
+        self.queue.drain(..count).collect()
     }
 
     /// The committed position, if it has to be written and can be: everything that was queued when it became known is taken.
@@ -279,7 +280,8 @@ impl State {
                 Written::Truncation => drop(self.pending_truncations.pop_front()),
                 Written::Entry { index, offset } => {
                     self.index.note_written(index);
-                    let is_truncated = self.pending_truncations.iter().min().is_some_and(|kept| Some(index) > *kept);
+                    let is_truncated =
+                        self.pending_truncations.iter().min().is_some_and(|last_retained| Some(index) > *last_retained);
                     if !is_truncated && Some(index) > index_of(self.checkpoint.purged) {
                         self.index.push(index, offset)?;
                     }
@@ -292,7 +294,7 @@ impl State {
         Ok(durable)
     }
 
-    /// Ends the log: nothing is accepted from now on. Returns those who wait in the queue, to be notified.
+    /// Ends the log: nothing is accepted from now on. Returns the queued callbacks, to be notified.
     pub(super) fn end(&mut self, fault: &Fault) -> Vec<Callback> {
         self.ended.get_or_insert_with(|| fault.clone());
         let callback = |operation| if let Operation::Notify(done) = operation { Some(done) } else { None };

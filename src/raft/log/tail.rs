@@ -42,9 +42,9 @@ impl Tail {
         }
     }
 
-    /// Drops the entries up to `upto`.
-    pub(super) fn purge(&mut self, upto: u64) {
-        self.drop_front(|index, _| index <= upto);
+    /// Drops the entries up to `up_to`.
+    pub(super) fn purge(&mut self, up_to: u64) {
+        self.drop_front(|index, _| index <= up_to);
     }
 
     /// Drops the oldest entries while it holds more than `limit` bytes, but none from index `unsynced` on: these can be read
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_what_it_holds_and_at_least_one() {
+    fn the_tail_reads_the_entries_it_holds_and_at_least_one() {
         let tail = tail(5..10);
         assert_eq!(indexes(&tail.read(6..8, usize::MAX)), [6, 7]);
         assert_eq!(indexes(&tail.read(8..20, usize::MAX)), [8, 9]);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn it_forgets_from_both_ends_but_never_what_is_not_synced() {
+    fn the_tail_shrinks_at_both_ends_but_never_evicts_unsynced_entries() {
         let mut tail = tail(5..10);
         tail.truncate(Some(8));
         tail.purge(5);

@@ -36,11 +36,11 @@ impl Terms {
         }
     }
 
-    /// Forgets the entries up to `upto`; `last` is the last of all.
-    pub(super) fn purge(&mut self, upto: u64, last: Option<u64>) {
-        let next = upto.saturating_add(1);
+    /// Forgets the entries up to `up_to`; `last` is the last of all.
+    pub(super) fn purge(&mut self, up_to: u64, last: Option<u64>) {
+        let next = up_to.saturating_add(1);
         let mut term = None;
-        while let Some((_, purged_term)) = self.runs.pop_front_if(|(index, _)| *index <= upto) {
+        while let Some((_, purged_term)) = self.runs.pop_front_if(|(index, _)| *index <= up_to) {
             term = Some(purged_term);
         }
         if let Some(term) = term.filter(|_| last >= Some(next) && self.first() != Some(next)) {

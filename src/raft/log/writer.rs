@@ -1,5 +1,5 @@
 //! The only writer of the write-ahead log (WAL). Group commit: it takes what has queued, writes it as one batch, calls fsync
-//! (`fdatasync`) once, and notifies those who wait.
+//! (`fdatasync`) once, and notifies the waiters.
 //!
 //! A failed write or fsync is never retried: after a failed fsync the state on disk is unknown, and the next one may succeed
 //! without having written anything. The log stops permanently, and every waiter gets the fault.
@@ -87,7 +87,7 @@ impl ActiveSegment {
 /// An entry, and the slot in the buffer that is reserved for it. It is put there once its segment, and so its key, is known.
 pub(super) struct PlacedEntry {
     sealed: Bytes,
-    place: Range<usize>,
+    range: Range<usize>,
 }
 
 impl Worker for Writer {
@@ -113,7 +113,7 @@ impl Writer {
     fn try_step(&mut self) -> Result<Step, Fault> {
         let must_roll = self.must_roll();
         match self.ensure_space(must_roll) {
-            // Whoever closes the log waits until the queue is written, and would wait forever on a full disk.
+            // The caller that closes the log waits until the queue is written, and would wait forever on a full disk.
             Err(fault) if fault.is_full() && !self.shared.state().is_closing() => {
                 if !mem::replace(&mut self.disk_full, true) {
                     tracing::error!(%fault, "the log accepts no entries until the disk has free space");
@@ -158,7 +158,7 @@ impl Writer {
 
     /// Whether the current segment has to end before it is full: it is retired, or not under the current key.
     fn must_roll(&self) -> bool {
-        self.current.sequence < self.shared.first_wanted_segment.load(Relaxed)
+        self.current.sequence < self.shared.first_retained_segment.load(Relaxed)
             || self.current.cipher.master_key() != self.environment.disk.keyring().and_then(Keyring::current)
     }
 
@@ -188,7 +188,7 @@ impl Writer {
         self.spare.insert(spare).fill(bytes)
     }
 
-    /// Writes and syncs one batch, and notifies those who wait for it.
+    /// Writes and syncs one batch, and notifies its waiters.
     fn write(&mut self, operations: Vec<Operation>, committed: Option<Position>) -> Result<(), Fault> {
         let mut written = Vec::new();
         let before = self.checkpoint;
@@ -199,8 +199,8 @@ impl Writer {
         self.put_committed(committed);
         let start = if self.buffer.len() as u64 == BATCH_BYTES { None } else { Some(self.allocate(&before)?) };
         if let Some(start) = start {
-            for PlacedEntry { sealed, place } in self.entries.drain(..) {
-                self.current.cipher.write(&sealed, self.buffer.get_mut(place).unwrap_or_default())?;
+            for PlacedEntry { sealed, range } in self.entries.drain(..) {
+                self.current.cipher.write(&sealed, self.buffer.get_mut(range).unwrap_or_default())?;
             }
             self.seal_batch(start);
             self.write_and_sync(start)?;
@@ -232,9 +232,9 @@ impl Writer {
             Operation::Entry(position, sealed) => {
                 self.checkpoint.append(position).map_err(Fault::bug)?;
                 written.push(Written::Entry { index: position.index, offset: self.buffer.len() as u64 });
-                let place = self.buffer.len()..self.buffer.len() + self.current.cipher.record_bytes(&sealed);
-                self.buffer.resize(place.end, 0);
-                self.entries.push(PlacedEntry { sealed, place });
+                let range = self.buffer.len()..self.buffer.len() + self.current.cipher.record_bytes(&sealed);
+                self.buffer.resize(range.end, 0);
+                self.entries.push(PlacedEntry { sealed, range });
                 self.shared.statistics.count_entry();
             }
             Operation::Vote(vote) => {
@@ -246,9 +246,9 @@ impl Writer {
                 written.push(Written::Truncation);
                 self.buffer.extend_from_slice(&codec::encode(Kind::LogTruncate, &after));
             }
-            Operation::Purge(upto) => {
-                self.checkpoint.purge(upto);
-                self.buffer.extend_from_slice(&codec::encode(Kind::LogPurge, &upto));
+            Operation::Purge(up_to) => {
+                self.checkpoint.purge(up_to);
+                self.buffer.extend_from_slice(&codec::encode(Kind::LogPurge, &up_to));
             }
             Operation::Notify(done) => self.callbacks.push(done),
         }
@@ -269,11 +269,11 @@ impl Writer {
         let bytes = self.buffer.len() as u64;
         let start = next_header_offset(self.current.end);
         // Space is reserved for a marker after it.
-        let room = |start: u64| start.saturating_add(bytes).saturating_add(2 * BATCH_BYTES);
-        if room(start) <= self.current.bytes {
+        let required_end = |start: u64| start.saturating_add(bytes).saturating_add(2 * BATCH_BYTES);
+        if required_end(start) <= self.current.bytes {
             return Ok(start);
         }
-        let needed = room(HEADER_BYTES).next_multiple_of(4096);
+        let needed = required_end(HEADER_BYTES).next_multiple_of(4096);
         self.begin_segment(needed, *before)?;
         Ok(next_header_offset(self.current.end))
     }
@@ -374,20 +374,20 @@ impl Writer {
     /// if the disk is full: this can wait.
     fn prefill_spare(&mut self) -> Result<(), Fault> {
         let bytes = self.shared.options.segment_bytes;
-        let upto = (self.current.end.saturating_mul(4) / 3).saturating_mul(bytes) / self.current.bytes.max(1);
+        let up_to = (self.current.end.saturating_mul(4) / 3).saturating_mul(bytes) / self.current.bytes.max(1);
         let disk = &*self.environment.disk;
         let directory = &self.directory;
         let spare = match &mut self.spare {
             Some(spare) => spare,
             None => match Spare::begin(disk, directory, bytes) {
                 Err(fault) if fault.is_full() => return Ok(()),
-                begun => self.spare.insert(begun?),
+                started => self.spare.insert(started?),
             },
         };
-        if !spare.is_behind(upto) || free_bytes(disk, directory)? < spare.missing() {
+        if !spare.is_behind(up_to) || free_bytes(disk, directory)? < spare.missing() {
             return Ok(());
         }
-        match spare.fill(upto) {
+        match spare.fill(up_to) {
             Err(fault) if fault.is_full() => Ok(()),
             filled => filled,
         }

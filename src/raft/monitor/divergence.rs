@@ -99,11 +99,11 @@ impl Checks {
     }
 
     fn compare_with_majority(&self, Check { index, hash }: Check) {
-        let Some(own) = self.noted(index).filter(|own| *own != hash) else { return };
+        let Some(local) = self.noted(index).filter(|local| *local != hash) else { return };
         // Only the first difference is kept: the later ones follow from it.
         self.diverged.send_if_modified(|diverged| {
             let first = diverged.is_none();
-            diverged.get_or_insert(Diverged { index, own, agreed: hash });
+            diverged.get_or_insert(Diverged { index, own: local, agreed: hash });
             first
         });
     }
@@ -136,17 +136,17 @@ pub enum Verdict {
 }
 
 /// Compares the hashes of those voters that have responded.
-pub fn judge(voters: usize, answers: impl IntoIterator<Item = u128>) -> Verdict {
+pub fn judge(voters: usize, hashes: impl IntoIterator<Item = u128>) -> Verdict {
     let mut counts: BTreeMap<u128, usize> = BTreeMap::new();
-    let mut answered = 0;
-    for hash in answers {
+    let mut responded = 0;
+    for hash in hashes {
         *counts.entry(hash).or_default() += 1;
-        answered += 1;
+        responded += 1;
     }
     let Some((hash, votes)) = counts.into_iter().max_by_key(|(_, count)| *count) else { return Verdict::Open };
     if votes > voters / 2 {
         Verdict::Agreed(hash)
-    } else if votes + voters.saturating_sub(answered) > voters / 2 {
+    } else if votes + voters.saturating_sub(responded) > voters / 2 {
         Verdict::Open
     } else {
         Verdict::Split
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_noted_something_else_has_diverged() {
+    fn a_node_that_recorded_a_different_hash_has_diverged() {
         let checks = Checks::new(10);
         assert!(checks.is_due(20) && !checks.is_due(21));
         assert_eq!((checks.last_due(9), checks.last_due(10), checks.last_due(29)), (None, Some(10), Some(20)));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_notes_are_kept() {
+    fn only_the_newest_hashes_are_kept() {
         let checks = Checks::new(1);
         for index in 1..=MAX_HASHES as u64 + 5 {
             checks.note(index, u128::from(index));

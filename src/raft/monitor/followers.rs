@@ -41,7 +41,7 @@ struct RoundTrip {
     /// open.
     estimate: Option<Duration>,
     /// When the last response came.
-    answered_at: Duration,
+    sampled_at: Duration,
 }
 
 /// A node that has followed within this time will probably respond.
@@ -100,30 +100,31 @@ impl Followers {
     /// Records a round-trip sample: a node has just responded to a small request that was sent at `sent`.
     pub fn answered(&self, node: NodeId, sent: Duration) {
         let now = self.now();
-        let took = now.saturating_sub(sent);
+        let elapsed = now.saturating_sub(sent);
         // One late response (a busy node, a lost packet) changes little; if all are late, the value follows.
         let next = |before: Option<Duration>| {
-            before.map_or(took, |before| took.min(before + before / 8 + Duration::from_millis(1)))
+            before.map_or(elapsed, |before| elapsed.min(before + before / 8 + Duration::from_millis(1)))
         };
         let mut state = self.state();
         let estimate = state.round_trips.get(&node).map(|distance| next(distance.estimate));
-        state.round_trips.insert(node, RoundTrip { estimate, answered_at: now });
+        state.round_trips.insert(node, RoundTrip { estimate, sampled_at: now });
     }
 
-    /// How long ago a quorum of each of these sets of voters last followed `own`, as far as is known. `own` follows itself.
-    pub fn quorum_age(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
+    /// How long ago a quorum of each of these sets of voters last followed `local_node`, as far as is known. `local_node` follows
+    /// itself.
+    pub fn quorum_age(&self, local_node: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
         let now = self.now();
         let state = self.state();
-        let age = |id: &NodeId| match *id == own {
+        let age = |id: &NodeId| match *id == local_node {
             true => Some(Duration::ZERO),
             false => state.last_followed_at.get(id).map(|followed| now.saturating_sub(*followed)),
         };
         slowest_quorum_time(voters, age)
     }
 
-    /// The nearest nodes that are a quorum of each of these sets of voters together with `own`; `None` if too few have followed
-    /// recently.
-    pub fn nearest_quorum(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<BTreeSet<NodeId>> {
+    /// The nearest nodes that are a quorum of each of these sets of voters together with `local_node`; `None` if too few have
+    /// followed recently.
+    pub fn nearest_quorum(&self, local_node: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<BTreeSet<NodeId>> {
         let now = self.now();
         let state = self.state();
         let mut nearest = BTreeSet::new();
@@ -131,23 +132,23 @@ impl Followers {
             let follows = |id: &&NodeId| {
                 state.last_followed_at.get(id).is_some_and(|followed| now.saturating_sub(*followed) <= ACTIVE_WITHIN)
             };
-            let mut others: Vec<&NodeId> = voters.iter().filter(|id| **id != own).filter(follows).collect();
+            let mut others: Vec<&NodeId> = voters.iter().filter(|id| **id != local_node).filter(follows).collect();
             others.sort_by_key(|id| {
                 state.round_trips.get(id).and_then(|distance| distance.estimate).unwrap_or(Duration::MAX)
             });
-            let needed = voters.len() / 2 + usize::from(!voters.contains(&own));
+            let needed = voters.len() / 2 + usize::from(!voters.contains(&local_node));
             nearest.extend(others.get(..needed)?.iter().copied());
         }
         Some(nearest)
     }
 
-    /// How long a quorum of each of these sets of voters takes to respond to `own`, if that was measured recently.
-    pub fn quorum_distance(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
+    /// How long a quorum of each of these sets of voters takes to respond to `local_node`, if that was measured recently.
+    pub fn quorum_distance(&self, local_node: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
         let now = self.now();
         let state = self.state();
         let distance = |id: &NodeId| match state.round_trips.get(id) {
-            _ if *id == own => Some(Duration::ZERO),
-            Some(distance) if now.saturating_sub(distance.answered_at) <= MAX_SAMPLE_AGE => distance.estimate,
+            _ if *id == local_node => Some(Duration::ZERO),
+            Some(distance) if now.saturating_sub(distance.sampled_at) <= MAX_SAMPLE_AGE => distance.estimate,
             _ => None,
         };
         slowest_quorum_time(voters, distance)
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_that_follow_are_asked_first() {
+    fn the_nearest_active_followers_are_asked_first() {
         let clock = Arc::new(ManualClock::default());
         let followers = Followers::new(clock.clone());
         let three = BTreeSet::from([1, 2, 3]);
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_as_old_as_the_oldest_that_it_needs() {
+    fn quorum_age_is_that_of_the_oldest_response_it_needs() {
         let clock = Arc::new(ManualClock::default());
         let followers = Followers::new(clock.clone());
         let three = BTreeSet::from([1, 2, 3]);
@@ -237,22 +238,22 @@ mod tests {
     }
 
     #[test]
-    fn one_late_answer_is_no_distance_and_many_are() {
+    fn the_round_trip_estimate_follows_many_late_responses_but_not_one() {
         let clock = Arc::new(ManualClock::default());
         let followers = Followers::new(clock.clone());
         let voters = [BTreeSet::from([1, 2, 3])];
-        let answer = |took: u64| {
-            clock.set_ms(10_000 + took);
+        let respond = |elapsed: u64| {
+            clock.set_ms(10_000 + elapsed);
             followers.answered(2, ms(10_000));
             followers.quorum_distance(1, &voters).unwrap_or_default()
         };
-        assert_eq!(answer(240), ms(0), "the connection was opened first");
-        assert_eq!((answer(80), answer(40)), (ms(80), ms(40)));
-        assert_eq!(answer(400), ms(46), "a lost packet");
-        assert_eq!(answer(40), ms(40));
+        assert_eq!(respond(240), ms(0), "the connection was opened first");
+        assert_eq!((respond(80), respond(40)), (ms(80), ms(40)));
+        assert_eq!(respond(400), ms(46), "a lost packet");
+        assert_eq!(respond(40), ms(40));
         let mut last = ms(0);
         for _ in 0..50 {
-            last = answer(400);
+            last = respond(400);
         }
         assert_eq!(last, ms(400));
         clock.set_ms(30_000);

@@ -26,7 +26,7 @@ use meshstore_platform::Clock;
 pub struct Lead {
     /// How long ago it heard from a quorum, in milliseconds, rounded up.
     pub quorum_age_ms: u64,
-    /// No node had applied more than this index when that quorum was heard, under this leader or an earlier one. It is committed.
+    /// No node had applied more than this index when that quorum responded, under this leader or an earlier one. It is committed.
     pub applied_index: u64,
 }
 
@@ -49,7 +49,7 @@ struct Samples {
 }
 
 /// How many moments may be pending. If there are more, every second one is dropped, so the age may look greater than it is
-/// for a while. The newest is always kept, since the next question for the age may come much later.
+/// for a while. The newest is always kept, since the next query of the age may come much later.
 const MAX_PENDING: usize = 64;
 
 impl Freshness {
@@ -85,26 +85,26 @@ impl Freshness {
     /// the age of its own data.
     pub fn lead(&self) -> Option<Lead> {
         let now = self.clock.monotonic();
-        let lead = self.lead.get()?()?;
-        self.note(now, lead);
-        Some(lead)
+        let leadership = self.lead.get()?()?;
+        self.note(now, leadership);
+        Some(leadership)
     }
 
     /// Notes an append of a leader. It was sent after this node's response with the pulse `echo`, when the leader knew
-    /// what `lead` says.
-    pub fn heard(&self, echo: Option<Pulse>, lead: Option<Lead>) {
+    /// what `leadership` says.
+    pub fn heard(&self, echo: Option<Pulse>, leadership: Option<Lead>) {
         // A pulse from the future was never sent by this node.
-        let is_ours = |echo: &Pulse| echo.life == self.process && echo.at_ms <= self.pulse().at_ms;
-        let Some(echo) = echo.filter(is_ours) else { return };
-        let Some(lead) = lead else { return };
-        self.note(Duration::from_millis(echo.at_ms), lead);
+        let is_from_this_process = |echo: &Pulse| echo.life == self.process && echo.at_ms <= self.pulse().at_ms;
+        let Some(echo) = echo.filter(is_from_this_process) else { return };
+        let Some(leadership) = leadership else { return };
+        self.note(Duration::from_millis(echo.at_ms), leadership);
     }
 
     /// Notes what a leader knew at some time after the moment `after`.
-    fn note(&self, after: Duration, lead: Lead) {
-        let mut at = after.saturating_sub(Duration::from_millis(lead.quorum_age_ms));
+    fn note(&self, after: Duration, leadership: Lead) {
+        let mut at = after.saturating_sub(Duration::from_millis(leadership.quorum_age_ms));
         let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((before, _)) = samples.pending.pop_back_if(|(_, index)| *index == lead.applied_index) {
+        if let Some((before, _)) = samples.pending.pop_back_if(|(_, index)| *index == leadership.applied_index) {
             at = at.max(before);
         }
         if samples.pending.len() >= MAX_PENDING {
@@ -114,10 +114,10 @@ impl Freshness {
                 keep
             });
         }
-        samples.pending.push_back((at, lead.applied_index));
+        samples.pending.push_back((at, leadership.applied_index));
     }
 
-    /// Whether this process has heard a leader, or was one.
+    /// Whether this process has heard from a leader, or was one.
     pub fn has_heard(&self) -> bool {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         samples.covered.is_some() || !samples.pending.is_empty()
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn age_counts_from_the_answer_before_a_heartbeat_whose_index_is_applied_here() {
+    fn age_counts_from_the_response_before_a_heartbeat_whose_index_is_applied() {
         let clock = Arc::new(ManualClock::default());
         let freshness = Freshness::new(clock.clone());
         let at = |at_ms| {
@@ -174,11 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_heard_last_counts_however_long_nobody_asked() {
+    fn the_latest_heartbeat_counts_however_many_are_pending() {
         let clock = Arc::new(ManualClock::default());
         let freshness = Freshness::new(clock.clone());
-        for (beat, index) in (1..=1_000).map(|beat| (beat, 5)).chain((1_001..=2_000).map(|beat| (beat, beat))) {
-            clock.set_ms(beat * 100);
+        for (heartbeat, index) in
+            (1..=1_000).map(|heartbeat| (heartbeat, 5)).chain((1_001..=2_000).map(|heartbeat| (heartbeat, heartbeat)))
+        {
+            clock.set_ms(heartbeat * 100);
             freshness.heard(Some(freshness.pulse()), lead(0, index));
         }
         assert!(freshness.samples.lock().unwrap().pending.len() <= MAX_PENDING);

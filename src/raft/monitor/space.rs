@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_told_long_ago_says_nothing() {
+    fn stale_reports_are_ignored() {
         let clock = Arc::new(ManualClock::default());
         let space = Space::new(clock.clone(), Path::new("data"));
         let short = DiskUsage { free: 1, needed: 2, level: Level::Short };

@@ -64,12 +64,12 @@ struct Stall {
 
 impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self.stage {
+        let verb = match self.stage {
             Stage::Sync => "synced to its disk",
             Stage::Commit => "committed",
             Stage::Apply => "applied",
         };
-        write!(f, "entries are waiting, but none was {what} for {} s", self.duration.as_secs())
+        write!(f, "entries are waiting, but none was {verb} for {} s", self.duration.as_secs())
     }
 }
 
@@ -81,7 +81,7 @@ struct Positions {
     committed: u64,
     applied: u64,
     /// Whether it is up to this node that entries are committed, and none of them is on its way to a quorum.
-    owes_commit: bool,
+    is_commit_expected: bool,
 }
 
 /// For how long each stage has had entries waiting, and has passed none.
@@ -102,8 +102,10 @@ impl Waits {
         let next = |wait: Duration, is_stuck: bool| if is_stuck { wait + INTERVAL } else { Duration::ZERO };
         self.sync = next(self.sync, now.synced < now.appended && now.synced == last.synced);
         self.apply = next(self.apply, now.applied < now.committed && now.applied == last.applied);
-        self.commit =
-            next(self.commit, now.owes_commit && now.committed < now.appended && now.committed == last.committed);
+        self.commit = next(
+            self.commit,
+            now.is_commit_expected && now.committed < now.appended && now.committed == last.committed,
+        );
         let is_nearly_stalled = self.sync.max(self.apply) >= STALL_TIME - SLOW_TIME;
         self.probation = if is_nearly_stalled { PROBATION } else { self.probation.saturating_sub(INTERVAL) };
     }
@@ -185,7 +187,8 @@ impl Watchdog {
                 synced: *self.log.durable_index().borrow(),
                 committed: status.committed_index,
                 applied: self.progress.borrow().position.index,
-                owes_commit: status.role == "leader" && !is_reaching_quorum(&status, |node| self.is_delivering(node)),
+                is_commit_expected: status.role == "leader"
+                    && !is_reaching_quorum(&status, |node| self.is_delivering(node)),
             };
             self.waits().observe(positions);
             tokio::time::sleep(INTERVAL).await;
@@ -227,23 +230,24 @@ impl Watchdog {
         let quorum = members.quorum();
         let others = members.voters.iter().copied().filter(|node| *node != self.peers.identity().node());
         let ask = async |node: NodeId| (node, self.peers.confirm_leadership(node, term, MIN_RPC_TIMEOUT).await);
-        let answers = join_all(others.map(ask)).await;
-        let answered =
-            |follows: bool| answers.iter().filter(move |(_, answer)| *answer == Some(follows)).map(|(node, _)| *node);
+        let responses = join_all(others.map(ask)).await;
+        let responders = |follows: bool| {
+            responses.iter().filter(move |(_, response)| *response == Some(follows)).map(|(node, _)| *node)
+        };
         // Then a voter of the quorum that elected this node has voted again. Votes never go back.
-        if !members.joint && members.voters.len() - answered(false).count() < quorum {
+        if !members.joint && members.voters.len() - responders(false).count() < quorum {
             return self.consensus.note_deposed(term);
         }
         let disks = self.peers.space().others();
-        let mut able: Vec<NodeId> =
-            answered(true).filter(|node| disks.get(node).is_none_or(|disk| disk.level < Level::Full)).collect();
-        if able.len() < quorum {
+        let mut candidates: Vec<NodeId> =
+            responders(true).filter(|node| disks.get(node).is_none_or(|disk| disk.level < Level::Full)).collect();
+        if candidates.len() < quorum {
             return;
         }
-        able.retain(|node| status.matched.get(node).is_some_and(|matched| *matched >= status.committed_index));
-        able.sort_by_key(|node| Reverse(status.matched.get(node)));
-        for to in able {
-            self.consensus.give_up_lease(term);
+        candidates.retain(|node| status.matched.get(node).is_some_and(|matched| *matched >= status.committed_index));
+        candidates.sort_by_key(|node| Reverse(status.matched.get(node)));
+        for to in candidates {
+            self.consensus.relinquish_lease(term);
             if self.peers.request_takeover(to, term, MIN_RPC_TIMEOUT).await {
                 return tracing::warn!(to, "transferring leadership: {reason}");
             }
@@ -255,7 +259,7 @@ impl Watchdog {
 mod tests {
     use super::*;
 
-    const IDLE: Positions = Positions { appended: 9, synced: 9, committed: 9, applied: 9, owes_commit: true };
+    const IDLE: Positions = Positions { appended: 9, synced: 9, committed: 9, applied: 9, is_commit_expected: true };
 
     impl Waits {
         fn pass(&mut self, time: Duration, positions: Positions) -> Option<Stage> {
@@ -271,7 +275,7 @@ mod tests {
             (IDLE, None),
             (Positions { appended: 10, ..IDLE }, Some(Stage::Sync)),
             (uncommitted, Some(Stage::Commit)),
-            (Positions { owes_commit: false, ..uncommitted }, None),
+            (Positions { is_commit_expected: false, ..uncommitted }, None),
             (Positions { applied: 8, ..IDLE }, Some(Stage::Apply)),
         ] {
             let mut waits = Waits::default();

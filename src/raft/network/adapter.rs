@@ -33,7 +33,7 @@ use tonic::{Response, Status};
 use super::{
     link::Link,
     peers::{InstallGuard, Lane, LinkClient, Peers, status_text},
-    pipeline::{self, Answers},
+    pipeline::{self, AppendOutcomes},
     snapshot::{Outgoing, STALL_TIMEOUT, SnapshotSource},
 };
 use crate::{
@@ -61,14 +61,14 @@ pub struct PeerNetwork<D> {
     executor: Arc<dyn Executor>,
     log: Option<Log>,
     /// How many connections were made. Each numbers its snapshot transfers in a range of its own.
-    connections_made: u64,
+    connections_created: u64,
     data: PhantomData<fn() -> D>,
 }
 
 impl<D> PeerNetwork<D> {
     /// Uses these connections. Snapshots are read by a worker of the environment's executor.
     pub fn new(environment: &Environment, peers: Arc<Peers>) -> Self {
-        Self { peers, executor: environment.executor.clone(), log: None, connections_made: 0, data: PhantomData }
+        Self { peers, executor: environment.executor.clone(), log: None, connections_created: 0, data: PhantomData }
     }
 
     /// [Paces](super::pacing) appends by what happens in this node's log.
@@ -82,7 +82,7 @@ impl<D> PeerNetwork<D> {
     }
 
     fn connection(&mut self, node: NodeId, member: &Member, append_lane: Lane) -> PeerConnection<D> {
-        self.connections_made += 1;
+        self.connections_created += 1;
         PeerConnection {
             peers: self.peers.clone(),
             executor: self.executor.clone(),
@@ -91,7 +91,7 @@ impl<D> PeerNetwork<D> {
             append_lane,
             log: self.log.clone(),
             links: BTreeMap::new(),
-            transfer: self.connections_made << 16,
+            transfer: self.connections_created << 16,
             append_state: Arc::default(),
             unary_until: None,
             install: None,
@@ -228,7 +228,7 @@ impl<D> PeerConnection<D> {
     ) -> Result<T> {
         let link = self.link(lane).map_err(unreachable)?;
         match link.timeout(Instant::now(), limit, call).await {
-            Some(Ok(answer)) => Ok(answer.into_inner()),
+            Some(Ok(response)) => Ok(response.into_inner()),
             Some(Err(status)) => Err(self.on_error_status(lane, &status)),
             None => Err(self.on_timeout(lane, action, limit)),
         }
@@ -263,12 +263,12 @@ impl<D> PeerConnection<D> {
         &mut self,
         lane: Lane,
         call: u64,
-        answered: u64,
-        answer: &A,
+        echoed_call: u64,
+        response: &A,
         decode: fn(&A) -> Result<T, DecodeError>,
     ) -> Result<T> {
         self.peers.note_answer(self.node, lane);
-        let opened = wire::answers(call, answered).and_then(|()| decode(answer));
+        let opened = wire::answers(call, echoed_call).and_then(|()| decode(response));
         opened.map_err(|error| {
             self.discard_connection(lane);
             self.note_failed_append(lane);
@@ -282,10 +282,10 @@ impl<D> PeerConnection<D> {
     }
 
     /// Delays the next entries if the node is a learner.
-    fn pause_if_learner(&mut self, took: Duration) {
-        self.append_state.is_slow.store(took > LEARNER_PAUSE_MAX, Relaxed);
+    fn pause_if_learner(&mut self, elapsed: Duration) {
+        self.append_state.is_slow.store(elapsed > LEARNER_PAUSE_MAX, Relaxed);
         let is_throttled = self.append_state.is_throttled(&self.peers, self.node);
-        let pause = is_throttled.then(|| (took * LEARNER_PAUSE_FACTOR).min(LEARNER_PAUSE_MAX));
+        let pause = is_throttled.then(|| (elapsed * LEARNER_PAUSE_FACTOR).min(LEARNER_PAUSE_MAX));
         *lock(&self.append_state.paused_until) = pause.map(|pause| Instant::now() + pause);
     }
 
@@ -293,9 +293,9 @@ impl<D> PeerConnection<D> {
     pub(super) fn on_append_response(
         &mut self,
         sent: &SentAppend,
-        answer: &AppendResponse,
+        response: &AppendResponse,
     ) -> Result<AppendResult<TypeConfig>> {
-        let appended = self.decode(self.append_lane, sent.call, answer.call, answer, wire::open_append_answer)?;
+        let appended = self.decode(self.append_lane, sent.call, response.call, response, wire::open_append_answer)?;
         if appended.is_conflict() && sent.previous.is_none() {
             return Err(unreachable("the node says that its log differs where there is none"));
         }
@@ -309,8 +309,8 @@ impl<D> PeerConnection<D> {
         if self.append_lane == Lane::Liveness {
             self.peers.followers().answered(self.node, sent.created_at);
         }
-        *lock(&self.append_state.pulse) = answer.pulse;
-        if let Some(disk) = answer.disk {
+        *lock(&self.append_state.pulse) = response.pulse;
+        if let Some(disk) = response.disk {
             self.peers.space().reported(self.node, disk.into());
         }
         Ok(appended.into_stream_result(sent.previous, sent.last).map_err(Into::into))
@@ -336,11 +336,11 @@ impl<D> PeerConnection<D> {
         let client = self.client(Lane::Liveness).map_err(unreachable)?;
         let call = self.peers.next_call();
         let sent = self.peers.followers().now();
-        let answer = send(client, Frame { envelope, call });
-        let answer =
-            self.await_response(Lane::Liveness, action, option.soft_ttl().max(MIN_RPC_TIMEOUT), answer).await?;
+        let response = send(client, Frame { envelope, call });
+        let response =
+            self.await_response(Lane::Liveness, action, option.soft_ttl().max(MIN_RPC_TIMEOUT), response).await?;
         self.peers.followers().answered(self.node, sent);
-        self.decode(Lane::Liveness, call, answer.call, answer.envelope.as_ref(), decode)
+        self.decode(Lane::Liveness, call, response.call, response.envelope.as_ref(), decode)
     }
 }
 
@@ -355,19 +355,19 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
         let mut client = self.client(self.append_lane).map_err(unreachable)?;
         let (request, sent) = self.append_state.request(&self.peers, rpc);
         let limit = append_limit(option.soft_ttl(), sent.bytes);
-        let answer =
+        let response =
             self.await_response(self.append_lane, RPCTypes::AppendEntries, limit, client.append(request)).await?;
-        self.on_append_response(&sent, &answer)
+        self.on_append_response(&sent, &response)
     }
 
-    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Result<Answers<'s>>>
+    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Result<AppendOutcomes<'s>>>
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
         if self.unary_until.is_some_and(|until| Instant::now() < until) {
             return stream_append_sequential(self, input, option);
         }
-        Box::pin(ready(Ok(pipeline::answers(self, input, option))))
+        Box::pin(ready(Ok(pipeline::responses(self, input, option))))
     }
 
     async fn vote(&mut self, rpc: openraft::raft::VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse> {

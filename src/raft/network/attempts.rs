@@ -59,16 +59,16 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_fails_twice_a_second_is_told_once() {
+    async fn a_repeated_failure_is_logged_once() {
         let attempts = Attempts::default();
-        let mut begun = 0;
+        let mut started = 0;
         let mut warned = 0;
         for _ in 0..100 {
-            begun += u32::from(attempts.begin(2));
+            started += u32::from(attempts.begin(2));
             warned += u32::from(attempts.fail(2));
             tokio::time::advance(Duration::from_millis(500)).await;
         }
-        assert_eq!((begun, warned), (1, 1));
+        assert_eq!((started, warned), (1, 1));
         attempts.end(2);
         assert!(attempts.begin(2) && !attempts.fail(2), "a new one may fail at first");
     }

@@ -73,7 +73,7 @@ impl ConfirmStreams {
         peers.confirm_leadership(node, term, timeout).await
     }
 
-    /// Takes the stream to a member. If there is none, one is opened for later questions.
+    /// Takes the stream to a member. If there is none, one is opened for later requests.
     fn take(self: &Arc<Self>, node: NodeId) -> Option<MemberStream> {
         let members = self.peers.members();
         let runtime = Handle::current().id();

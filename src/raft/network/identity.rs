@@ -1,4 +1,4 @@
-//! Who a node is, and how it says so: every call between peers names cluster, node and data directory of
+//! A node's identity, and how it is sent: every call between peers names cluster, node and data directory of
 //! both ends, so that a wrong address, a second process with the same node id, or a wiped directory is
 //! refused before it can do harm.
 
@@ -26,7 +26,7 @@ pub const TO_DIRECTORY: HeaderName = HeaderName::from_static("x-meshstore-to-dir
 /// All headers that only peers may send begin with this.
 pub const PREFIX: &str = "x-meshstore-";
 
-/// Who this node is. Cheap to clone: all clones see the cluster as soon as it is known.
+/// This node's identity. Cheap to clone: all clones see the cluster as soon as it is known.
 #[derive(Clone, Debug)]
 pub struct Identity(Arc<Inner>);
 

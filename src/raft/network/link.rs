@@ -93,18 +93,18 @@ impl Link {
         self.flow.as_ref()?.state().delivered_at
     }
 
-    /// Waits for `answer`. Returns `None` once `limit` has passed since `begun`, and since data last arrived.
+    /// Waits for `response`. Returns `None` once `limit` has passed since `started`, and since data last arrived.
     pub(super) async fn timeout<T>(
         &self,
-        begun: Instant,
+        started: Instant,
         limit: Duration,
-        answer: impl Future<Output = T>,
+        response: impl Future<Output = T>,
     ) -> Option<T> {
-        let mut answer = pin!(answer);
-        let mut progress_at = begun;
+        let mut response = pin!(response);
+        let mut progress_at = started;
         loop {
-            match timeout_at(progress_at + limit, &mut answer).await {
-                Ok(answer) => return Some(answer),
+            match timeout_at(progress_at + limit, &mut response).await {
+                Ok(response) => return Some(response),
                 Err(_) if Bug::ProgressIgnored.is_on() => return None,
                 Err(_) => progress_at = self.delivered_at().filter(|at| *at > progress_at)?,
             }
@@ -143,14 +143,14 @@ impl Flow {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits until some of `wanted` bytes may be sent on `channel`, and returns how many.
-    fn poll_send(self: &Arc<Self>, cx: &mut Context<'_>, channel: &Channel, wanted: usize) -> Poll<usize> {
+    /// Waits until some of `requested` bytes may be sent on `channel`, and returns how many.
+    fn poll_send(self: &Arc<Self>, cx: &mut Context<'_>, channel: &Channel, requested: usize) -> Poll<usize> {
         let now = self.epoch.elapsed();
         let mut state = self.state();
-        let bytes = if wanted <= SMALL_BYTES && state.window.in_flight() < 2 * state.window.bytes(now) {
-            wanted
+        let bytes = if requested <= SMALL_BYTES && state.window.in_flight() < 2 * state.window.bytes(now) {
+            requested
         } else if state.unsent_probes == 0 {
-            state.window.room(now).min(wanted)
+            state.window.sendable_bytes(now).min(requested)
         } else {
             0
         };
@@ -184,16 +184,16 @@ async fn run_probe(channel: Channel, probe: Probe, unsent: UnsentProbe) {
         drop(unsent.take());
         frame
     });
-    let answer = async {
+    let round_trip = async {
         let request = Request::post(PROBE_PATH).version(Version::HTTP_2).header(CONTENT_TYPE, "application/grpc");
         let response = channel.oneshot(request.body(Body::new(message)).ok()?).await.ok()?;
         response.into_body().collect().await.ok()
     };
-    let is_answered = matches!(timeout(PROBE_TIMEOUT, answer).await, Ok(Some(_)));
+    let has_response = matches!(timeout(PROBE_TIMEOUT, round_trip).await, Ok(Some(_)));
     let now = flow.epoch.elapsed();
     flow.update(|state| {
-        if is_answered {
-            state.window.on_answer(now, probe);
+        if has_response {
+            state.window.on_probe_response(now, probe);
             state.delivered_at = Some(flow.epoch + now);
         } else {
             state.window.settle(now, probe);

@@ -8,7 +8,7 @@
 //! If nobody responds there the caller is let in: it may be starting, or only some members may reach it. That is safe, since a
 //! candidate is judged by its log, and a leader was elected.
 //!
-//! Some members have moved to an address that is not in the log yet ([`Moved`]). Whoever dials uses the new one.
+//! Some members have moved to an address that is not in the log yet ([`Moved`]). Connections use the new one.
 
 use std::{
     collections::BTreeMap,
@@ -29,7 +29,7 @@ use crate::{
     types::{Member, NodeId},
 };
 
-/// How long the process at an address may take to say who it is.
+/// How long the process at an address may take to identify itself.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// If nobody responded at a node's address, the calling process is let in for this long before the address is asked again.
 const UNVERIFIED_TTL: Duration = Duration::from_secs(10);
@@ -162,9 +162,9 @@ impl Peers {
 /// `None` if nobody responds there, or another node does.
 pub async fn process_at(net: &Arc<dyn Net>, address: &str, node: NodeId, directory: u128) -> Option<u64> {
     let channel = net::channel(net, address, &ChannelOptions::default()).ok()?;
-    let answer = tokio::time::timeout(IDENTIFY_TIMEOUT, PeerClient::new(channel).identify(IdentifyRequest {})).await;
-    let answer = answer.ok()?.ok()?.into_inner();
-    (answer.node_id == node && from_hex(&answer.directory) == Some(directory)).then_some(answer.process)
+    let response = tokio::time::timeout(IDENTIFY_TIMEOUT, PeerClient::new(channel).identify(IdentifyRequest {})).await;
+    let response = response.ok()?.ok()?.into_inner();
+    (response.node_id == node && from_hex(&response.directory) == Some(directory)).then_some(response.process)
 }
 
 #[cfg(test)]
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_at_whose_address_nobody_answers_is_let_in() {
+    async fn a_node_whose_recorded_address_does_not_respond_is_admitted() {
         let (listener, address) = bind().await;
         drop(listener);
         let peers = peers(&Member { peer_address: address, client_address: String::new(), directory: 0xD2 });
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_moved_is_dialled_where_it_is_until_the_log_says_another_address() {
+    fn a_moved_member_is_dialled_at_its_new_address_until_the_log_has_another() {
         let at = |address: &str| Member { peer_address: address.into(), client_address: "c:1".into(), directory: 0xD2 };
         let address_book = AddressBook::default();
         lock(&address_book.moved).insert(2, Moved { from: "old:1".into(), to: Member { directory: 0, ..at("new:1") } });

@@ -1,7 +1,7 @@
 //! The network between the nodes of a cluster, from the caller's side. The other side is
 //! [`crate::peer`].
 //!
-//! [`identity`] is who this node is and how every call says so. [`peers`] keeps the connections, [`link`] keeps bulk data from
+//! [`identity`] is this node's identity, which every call carries. [`peers`] keeps the connections, [`link`] keeps bulk data from
 //! filling the network, and [`member_addresses`] knows which process is a member. [`adapter`] is what openraft calls, and `rpc` has
 //! the other calls. `pipeline` keeps several appends in flight, and [`snapshot`] streams a snapshot.
 //!

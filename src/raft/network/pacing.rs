@@ -101,17 +101,17 @@ mod tests {
     }
 
     impl Leader {
-        /// After so many small entries that came `apart`. The follower is not needed.
-        async fn after(entries: u32, apart: Duration) -> Self {
-            Self::after_entries_of(1, entries, apart).await
+        /// After so many small entries that came `interval` apart. The follower is not needed.
+        async fn after(entries: u32, interval: Duration) -> Self {
+            Self::after_entries_of(1, entries, interval).await
         }
 
-        async fn after_entries_of(bytes: u64, entries: u32, apart: Duration) -> Self {
+        async fn after_entries_of(bytes: u64, entries: u32, interval: Duration) -> Self {
             let log = watch::Sender::new(0);
             let is_needed = watch::Sender::new(false);
             let mut pacing = Pacing::new(log.subscribe(), is_needed.subscribe());
             for index in 1..=entries.into() {
-                tokio::time::advance(apart).await;
+                tokio::time::advance(interval).await;
                 log.send_replace(index);
                 pacing.sent(index, bytes);
             }
@@ -134,8 +134,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nothing_waits_outside_of_a_burst() {
-        for (entries, apart) in [(BURST_ENTRIES - 1, Duration::ZERO), (100, SHORT_DELAY * 2)] {
-            let mut leader = Leader::after(entries, apart).await;
+        for (entries, interval) in [(BURST_ENTRIES - 1, Duration::ZERO), (100, SHORT_DELAY * 2)] {
+            let mut leader = Leader::after(entries, interval).await;
             assert!(leader.pacing.due().now_or_never().is_some());
         }
     }

@@ -45,7 +45,7 @@ pub use self::status_text as said;
 const MAX_FAILED_CALLS: u32 = 3;
 const MAX_FAILING_TIME: Duration = Duration::from_secs(5);
 
-/// A client of another node's `Peer` service that says who is calling.
+/// A client of another node's `Peer` service that identifies the caller.
 pub type Client = PeerClient<InterceptedService<Channel, Introduction>>;
 
 /// A [`Client`] whose requests keep to the congestion window of a link.
@@ -189,7 +189,7 @@ impl Peers {
         &self.net
     }
 
-    /// Who this node is.
+    /// This node's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -229,7 +229,7 @@ impl Peers {
             }
             if connection.generation != generation {
                 connection.generation = generation;
-                connection.successor = Some(once_it_answers(open()?));
+                connection.successor = Some(when_reachable(open()?));
             }
             return Ok(connection.link.clone());
         }
@@ -345,7 +345,7 @@ impl Peers {
 const SUCCESSOR_RETRY: Duration = Duration::from_secs(2);
 
 /// Hands a channel back after a node has responded on it.
-fn once_it_answers(channel: Channel) -> oneshot::Receiver<Channel> {
+fn when_reachable(channel: Channel) -> oneshot::Receiver<Channel> {
     let (sender, receiver) = oneshot::channel();
     tokio::spawn(async move {
         let mut client = PeerClient::new(channel.clone());
@@ -353,7 +353,7 @@ fn once_it_answers(channel: Channel) -> oneshot::Receiver<Channel> {
         while !sender.is_closed() && client.identify(IdentifyRequest {}).await.is_err() {
             tokio::time::sleep(SUCCESSOR_RETRY).await;
         }
-        // Fails if it is not wanted any more.
+        // Fails if it is no longer needed.
         let _ = sender.send(channel);
     });
     receiver

@@ -44,21 +44,21 @@ const MIN_SPLIT_BYTES: usize = 64 << 10;
 const UNARY_FALLBACK: Duration = Duration::from_secs(60);
 
 /// A response for openraft.
-type Answer = Result<AppendResult<TypeConfig>>;
+type AppendOutcome = Result<AppendResult<TypeConfig>>;
 /// The responses for openraft, one by one.
-pub(super) type Answers<'s> = BoxStream<'s, Answer>;
+pub(super) type AppendOutcomes<'s> = BoxStream<'s, AppendOutcome>;
 
 /// The appends of one stream that have no response yet, oldest first.
 #[derive(Clone, Default)]
-struct InFlight(Arc<Mutex<VecDeque<Unanswered>>>);
+struct InFlight(Arc<Mutex<VecDeque<PendingAppend>>>);
 
-struct Unanswered {
+struct PendingAppend {
     sent: SentAppend,
     _permits: OwnedSemaphorePermit,
 }
 
 impl InFlight {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Unanswered>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<PendingAppend>> {
         // Nothing panics while it is held.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -102,7 +102,7 @@ impl Outgoing {
         {
             pacing.sent(last.index, sent.bytes);
         }
-        self.in_flight.lock().push_back(Unanswered { sent, _permits: permits });
+        self.in_flight.lock().push_back(PendingAppend { sent, _permits: permits });
         Some(request)
     }
 }
@@ -114,19 +114,19 @@ fn split_off(append: &mut Append, max_bytes: usize) -> Option<Append> {
         bytes += entry.sealed().len();
         bytes > max_bytes
     });
-    let kept = first_beyond.map(|at| at.max(1)).filter(|kept| *kept < append.entries.len())?;
-    let entries = append.entries.split_off(kept);
+    let split_at = first_beyond.map(|at| at.max(1)).filter(|split_at| *split_at < append.entries.len())?;
+    let entries = append.entries.split_off(split_at);
     Some(Append { vote: append.vote, prev_log_id: append.last_log_id(), entries, leader_commit: append.leader_commit })
 }
 
 /// Sends the appends of `input`, and returns their responses. The stream is opened only when there is an append to send.
-pub(super) fn answers<'s, D: 'static>(
+pub(super) fn responses<'s, D: 'static>(
     connection: &'s mut PeerConnection<D>,
     input: impl Stream<Item = Append> + Send + Unpin + 'static,
     option: RPCOption,
-) -> Answers<'s> {
+) -> AppendOutcomes<'s> {
     let opening = Some(Stage::Opening(connection, input.boxed(), option));
-    let answers = stream::unfold(opening, |stage| async move {
+    let responses = stream::unfold(opening, |stage| async move {
         let mut incoming = match stage? {
             Stage::Opening(connection, mut input, option) => {
                 let first = input.next().await?;
@@ -140,12 +140,12 @@ pub(super) fn answers<'s, D: 'static>(
             Stage::Open(incoming) => incoming,
         };
         let log = replicated_log(incoming.connection);
-        let answer = unless_overdue(log, incoming.matched, incoming.next_answer().map(Option::transpose));
-        let answer = answer.await.transpose()?;
-        let has_more = matches!(answer, Ok(Ok(_)));
-        Some((answer, has_more.then_some(Stage::Open(incoming))))
+        let response = unless_overdue(log, incoming.matched, incoming.next_response().map(Option::transpose));
+        let response = response.await.transpose()?;
+        let has_more = matches!(response, Ok(Ok(_)));
+        Some((response, has_more.then_some(Stage::Open(incoming))))
     });
-    answers.boxed()
+    responses.boxed()
 }
 
 /// This node's log, if the connection carries its entries.
@@ -211,7 +211,7 @@ async fn open<'s, D>(
     };
     let ttl = option.soft_ttl();
     let opened = connection.await_response(lane, RPCTypes::AppendEntries, append_limit(ttl, 0), opening).await?;
-    let Some(answers) = opened else {
+    let Some(responses) = opened else {
         connection.unary_until = Some(Instant::now() + UNARY_FALLBACK);
         return Err(unreachable("it runs an older version, which accepts one append at a time"));
     };
@@ -221,7 +221,7 @@ async fn open<'s, D>(
         matched,
         in_flight,
         is_needed,
-        answers,
+        responses,
         last_response_at: Instant::now(),
         ttl,
         open,
@@ -237,7 +237,7 @@ struct Incoming<'s, D> {
     in_flight: InFlight,
     /// Whether the follower's last response has helped to commit its entries.
     is_needed: watch::Sender<bool>,
-    answers: Streaming<AppendResponse>,
+    responses: Streaming<AppendResponse>,
     last_response_at: Instant,
     ttl: Duration,
     /// When this is dropped nothing more is sent. It is closed when the request has ended.
@@ -246,7 +246,7 @@ struct Incoming<'s, D> {
 
 impl<D> Incoming<'_, D> {
     /// The next response; `None` after the last.
-    async fn next_answer(&mut self) -> Option<Answer> {
+    async fn next_response(&mut self) -> Option<AppendOutcome> {
         loop {
             let lane = self.connection.append_lane;
             // Read before `oldest`: otherwise a last append could be sent between the two, and be overlooked.
@@ -254,9 +254,9 @@ impl<D> Incoming<'_, D> {
             let oldest = self.in_flight.lock().front().map(|oldest| oldest.sent);
             let limit = append_limit(self.ttl, oldest.map_or(0, |sent| sent.bytes));
             // The time for an append starts when the previous one is acknowledged.
-            let begun = oldest.map_or_else(Instant::now, |sent| sent.at.max(self.last_response_at));
-            return match self.link.timeout(begun, limit, self.answers.message()).await {
-                Some(Ok(Some(answer))) => Some(self.on_response(&answer)),
+            let started = oldest.map_or_else(Instant::now, |sent| sent.at.max(self.last_response_at));
+            return match self.link.timeout(started, limit, self.responses.message()).await {
+                Some(Ok(Some(response))) => Some(self.on_response(&response)),
                 Some(Ok(None)) => oldest.map(|_| Err(unreachable("the stream of appends ended before its answers"))),
                 Some(Err(status)) => Some(Err(self.connection.on_error_status(lane, &status))),
                 None if oldest.is_some() => Some(Err(self.connection.on_timeout(lane, RPCTypes::AppendEntries, limit))),
@@ -269,10 +269,10 @@ impl<D> Incoming<'_, D> {
     }
 
     /// Matches a response with the oldest append that has none.
-    fn on_response(&mut self, answer: &AppendResponse) -> Answer {
+    fn on_response(&mut self, response: &AppendResponse) -> AppendOutcome {
         let oldest = self.in_flight.lock().pop_front().ok_or_else(|| unreachable("an answer without a request"))?;
         self.last_response_at = Instant::now();
-        let result = self.connection.on_append_response(&oldest.sent, answer)?;
+        let result = self.connection.on_append_response(&oldest.sent, response)?;
         if result.as_ref().is_ok_and(|matched| *matched != oldest.sent.last) {
             return Err(unreachable("the node has accepted only a part of an append"));
         }

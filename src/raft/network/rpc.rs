@@ -20,8 +20,8 @@ impl Peers {
     /// Asks a node for the hash of its state at a log index; `None` if it has not applied that index yet, or does not respond.
     pub async fn state_hash(&self, node: NodeId, member: &Member, index: u64, timeout: Duration) -> Option<u128> {
         let mut client = self.client(node, member, Lane::Liveness).ok()?;
-        let answer = tokio::time::timeout(timeout, client.state_hash(StateHashRequest { index })).await;
-        wire::open_state_hash(index, answer.ok()?.ok()?.get_ref())
+        let response = tokio::time::timeout(timeout, client.state_hash(StateHashRequest { index })).await;
+        wire::open_state_hash(index, response.ok()?.ok()?.get_ref())
     }
 
     /// Forwards a write: asks the leader to propose a transaction for this node, and waits until it is applied there.
@@ -34,22 +34,22 @@ impl Peers {
         transaction: &Transaction,
         timeout: Duration,
     ) -> Result<()> {
-        let unanswered = |why: &dyn fmt::Display| Error::Unknown(format!("the leader, node {leader}: {why}"));
-        let mut client = self.client(leader, member, Lane::Forward).map_err(|error| unanswered(&error))?;
+        let no_response = |reason: &dyn fmt::Display| Error::Unknown(format!("the leader, node {leader}: {reason}"));
+        let mut client = self.client(leader, member, Lane::Forward).map_err(|error| no_response(&error))?;
         let envelope = wire::write(transaction.clone());
         let call = self.next_call();
-        let answer = tokio::time::timeout(timeout, client.write(Frame { envelope, call })).await;
+        let response = tokio::time::timeout(timeout, client.write(Frame { envelope, call })).await;
         // A single error status does not end the connection, since the leader's own errors arrive that way.
-        match &answer {
+        match &response {
             Ok(Ok(_)) => self.note_answer(leader, Lane::Forward),
             _ => self.note_failure(leader, Lane::Forward),
         }
-        let Frame { envelope, call: answered } =
-            answer.map_err(|_| unanswered(&format_args!("no response within {timeout:?}")))??.into_inner();
-        let decoded = wire::answers(call, answered).and_then(|()| wire::open_written(&envelope));
+        let Frame { envelope, call: echoed_call } =
+            response.map_err(|_| no_response(&format_args!("no response within {timeout:?}")))??.into_inner();
+        let decoded = wire::answers(call, echoed_call).and_then(|()| wire::open_written(&envelope));
         decoded.map_err(|error| {
             self.discard_connection(leader, Lane::Forward);
-            unanswered(&error)
+            no_response(&error)
         })
     }
 
@@ -60,9 +60,9 @@ impl Peers {
         let request = FollowsRequest { term, leader: self.identity().node(), call: self.next_call() };
         let sent = self.followers().now();
         // An error status keeps the connection: this leader's heartbeats use the same lane, and discard it if it is broken.
-        let answer = tokio::time::timeout(timeout, client.follows(request)).await.ok()?.ok()?;
+        let response = tokio::time::timeout(timeout, client.follows(request)).await.ok()?.ok()?;
         self.followers().answered(node, sent);
-        let follows = wire::open_follows(&request, answer.get_ref());
+        let follows = wire::open_follows(&request, response.get_ref());
         if follows.is_err() {
             self.discard_connection(node, Lane::Liveness);
         }
@@ -79,8 +79,8 @@ impl Peers {
         let vote = StoredVote { term, node: self.identity().node(), committed: true };
         let envelope = wire::transfer(&Transfer::new(vote.into(), node, None));
         let request = client.transfer_leader(Frame { envelope, call: self.next_call() });
-        let Ok(Ok(answer)) = tokio::time::timeout(timeout, request).await else { return false };
-        matches!(wire::open_transferred(&answer.get_ref().envelope), Ok(Ok(())))
+        let Ok(Ok(response)) = tokio::time::timeout(timeout, request).await else { return false };
+        matches!(wire::open_transferred(&response.get_ref().envelope), Ok(Ok(())))
     }
 
     /// ReadIndex: asks the leader for an index that covers all that any node had applied before this call.
@@ -96,16 +96,16 @@ impl Peers {
         };
         let mut client = self.client(leader, member, Lane::Liveness).map_err(|error| unavailable(&error))?;
         let call = self.next_call();
-        let answer = tokio::time::timeout(timeout, client.read_index(ReadIndexRequest { call })).await;
+        let response = tokio::time::timeout(timeout, client.read_index(ReadIndexRequest { call })).await;
         // A follower sends no heartbeats that would notice a broken connection, so this call has to.
-        match &answer {
+        match &response {
             Ok(Ok(_)) => self.note_answer(leader, Lane::Liveness),
             Ok(Err(status)) => self.note_status(leader, Lane::Liveness, status),
             Err(_) => self.note_failure(leader, Lane::Liveness),
         }
-        let answer = answer.map_err(|_| unavailable(&format_args!("no response within {timeout:?}")))?;
-        let answer = answer.map_err(|status| unavailable(&status_text(&status)))?;
-        wire::open_read_index(call, answer.into_inner()).map_err(|error| {
+        let response = response.map_err(|_| unavailable(&format_args!("no response within {timeout:?}")))?;
+        let response = response.map_err(|status| unavailable(&status_text(&status)))?;
+        wire::open_read_index(call, response.into_inner()).map_err(|error| {
             self.discard_connection(leader, Lane::Liveness);
             unavailable(&error)
         })

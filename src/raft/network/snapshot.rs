@@ -139,10 +139,10 @@ async fn await_outcome(
     loop {
         let limit = stall_limit(timeout.timeout, *progressed.borrow_and_update());
         tokio::select! {
-            answer = &mut call => {
-                let frame = answer.map_err(|status| unreachable(status_text(&status)))?.into_inner();
-                let answer = wire::answers(transfer, frame.call).and_then(|()| wire::open_installed(&frame.envelope));
-                return answer.map_err(|error| unreachable(error).into());
+            response = &mut call => {
+                let frame = response.map_err(|status| unreachable(status_text(&status)))?.into_inner();
+                let installed = wire::answers(transfer, frame.call).and_then(|()| wire::open_installed(&frame.envelope));
+                return installed.map_err(|error| unreachable(error).into());
             }
             closed = &mut cancel => return Err(StreamingError::Closed(closed)),
             Some(error) = failure.recv() => return Err(error),

@@ -99,7 +99,7 @@ impl Window {
     }
 
     /// How many bytes may be sent now, at most up to the next probe; 0 if the window is full.
-    pub(super) fn room(&self, now: Duration) -> usize {
+    pub(super) fn sendable_bytes(&self, now: Duration) -> usize {
         let until_probe = self.probe_interval(now).saturating_sub(between(self.probed, self.sent)).max(1);
         // Without a probe in flight, nothing would ever open the window.
         let may_send = self.in_flight() + until_probe <= self.bytes(now) || self.probed <= self.settled;
@@ -120,17 +120,17 @@ impl Window {
     }
 
     /// Notes the response to a probe, and adapts the size.
-    pub(super) fn on_answer(&mut self, now: Duration, probe: Probe) {
+    pub(super) fn on_probe_response(&mut self, now: Duration, probe: Probe) {
         let round_trip = now.saturating_sub(probe.sent_at);
         self.base.note(now, round_trip);
-        let took = now.saturating_sub(probe.since).as_micros().max(1);
-        let carried = u128::from(probe.to - probe.from) * self.target().as_micros() / took;
-        let carried = usize::try_from(carried).unwrap_or(usize::MAX);
+        let elapsed = now.saturating_sub(probe.since).as_micros().max(1);
+        let target_bytes = u128::from(probe.to - probe.from) * self.target().as_micros() / elapsed;
+        let target_bytes = usize::try_from(target_bytes).unwrap_or(usize::MAX);
         self.late_probes = if round_trip > self.target() { self.late_probes.saturating_add(1) } else { 0 };
         // It doubles at most once per round trip, since a traffic shaper lets a short burst pass at any speed.
-        let most = self.bytes + between(self.settled, probe.to);
-        let least = if self.late_probes >= LATE_PROBES { self.bytes / 2 } else { self.bytes };
-        self.bytes = carried.clamp(least, most).clamp(MIN_BYTES, MAX_BYTES);
+        let max = self.bytes + between(self.settled, probe.to);
+        let min = if self.late_probes >= LATE_PROBES { self.bytes / 2 } else { self.bytes };
+        self.bytes = target_bytes.clamp(min, max).clamp(MIN_BYTES, MAX_BYTES);
         self.settle(now, probe);
     }
 
@@ -171,17 +171,17 @@ mod tests {
         now: Duration,
         /// When the queue will be empty.
         busy_until: Duration,
-        answers: VecDeque<Answer>,
+        responses: VecDeque<ProbeResponse>,
     }
 
-    struct Answer {
+    struct ProbeResponse {
         at: Duration,
         sender: usize,
         probe: Probe,
     }
 
     #[derive(Debug, Default)]
-    struct Seen {
+    struct Measurements {
         utilisation: f64,
         longest_queue: Duration,
     }
@@ -194,43 +194,47 @@ mod tests {
                 senders: vec![Window::default()],
                 now: Duration::ZERO,
                 busy_until: Duration::ZERO,
-                answers: VecDeque::new(),
+                responses: VecDeque::new(),
             }
         }
 
-        fn run(&mut self, seconds: u32) -> Seen {
-            let mut seen = Seen::default();
+        fn run(&mut self, seconds: u32) -> Measurements {
+            let mut measured = Measurements::default();
             let mut busy = Duration::ZERO;
             for _ in 0..seconds * 1_000 {
                 self.now += STEP;
-                while let Some(answer) = self.answers.pop_front_if(|answer| answer.at <= self.now) {
-                    self.senders[answer.sender].on_answer(self.now, answer.probe);
+                while let Some(response) = self.responses.pop_front_if(|response| response.at <= self.now) {
+                    self.senders[response.sender].on_probe_response(self.now, response.probe);
                 }
                 for (sender, window) in self.senders.iter_mut().enumerate() {
-                    while let bytes @ 1.. = window.room(self.now) {
-                        let takes = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
-                        busy += takes;
-                        self.busy_until = self.busy_until.max(self.now) + takes;
+                    while let bytes @ 1.. = window.sendable_bytes(self.now) {
+                        let duration = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
+                        busy += duration;
+                        self.busy_until = self.busy_until.max(self.now) + duration;
                         let at = self.busy_until + self.round_trip;
-                        self.answers.extend(window.send(self.now, bytes).map(|probe| Answer { at, sender, probe }));
+                        self.responses.extend(window.send(self.now, bytes).map(|probe| ProbeResponse {
+                            at,
+                            sender,
+                            probe,
+                        }));
                     }
                 }
-                seen.longest_queue = seen.longest_queue.max(self.busy_until.saturating_sub(self.now));
+                measured.longest_queue = measured.longest_queue.max(self.busy_until.saturating_sub(self.now));
             }
-            Seen { utilisation: busy.as_secs_f64() / f64::from(seconds), ..seen }
+            Measurements { utilisation: busy.as_secs_f64() / f64::from(seconds), ..measured }
         }
     }
 
-    fn assert_busy_with_a_short_queue(seen: &Seen, case: &str) {
-        assert!(seen.utilisation > 0.85 && seen.longest_queue < QUEUE_DELAY * 3, "{case}: {seen:?}");
+    fn assert_busy_with_a_short_queue(measured: &Measurements, case: &str) {
+        assert!(measured.utilisation > 0.85 && measured.longest_queue < QUEUE_DELAY * 3, "{case}: {measured:?}");
     }
 
     #[test]
     fn a_link_is_kept_busy_and_its_queue_short() {
         for mbit in [1, 4, 20, 100] {
             for round_trip_ms in [0, 20, 100, 250] {
-                let seen = Bottleneck::new(mbit, round_trip_ms).run(120);
-                assert_busy_with_a_short_queue(&seen, &format!("{mbit} Mbit/s, {round_trip_ms} ms"));
+                let measured = Bottleneck::new(mbit, round_trip_ms).run(120);
+                assert_busy_with_a_short_queue(&measured, &format!("{mbit} Mbit/s, {round_trip_ms} ms"));
             }
         }
     }
@@ -264,7 +268,7 @@ mod tests {
         for second in 1..1_000 {
             let now = Duration::from_secs(second);
             if let Some(probe) = window.send(now, 500) {
-                window.on_answer(now + STEP, probe);
+                window.on_probe_response(now + STEP, probe);
             }
         }
         assert_eq!(window.bytes, INITIAL_BYTES);

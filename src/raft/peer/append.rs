@@ -48,25 +48,25 @@ impl<C: Consensus> PeerParts<C> {
         }
         let node = identity.node();
         let path = space.path().display();
-        let room = space.own().unwrap_or_default();
-        Err(Status::unavailable(format!("the disk of node {node} is full ({path}: {room}): it accepts no entries")))
+        let usage = space.own().unwrap_or_default();
+        Err(Status::unavailable(format!("the disk of node {node} is full ({path}: {usage}): it accepts no entries")))
     }
 
     /// Encodes the response to an append.
     pub(super) fn append_response(
         &self,
-        answer: &Appended,
+        appended: &Appended,
         AppendMeta { echo, lead, call }: AppendMeta,
     ) -> AppendResponse {
         // Only an append that was accepted is sure to come from the leader of this term.
-        if matches!(answer, Appended::Success | Appended::PartialSuccess(_)) {
+        if matches!(appended, Appended::Success | Appended::PartialSuccess(_)) {
             self.freshness.heard(echo, lead);
         }
         let disk = self.space.own().map(Into::into);
-        let envelope = wire::appended(answer);
+        let envelope = wire::appended(appended);
         let pulse = Some(self.freshness.pulse());
-        let answer = AppendResponse { envelope, pulse, disk, call, sum: 0 };
-        AppendResponse { sum: wire::appended_sum(&answer), ..answer }
+        let response = AppendResponse { envelope, pulse, disk, call, sum: 0 };
+        AppendResponse { sum: wire::appended_sum(&response), ..response }
     }
 
     /// Whether this node still follows the leader that asks.
@@ -119,20 +119,20 @@ impl<C: Consensus> PeerParts<C> {
                 ready(append)
             },
         );
-        let answers = self.consensus.append_all(appends.boxed());
-        let answering = Some((answers, meta_receiver, Arc::clone(self)));
-        let answers = stream::unfold(answering, |answering| async move {
-            let (mut answers, mut meta_receiver, parts) = answering?;
-            match (answers.next().await, meta_receiver.try_recv()) {
-                (Some(Ok(answer)), Ok(Ok(meta))) => {
-                    Some((Ok(parts.append_response(&answer, meta)), Some((answers, meta_receiver, parts))))
+        let responses = self.consensus.append_all(appends.boxed());
+        let state = Some((responses, meta_receiver, Arc::clone(self)));
+        let responses = stream::unfold(state, |state| async move {
+            let (mut responses, mut meta_receiver, parts) = state?;
+            match (responses.next().await, meta_receiver.try_recv()) {
+                (Some(Ok(response)), Ok(Ok(meta))) => {
+                    Some((Ok(parts.append_response(&response, meta)), Some((responses, meta_receiver, parts))))
                 }
                 (Some(Err(fatal)), _) => Some((Err(parts.stopped_status(&fatal)), None)),
                 (None, Ok(Err(status))) => Some((Err(status), None)),
                 (Some(Ok(_)) | None, _) => None,
             }
         });
-        answers.boxed()
+        responses.boxed()
     }
 
     pub(super) fn stopped_status(&self, fatal: &Fatal<TypeConfig>) -> Status {

@@ -1,4 +1,4 @@
-//! The gate of the peer listener: checks who calls, and whether the caller means this node.
+//! The gate of the peer listener: checks the caller's identity, and whether the caller means this node.
 //!
 //! It is in front of all services of that listener. So no handler is reached by an outsider, by a node that dialled a wrong
 //! address, or by one whose data directory is not the one that the cluster knows. There are exceptions for nodes that belong
@@ -42,7 +42,7 @@ pub struct Process(pub u64);
 
 /// Calls that are open to any process with a node's data directory, even to a copy: with these a process finds out whether
 /// it is the member, or a node that has lost its state gets it back.
-const FOR_EVERY_PROCESS: [&str; 5] = [
+const CALLS_OPEN_TO_ANY_PROCESS: [&str; 5] = [
     "/meshstore.v1.Peer/Identify",
     "/meshstore.v1.Peer/Adopt",
     "/meshstore.v1.Peer/Join",
@@ -65,8 +65,8 @@ impl IdentityLayer {
 
     /// The caller of a request.
     ///
-    /// Errors: `INVALID_ARGUMENT` if it is a client at the wrong port; `PERMISSION_DENIED` if it does not say who it is, or its
-    /// certificate is for somebody else; `FAILED_PRECONDITION` if one of the two nodes is not the one that the other expects.
+    /// Errors: `INVALID_ARGUMENT` if it is a client at the wrong port; `PERMISSION_DENIED` if it does not identify itself, or its
+    /// certificate is for another node; `FAILED_PRECONDITION` if one of the two nodes is not the one that the other expects.
     fn check(&self, path: &str, headers: &HeaderMap, proof: &Proof) -> Result<Option<(Caller, Process)>, Status> {
         if !path.starts_with("/meshstore.v1.Peer/") && !headers.contains_key(&FROM) {
             return Err(at_peer_address().into());
@@ -225,8 +225,8 @@ fn optional<T>(headers: &HeaderMap, name: &HeaderName, parse: fn(&str) -> Option
     value.to_str().ok().and_then(parse).map(Some).ok_or_else(|| denied(name, "malformed"))
 }
 
-fn denied(name: &HeaderName, what: &str) -> Status {
-    Status::permission_denied(format!("this address is for the nodes of one cluster: {name} is {what}"))
+fn denied(name: &HeaderName, problem: &str) -> Status {
+    Status::permission_denied(format!("this address is for the nodes of one cluster: {name} is {problem}"))
 }
 
 impl<S> Layer<S> for IdentityLayer {
@@ -270,7 +270,7 @@ where
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(process);
         let node_info = &self.gate.node_info;
-        if FOR_EVERY_PROCESS.contains(&request.uri().path()) || node_info.is_process_of(caller, process) {
+        if CALLS_OPEN_TO_ANY_PROCESS.contains(&request.uri().path()) || node_info.is_process_of(caller, process) {
             return Either::Left(self.inner.call(request));
         }
         let node_info = Arc::clone(node_info);
@@ -280,7 +280,7 @@ where
         Either::Right(Box::pin(async move {
             match node_info.find_process(caller, process).await {
                 Ok(()) => inner.call(request).await,
-                Err(why) => Ok(refusal(request.uri().path(), Status::failed_precondition(why))),
+                Err(reason) => Ok(refusal(request.uri().path(), Status::failed_precondition(reason))),
             }
         }))
     }
@@ -368,13 +368,13 @@ mod tests {
         headers
     }
 
-    fn right() -> HeaderMap {
+    fn valid_headers() -> HeaderMap {
         claim_headers(1, 0xD1, Some(CLUSTER_ID), 2, Some(0xD2))
     }
 
     #[tokio::test]
-    async fn the_right_peer_gets_in() {
-        let caller = call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Append", right()).await.unwrap();
+    async fn the_expected_peer_is_admitted() {
+        let caller = call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Append", valid_headers()).await.unwrap();
         assert_eq!(caller, Some(Caller { node: 1, directory: 0xD1 }));
         // A node that this one has not heard of yet.
         let headers = claim_headers(9, 0xD9, Some(CLUSTER_ID), 2, Some(0xD2));
@@ -382,11 +382,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn everyone_else_is_told_why_not() {
-        let me = "this is node 2 of cluster 0000000000000000000000000000000c with directory \
+    async fn other_callers_are_refused_with_a_reason() {
+        let identity_text = "this is node 2 of cluster 0000000000000000000000000000000c with directory \
               000000000000000000000000000000d2";
         let cases = [
-            (claim_headers(1, 0xD1, Some(0xE), 2, Some(0xD2)), me),
+            (claim_headers(1, 0xD1, Some(0xE), 2, Some(0xD2)), identity_text),
             (claim_headers(1, 0xD1, None, 2, Some(0xD2)), "node 2 of no cluster"),
             (claim_headers(1, 0xD1, Some(CLUSTER_ID), 3, Some(0xD2)), "wanted node 3 of cluster"),
             (claim_headers(1, 0xD1, Some(CLUSTER_ID), 2, Some(0xD3)), "directory 000000000000000000000000000000d3"),
@@ -422,11 +422,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_certificate_is_of_the_node_that_the_caller_says_it_is() {
+    async fn the_certificate_must_match_the_claimed_node() {
         let of = |name: &str| Proof::Certified(Arc::new(Certified { name: name.into(), until_ms: 0 }));
         let identify = "/meshstore.v1.Peer/Identify";
         let append = "/meshstore.v1.Peer/Append";
-        assert!(call_over(of("node/1"), Some(CLUSTER_ID), append, right()).await.unwrap().is_some());
+        assert!(call_over(of("node/1"), Some(CLUSTER_ID), append, valid_headers()).await.unwrap().is_some());
         assert!(call_over(of("node/3"), None, identify, HeaderMap::new()).await.is_ok());
         for (proof, path, expected) in [
             (of("node/3"), append, "says that it is node 1, but its certificate is for node 3"),
@@ -436,14 +436,14 @@ mod tests {
             (Proof::Encrypted, append, "the caller's certificate is for nobody"),
             (Proof::Encrypted, identify, "the caller's certificate is for nobody"),
         ] {
-            let status = call_over(proof, Some(CLUSTER_ID), path, right()).await.unwrap_err();
+            let status = call_over(proof, Some(CLUSTER_ID), path, valid_headers()).await.unwrap_err();
             assert_eq!(status.code(), Code::PermissionDenied);
             assert!(status.message().contains(expected), "{status}");
         }
     }
 
     #[tokio::test]
-    async fn who_was_removed_stays_out_and_who_is_new_may_ask() {
+    async fn a_removed_node_is_refused_and_a_new_one_may_ask_to_join() {
         let removed = claim_headers(7, 0xD7, Some(CLUSTER_ID), 2, Some(0xD2));
         for path in ["/meshstore.v1.Peer/PreVote", "/meshstore.v1.Peer/Join", "/meshstore.v1.Mesh/PutState"] {
             let status = call(Some(CLUSTER_ID), path, removed.clone()).await.unwrap_err();
@@ -462,11 +462,11 @@ mod tests {
     #[tokio::test]
     async fn malformed_and_doubled_claims_are_refused() {
         for name in [CLUSTER, FROM, FROM_DIRECTORY, TO, TO_DIRECTORY] {
-            let mut headers = right();
+            let mut headers = valid_headers();
             headers.insert(name.clone(), "-1".parse().unwrap());
             let status = call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Vote", headers).await.unwrap_err();
             assert!(status.message().contains(&format!("{name} is malformed")), "{status}");
-            let mut headers = right();
+            let mut headers = valid_headers();
             let value = headers[&name].clone();
             headers.append(name.clone(), value);
             let status = call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Vote", headers).await.unwrap_err();
@@ -475,23 +475,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_of_no_cluster_answers_only_what_founds_one() {
+    async fn a_node_without_a_cluster_serves_only_bootstrap_calls() {
         assert_eq!(call(None, "/meshstore.v1.Peer/Identify", HeaderMap::new()).await.unwrap(), None);
         let founder = claim_headers(1, 0xD1, None, 2, Some(0xD2));
         assert!(call(None, "/meshstore.v1.Peer/Adopt", founder.clone()).await.is_ok());
         // An adoption is meant for the exact directory that was identified.
         let other = claim_headers(1, 0xD1, None, 2, Some(0xD3));
         assert!(call(None, "/meshstore.v1.Peer/Adopt", other).await.is_err());
-        for headers in [founder, right()] {
+        for headers in [founder, valid_headers()] {
             let status = call(None, "/meshstore.v1.Peer/Append", headers).await.unwrap_err();
             assert!(status.message().contains("this is node 2, which has not joined a cluster"), "{status}");
         }
     }
 
     #[tokio::test]
-    async fn of_two_processes_with_one_directory_one_gets_in() {
+    async fn only_one_of_two_processes_with_one_directory_is_admitted() {
         let of = |process: u64| {
-            let mut headers = right();
+            let mut headers = valid_headers();
             headers.insert(FROM_PROCESS, process.into());
             headers
         };

@@ -48,16 +48,17 @@ where
     ) -> BoxStream<'static, Result<Appended, Fatal<TypeConfig>>> {
         let raft = self.raft.clone();
         // It spawns a task, which needs a seed although it makes no random choices.
-        let answers = Runtime::scope(0, async move { raft.stream_append(requests.map(without_later_commit)).boxed() });
-        stream::once(answers).flatten().map_ok(Appended::of).boxed()
+        let responses =
+            Runtime::scope(0, async move { raft.stream_append(requests.map(without_later_commit)).boxed() });
+        stream::once(responses).flatten().map_ok(Appended::of).boxed()
     }
 
     async fn vote(&self, request: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         if self.hold.refuses(&request) {
             return self.vote_refusal().await;
         }
-        let own = self.read_state(|state| *state.vote_ref()).await?;
-        self.raft.vote(request.for_voter(own)).await.map_err(fatal)
+        let local_vote = self.read_state(|state| *state.vote_ref()).await?;
+        self.raft.vote(request.for_voter(local_vote)).await.map_err(fatal)
     }
 
     async fn pre_vote(&self, request: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
@@ -106,9 +107,9 @@ where
 {
     /// The response to a candidate that gets no vote.
     async fn vote_refusal(&self) -> Result<VoteResponse, Fatal<TypeConfig>> {
-        let answer =
+        let respond =
             |state: &RaftState<TypeConfig>| VoteResponse::new(state.vote_ref(), state.log_ids.last().copied(), false);
-        self.read_state(answer).await
+        self.read_state(respond).await
     }
 
     /// `entry`, if the log has it.

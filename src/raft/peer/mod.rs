@@ -113,7 +113,7 @@ pub struct PeerService<C> {
 
 /// What a [`PeerService`] is made of.
 pub struct PeerParts<C> {
-    /// Who this node is.
+    /// This node's identity.
     pub identity: Identity,
     /// Raft.
     pub consensus: C,
@@ -230,8 +230,8 @@ impl<C: Consensus> Peer for PeerService<C> {
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
         let (append, meta) = self.parts.decode_append(request.into_inner())?;
-        let answer = self.parts.consensus.append(append).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
-        Ok(Response::new(self.parts.append_response(&answer, meta)))
+        let response = self.parts.consensus.append(append).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
+        Ok(Response::new(self.parts.append_response(&response, meta)))
     }
 
     type ReplicateStream = BoxStream<'static, Result<AppendResponse, Status>>;
@@ -246,15 +246,16 @@ impl<C: Consensus> Peer for PeerService<C> {
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let Frame { envelope, call } = request.into_inner();
         let request = wire::open_vote(&envelope).map_err(malformed)?;
-        let answer = self.parts.consensus.vote(request).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
-        Ok(Response::new(Frame { envelope: wire::voted(&answer), call }))
+        let response = self.parts.consensus.vote(request).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
+        Ok(Response::new(Frame { envelope: wire::voted(&response), call }))
     }
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let Frame { envelope, call } = request.into_inner();
         let request = wire::open_vote(&envelope).map_err(malformed)?;
-        let answer = self.parts.consensus.pre_vote(request).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
-        Ok(Response::new(Frame { envelope: wire::voted(&answer), call }))
+        let response =
+            self.parts.consensus.pre_vote(request).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
+        Ok(Response::new(Frame { envelope: wire::voted(&response), call }))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
@@ -265,8 +266,9 @@ impl<C: Consensus> Peer for PeerService<C> {
             let node = self.parts.identity.node();
             return Err(Status::unavailable(format!("node {node} is slow to sync or apply its log, too")));
         }
-        let answer = self.parts.consensus.transfer(request).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
-        Ok(Response::new(Frame { envelope: wire::transferred(&answer), call }))
+        let response =
+            self.parts.consensus.transfer(request).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
+        Ok(Response::new(Frame { envelope: wire::transferred(&response), call }))
     }
 
     async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Result<Response<Frame>, Status> {
@@ -277,9 +279,9 @@ impl<C: Consensus> Peer for PeerService<C> {
         let receiver = consensus.receiver();
         let executor = self.executor.as_ref();
         let (head, data) = receive::receive(request, receiver, executor, permit, &self.receive_attempts).await?;
-        let answer =
+        let response =
             consensus.install(head.vote, head.meta, data).await.map_err(|fatal| self.parts.stopped_status(&fatal))?;
-        Ok(Response::new(Frame { envelope: wire::installed(&answer), call: head.transfer }))
+        Ok(Response::new(Frame { envelope: wire::installed(&response), call: head.transfer }))
     }
 
     async fn write(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {

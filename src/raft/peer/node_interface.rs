@@ -134,8 +134,8 @@ pub type SnapshotResult = Result<(SnapshotMeta, Box<dyn SnapshotReader>), String
 
 /// Where a peer that has lost its state gets a snapshot from.
 pub trait SnapshotProvider: Send + Sync + 'static {
-    /// The newest snapshot of this node. If it does not reach `least_index` the node makes a newer one, if it can.
+    /// The newest snapshot of this node. If it does not reach `min_index` the node makes a newer one, if it can.
     ///
     /// Errors: why there is none.
-    fn newest(&self, least_index: u64) -> BoxFuture<'_, SnapshotResult>;
+    fn newest(&self, min_index: u64) -> BoxFuture<'_, SnapshotResult>;
 }

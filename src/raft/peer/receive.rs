@@ -51,7 +51,7 @@ pub trait SnapshotSink: Send + 'static {
 
 /// How many chunks may wait to be written.
 const QUEUED_CHUNKS: usize = 4;
-/// The key under which attempts are counted. It is the same for all senders, since the snapshot comes from whoever leads.
+/// The key under which attempts are counted. It is the same for all senders, since the snapshot comes from the current leader.
 const ANY_SENDER: NodeId = 0;
 /// A sender that sends nothing for this long times out.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -124,7 +124,7 @@ async fn receive_data<S: SnapshotSink>(
 where
     S::Data: Send + 'static,
 {
-    let (chunks, answer) = write_behind(sink, head.clone(), executor, permit);
+    let (chunks, outcome) = write_behind(sink, head.clone(), executor, permit);
     while let Some(part) = next(stream).await? {
         let Part::Data(data) = part else {
             return Err(Status::invalid_argument("the stream must have one head only"));
@@ -135,7 +135,7 @@ where
     }
     // If the worker has already failed this is not delivered, and the worker's response says why.
     chunks.push(Piece::End).await;
-    match answer.await {
+    match outcome.await {
         Ok(data) => data.map_err(not_stored),
         Err(_) => Err(Status::unavailable("this node is stopping")),
     }
@@ -171,9 +171,9 @@ impl ChunkSender {
     /// Hands a piece to the worker, as soon as it has capacity; false if it has given up.
     async fn push(&self, piece: Piece) -> bool {
         let Some(pieces) = &self.pieces else { return false };
-        let taken = pieces.send(piece).await.is_ok();
+        let is_accepted = pieces.send(piece).await.is_ok();
         self.signal.raise();
-        taken
+        is_accepted
     }
 }
 
@@ -185,7 +185,7 @@ impl Drop for ChunkSender {
     }
 }
 
-/// Here the worker reports its result.
+/// The channel for the worker's result.
 type Outcome<S> = oneshot::Sender<Result<<S as SnapshotSink>::Data, Fault>>;
 
 /// Starts the worker that writes.
@@ -199,12 +199,12 @@ where
     S::Data: Send + 'static,
 {
     let (sender, pieces) = mpsc::channel(QUEUED_CHUNKS);
-    let (answer, answered) = oneshot::channel();
+    let (outcome, outcome_receiver) = oneshot::channel();
     let signal = Signal::default();
-    let worker = WriteBehind { open: Some((sink, answer)), head, pieces, _permit: permit };
-    // The worker reports its result through `answer`: a snapshot that cannot be received does not break the node.
+    let worker = WriteBehind { open: Some((sink, outcome)), head, pieces, _permit: permit };
+    // The worker reports its result through `outcome`: a snapshot that cannot be received does not break the node.
     drop(executor.start("snapshot-writer", Box::new(worker), signal.clone()));
-    (ChunkSender { pieces: Some(sender), signal }, answered)
+    (ChunkSender { pieces: Some(sender), signal }, outcome_receiver)
 }
 
 struct WriteBehind<S: SnapshotSink> {
@@ -220,25 +220,25 @@ where
     S::Data: Send + 'static,
 {
     fn step(&mut self) -> Result<Step, Fault> {
-        let Some((mut sink, answer)) = self.open.take() else { return Ok(Step::Done) };
+        let Some((mut sink, outcome)) = self.open.take() else { return Ok(Step::Done) };
         match self.pieces.try_recv() {
             Ok(Piece::Data(bytes)) => match sink.push(&bytes) {
                 Ok(()) => {
-                    self.open = Some((sink, answer));
+                    self.open = Some((sink, outcome));
                     return Ok(Step::Again);
                 }
                 Err(fault) => {
                     drop(sink);
                     self.pieces.close();
                     // Fails if nobody waits for the response, as below.
-                    let _ = answer.send(Err(fault));
+                    let _ = outcome.send(Err(fault));
                 }
             },
             Ok(Piece::End) => {
-                let _ = answer.send(sink.finish(&self.head));
+                let _ = outcome.send(sink.finish(&self.head));
             }
             Err(mpsc::error::TryRecvError::Empty) => {
-                self.open = Some((sink, answer));
+                self.open = Some((sink, outcome));
                 return Ok(Step::Wait);
             }
             Err(mpsc::error::TryRecvError::Disconnected) => {}

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_read_back_and_what_is_broken_is_left_out() {
+    fn a_report_round_trips_and_malformed_parts_are_ignored() {
         let report = Report { wall_ms: Some(7), levels: [(1, 22), (0xab, 23)].into() };
         let mut metadata = MetadataMap::new();
         assert_eq!(Report::read(&metadata), Report::default());

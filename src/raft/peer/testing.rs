@@ -59,11 +59,11 @@ impl Default for Fake {
 
 impl Fake {
     #[expect(clippy::result_large_err, reason = "it is openraft's own error")]
-    fn note(&self, what: impl ToString) -> Result<(), Fatal<TypeConfig>> {
+    fn note(&self, event: impl ToString) -> Result<(), Fatal<TypeConfig>> {
         if self.stopped.load(Ordering::SeqCst) {
             return Err(Fatal::Stopped);
         }
-        self.seen.lock().unwrap().push(what.to_string());
+        self.seen.lock().unwrap().push(event.to_string());
         Ok(())
     }
 
@@ -90,14 +90,14 @@ impl Consensus for Fake {
             let raft = raft.clone();
             async move {
                 let differs = request.prev_log_id.is_none() || raft.differs.load(Ordering::SeqCst);
-                let answer = if differs { Ok(Appended::Conflict) } else { raft.append(request).await };
+                let response = if differs { Ok(Appended::Conflict) } else { raft.append(request).await };
                 let mut number = 0;
                 raft.taken.send_modify(|taken| {
                     *taken += 1;
                     number = *taken;
                 });
                 let _ = raft.released.subscribe().wait_for(|released| number <= *released).await;
-                answer
+                response
             }
         };
         requests.map(appended).buffered(64).boxed()
@@ -202,9 +202,9 @@ pub struct FakeStanding {
 impl Admission for FakeStanding {
     fn join(&self, newcomer: Newcomer) -> BoxFuture<'_, Result<Joined, Error>> {
         self.newcomers.lock().unwrap().push(newcomer);
-        let answer = self.joins.lock().unwrap().pop();
+        let response = self.joins.lock().unwrap().pop();
         let later = || Err(Error::Unavailable { reason: "not now".into(), leader: None });
-        Box::pin(async move { answer.unwrap_or_else(later) })
+        Box::pin(async move { response.unwrap_or_else(later) })
     }
 }
 

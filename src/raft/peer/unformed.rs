@@ -1,4 +1,4 @@
-//! The peer service of a node that belongs to no cluster yet. There is no Raft behind it: the node says who it is, and can be
+//! The peer service of a node that belongs to no cluster yet. There is no Raft behind it: the node identifies itself, and can be
 //! adopted by a cluster. All other calls fail with a retryable error.
 
 use std::future::ready;

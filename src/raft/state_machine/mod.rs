@@ -290,8 +290,8 @@ impl Machine {
         let _span = tracing::debug_span!("apply", entry = %position_of(entry.log_id())).entered();
         let applied = self.apply_to_core(entry)?;
         self.inner.applies.note(clock.monotonic().saturating_sub(began));
-        if let Some(begun) = traced {
-            self.inner.timeline.note(index..=index, begun);
+        if let Some(started) = traced {
+            self.inner.timeline.note(index..=index, started);
         }
         tracing::debug!(proposals = applied.outcomes.len(), "applied");
         Ok(applied)
@@ -369,9 +369,9 @@ impl Machine {
 
     /// Backpressure: waits while storage cannot keep up with apply.
     async fn ready_for_writes(&self) {
-        let is_held_up = || self.inner.observer.as_ref().is_some_and(|observer| observer.holds_up_apply());
+        let is_blocked = || self.inner.observer.as_ref().is_some_and(|observer| observer.holds_up_apply());
         // Polls, because a flush has many steps and nothing signals the end of the last one.
-        while (self.inner.store.is_backed_up() || is_held_up()) && !self.core().stopped {
+        while (self.inner.store.is_backed_up() || is_blocked()) && !self.core().stopped {
             tokio::time::sleep(BACKED_UP_CHECK).await;
         }
     }

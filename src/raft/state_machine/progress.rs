@@ -21,10 +21,10 @@ pub struct Progress {
     pub security_revision: u64,
 }
 
-/// Publishes progress to those who wait for it.
+/// Publishes progress to its waiters.
 pub(crate) struct ProgressPublisher {
     progress: watch::Sender<Progress>,
-    /// The revision at which locks and their queues changed last. A watch of its own, so that those who wait for a lock are
+    /// The revision at which locks and their queues changed last. A watch of its own, so that lock waiters are
     /// woken only by changes of locks, however busy the store is.
     locks: watch::Sender<u64>,
     milestones: watch::Sender<()>,
@@ -51,7 +51,7 @@ impl ProgressPublisher {
         self.milestones.subscribe()
     }
 
-    /// Publishes new progress, and tells those who wait only for locks or for milestones if it concerns them.
+    /// Publishes new progress, and notifies the waiters for locks or for milestones only if it concerns them.
     pub(crate) fn publish(&self, progress: Progress, meta: &Meta, checks: &Checks) {
         let before = self.progress.send_replace(progress);
         let expiry = |progress: &Progress| progress.next_expiry_ms.unwrap_or(u64::MAX);

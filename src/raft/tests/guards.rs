@@ -104,7 +104,7 @@ impl Node {
         self.replica.begin(async move { group.install(leader(term), snapshot.meta, received).await.unwrap() })
     }
 
-    fn answer<T>(&mut self, sent: JoinHandle<T>) -> T {
+    fn join<T>(&mut self, sent: JoinHandle<T>) -> T {
         self.finish(sent).unwrap()
     }
 
@@ -128,16 +128,16 @@ fn the_commit_index_of_a_later_term_commits_no_entries_of_an_earlier_one() {
         let mut late = node.entries(3, 0..6, at(8));
         late.entries.extend(strays(6));
         let group = node.group.clone();
-        let answer = node.finish(async {
+        let response = node.finish(async {
             match in_a_stream {
                 true => group.append_all(stream::iter([late]).boxed()).next().await.unwrap(),
                 false => group.append(late).await,
             }
         });
-        assert!(matches!(answer, Ok(Appended::Success | Appended::PartialSuccess(_))), "{answer:?}");
+        assert!(matches!(response, Ok(Appended::Success | Appended::PartialSuccess(_))), "{response:?}");
         assert_eq!(node.replica.log.committed(), None);
         let sent = node.send(node.entries(4, 6..9, at(8)));
-        node.answer(sent);
+        node.join(sent);
         node.assert_reaches(8);
     }
 }
@@ -146,11 +146,11 @@ fn the_commit_index_of_a_later_term_commits_no_entries_of_an_earlier_one() {
 fn a_snapshot_that_is_skipped_is_acknowledged_when_the_entries_are_synced() {
     let mut node = Node::start();
     let sent = node.send(node.entries(2, 0..1, None));
-    node.answer(sent);
+    node.join(sent);
     let _unsynced = node.send(node.entries(2, 1..6, at(5)));
     let snapshot = node.send_snapshot(2, 5);
     assert!(!snapshot.is_finished(), "the leader would count entries that a power cut takes away");
-    assert_eq!(node.answer(snapshot).vote, leader(2));
+    assert_eq!(node.join(snapshot).vote, leader(2));
     assert_eq!(*node.replica.log.durable_index().borrow(), 5);
     node.assert_reaches(5);
 }
@@ -159,9 +159,9 @@ fn a_snapshot_that_is_skipped_is_acknowledged_when_the_entries_are_synced() {
 fn a_snapshot_is_not_installed_over_a_log_that_has_more() {
     let mut node = Node::start();
     let sent = node.send(node.entries(4, 0..9, None));
-    node.answer(sent);
+    node.join(sent);
     let snapshot = node.send_snapshot(4, 5);
-    assert_eq!(node.answer(snapshot).vote, leader(4));
+    assert_eq!(node.join(snapshot).vote, leader(4));
     assert_eq!(node.replica.log.bounds(), (None, Some(Position { term: 4, index: 8 })));
     node.assert_reaches(5);
 }
@@ -170,9 +170,9 @@ fn a_snapshot_is_not_installed_over_a_log_that_has_more() {
 fn the_snapshot_of_a_deposed_leader_is_refused() {
     let mut node = Node::start();
     let sent = node.send(node.entries(4, 0..3, at(2)));
-    node.answer(sent);
+    node.join(sent);
     let snapshot = node.send_snapshot(2, 5);
-    assert_eq!(node.answer(snapshot).vote, leader(4));
+    assert_eq!(node.join(snapshot).vote, leader(4));
     node.assert_reaches(2);
 }
 
@@ -181,15 +181,15 @@ fn apply_does_not_overtake_a_snapshot_that_waits_for_its_turn() {
     let mut node = Node::start();
     node.lag.begin();
     let sent = node.send(node.entries(4, 0..3, at(2)));
-    node.answer(sent);
+    node.join(sent);
     // This one waits for apply, and all that follows waits for it: entries, a new leader who finds them one by one, its snapshot.
     let first = node.send_snapshot(4, 6);
     let _queued = [node.entries(4, 7..10, None), node.entries(6, 8..8, None), node.entries(6, 9..9, None)]
         .map(|append| node.send(append));
     let second = node.send_snapshot(6, 14);
     node.lag.end();
-    node.answer(first);
-    assert_eq!(node.answer(second).vote, leader(6));
+    node.join(first);
+    assert_eq!(node.join(second).vote, leader(6));
     node.assert_reaches(14);
 }
 
@@ -199,12 +199,12 @@ fn only_a_handover_by_the_leader_that_a_node_follows_ends_its_lease() {
     for (handed_over_in, is_granted) in [(2, false), (3, false), (4, true), (5, false)] {
         let mut node = Node::with_election_timeout(3_600_000);
         let sent = node.send(node.entries(4, 0..3, at(2)));
-        node.answer(sent);
+        node.join(sent);
         let vote = StoredVote { term: handed_over_in + 1, node: 3, committed: false }.into();
         let request = VoteRequest { vote, last_log_id: at(2), leadership_transfer: true };
         let group = node.group.clone();
-        let answer = node.finish(async { group.vote(request).await.unwrap() });
-        assert_eq!(answer.vote_granted, is_granted, "a handover in term {handed_over_in}");
+        let response = node.finish(async { group.vote(request).await.unwrap() });
+        assert_eq!(response.vote_granted, is_granted, "a handover in term {handed_over_in}");
     }
 }
 

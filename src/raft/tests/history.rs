@@ -114,7 +114,7 @@ fn any_proposal(rng: &mut StdRng) -> Proposal {
 fn transaction(rng: &mut StdRng) -> Transaction {
     let compares =
         if rng.random_bool(0.2) { vec![Compare::Exists { key: key(rng), exists: rng.random() }] } else { Vec::new() };
-    let mut operations = |most| (0..rng.random_range(1..most)).map(|_| operation(rng)).collect();
+    let mut operations = |max| (0..rng.random_range(1..max)).map(|_| operation(rng)).collect();
     Transaction { compares, then: operations(4), otherwise: operations(2) }
 }
 

@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Continues the history from the replica's position up to `end`.
-    fn live(&self, replica: &mut Replica, end: u64, promise: &mut Promise) -> Result<(), Fault> {
+    fn advance(&self, replica: &mut Replica, end: u64, promise: &mut Promise) -> Result<(), Fault> {
         while replica.next_index() < end {
             let next = replica.next_index();
             let round = next / 3;
@@ -97,19 +97,19 @@ impl World {
             assert!(replica.log.last() >= Some(applied));
         }
         self.check_membership(&mut replica);
-        let mut upto = replica.log.purged().map(|purged| purged.index);
+        let mut up_to = replica.log.purged().map(|purged| purged.index);
         for entry in replica.log.entries(0..u64::MAX, usize::MAX)? {
             let index = entry.log_id().index;
             let Some(expected) = self.history.get(index as usize).filter(|own| own.log_id() == entry.log_id()) else {
                 break;
             };
             assert_eq!(expected.payload(), entry.payload());
-            upto = Some(index);
+            up_to = Some(index);
         }
-        assert!(upto >= promise.acknowledged);
-        if let Some(upto) = upto {
-            replica.log.truncate_after(Some(self.position(upto)))?;
-            self.apply(&mut replica, upto)?;
+        assert!(up_to >= promise.acknowledged);
+        if let Some(up_to) = up_to {
+            replica.log.truncate_after(Some(self.position(up_to)))?;
+            self.apply(&mut replica, up_to)?;
         } else {
             replica.log.truncate_after(None)?;
         }
@@ -126,13 +126,13 @@ impl World {
 }
 
 /// The actions of a replica on a disk that may kill it.
-type Life<'a> = &'a dyn Fn(&SimDisk, &mut Promise) -> Result<(), Fault>;
+type Scenario<'a> = &'a dyn Fn(&SimDisk, &mut Promise) -> Result<(), Fault>;
 
 /// Kills the replica at every change of the disk, and in half of the cases again soon after its restart.
-fn kill_everywhere(before: &SimDisk, promised: Promise, life: Life<'_>) {
-    let whole = before.fork();
-    life(&whole, &mut promised.clone()).unwrap();
-    let changes = whole.operations() - before.operations();
+fn kill_everywhere(before: &SimDisk, promised: Promise, scenario: Scenario<'_>) {
+    let uninterrupted = before.fork();
+    scenario(&uninterrupted, &mut promised.clone()).unwrap();
+    let changes = uninterrupted.operations() - before.operations();
     assert!(changes > 30, "{changes} changes");
     for (salt, loss) in [Loss::Everything, Loss::Nothing, Loss::Torn, Loss::Torn].into_iter().enumerate() {
         for at in 1..=changes {
@@ -145,15 +145,15 @@ fn kill_everywhere(before: &SimDisk, promised: Promise, life: Life<'_>) {
                 kills.push(1 + at % 23);
             }
             let case = format!("{loss:?} {salt}, killed at {kills:?} of {changes}");
-            let told = PrintCaseOnPanic(case.clone());
+            let case_printer = PrintCaseOnPanic(case.clone());
             for at in kills {
                 disk.fail_at(at);
-                let ended = life(&disk, &mut promise);
+                let ended = scenario(&disk, &mut promise);
                 assert_eq!(ended.is_err(), disk.is_dead(), "{case}: {ended:?}");
                 disk.crash();
             }
-            life(&disk, &mut promise).unwrap_or_else(|fault| panic!("{case}: {fault}"));
-            drop(told);
+            scenario(&disk, &mut promise).unwrap_or_else(|fault| panic!("{case}: {fault}"));
+            drop(case_printer);
         }
     }
 }
@@ -172,26 +172,26 @@ impl Drop for PrintCaseOnPanic {
 #[test]
 fn a_kill_at_any_moment_of_a_replicas_life() {
     let world = World::new(11, 27);
-    let life = |disk: &SimDisk, promise: &mut Promise| {
+    let scenario = |disk: &SimDisk, promise: &mut Promise| {
         let mut replica = world.reopen(disk, promise)?;
-        world.live(&mut replica, 27, promise)?;
+        world.advance(&mut replica, 27, promise)?;
         assert_eq!(replica.seen(), world.states[26]);
         replica.close()
     };
     let disk = SimDisk::new(0);
-    let whole = disk.fork();
-    life(&whole, &mut Promise::default()).unwrap();
-    let trace = whole.trace();
+    let uninterrupted = disk.fork();
+    scenario(&uninterrupted, &mut Promise::default()).unwrap();
+    let trace = uninterrupted.trace();
     let removed = |suffix| trace.iter().any(|change| change.starts_with("remove") && change.ends_with(suffix));
     assert!(removed(".run") && removed(".base") && removed(".log"), "{trace:#?}");
-    kill_everywhere(&disk, Promise::default(), &life);
+    kill_everywhere(&disk, Promise::default(), &scenario);
 }
 
 #[test]
 fn a_kill_at_any_moment_of_an_install() {
     let world = World::new(12, 24);
     let mut donor = Replica::open(&SimDisk::new(1)).unwrap();
-    world.live(&mut donor, 18, &mut Promise::default()).unwrap();
+    world.advance(&mut donor, 18, &mut Promise::default()).unwrap();
     donor.flush().unwrap();
     let position = world.position(17);
     assert_eq!(donor.snapshot().meta.last_log_id.map(position_of), Some(position));
@@ -199,12 +199,12 @@ fn a_kill_at_any_moment_of_an_install() {
     let disk = SimDisk::new(2);
     let mut promise = Promise::default();
     let mut behind = Replica::open(&disk).unwrap();
-    world.live(&mut behind, 12, &mut promise).unwrap();
+    world.advance(&mut behind, 12, &mut promise).unwrap();
     behind.append(&strays(12)).unwrap();
     behind.close().unwrap();
 
     let donor = std::cell::RefCell::new(donor);
-    let life = |disk: &SimDisk, promise: &mut Promise| {
+    let scenario = |disk: &SimDisk, promise: &mut Promise| {
         let mut replica = world.reopen(disk, promise)?;
         if replica.applied() < Some(position) {
             let snapshot = donor.borrow_mut().snapshot();
@@ -214,9 +214,9 @@ fn a_kill_at_any_moment_of_an_install() {
             assert_eq!(replica.seen(), world.states[17]);
             assert_eq!((replica.log.purged(), replica.log.last()), (Some(position), Some(position)));
         }
-        world.live(&mut replica, 24, promise)?;
+        world.advance(&mut replica, 24, promise)?;
         assert_eq!(replica.seen(), world.states[23]);
         replica.close()
     };
-    kill_everywhere(&disk, promise, &life);
+    kill_everywhere(&disk, promise, &scenario);
 }

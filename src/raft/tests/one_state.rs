@@ -96,22 +96,22 @@ proptest! {
 /// A member may have lagged behind while the others were upgraded, and restart with an older binary. It must stop, whether it
 /// would receive unreadable data through the log or in a snapshot.
 #[test]
-fn a_program_that_is_too_old_for_the_log_stops() {
+fn a_binary_that_is_too_old_for_the_log_stops() {
     let disk = SimDisk::new(1);
     let other = SimDisk::new(2);
     let mut entries = history(1, 3);
     entries.push(put_at(3, features::key(features::LEVEL + 2)));
-    let told = |done: Result<(), meshstore_api::error::Fault>| {
-        let said = done.unwrap_err().to_string();
-        assert!(said.contains(&format!("has reached feature level {}", features::LEVEL + 2)), "{said}");
+    let assert_too_old = |result: Result<(), meshstore_api::error::Fault>| {
+        let message = result.unwrap_err().to_string();
+        assert!(message.contains(&format!("has reached feature level {}", features::LEVEL + 2)), "{message}");
     };
 
     let mut replica = Replica::open(&disk).unwrap();
     replica.append(&entries).unwrap();
-    told(replica.apply(entries));
+    assert_too_old(replica.apply(entries));
     assert_eq!(replica.applied().unwrap().index, 3, "it has all of that entry, or would write half of it to disk");
 
     replica.flush().unwrap();
     let snapshot = replica.snapshot();
-    told(Replica::open(&other).unwrap().install(&snapshot.meta, snapshot.snapshot));
+    assert_too_old(Replica::open(&other).unwrap().install(&snapshot.meta, snapshot.snapshot));
 }

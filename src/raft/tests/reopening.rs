@@ -175,7 +175,7 @@ const STEPS: [Step; 24] = [
 ];
 
 #[test]
-fn after_every_step_all_is_as_it_was() {
+fn reopening_after_any_step_restores_the_state() {
     let history = history(5, 30);
     let world = World { states: undisturbed(&history), history };
     for count in 0..=STEPS.len() {
@@ -201,7 +201,7 @@ fn after_every_step_all_is_as_it_was() {
 }
 
 #[test]
-fn what_nobody_was_told_of_is_there_or_not() {
+fn unacknowledged_writes_may_or_may_not_survive_a_crash() {
     let history = history(6, 12);
     for at in 1..8 {
         for loss in [Loss::Everything, Loss::Nothing, Loss::Torn] {

@@ -56,9 +56,9 @@ pub struct ObservedState {
 
 /// A clock that only moves when a test advances it.
 #[derive(Clone, Default)]
-struct HandClock(Arc<AtomicU64>);
+struct ManualClock(Arc<AtomicU64>);
 
-impl Clock for HandClock {
+impl Clock for ManualClock {
     fn wall_ms(&self) -> u64 {
         0
     }
@@ -74,7 +74,7 @@ pub struct Replica {
     pub log: Log,
     pub machine: Machine,
     workers: Vec<Box<dyn Worker>>,
-    clock: HandClock,
+    clock: ManualClock,
     runtime: Arc<Runtime>,
 }
 
@@ -85,7 +85,7 @@ impl Replica {
     }
 
     pub fn open_observed(disk: &SimDisk, observer: Option<Arc<dyn Observer>>) -> Result<Self, Fault> {
-        let clock = HandClock::default();
+        let clock = ManualClock::default();
         let environment = Environment {
             disk: Arc::new(disk.clone()),
             clock: Arc::new(clock.clone()),
@@ -183,8 +183,8 @@ impl Replica {
 
     /// Appends entries, and returns when they are acknowledged.
     pub fn append(&mut self, entries: &[LogEntry]) -> Result<(), Fault> {
-        let (told, acknowledged) = tokio::sync::oneshot::channel();
-        self.log.append(entries.to_vec(), |result| drop(told.send(result)))?;
+        let (sender, acknowledged) = tokio::sync::oneshot::channel();
+        self.log.append(entries.to_vec(), |result| drop(sender.send(result)))?;
         self.finish(acknowledged)?.unwrap()
     }
 
@@ -195,9 +195,9 @@ impl Replica {
     }
 
     /// Asks to purge up to this position. The log keeps what storage has not flushed yet.
-    pub fn purge(&mut self, upto: Position) -> Result<(), Fault> {
+    pub fn purge(&mut self, up_to: Position) -> Result<(), Fault> {
         let mut log = LogStore::new(self.log.clone());
-        self.finish(async move { log.purge(log_id_of(upto)).await })?.map_err(as_fault)?;
+        self.finish(async move { log.purge(log_id_of(up_to)).await })?.map_err(as_fault)?;
         self.settle()
     }
 

@@ -61,11 +61,12 @@ impl FileKey {
 }
 
 fn read_header(file: &dyn File, path: &Path) -> Result<Option<WrappedKey>, Fault> {
-    let mut front = [0; KEY_HEADER_BYTES];
-    file.read_at(&mut front, 0).map_err(|error| Fault::io("reading", path, &error))?;
+    let mut header_bytes = [0; KEY_HEADER_BYTES];
+    file.read_at(&mut header_bytes, 0).map_err(|error| Fault::io("reading", path, &error))?;
     // A damaged key header is no valid beginning of a plain file either, so the reader of that format reports it.
-    let header =
-        codec::open(&front, Kind::FileHeader, KEY_HEADER_VERSION).ok().filter(|header| header.flags == ENCRYPTED);
+    let header = codec::open(&header_bytes, Kind::FileHeader, KEY_HEADER_VERSION)
+        .ok()
+        .filter(|header| header.flags == ENCRYPTED);
     let parts = header.and_then(|header| header.payload.split_first_chunk());
     Ok(parts.map(|(master, bytes)| WrappedKey { master: KeyId(*master), bytes: bytes.to_vec() }))
 }

@@ -46,8 +46,8 @@ impl File for PageReader {
         let mut filled = io::Cursor::new(buffer);
         for (page, number) in stored.chunks_mut(STORED_PAGE_BYTES).zip(first_page..) {
             let Some(plain) = self.key.decrypt_numbered(number, &[], page) else {
-                let what = format!("the encrypted page at byte {} is not what was written", stored_offset(number));
-                return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+                let reason = format!("the encrypted page at byte {} is not what was written", stored_offset(number));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             };
             // Takes as much as fits.
             let _taken = io::Write::write(&mut filled, plain.get(skipped..).unwrap_or_default())?;

@@ -20,7 +20,7 @@ use meshstore_platform::{Step, Worker};
 
 use super::{
     FileSet, Source, StoredFile,
-    compact_base::{BaseCompaction, Outcome, Room, is_misshapen},
+    compact_base::{BaseCompaction, Outcome, SpaceTracker, needs_reshaping},
     format::{FileKind, Reader, Writer},
     scrub::Scrub,
     usage::{Usage, scale},
@@ -39,7 +39,7 @@ const READERS_POLL: Duration = Duration::from_millis(50);
 /// Bytes that may be written for each step of a compaction that has fallen behind.
 const THROTTLED_STEP_BYTES: u64 = STEP_BYTES as u64 / 8;
 /// The same on a disk that has no space for that rate. Less would hold up a large write for seconds.
-const ALMOST_SHORT_STEP_BYTES: u64 = THROTTLED_STEP_BYTES / 2;
+const LOW_SPACE_STEP_BYTES: u64 = THROTTLED_STEP_BYTES / 2;
 /// Readers may hold up this many times the spare bytes. Writes are not throttled while a compaction waits for readers, so a margin
 /// of a few memtables may be gone before the readers have ended.
 const READERS_SHARE: u64 = 3;
@@ -71,7 +71,7 @@ pub(crate) struct Compactor {
     usage: Usage,
     /// The files that `usage` describes.
     measured: Weak<FileSet>,
-    room: Room,
+    space: SpaceTracker,
     /// Set while the last compaction of the base has lacked space.
     stall: Option<Stall>,
     /// Whether writes or free space wait for the compaction of the base.
@@ -125,7 +125,7 @@ impl Compactor {
             join: None,
             usage: Usage::default(),
             measured: Weak::new(),
-            room: Room::new(),
+            space: SpaceTracker::new(),
             stall: None,
             is_behind: false,
             waits_for_readers_since: None,
@@ -184,7 +184,7 @@ impl Compactor {
             || self.usage.is_tight(spare_bytes)
             || self.shared.rewrite().needs_base(set)
             || set.runs.iter().any(|run| run.map().is_coarse)
-            || set.parts.iter().any(|part| is_misshapen(part, part_bytes))
+            || set.parts.iter().any(|part| needs_reshaping(part, part_bytes))
     }
 
     /// Begins a compaction if one is due. Returns when to look again if none has begun.
@@ -195,17 +195,17 @@ impl Compactor {
         if self.join.is_some() {
             return Ok(Step::Wait);
         }
-        let mut next_look = Step::Wait;
+        let mut next_check = Step::Wait;
         if self.base.is_none() && !self.begin_base_if_due(&set)? {
-            next_look = Step::WaitFor(DISK_FULL_RETRY);
+            next_check = Step::WaitFor(DISK_FULL_RETRY);
         }
         let taken_runs = self.base.as_ref().map_or(0, |(base, _)| base.runs());
         let run_sizes: Vec<u64> = set.runs.iter().skip(taken_runs).map(|run| run.bytes).collect();
         let count = runs_to_join(&run_sizes, self.shared.options.compact_runs);
         if count > 0 && !self.begin_join(&set, count)? {
-            next_look = Step::WaitFor(DISK_FULL_RETRY);
+            next_check = Step::WaitFor(DISK_FULL_RETRY);
         }
-        Ok(next_look)
+        Ok(next_check)
     }
 
     /// False if it is due, but has to wait for space.
@@ -233,7 +233,7 @@ impl Compactor {
         let Shared { files, options, auditor, .. } = &*self.shared;
         let mut older = set.clone();
         let inputs: Vec<_> = older.runs.drain(set.runs.len() - count..).rev().collect();
-        let bytes: u64 = inputs.iter().map(|run| self.room.rewritten_bytes(run)).sum();
+        let bytes: u64 = inputs.iter().map(|run| self.space.rewritten_bytes(run)).sum();
         if files.free_bytes()? < bytes.saturating_add(options.floor_bytes) {
             return Ok(false);
         }
@@ -255,7 +255,7 @@ impl Compactor {
 
     /// Takes a step of a compaction, or says how long to wait if there is none.
     fn compact(&mut self) -> Result<Step, Fault> {
-        let next_look = self.begin_if_due()?;
+        let next_check = self.begin_if_due()?;
         let waits_since = self.waits_for_readers_since.take();
         if let Some(join) = self.join.take() {
             self.shared.throttle.lift();
@@ -265,10 +265,10 @@ impl Compactor {
         let Some((mut base, backlog)) = self.base.take() else {
             // Lifted only when no compaction follows, or writes would run unthrottled between two of them.
             self.shared.throttle.lift();
-            return Ok(next_look);
+            return Ok(next_check);
         };
         let mut next = Step::Again;
-        match base.step(&self.shared, &mut self.room)? {
+        match base.step(&self.shared, &mut self.space)? {
             Outcome::Unfinished => {
                 self.throttle(&base, &backlog)?;
                 self.base = Some((base, backlog));
@@ -287,7 +287,7 @@ impl Compactor {
                 next = Step::WaitFor(READERS_POLL);
             }
             Outcome::Finished => self.stall = None,
-            Outcome::OutOfRoom { free_bytes } => {
+            Outcome::OutOfSpace { free_bytes } => {
                 if self.stall.replace(Stall { revision: base.revision(), free_bytes }).is_none() {
                     tracing::warn!(free_mib = free_bytes >> 20, "a compaction is waiting for disk space");
                 }
@@ -300,8 +300,8 @@ impl Compactor {
     /// to be short and that would prevent it.
     fn reclaim_pinned_space(&self, base: &BaseCompaction) -> Result<(), Fault> {
         let missing = self.shared.min_free_bytes().saturating_sub(self.shared.files.free_bytes()?);
-        let reclaimable = self.room.pinned_bytes() + self.usage.garbage_bytes();
-        let is_needed = self.is_almost_short(base)? || self.shared.spare_bytes()? < reclaimable / READERS_SHARE;
+        let reclaimable = self.space.pinned_bytes() + self.usage.garbage_bytes();
+        let is_needed = self.is_nearly_out_of_space(base)? || self.shared.spare_bytes()? < reclaimable / READERS_SHARE;
         if is_needed && missing <= reclaimable {
             self.shared.end_views_of_replaced_files();
             self.shared.release_unused();
@@ -320,14 +320,14 @@ impl Compactor {
         self.is_behind = backlog.is_tight || written > allowed / 2;
         match allowed.checked_sub(written).filter(|left| *left > THROTTLED_STEP_BYTES) {
             Some(left) => self.shared.throttle.allow(left),
-            None if self.is_almost_short(base)? => self.shared.throttle.allow_more(ALMOST_SHORT_STEP_BYTES),
+            None if self.is_nearly_out_of_space(base)? => self.shared.throttle.allow_more(LOW_SPACE_STEP_BYTES),
             None => self.shared.throttle.allow_more(THROTTLED_STEP_BYTES),
         }
         Ok(())
     }
 
     /// Whether even throttled writes would use up the spare bytes before the compaction ends.
-    fn is_almost_short(&self, base: &BaseCompaction) -> Result<bool, Fault> {
+    fn is_nearly_out_of_space(&self, base: &BaseCompaction) -> Result<bool, Fault> {
         Ok(self.shared.spare_bytes()? < base.headroom_bytes(&self.shared))
     }
 
@@ -353,7 +353,7 @@ impl Compactor {
             Err(fault) if fault.is_full() => {
                 tracing::info!(%fault, "a compaction was abandoned");
                 self.base = None;
-                self.room.ran_out();
+                self.space.note_out_of_space();
                 self.shared.throttle.lift();
                 Step::WaitFor(DISK_FULL_RETRY)
             }
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn joining_again_and_again_keeps_few_files_and_costs_little() {
+    fn repeated_joins_keep_few_files_and_cost_little() {
         let mut runs = Vec::<u64>::new();
         let mut written = 0;
         for _ in 0..10_000 {

@@ -40,19 +40,19 @@ const SMALL_PART_DIVISOR: u64 = 4;
 const PINNED_DIVISOR: u64 = 4;
 
 /// Whether a part must be rewritten although no run changes it: it is slow to read, or too large to be compacted in little space.
-pub(super) fn is_misshapen(part: &StoredFile, part_bytes: u64) -> bool {
+pub(super) fn needs_reshaping(part: &StoredFile, part_bytes: u64) -> bool {
     part.map().is_coarse || part.map().bytes_before_last_block() > 2 * part_bytes
 }
 
 /// What compactions learn about the disk, and pass on to the next.
-pub(super) struct Room {
+pub(super) struct SpaceTracker {
     /// Doubles whenever a range runs out of space, so that files with large blocks do not fill the disk again and again.
     coarse_growth: u64,
     /// Files that were replaced, and take space for as long as a view or a snapshot reads them.
     replaced: Vec<Weak<StoredFile>>,
 }
 
-impl Room {
+impl SpaceTracker {
     pub(super) fn new() -> Self {
         Self { coarse_growth: COARSE_GROWTH, replaced: Vec::new() }
     }
@@ -65,7 +65,7 @@ impl Room {
         }
     }
 
-    pub(super) fn ran_out(&mut self) {
+    pub(super) fn note_out_of_space(&mut self) {
         self.coarse_growth = self.coarse_growth.saturating_mul(2);
     }
 
@@ -82,7 +82,7 @@ pub(super) enum Outcome {
     WaitsForReaders,
     Finished,
     /// It has ended, but has skipped a range when only so many bytes were free.
-    OutOfRoom {
+    OutOfSpace {
         free_bytes: u64,
     },
 }
@@ -120,7 +120,7 @@ enum Stage {
     /// Counts live pairs down from the raw bytes that would fit on the disk.
     Measuring {
         pairs: Merge<Source>,
-        raw_room: u64,
+        max_raw_bytes: u64,
     },
     Copying {
         pairs: Merge<Source>,
@@ -157,12 +157,12 @@ impl BaseCompaction {
         for (number, part) in set.parts.iter().enumerate() {
             let end = set.parts.get(number + 1).map(|next| Bytes::copy_from_slice(next.map().first_key()));
             let is_rewritten = part.bytes < self.part_bytes / SMALL_PART_DIVISOR
-                || is_misshapen(part, self.part_bytes)
+                || needs_reshaping(part, self.part_bytes)
                 || rewrite.is_old(part)
                 || part.map().scopes.iter().any(|scope| !self.integrity_check.is_live(&scope.prefix))
                 || self.changes(part, &start, end.as_ref())?;
-            let has_room = |range: &KeyRange| range.part_bytes() < self.part_bytes / 2;
-            match ranges.back_mut().filter(|range| follows_range && has_room(range)) {
+            let is_small = |range: &KeyRange| range.part_bytes() < self.part_bytes / 2;
+            match ranges.back_mut().filter(|range| follows_range && is_small(range)) {
                 _ if !is_rewritten => {}
                 Some(range) => {
                     range.parts.push(Arc::clone(part));
@@ -229,30 +229,32 @@ impl BaseCompaction {
         scale(bytes, self.done_bytes + self.written(), self.total_bytes).min(bytes)
     }
 
-    pub(super) fn step(&mut self, shared: &Shared, room: &mut Room) -> Result<Outcome, Fault> {
+    pub(super) fn step(&mut self, shared: &Shared, space: &mut SpaceTracker) -> Result<Outcome, Fault> {
         let Some(range) = self.ranges.front() else { return Ok(self.outcome()) };
         let free_bytes = shared.files.free_bytes()?;
         let stage = match self.stage.take() {
             Some(stage) => stage,
-            None if self.must_wait_for_readers(shared, room)? => return Ok(Outcome::WaitsForReaders),
-            None => self.first_stage(shared, room, range, free_bytes),
+            None if self.must_wait_for_readers(shared, space)? => return Ok(Outcome::WaitsForReaders),
+            None => self.first_stage(shared, space, range, free_bytes),
         };
         match stage {
-            Stage::Measuring { mut pairs, raw_room } => {
+            Stage::Measuring { mut pairs, max_raw_bytes } => {
                 let mut raw_bytes = 0;
                 let progress = self.next_pairs(&mut pairs, |key, value| {
                     raw_bytes += (2 * size_of::<u32>() + key.len() + value.len()) as u64;
                     Ok(())
                 })?;
-                match (raw_room.checked_sub(raw_bytes), progress) {
+                match (max_raw_bytes.checked_sub(raw_bytes), progress) {
                     (None, _) => self.skip_range(free_bytes),
-                    (Some(raw_room), Progress::Unfinished) => self.stage = Some(Stage::Measuring { pairs, raw_room }),
+                    (Some(max_raw_bytes), Progress::Unfinished) => {
+                        self.stage = Some(Stage::Measuring { pairs, max_raw_bytes })
+                    }
                     (Some(_), Progress::Finished) => self.stage = Some(self.copying(shared, range)),
                 }
             }
             // The remaining space is reserved for writes that cannot wait.
             Stage::Copying { writer, .. } if writer.written() > 0 && free_bytes < shared.options.floor_bytes => {
-                room.ran_out();
+                space.note_out_of_space();
                 self.skip_range(free_bytes + writer.written());
             }
             Stage::Copying { mut pairs, mut writer } => {
@@ -260,7 +262,7 @@ impl BaseCompaction {
                     Progress::Unfinished => self.stage = Some(Stage::Copying { pairs, writer }),
                     Progress::Finished => {
                         drop(pairs);
-                        self.commit_range(shared, room, *writer)?;
+                        self.commit_range(shared, space, *writer)?;
                     }
                 }
             }
@@ -271,16 +273,16 @@ impl BaseCompaction {
     fn outcome(&self) -> Outcome {
         match self.skipped_at_free_bytes {
             _ if !self.ranges.is_empty() => Outcome::Unfinished,
-            Some(free_bytes) => Outcome::OutOfRoom { free_bytes },
+            Some(free_bytes) => Outcome::OutOfSpace { free_bytes },
             None => Outcome::Finished,
         }
     }
 
     /// Rewriting a part that a reader keeps frees nothing. If the disk has no space for copies of all remaining parts, the spare
     /// bytes are left to writes instead, which gives the reader the most time.
-    fn must_wait_for_readers(&self, shared: &Shared, room: &Room) -> Result<bool, Fault> {
-        let wanted_bytes = self.remaining_bytes().min(room.pinned_bytes() * PINNED_DIVISOR);
-        Ok(wanted_bytes > 0 && shared.spare_bytes()? < wanted_bytes + self.headroom_bytes(shared))
+    fn must_wait_for_readers(&self, shared: &Shared, space: &SpaceTracker) -> Result<bool, Fault> {
+        let required_bytes = self.remaining_bytes().min(space.pinned_bytes() * PINNED_DIVISOR);
+        Ok(required_bytes > 0 && shared.spare_bytes()? < required_bytes + self.headroom_bytes(shared))
     }
 
     /// The spare bytes that writes need until the compaction has freed its runs, even if they are throttled.
@@ -293,17 +295,17 @@ impl BaseCompaction {
     }
 
     /// How the work on a range begins.
-    fn first_stage(&self, shared: &Shared, room: &Room, range: &KeyRange, free_bytes: u64) -> Stage {
-        let growth: u64 = range.parts.iter().map(|part| room.rewritten_bytes(part) - part.bytes).sum();
+    fn first_stage(&self, shared: &Shared, space: &SpaceTracker, range: &KeyRange, free_bytes: u64) -> Stage {
+        let growth: u64 = range.parts.iter().map(|part| space.rewritten_bytes(part) - part.bytes).sum();
         let at_most = self.input_bytes(range) + growth;
-        let room_bytes = free_bytes.saturating_sub(shared.options.floor_bytes);
-        if at_most <= room_bytes {
+        let usable_bytes = free_bytes.saturating_sub(shared.options.floor_bytes);
+        if at_most <= usable_bytes {
             return self.copying(shared, range);
         }
         let inputs = || self.runs.iter().chain(&range.parts);
         let raw_bytes = inputs().map(|file| file.map().raw_bytes).sum();
-        let raw_room = scale(room_bytes, raw_bytes, inputs().map(|file| room.rewritten_bytes(file)).sum());
-        Stage::Measuring { pairs: self.pairs(shared, range), raw_room }
+        let max_raw_bytes = scale(usable_bytes, raw_bytes, inputs().map(|file| space.rewritten_bytes(file)).sum());
+        Stage::Measuring { pairs: self.pairs(shared, range), max_raw_bytes }
     }
 
     fn copying(&self, shared: &Shared, range: &KeyRange) -> Stage {
@@ -321,7 +323,7 @@ impl BaseCompaction {
         let within = |run: &Arc<StoredFile>| -> Source {
             Box::new(run.sorted.range_of(&range.start, range.end.as_ref(), false, Caching::Bypass))
         };
-        Merge::new(self.runs.iter().map(within).chain([shared.files.read_in_turn(range.parts.clone())]))
+        Merge::new(self.runs.iter().map(within).chain([shared.files.read_sequentially(range.parts.clone())]))
     }
 
     /// Passes the live ones of the next pairs to `take`.
@@ -351,10 +353,10 @@ impl BaseCompaction {
 
     fn skip_range(&mut self, free_bytes: u64) {
         self.take_range();
-        self.skipped_at_free_bytes = Some(self.skipped_at_free_bytes.map_or(free_bytes, |least| least.min(free_bytes)));
+        self.skipped_at_free_bytes = Some(self.skipped_at_free_bytes.map_or(free_bytes, |min| min.min(free_bytes)));
     }
 
-    fn commit_range(&mut self, shared: &Shared, room: &mut Room, writer: PartWriter) -> Result<(), Fault> {
+    fn commit_range(&mut self, shared: &Shared, space: &mut SpaceTracker, writer: PartWriter) -> Result<(), Fault> {
         let replaced = self.take_range().parts;
         let is_complete = self.ranges.is_empty() && self.skipped_at_free_bytes.is_none();
         // A start takes the checkpoint from the newest file. If no run is left for that, a new part must record it.
@@ -370,8 +372,8 @@ impl BaseCompaction {
                 set.base_checkpoint = Some(Arc::clone(&self.checkpoint));
             }
         })?;
-        room.replaced.retain(|file| file.strong_count() > 0);
-        room.replaced.extend(replaced.into_iter().chain(merged_runs).map(|file| Arc::downgrade(&file)));
+        space.replaced.retain(|file| file.strong_count() > 0);
+        space.replaced.extend(replaced.into_iter().chain(merged_runs).map(|file| Arc::downgrade(&file)));
         shared.publish_files();
         // The next range may need this space at once.
         shared.release_unused();

@@ -1,4 +1,4 @@
-//! The data files of a store, and the commits that change which of them count.
+//! The data files of a store, and the commits that change which of them are live.
 //!
 //! Commits happen one at a time: first the manifest is replaced, then the [`FileSet`] in memory. A commit names the generation
 //! that it was made for. If a snapshot has replaced all files meanwhile, the commit is refused and its work thrown away.
@@ -39,7 +39,7 @@ use crate::{checkpoint::Checkpoint, index::engine::Pair};
 /// The pairs of one file or several, in key order.
 pub(crate) type Source = Box<dyn Iterator<Item = Result<Pair, Fault>> + Send + Sync>;
 
-/// What the manifest says.
+/// The state that the manifest records.
 #[derive(Clone)]
 struct Committed {
     set: FileSet,
@@ -60,7 +60,7 @@ pub(crate) struct Files {
     next_number: Arc<AtomicU64>,
     /// Locked for the whole of a commit.
     committed: Mutex<Committed>,
-    /// The committed set, for those who must not wait for a commit.
+    /// The committed set, for readers that must not wait for a commit.
     published: ArcSwap<FileSet>,
     flushed: watch::Sender<Option<Position>>,
 }
@@ -161,8 +161,8 @@ impl Files {
         open_listed(&self.disk, file.guard.path(), self.cluster, file.bytes)
     }
 
-    /// Reads files front to back, one after the other. Each is opened when its turn comes, and kept only until it is read.
-    pub(crate) fn read_in_turn(&self, files: Vec<Arc<StoredFile>>) -> Source {
+    /// Reads files front to back, one after the other. Each is opened lazily, and held only until it is read.
+    pub(crate) fn read_sequentially(&self, files: Vec<Arc<StoredFile>>) -> Source {
         let disk = Arc::clone(&self.disk);
         let cluster = self.cluster;
         Box::new(files.into_iter().flat_map(move |file| -> Source {
@@ -176,7 +176,7 @@ impl Files {
     /// Reads a whole set front to back: a source for each run, newest first, and one for the base.
     pub(crate) fn read_set(&self, set: &FileSet) -> Vec<Source> {
         let runs = set.runs.iter().rev().map(|run| vec![Arc::clone(run)]);
-        runs.chain([set.parts.clone()]).map(|files| self.read_in_turn(files)).collect()
+        runs.chain([set.parts.clone()]).map(|files| self.read_sequentially(files)).collect()
     }
 
     /// Like [`Map::invalidate`], for damage in any of the files: the next start verifies all of them, whichever map it misses.
@@ -222,7 +222,7 @@ impl Files {
         self.replace_manifest(self.committed(), |next| next.index = index)
     }
 
-    /// Records durably that the store is closed cleanly. Any later commit takes that back.
+    /// Records durably that the store is closed cleanly. Any later commit clears the flag.
     pub(crate) fn commit_clean(&self) -> Result<(), Fault> {
         self.replace_manifest(self.committed(), |next| next.clean = true)
     }
@@ -327,8 +327,8 @@ pub(crate) fn open_listed(disk: &Arc<dyn Disk>, path: &Path, cluster: u128, byte
     let reader = Reader::open(disk, path, cluster)?;
     let length = reader.length();
     if length != bytes {
-        let at = length.min(bytes);
-        return Err(Fault::damaged(path, at, format!("it should be {bytes} bytes long, but is {length}")));
+        let offset = length.min(bytes);
+        return Err(Fault::damaged(path, offset, format!("it should be {bytes} bytes long, but is {length}")));
     }
     Ok(reader)
 }

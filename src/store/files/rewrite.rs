@@ -38,7 +38,7 @@ impl Rewrite {
     }
 
     /// Whether a view of these files keeps something that the rewrite has to remove.
-    pub(crate) fn is_held_up_by(&self, set: &FileSet) -> bool {
+    pub(crate) fn is_blocked_by(&self, set: &FileSet) -> bool {
         set.revision() < self.revision || set.newest_first().any(|file| self.is_old(file))
     }
 

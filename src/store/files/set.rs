@@ -58,7 +58,7 @@ pub(crate) struct FileSet {
     pub(crate) generation: u64,
     /// The base, in key order. The key ranges of its parts do not overlap.
     pub(crate) parts: Vec<Arc<StoredFile>>,
-    /// The checkpoint of the last complete compaction of the base. No run is left that tells what was deleted up to there.
+    /// The checkpoint of the last complete compaction of the base. No remaining run records the deletions up to there.
     pub(crate) base_checkpoint: Option<Arc<Checkpoint>>,
     /// Oldest first.
     pub(crate) runs: Vec<Arc<StoredFile>>,
@@ -68,14 +68,14 @@ pub(crate) struct FileSet {
 
 impl FileSet {
     /// Adds the next file of a manifest, which does not say where the base ends: it consists of the oldest files, as many as do not
-    /// overlap. A run that is taken for a part that way hides no older pair, so it does not matter which of the two it is.
+    /// overlap. A run that is mistaken for a part that way hides no older pair, so it does not matter which of the two it is.
     pub(crate) fn push_listed(&mut self, file: Arc<StoredFile>, checkpoint: Checkpoint) {
         self.checkpoint = Some(Arc::new(checkpoint));
         if self.runs.is_empty() && !self.parts.iter().any(|part| part.overlaps(&file)) {
             self.insert_part(file);
             self.base_checkpoint.clone_from(&self.checkpoint);
         } else {
-            // Then the newest part may be of a compaction that was not completed.
+            // Then the newest part may come from a compaction that was not completed.
             self.base_checkpoint.take_if(|base| base.revision >= file.revision);
             self.runs.push(file);
         }
@@ -92,14 +92,14 @@ impl FileSet {
     /// Replaces parts with newer ones.
     pub(super) fn replace_parts(&mut self, old: &[Arc<StoredFile>], new: Vec<Arc<StoredFile>>) {
         // An empty part only records a checkpoint, which any new one does as well.
-        let is_needless = |part: &StoredFile| part.map().raw_bytes == 0 && !new.is_empty();
-        self.parts.retain(|part| !part.is_among(old) && !is_needless(part));
+        let is_redundant = |part: &StoredFile| part.map().raw_bytes == 0 && !new.is_empty();
+        self.parts.retain(|part| !part.is_among(old) && !is_redundant(part));
         new.into_iter().for_each(|part| self.insert_part(part));
     }
 
     fn insert_part(&mut self, part: Arc<StoredFile>) {
-        let place = self.parts.partition_point(|other| other.map().last_key() < part.map().last_key());
-        self.parts.insert(place, part);
+        let position = self.parts.partition_point(|other| other.map().last_key() < part.map().last_key());
+        self.parts.insert(position, part);
     }
 
     /// All files, newest first, as [`crate::merge::Merge`] expects them.
@@ -142,7 +142,7 @@ impl FileSet {
         self.files_for(key).any(|file| file.sorted.block_of(key, hash).is_some())
     }
 
-    /// What each scope has in all files together.
+    /// The size of each scope, summed over all files.
     pub(crate) fn scopes(&self) -> impl Iterator<Item = ScopeSize> {
         scopes_of(self.newest_first())
     }
@@ -162,7 +162,7 @@ impl FileSet {
     }
 }
 
-/// What each scope has in these files together.
+/// The size of each scope, summed over these files.
 pub(super) fn scopes_of<'f>(files: impl Iterator<Item = &'f Arc<StoredFile>>) -> impl Iterator<Item = ScopeSize> {
     let mut totals = BTreeMap::new();
     for scope in files.flat_map(|file| &file.map().scopes) {

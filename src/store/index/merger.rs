@@ -87,7 +87,7 @@ impl Merger {
     }
 
     /// Whether the index can grow by so much without taking the space that a running node needs.
-    fn has_room(&self, bytes: u64) -> Result<bool, Fault> {
+    fn has_free_space(&self, bytes: u64) -> Result<bool, Fault> {
         let needed = bytes.saturating_add(self.floor_bytes).saturating_add(2 * ROOM_BYTES);
         Ok(!self.is_on_disk()
             || (self.shared.spare_bytes()? > bytes && self.shared.files.unreserved_bytes()? >= needed))
@@ -104,12 +104,12 @@ impl Merger {
         if !std::mem::replace(&mut self.has_tried_existing, true)
             && files.disk.exists(&path).map_err(|error| Fault::io("looking for", &path, &error))?
         {
-            if self.is_on_disk() && set.generation == 0 && self.has_room(0)? {
+            if self.is_on_disk() && set.generation == 0 && self.has_free_space(0)? {
                 return Ok(current(Stage::Verifying));
             }
             Disposable::directory(files.disk.clone(), path).dispose();
         }
-        if !self.has_room(resident_bytes(set).saturating_mul(INDEX_GROWTH_FACTOR))? {
+        if !self.has_free_space(resident_bytes(set).saturating_mul(INDEX_GROWTH_FACTOR))? {
             return Ok(None);
         }
         match files.commit_new_index() {
@@ -136,16 +136,16 @@ impl Merger {
             }
             return Ok(if self.current.is_some() { Step::Again } else { Step::WaitFor(BUILD_RETRY) });
         };
-        let takes_needed_room = self.is_on_disk() && self.shared.spare_bytes()? == 0;
-        if takes_needed_room {
+        let uses_needed_space = self.is_on_disk() && self.shared.spare_bytes()? == 0;
+        if uses_needed_space {
             self.floor_bytes = self.floor_bytes.max(self.shared.files.unreserved_bytes()?);
         }
         let is_replaced = current.generation != set.generation || current.number < self.shared.rewrite().first_number;
-        if takes_needed_room || current.index.is_broken() || is_replaced || !current.can_catch_up(&set) {
+        if uses_needed_space || current.index.is_broken() || is_replaced || !current.can_catch_up(&set) {
             // If even a new index breaks, so may the next one.
-            let is_hopeless = current.stage == Stage::Building && current.index.is_broken();
+            let has_build_failed = current.stage == Stage::Building && current.index.is_broken();
             self.discard(current);
-            return Ok(if is_hopeless { Step::WaitFor(BUILD_RETRY) } else { Step::Again });
+            return Ok(if has_build_failed { Step::WaitFor(BUILD_RETRY) } else { Step::Again });
         }
         let next = current.advance(&self.shared, set);
         self.current = Some(current);
@@ -230,7 +230,8 @@ impl Current {
                 self.pass = Some(Pass::begin(&self.index, None, files, &*shared.auditor)?);
             }
             Stage::VerifyingAgain if written > 0 => {
-                self.index.give_up(&Fault::new(format!("it has not kept {written} pairs that were written into it")));
+                self.index
+                    .mark_broken(&Fault::new(format!("it has not kept {written} pairs that were written into it")));
             }
             Stage::Verifying | Stage::VerifyingAgain => {
                 tracing::info!(scanned, "scanned the index");

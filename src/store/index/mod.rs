@@ -102,11 +102,11 @@ impl Index {
             let text = text.or_else(|| panicked.downcast_ref::<&str>().copied());
             Err(Fault::new(format!("it panicked: {}", text.unwrap_or("without a reason"))))
         });
-        result.inspect_err(|fault| self.give_up(fault)).ok()
+        result.inspect_err(|fault| self.mark_broken(fault)).ok()
     }
 
     /// Marks the index as broken.
-    fn give_up(&self, fault: &Fault) {
+    fn mark_broken(&self, fault: &Fault) {
         if self.is_broken.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_whose_files_the_merger_has_overtaken_gets_no_answer() {
+    fn the_index_serves_no_reader_whose_files_are_older_than_the_merge() {
         let engine = Memory::default();
         engine.write(&[(Bytes::from("key"), Some(Bytes::from("of revision 9")))]).unwrap();
         let index = Index {

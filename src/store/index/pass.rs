@@ -78,8 +78,8 @@ impl Pass {
         // A merge needs no part: what a part has beyond the indexed revision is still in the runs, too.
         let parts = if merged_up_to.is_some() { Vec::new() } else { files.parts_within(&start, Some(&end)).to_vec() };
         let pairs_of = move |file: Arc<StoredFile>| file.sorted.range_of(&start, Some(&end), false, Caching::Bypass);
-        let lacking = files.runs.iter().rev().filter(|run| merged_up_to.is_none_or(|merged| run.revision > merged));
-        let mut sources: Vec<Source> = lacking.map(|run| Box::new(pairs_of(Arc::clone(run))) as Source).collect();
+        let unmerged = files.runs.iter().rev().filter(|run| merged_up_to.is_none_or(|merged| run.revision > merged));
+        let mut sources: Vec<Source> = unmerged.map(|run| Box::new(pairs_of(Arc::clone(run))) as Source).collect();
         sources.push(Box::new(parts.into_iter().flat_map(pairs_of)));
         let integrity_check =
             files.checkpoint.as_ref().map(|checkpoint| auditor.begin(&checkpoint.meta)).transpose()?;

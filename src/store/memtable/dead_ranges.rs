@@ -57,12 +57,12 @@ impl DeadRanges {
 
     /// Adds a range, and joins it with those that it touches.
     pub(super) fn add(&mut self, mut start: Bytes, mut end: Bytes, mut since: u64) {
-        while let Some((first, touched)) =
+        while let Some((first, overlapping)) =
             self.0.range(..=end.clone()).next_back().filter(|(_, range)| range.end >= start)
         {
             let first = first.clone();
-            end = end.max(touched.end.clone());
-            since = since.max(touched.since);
+            end = end.max(overlapping.end.clone());
+            since = since.max(overlapping.since);
             self.0.remove(&first);
             start = start.min(first);
         }

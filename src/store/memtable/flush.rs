@@ -94,9 +94,9 @@ impl Flusher {
             set.checkpoint = Some(Arc::new(frozen.checkpoint.clone()));
         })?;
         self.shared.publish_files();
-        let took = self.shared.environment.clock.monotonic().saturating_sub(began);
-        if took > SLOW_FLUSH {
-            tracing::warn!(bytes, took_ms = took.as_millis(), position = %frozen.checkpoint.position, "slow flush");
+        let elapsed = self.shared.environment.clock.monotonic().saturating_sub(began);
+        if elapsed > SLOW_FLUSH {
+            tracing::warn!(bytes, took_ms = elapsed.as_millis(), position = %frozen.checkpoint.position, "slow flush");
         }
         self.shared.merger.raise();
         self.shared.compactor.raise();

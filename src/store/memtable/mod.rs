@@ -177,7 +177,7 @@ impl Memtable {
             return Vec::new();
         }
         let spilled = self.spilled.read().unwrap_or_else(PoisonError::into_inner);
-        spilled.iter().rev().filter(|one| one.revision <= revision).map(|one| Arc::clone(&one.pairs)).collect()
+        spilled.iter().rev().filter(|spill| spill.revision <= revision).map(|spill| Arc::clone(&spill.pairs)).collect()
     }
 
     fn has_spill_after(&self, revision: u64) -> bool {
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_retired_is_what_only_older_readers_need() {
+    fn retiring_drops_only_the_versions_that_older_readers_need() {
         let table = Memtable::default();
         for revision in 1..=20 {
             table.insert(revision, bytes("hot"), Some(bytes("value")));
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_written_twice_at_one_revision_is_what_was_written_last() {
+    fn the_last_write_of_a_key_in_one_revision_wins() {
         let table = Memtable::default();
         table.insert(1, bytes("key"), Some(bytes("first")));
         table.insert(1, bytes("key"), None);
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn short_and_long_keys_stand_in_one_order() {
+    fn short_and_long_keys_sort_together() {
         let keys: Vec<String> =
             (36..56).flat_map(|len| ["", "\0", "\0\0", "\u{1}"].map(|end| "k".repeat(len) + end)).collect();
         let table = Memtable::default();

@@ -38,7 +38,7 @@ fn assert_same_range(table: &Memtable, model: &Model, start: &Bytes, end: Option
 }
 
 #[test]
-fn reads_of_every_kept_revision_agree_with_a_map() {
+fn reads_of_every_retained_revision_agree_with_a_map() {
     for seed in 0..4 {
         let random = &mut StdRng::seed_from_u64(seed);
         let table = Memtable::default();
@@ -68,7 +68,7 @@ fn reads_of_every_kept_revision_agree_with_a_map() {
 }
 
 #[test]
-fn keys_with_equal_hashes_stay_apart() {
+fn keys_with_equal_hashes_stay_distinct() {
     // Among so many, about ten pairs have the same 32 bits.
     const KEYS: usize = 300_000;
     let table = Memtable::default();

@@ -239,9 +239,9 @@ impl Spill {
         Ok(None)
     }
 
-    /// The pairs and deletions with `start <= key < end` (`None`: to the last key), in order; with `back` in reverse order. They are
-    /// slices of their blocks.
-    pub fn range(self: &Arc<Self>, start: &[u8], end: Option<&[u8]>, back: bool) -> SpillRange {
+    /// The pairs and deletions with `start <= key < end` (`None`: to the last key), in order; with `reverse` in reverse order. They
+    /// are slices of their blocks.
+    pub fn range(self: &Arc<Self>, start: &[u8], end: Option<&[u8]>, reverse: bool) -> SpillRange {
         let mut sources = Vec::new();
         let scopes = self.runs.range::<[u8], _>((Bound::Included(scope_of(start)), Bound::Unbounded));
         for (scope, runs) in scopes.take_while(|(scope, _)| end.is_none_or(|end| scope[..] < *end)) {
@@ -256,14 +256,14 @@ impl Spill {
                         blocks,
                         start: Bytes::copy_from_slice(start),
                         end: end.map(Bytes::copy_from_slice),
-                        back,
+                        reverse,
                         block: Arc::default(),
                         pairs: 0..0,
                     });
                 }
             }
         }
-        SpillRange(if back { Merge::back(sources) } else { Merge::new(sources) })
+        SpillRange(if reverse { Merge::reversed(sources) } else { Merge::new(sources) })
     }
 
     fn pairs_of(&self, block: &Block) -> Result<Arc<[Pair]>, Fault> {
@@ -324,7 +324,7 @@ struct RunRange {
     blocks: Range<usize>,
     start: Bytes,
     end: Option<Bytes>,
-    back: bool,
+    reverse: bool,
     block: Arc<[Pair]>,
     /// The pairs of `block` that are still to come.
     pairs: Range<usize>,
@@ -334,8 +334,8 @@ impl Iterator for RunRange {
     type Item = Result<Pair, Fault>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let back = self.back;
-        let take = |positions: &mut Range<usize>| if back { positions.next_back() } else { positions.next() };
+        let reverse = self.reverse;
+        let take = |positions: &mut Range<usize>| if reverse { positions.next_back() } else { positions.next() };
         loop {
             if let Some(position) = take(&mut self.pairs) {
                 return self.block.get(position).cloned().map(Ok);

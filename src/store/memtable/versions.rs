@@ -11,7 +11,7 @@ pub(super) const VERSION_OVERHEAD: usize = 96;
 /// The log is allocated in blocks of this many versions.
 const BLOCK_VERSIONS: usize = 256;
 /// A position that the log never reaches.
-const NOWHERE: usize = usize::MAX;
+const NO_VERSION: usize = usize::MAX;
 
 pub(super) struct Version {
     pub(super) revision: u64,
@@ -34,7 +34,7 @@ pub(super) struct Versions {
 
 impl Versions {
     pub(super) fn new(newest: Version) -> Self {
-        Self { newest, previous: NOWHERE }
+        Self { newest, previous: NO_VERSION }
     }
 }
 
@@ -86,7 +86,7 @@ impl UndoLog {
         let Versions { newest: version, previous } =
             mem::replace(versions, Versions { newest: newer, previous: self.end });
         let skip = match previous / BLOCK_VERSIONS == self.end / BLOCK_VERSIONS {
-            true => self.get(previous).map_or(NOWHERE, |previous| previous.skip),
+            true => self.get(previous).map_or(NO_VERSION, |previous| previous.skip),
             false => previous,
         };
         if self.end.is_multiple_of(BLOCK_VERSIONS) {

@@ -52,7 +52,7 @@ pub(crate) fn get(tables: &Tables, key: &[u8], revision: u64) -> Result<Option<B
     Ok(None)
 }
 
-/// Up to `limit` pairs with `start <= key < end` at a revision, in order. With `back`, the last pairs in reverse order. Keys and
+/// Up to `limit` pairs with `start <= key < end` at a revision, in order. With `reverse`, the last pairs in reverse order. Keys and
 /// values may be slices of their block.
 pub(crate) fn range(
     tables: &Tables,
@@ -60,17 +60,17 @@ pub(crate) fn range(
     end: Option<&[u8]>,
     limit: usize,
     revision: u64,
-    back: bool,
+    reverse: bool,
 ) -> Result<Vec<(Bytes, Bytes)>, Fault> {
     let mut found = Vec::new();
-    let mut tombstones = Tombstones::new(&tables.active, revision, back);
+    let mut tombstones = Tombstones::new(&tables.active, revision, reverse);
     let mut start = Bytes::copy_from_slice(start);
-    if !back {
+    if !reverse {
         start = tombstones.begin_at(start);
     }
     let mut end = end.map(Bytes::copy_from_slice);
     'seek: while found.len() < limit && end.as_ref().is_none_or(|end| start < end) {
-        for pair in merged(tables, &start, end.as_ref(), revision, back)? {
+        for pair in merged(tables, &start, end.as_ref(), revision, reverse)? {
             match pair? {
                 (key, Some(value)) => {
                     found.push((key, value));
@@ -81,7 +81,7 @@ pub(crate) fn range(
                 }
                 (key, None) => {
                     let Some(boundary) = tombstones.pass(&key) else { continue };
-                    match back {
+                    match reverse {
                         false => start = boundary,
                         true => end = Some(boundary),
                     }
@@ -100,24 +100,24 @@ fn merged<'t>(
     start: &Bytes,
     end: Option<&Bytes>,
     revision: u64,
-    back: bool,
+    reverse: bool,
 ) -> Result<impl Iterator<Item = Result<Pair, Fault>> + use<'t>, Fault> {
     let mut sources: Vec<Box<dyn Iterator<Item = Result<Next, Fault>> + 't>> = Vec::new();
     let end_key = end.map(|end| &end[..]);
     for table in tables.memtables().filter(|table| !table.is_empty()) {
-        match back {
+        match reverse {
             false => sources.push(Box::new(table.scan(Bound::Included(start), end_key, revision).with_gaps().map(Ok))),
             true => sources.push(Box::new(table.scan_back(start, end_key, revision).with_gaps().map(Ok))),
         }
         for spill in table.spills(revision) {
-            sources.push(Box::new(spill.range(start, end_key, back).map(|pair| pair.map(Next::Pair))));
+            sources.push(Box::new(spill.range(start, end_key, reverse).map(|pair| pair.map(Next::Pair))));
         }
     }
     let files = open_files(tables)?;
     let parts = files.parts_within(start, end_key);
     let only_part = parts.first().filter(|_| parts.len() == 1);
     for file in files.runs.iter().rev().chain(only_part) {
-        let pairs = file.sorted.range_of(start, end, back, Caching::Keep);
+        let pairs = file.sorted.range_of(start, end, reverse, Caching::Keep);
         if !pairs.is_empty() {
             sources.push(Box::new(pairs.map(|pair| pair.map(Next::Pair))));
         }
@@ -127,14 +127,14 @@ fn merged<'t>(
         let start = start.clone();
         let end = end.cloned();
         let pairs_of = move |part: &Arc<StoredFile>| {
-            part.sorted.range_of(&start, end.as_ref(), back, Caching::Keep).map(|pair| pair.map(Next::Pair))
+            part.sorted.range_of(&start, end.as_ref(), reverse, Caching::Keep).map(|pair| pair.map(Next::Pair))
         };
-        match back {
+        match reverse {
             false => sources.push(Box::new(parts.iter().flat_map(pairs_of))),
             true => sources.push(Box::new(parts.iter().rev().flat_map(pairs_of))),
         }
     }
-    Ok(if back { Merge::back(sources) } else { Merge::new(sources) })
+    Ok(if reverse { Merge::reversed(sources) } else { Merge::new(sources) })
 }
 
 fn open_files(tables: &Tables) -> Result<&FileSet, Fault> {

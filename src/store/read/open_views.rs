@@ -95,7 +95,7 @@ impl OpenViews {
 
     /// To be called before readers are given files of a later revision than those of `tables`. From then on no older view can be
     /// opened; for those that are open, the files and the memtables that they need are pinned.
-    pub(crate) fn overtake(&mut self, tables: &Tables, revision: u64) {
+    pub(crate) fn pin_before_publish(&mut self, tables: &Tables, revision: u64) {
         self.raise_oldest(revision);
         if !self.any_within(tables.files.revision(), revision) {
             return;

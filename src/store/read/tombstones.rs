@@ -17,7 +17,7 @@ pub(super) struct Tombstones<'a> {
     /// The revision for which ranges are reported.
     reported_revision: u64,
     /// Whether the scan goes backwards.
-    back: bool,
+    reverse: bool,
     /// Tombstones since the last live key or the last look.
     passed: usize,
     /// The boundary up to which the run is reported. `None` in the first stride after a live key, since short runs are not worth a
@@ -26,9 +26,9 @@ pub(super) struct Tombstones<'a> {
 }
 
 impl<'a> Tombstones<'a> {
-    pub(super) fn new(active: &'a Memtable, revision: u64, back: bool) -> Self {
+    pub(super) fn new(active: &'a Memtable, revision: u64, reverse: bool) -> Self {
         let reported_revision = if revision == LATEST { active.highest() } else { revision };
-        Self { active, revision, reported_revision, back, passed: 0, reported: None }
+        Self { active, revision, reported_revision, reverse, passed: 0, reported: None }
     }
 
     /// Returns where an ascending scan from `start` should begin. A queue is read from the same key again and again, so the run
@@ -53,10 +53,11 @@ impl<'a> Tombstones<'a> {
         }
         self.passed = 0;
         // A copy, since the key may be a slice of a block.
-        let reached = if self.back { Bytes::copy_from_slice(key) } else { successor(key).into() };
-        let jump = self.active.dead_range(key, self.revision).map(|dead| if self.back { dead.start } else { dead.end });
+        let reached = if self.reverse { Bytes::copy_from_slice(key) } else { successor(key).into() };
+        let jump =
+            self.active.dead_range(key, self.revision).map(|dead| if self.reverse { dead.start } else { dead.end });
         if let Some(reported) = self.reported.take() {
-            let passed = if self.back { reached.clone()..reported } else { reported..reached.clone() };
+            let passed = if self.reverse { reached.clone()..reported } else { reported..reached.clone() };
             self.active.add_dead_range(passed, self.reported_revision);
         }
         self.reported = Some(jump.clone().unwrap_or(reached));

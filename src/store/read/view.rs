@@ -1,8 +1,8 @@
 //! A view: an MVCC snapshot, a consistent read of one revision, for as long as it is open.
 //!
-//! Views block nobody. Old memtables and files are kept for them; if those take too much memory, or space on a disk that is short
+//! Views block nothing. Old memtables and files are kept for them; if those take too much memory, or space on a disk that is short
 //! of it, the oldest views are ended, and their readers get [`ViewError::TooOld`]. Page cursors hold no view open: they name a
-//! revision and a position, so a list that is left for long may end with that error, too.
+//! revision and a position, so a listing that is paused for long may end with that error, too.
 
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ impl View {
         self.read(|tables| read::range(tables, start, end, limit, self.revision, true))
     }
 
-    /// Reads from the tables that can show this revision. What was read counts only if the view is still open afterwards, since
+    /// Reads from the tables that can show this revision. The result is valid only if the view is still open afterwards, since
     /// what a view needs is dropped only after it was ended.
     fn read<T>(&self, read: impl FnOnce(&Tables) -> Result<T, Fault>) -> Result<T, ViewError> {
         let too_old = || ViewError::TooOld { revision: self.revision, oldest: self.shared.views().oldest() };

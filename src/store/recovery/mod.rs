@@ -1,5 +1,5 @@
 //! From a directory on disk to a usable store: [`start`] opens it, and [`replace`] exchanges a damaged one. [`offline`] reads a
-//! store without opening it, and [`outdated`] deletes one to make room for a snapshot.
+//! store without opening it, and [`outdated`] deletes one to free space for a snapshot.
 
 pub(crate) mod offline;
 pub(crate) mod outdated;

@@ -112,7 +112,7 @@ pub(super) fn read_manifest(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Op
 /// Reads the manifest, or creates the directory with an empty one.
 fn open_manifest(disk: &Arc<dyn Disk>, options: &Options) -> Result<Manifest, Fault> {
     let directory = &options.directory;
-    let failed = |doing, error| Fault::io(doing, directory, &error);
+    let failed = |operation, error| Fault::io(operation, directory, &error);
     if !disk.exists(directory).map_err(|error| failed("looking for", error))? {
         disk.create_dir_all(directory).map_err(|error| failed("creating", error))?;
         let parent = directory.parent().unwrap_or(Path::new("/"));

@@ -77,7 +77,7 @@ impl Incoming {
     fn fits_in_place_of_files(&self, snapshot: &Checkpoint, written: u64) -> Result<bool, Fault> {
         let Shared { files, auditor, .. } = &*self.shared;
         let set = files.set();
-        let is_newer = set.checkpoint.as_ref().is_some_and(|own| own.position.index < snapshot.position.index);
+        let is_newer = set.checkpoint.as_ref().is_some_and(|local| local.position.index < snapshot.position.index);
         let Some(raw_bytes) = auditor.begin(&snapshot.meta)?.accounted_bytes().filter(|_| is_newer) else {
             return Ok(false);
         };

@@ -56,8 +56,8 @@ impl Unpacker {
         let Some(header) = self.decoder.header() else { return Ok(()) };
         let cluster = self.destination.cluster;
         if header.cluster != cluster {
-            let why = format!("it belongs to cluster {:032x}, this node to {cluster:032x}", header.cluster);
-            return Err(ReceiveError::Refused(why));
+            let reason = format!("it belongs to cluster {:032x}, this node to {cluster:032x}", header.cluster);
+            return Err(ReceiveError::Refused(reason));
         }
         if header.kind != FileKind::Base {
             return Err(ReceiveError::Refused("it is not a base".into()));

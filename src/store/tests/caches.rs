@@ -42,9 +42,9 @@ fn a_scope_counts_as_unchanged_until_its_next_write_of_any_kind() {
 }
 
 #[test]
-fn a_value_of_the_index_is_read_from_disk_once_and_never_outlives_its_successor() {
-    let place = StoreDirectory::new();
-    let mut bench = place.open(Model::default());
+fn an_index_value_is_read_from_disk_once_and_never_served_stale() {
+    let store_dir = StoreDirectory::new();
+    let mut bench = store_dir.open(Model::default());
     for round in 0..12 {
         // Long enough to be kept next to sled.
         bench.write((0..50).step_by(round % 3 + 1).map(|number| (key(number), Some(value(format!("{round:>200}"))))));
@@ -53,7 +53,7 @@ fn a_value_of_the_index_is_read_from_disk_once_and_never_outlives_its_successor(
     }
     let woken = || futures_util::FutureExt::now_or_never(bench.workers[MERGER].2.raised()).is_some();
     while woken() {}
-    for file in fs::read_dir(place.index().join("values")).unwrap() {
+    for file in fs::read_dir(store_dir.index().join("values")).unwrap() {
         fs::write(file.unwrap().path(), "").unwrap();
     }
     bench.check_latest();

@@ -71,24 +71,24 @@ fn compactions(disk: &SimDisk, promise: &mut Promise) -> Result<(), Fault> {
 }
 
 /// Checks that the checkpoint is complete, and no older than what was reported as flushed.
-fn check(disk: &SimDisk, promise: &Promise, what: &str) {
+fn check(disk: &SimDisk, promise: &Promise, case: &str) {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let mut bench = Bench::open(disk.clone(), small(), promise.model.clone()).unwrap();
     let checkpoint = bench.store.checkpoint().unwrap_or_default();
-    assert!(checkpoint.position >= promise.flushed.unwrap_or_default(), "{what}");
-    assert_eq!(latest(&bench.store), promise.model.at(checkpoint.revision), "{what}");
+    assert!(checkpoint.position >= promise.flushed.unwrap_or_default(), "{case}");
+    assert_eq!(latest(&bench.store), promise.model.at(checkpoint.revision), "{case}");
     if checkpoint.revision > 0 {
         let Model { writes, dropped, .. } = promise.model.clone();
         let revision = checkpoint.revision;
         let index = checkpoint.position.index;
-        assert_eq!(Model { revision, index, writes, dropped }.checkpoint(), checkpoint, "{what}");
+        assert_eq!(Model { revision, index, writes, dropped }.checkpoint(), checkpoint, "{case}");
     }
     // An earlier release finds the same, also after the interrupted compaction was resumed.
     let expected = (checkpoint, latest(&bench.store));
-    assert!(read_as_base_and_runs(&disk, &small().directory) == expected, "{what}");
+    assert!(read_as_base_and_runs(&disk, &small().directory) == expected, "{case}");
     bench.store.set_short_of_space(true);
     bench.settle().unwrap();
-    assert!(read_as_base_and_runs(&disk, &small().directory) == expected, "{what}");
+    assert!(read_as_base_and_runs(&disk, &small().directory) == expected, "{case}");
 }
 
 pub fn losses() -> impl Iterator<Item = (Loss, u64)> {
@@ -98,10 +98,10 @@ pub fn losses() -> impl Iterator<Item = (Loss, u64)> {
 
 #[test]
 fn a_kill_at_any_moment_of_flush_merge_and_compaction() {
-    let whole = SimDisk::new(0);
-    flushes(&whole, &mut Promise::default()).unwrap();
-    let changes = whole.operations();
-    assert!(whole.trace().iter().any(|change| change.contains("remove") && change.ends_with(".base")), "compacted");
+    let baseline = SimDisk::new(0);
+    flushes(&baseline, &mut Promise::default()).unwrap();
+    let changes = baseline.operations();
+    assert!(baseline.trace().iter().any(|change| change.contains("remove") && change.ends_with(".base")), "compacted");
     for (loss, seed) in losses() {
         for at in 1..=changes {
             let disk = SimDisk::new(seed);
@@ -118,10 +118,10 @@ fn a_kill_at_any_moment_of_flush_merge_and_compaction() {
 
 #[test]
 fn a_kill_at_any_moment_of_a_compaction_by_key_range() {
-    let whole = SimDisk::new(0);
-    compactions(&whole, &mut Promise::default()).unwrap();
+    let baseline = SimDisk::new(0);
+    compactions(&baseline, &mut Promise::default()).unwrap();
     for (loss, seed) in losses().take(4) {
-        for at in 1..=whole.operations() {
+        for at in 1..=baseline.operations() {
             let disk = SimDisk::new(seed);
             disk.set_loss(loss);
             disk.fail_at(at);
@@ -134,7 +134,7 @@ fn a_kill_at_any_moment_of_a_compaction_by_key_range() {
 }
 
 #[test]
-fn a_disk_that_fills_during_a_compaction_by_key_range_costs_nothing() {
+fn a_disk_that_fills_during_a_compaction_by_key_range_loses_nothing() {
     for capacity in (1_000..45_000).step_by(499) {
         let disk = SimDisk::new(1);
         disk.set_capacity(Some(capacity));
@@ -173,15 +173,15 @@ fn a_failed_sync_is_a_fault() {
             bench.flush().unwrap();
         }
         bench.put(2, "lost");
-        let told = *bench.store.flushed().borrow();
+        let flushed = *bench.store.flushed().borrow();
         disk.fail_next_sync();
         assert!(bench.flush().unwrap_err().to_string().contains("sync"));
-        assert_eq!(*bench.store.flushed().borrow(), told);
+        assert_eq!(*bench.store.flushed().borrow(), flushed);
     }
 }
 
 #[test]
-fn a_failed_sync_is_named_and_never_tried_again() {
+fn a_failed_sync_is_reported_and_never_retried() {
     for (ends, skip) in [(".run", 0), (".base", 0), ("manifest.tmp", 1), ("manifest.tmp", 2), ("/data/store", 2)] {
         let disk = FailingDisk::new(Arc::new(SimDisk::new(1)));
         let mut bench = Bench::open(Arc::new(disk.clone()), small(), Model::default()).unwrap();
@@ -192,8 +192,8 @@ fn a_failed_sync_is_named_and_never_tried_again() {
             fault = fault.or(bench.flush().err());
         }
         let fault = fault.unwrap().to_string();
-        let struck = disk.struck().unwrap();
-        assert!(fault.contains(struck.with_extension("").to_str().unwrap()), "{ends}: {fault}");
+        let failed_operation = disk.struck().unwrap();
+        assert!(fault.contains(failed_operation.with_extension("").to_str().unwrap()), "{ends}: {fault}");
         // A node would stop at the first fault. Here the workers continue, and must not report success later.
         if ends == "manifest.tmp" {
             assert_eq!(disk.tried_again(), 0);
@@ -203,10 +203,10 @@ fn a_failed_sync_is_named_and_never_tried_again() {
 }
 
 #[test]
-fn a_full_disk_ends_nothing_and_costs_nothing_that_was_promised() {
-    let whole = SimDisk::new(0);
-    flushes(&whole, &mut Promise::default()).unwrap();
-    for capacity in (0..whole.written()).step_by(97) {
+fn a_full_disk_is_not_fatal_and_loses_no_flushed_data() {
+    let baseline = SimDisk::new(0);
+    flushes(&baseline, &mut Promise::default()).unwrap();
+    for capacity in (0..baseline.written()).step_by(97) {
         let disk = SimDisk::new(1);
         disk.set_capacity(Some(capacity));
         let mut promise = Promise::default();
@@ -220,7 +220,7 @@ fn a_full_disk_ends_nothing_and_costs_nothing_that_was_promised() {
 }
 
 #[test]
-fn a_new_directory_and_the_way_to_it_outlive_a_loss_of_power() {
+fn a_new_directory_and_its_parents_survive_a_power_loss() {
     let disk = SimDisk::new(1);
     let path = Path::new("/data/way/to/store");
     create_dir_durably(&disk, path).unwrap();
@@ -252,11 +252,12 @@ fn a_kill_at_any_moment_of_an_install() {
         assert!(disk.operations() > before);
         Ok(model)
     };
-    let whole = SimDisk::new(0);
-    let before = install(&whole).unwrap();
-    let first = whole.trace().iter().rposition(|change| change.contains("create") && change.contains(".base")).unwrap();
+    let baseline = SimDisk::new(0);
+    let before = install(&baseline).unwrap();
+    let first =
+        baseline.trace().iter().rposition(|change| change.contains("create") && change.contains(".base")).unwrap();
     for (loss, seed) in losses() {
-        for at in first as u64..=whole.operations() {
+        for at in first as u64..=baseline.operations() {
             let disk = SimDisk::new(seed);
             disk.set_loss(loss);
             disk.fail_at(at);
@@ -264,13 +265,13 @@ fn a_kill_at_any_moment_of_an_install() {
             disk.crash();
             let bench = Bench::open(Arc::new(disk), small(), Model::default()).unwrap();
             let checkpoint = bench.store.checkpoint().unwrap();
-            let what = format!("{loss:?}, seed {seed}, change {at}");
+            let case = format!("{loss:?}, seed {seed}, change {at}");
             if checkpoint.position == donor.model.checkpoint().position {
-                assert_eq!(latest(&bench.store), donor.model.at(checkpoint.revision), "{what}");
+                assert_eq!(latest(&bench.store), donor.model.at(checkpoint.revision), "{case}");
             } else {
-                assert!(ended.is_err(), "{what}");
-                assert_eq!(checkpoint.revision, 4, "{what}");
-                assert_eq!(latest(&bench.store), before.at(4), "{what}");
+                assert!(ended.is_err(), "{case}");
+                assert_eq!(checkpoint.revision, 4, "{case}");
+                assert_eq!(latest(&bench.store), before.at(4), "{case}");
             }
         }
     }

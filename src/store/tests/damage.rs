@@ -44,12 +44,12 @@ fn open(disk: &SimDisk, model: &Model) -> Result<Bench, Fault> {
 }
 
 #[track_caller]
-fn is_fault(disk: &SimDisk, model: &Model, name: &str, what: &str) -> String {
+fn is_fault(disk: &SimDisk, model: &Model, name: &str, case: &str) -> String {
     match open(disk, model) {
-        Ok(_) => panic!("{name}: {what} was not noticed"),
+        Ok(_) => panic!("{name}: {case} was not noticed"),
         Err(fault) => {
             let text = fault.to_string();
-            assert!(text.contains(name), "{what}: {text}");
+            assert!(text.contains(name), "{case}: {text}");
             text
         }
     }
@@ -70,7 +70,7 @@ fn every_damaged_byte_is_a_fault() {
 }
 
 #[test]
-fn every_cut_is_a_fault() {
+fn every_truncation_is_a_fault() {
     let (disk, model) = filled();
     for name in names(&disk) {
         for length in 0..disk.bytes(&name).len() {
@@ -82,7 +82,7 @@ fn every_cut_is_a_fault() {
 }
 
 #[test]
-fn bytes_behind_the_end_are_a_fault() {
+fn trailing_bytes_are_a_fault() {
     let (disk, model) = filled();
     for name in names(&disk) {
         let disk = disk.fork();
@@ -128,23 +128,23 @@ fn a_chunk_lost_repeated_or_moved_is_a_fault() {
     bench.flush().unwrap();
     let model = bench.model.clone();
     let name = "/data/store/00000002.run";
-    let whole = disk.bytes(name);
+    let intact = disk.bytes(name);
     let mut envelopes = Vec::new();
-    let mut rest = &whole[..];
+    let mut rest = &intact[..];
     while rest.len() >= HEADER_BYTES {
         let (_, length) = open_any(rest).unwrap();
         envelopes.push(rest[..length].to_vec());
         rest = &rest[length..];
     }
     assert_eq!(envelopes.len(), 10);
-    let check = |what: &str, change: &dyn Fn(&mut Vec<Vec<u8>>)| {
+    let check = |case: &str, change: &dyn Fn(&mut Vec<Vec<u8>>)| {
         let mut changed = envelopes.clone();
         change(&mut changed);
         let disk = disk.fork();
         disk.edit(name, |bytes| {
             *bytes = changed.concat();
         });
-        is_fault(&disk, &model, name, what);
+        is_fault(&disk, &model, name, case);
     };
     check("lost", &|envelopes| drop(envelopes.remove(3)));
     check("repeated", &|envelopes| envelopes.insert(3, envelopes[3].clone()));
@@ -165,9 +165,9 @@ fn files_of_another_cluster_are_refused() {
     bench.put(1, "foreign");
     bench.flush().unwrap();
     let run = other.bytes("/data/store/00000002.run");
-    let ours = names(&disk).into_iter().find(|name| name.ends_with(".run")).unwrap();
-    disk.edit(&ours, |bytes| *bytes = run.clone());
-    assert!(is_fault(&disk, &model, &ours, "a foreign run").contains("belongs to cluster"));
+    let local_run = names(&disk).into_iter().find(|name| name.ends_with(".run")).unwrap();
+    disk.edit(&local_run, |bytes| *bytes = run.clone());
+    assert!(is_fault(&disk, &model, &local_run, "a foreign run").contains("belongs to cluster"));
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn files_that_contradict_their_accounts_are_a_fault() {
 }
 
 #[test]
-fn leftovers_of_a_crash_are_removed_and_strangers_are_left() {
+fn crash_leftovers_are_removed_and_unknown_files_are_kept() {
     let (disk, model) = filled();
     let add = |name: &str| {
         disk.open(Path::new(name), meshstore_platform::disk::OpenMode::Create).unwrap();

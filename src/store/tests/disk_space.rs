@@ -75,25 +75,25 @@ fn fill(bench: &mut Bench, round: u32) {
 }
 
 #[test]
-fn a_start_without_room_does_without_the_index() {
-    let mut place = StoreDirectory::new();
-    let mut bench = place.open(Model::default());
+fn a_start_without_free_space_runs_without_the_index() {
+    let mut store_dir = StoreDirectory::new();
+    let mut bench = store_dir.open(Model::default());
     fill(&mut bench, 0);
     let model = bench.close().unwrap();
-    place.options.floor_bytes = u64::MAX / 2;
-    let mut bench = place.open(model);
+    store_dir.options.floor_bytes = u64::MAX / 2;
+    let mut bench = store_dir.open(model);
     fill(&mut bench, 1);
-    assert!(indexes(&place.options.directory).is_empty());
+    assert!(indexes(&store_dir.options.directory).is_empty());
     assert_eq!(bench.store.status().verified_percent, 100);
 }
 
 #[test]
-fn the_index_gives_up_its_room_until_there_is_enough() {
-    let place = StoreDirectory::new();
-    let store = &place.options.directory;
+fn the_index_is_discarded_until_there_is_enough_free_space() {
+    let store_dir = StoreDirectory::new();
+    let store = &store_dir.options.directory;
     let free = Arc::new(AtomicU64::new(100 << 20));
     let disk = Arc::new(WithFreeBytes(free.clone()));
-    let mut bench = Bench::open(disk, place.options.clone(), Model::default()).unwrap();
+    let mut bench = Bench::open(disk, store_dir.options.clone(), Model::default()).unwrap();
     fill(&mut bench, 0);
     bench.store.set_short_of_space(true);
     fill(&mut bench, 1);
@@ -103,25 +103,25 @@ fn the_index_gives_up_its_room_until_there_is_enough() {
     assert!(indexes(store).is_empty(), "it would make the disk short again");
     free.store(200 << 20, SeqCst);
     fill(&mut bench, 3);
-    place.check_index(&bench.close().unwrap());
+    store_dir.check_index(&bench.close().unwrap());
 }
 
 #[test]
-fn the_index_gives_way_before_the_disk_is_short() {
-    let place = StoreDirectory::new();
+fn the_index_is_discarded_before_the_disk_runs_low() {
+    let store_dir = StoreDirectory::new();
     let free = Arc::new(AtomicU64::new(1 << 30));
     let mut bench =
-        Bench::open(Arc::new(WithFreeBytes(free.clone())), place.options.clone(), Model::default()).unwrap();
+        Bench::open(Arc::new(WithFreeBytes(free.clone())), store_dir.options.clone(), Model::default()).unwrap();
     bench.store.leave_free(500 << 20);
     fill(&mut bench, 0);
-    assert_eq!(indexes(&place.options.directory).len(), 1);
+    assert_eq!(indexes(&store_dir.options.directory).len(), 1);
     free.store(501 << 20, SeqCst);
     fill(&mut bench, 1);
-    assert!(indexes(&place.options.directory).is_empty());
+    assert!(indexes(&store_dir.options.directory).is_empty());
 }
 
 #[test]
-fn a_rewrite_that_has_run_out_of_room_waits_for_more() {
+fn a_rewrite_that_has_run_out_of_space_waits_for_more() {
     let options = options("/data/store", EngineKind::Memory);
     let mut donor = Bench::open(Arc::new(SimDisk::new(1)), options.clone(), Model::default()).unwrap();
     // Large blocks compress these values to a sixteenth, and small ones not at all.

@@ -87,7 +87,7 @@ fn equal_pages_are_stored_differently_and_cannot_be_exchanged() {
 }
 
 #[test]
-fn damage_and_a_missing_key_are_never_taken_for_each_other() {
+fn damage_and_a_missing_key_are_distinct_faults() {
     let keys = KeyFile::generate();
     let disk = SimDisk::new(1);
     let model = fill(keys.attach(disk.clone()));
@@ -171,7 +171,7 @@ fn a_kill_at_any_moment_of_a_rotation_loses_nothing() {
 }
 
 #[test]
-fn only_the_views_that_hold_a_rewrite_up_are_ended() {
+fn only_the_views_that_block_a_rewrite_are_ended() {
     let disk = Arc::new(SimDisk::new(1));
     let mut bench = open(disk.clone(), &fill(disk)).unwrap();
     let view = |bench: &Bench| bench.store.view(bench.model.revision).unwrap();
@@ -199,34 +199,34 @@ fn only_the_views_that_hold_a_rewrite_up_are_ended() {
 }
 
 /// A store with an index in sled.
-fn open_on_disk(place: &StoreDirectory, disk: Arc<dyn Disk>, model: Model) -> Bench {
-    let mut bench = Bench::open(disk, Options { merge_pairs: 256, ..place.options.clone() }, model).unwrap();
+fn open_on_disk(store_dir: &StoreDirectory, disk: Arc<dyn Disk>, model: Model) -> Bench {
+    let mut bench = Bench::open(disk, Options { merge_pairs: 256, ..store_dir.options.clone() }, model).unwrap();
     bench.clock.advance(Duration::from_secs(3));
     bench.settle().unwrap();
     bench
 }
 
 #[test]
-fn an_index_with_readable_keys_is_replaced_by_one_without() {
-    let place = StoreDirectory::new();
+fn an_index_with_plaintext_keys_is_replaced_by_an_encrypted_one() {
+    let store_dir = StoreDirectory::new();
     let has_keys = || {
-        let files = ["db", "values/0"].map(|name| fs::read(place.index().join(name)).unwrap());
+        let files = ["db", "values/0"].map(|name| fs::read(store_dir.index().join(name)).unwrap());
         files.map(|bytes| String::from_utf8_lossy(&bytes).contains("key 00"))
     };
-    let mut plain = open_on_disk(&place, Arc::new(RealDisk), Model::default());
+    let mut plain = open_on_disk(&store_dir, Arc::new(RealDisk), Model::default());
     plain.write((0..100).map(|number| (key(number), Some(value("long ".repeat(number as usize))))));
     plain.flush().unwrap();
     let model = plain.close().unwrap();
     assert_eq!(has_keys(), [true; 2]);
 
-    let mut bench = open_on_disk(&place, KeyFile::generate().attach(RealDisk), model);
-    let built = place.index();
+    let mut bench = open_on_disk(&store_dir, KeyFile::generate().attach(RealDisk), model);
+    let built = store_dir.index();
     bench.write([(key(1), None), (key(2), Some(value("merged")))]);
     bench.flush().unwrap();
     bench.check_latest();
-    assert_eq!(place.index(), built, "runs are merged into it");
+    assert_eq!(store_dir.index(), built, "runs are merged into it");
     // Only the index can serve reads now.
-    for file in place.files() {
+    for file in store_dir.files() {
         fs::write(file, "").unwrap();
     }
     assert_eq!(bench.store.view(bench.model.revision).unwrap().get(&key(2)).unwrap(), Some(value("merged")));
@@ -238,9 +238,9 @@ fn an_index_with_readable_keys_is_replaced_by_one_without() {
 fn an_encrypted_index_that_a_compaction_has_overtaken_serves_no_deleted_key() {
     // So many that the Bloom filter lets some of the deleted ones pass.
     const KEYS: u32 = 3_000;
-    let mut place = StoreDirectory::new();
-    place.options.compact_bytes = 1;
-    let mut bench = open_on_disk(&place, KeyFile::generate().attach(RealDisk), Model::default());
+    let mut store_dir = StoreDirectory::new();
+    store_dir.options.compact_bytes = 1;
+    let mut bench = open_on_disk(&store_dir, KeyFile::generate().attach(RealDisk), Model::default());
     bench.write((0..KEYS).map(|number| (key(number), Some(value("first")))));
     bench.flush().unwrap();
     let write = |number: u32| (key(number), number.is_multiple_of(2).then(|| value("second, and so much longer")));

@@ -45,10 +45,10 @@ impl StoreDirectory {
 
     /// A filled store that was stopped, either cleanly or by a kill.
     fn stopped(clean: bool) -> (Self, Model) {
-        let place = Self::new();
-        let bench = place.filled();
+        let store_dir = Self::new();
+        let bench = store_dir.filled();
         let model = if clean { bench.close().unwrap() } else { kill(bench) };
-        (place, model)
+        (store_dir, model)
     }
 
     pub fn index(&self) -> PathBuf {
@@ -104,53 +104,53 @@ pub fn flush_only(bench: &mut Bench) {
 
 /// Damages the middle of a file. Returns its original bytes.
 pub fn damage(path: &Path) -> Vec<u8> {
-    let whole = fs::read(path).unwrap();
-    let mut bytes = whole.clone();
+    let intact = fs::read(path).unwrap();
+    let mut bytes = intact.clone();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(path, bytes).unwrap();
-    whole
+    intact
 }
 
 #[test]
-fn closed_in_order_it_is_counted_and_reused() {
-    let place = StoreDirectory::new();
-    let model = place.filled().close().unwrap();
-    let before = place.index();
-    let bench = place.open(model);
-    assert_eq!(place.index(), before);
+fn after_a_clean_close_the_index_is_verified_and_reused() {
+    let store_dir = StoreDirectory::new();
+    let model = store_dir.filled().close().unwrap();
+    let before = store_dir.index();
+    let bench = store_dir.open(model);
+    assert_eq!(store_dir.index(), before);
     bench.check_latest();
-    place.check_index(&bench.close().unwrap());
+    store_dir.check_index(&bench.close().unwrap());
 }
 
 #[test]
-fn after_a_kill_it_is_counted_and_reused() {
-    let place = StoreDirectory::new();
-    let model = kill(place.filled());
-    let before = place.index();
-    let bench = place.open(model);
-    assert_eq!(place.index(), before);
+fn after_a_kill_the_index_is_verified_and_reused() {
+    let store_dir = StoreDirectory::new();
+    let model = kill(store_dir.filled());
+    let before = store_dir.index();
+    let bench = store_dir.open(model);
+    assert_eq!(store_dir.index(), before);
     bench.check_latest();
 }
 
 #[test]
-fn what_a_base_no_longer_mentions_is_removed_from_it() {
-    let mut place = StoreDirectory::new();
-    place.options.compact_bytes = 1;
-    let mut bench = place.filled();
+fn keys_that_a_base_no_longer_has_are_removed_from_the_index() {
+    let mut store_dir = StoreDirectory::new();
+    store_dir.options.compact_bytes = 1;
+    let mut bench = store_dir.filled();
     bench.write((0..400).map(|number| (key(number), None)));
     flush_only(&mut bench);
     bench.run(COMPACTOR);
     assert_eq!(bench.store.status().runs, 0);
     bench.settle().unwrap();
-    place.check_index(&bench.close().unwrap());
+    store_dir.check_index(&bench.close().unwrap());
 }
 
 #[test]
-fn it_learns_of_deletions_from_runs_that_were_joined() {
-    let mut place = StoreDirectory::new();
-    place.options.compact_runs = 2;
-    let mut bench = place.open(Model::default());
+fn the_index_applies_deletions_from_joined_runs() {
+    let mut store_dir = StoreDirectory::new();
+    store_dir.options.compact_runs = 2;
+    let mut bench = store_dir.open(Model::default());
     bench.write((0..3_000).map(|number| (unindexed_key(number), Some(value(number.to_string())))));
     for number in 0..3 {
         bench.put(number, "first");
@@ -166,15 +166,15 @@ fn it_learns_of_deletions_from_runs_that_were_joined() {
     bench.run(COMPACTOR);
     assert_eq!(bench.store.status().runs, 2, "the value of key 4 and its deletion were joined");
     bench.settle().unwrap();
-    place.check_index(&bench.close().unwrap());
+    store_dir.check_index(&bench.close().unwrap());
 }
 
 #[test]
-fn after_a_kill_runs_that_it_lacks_are_merged_again() {
+fn after_a_kill_runs_that_the_index_lacks_are_merged_again() {
     for steps in (0..7).chain(30..34) {
-        let place = StoreDirectory::new();
-        let mut bench = place.filled();
-        let before = place.index();
+        let store_dir = StoreDirectory::new();
+        let mut bench = store_dir.filled();
+        let before = store_dir.index();
         bench.write((0..100).map(|number| (key(number * 3), Some(value("the last")))));
         bench.write([(key(9), None)]);
         flush_only(&mut bench);
@@ -183,14 +183,14 @@ fn after_a_kill_runs_that_it_lacks_are_merged_again() {
         }
         // Every second case stops cleanly instead.
         let model = if steps % 2 == 0 { kill(bench) } else { bench.close().unwrap() };
-        let bench = place.open(model);
-        assert_eq!(place.index(), before);
+        let bench = store_dir.open(model);
+        assert_eq!(store_dir.index(), before);
         bench.check_latest();
     }
 }
 
 #[test]
-fn whatever_is_wrong_with_it_is_put_right() {
+fn a_tampered_index_is_repaired() {
     type Tampering<'a> = (&'a str, &'a dyn Fn(&sled::Tree));
     let tampering: [Tampering<'_>; 6] = [
         ("a pair lost", &|pairs| drop(pairs.remove(key(100)).unwrap())),
@@ -204,75 +204,75 @@ fn whatever_is_wrong_with_it_is_put_right() {
     ];
     // A bit can also flip after a clean stop, so the index is verified then, too. Otherwise half a transaction could be lost
     // unnoticed.
-    for ((what, change), clean) in tampering.into_iter().flat_map(|case| [(case, false), (case, true)]) {
-        let (place, model) = StoreDirectory::stopped(clean);
-        println!("{what}");
-        place.tamper(change);
-        let mut bench = place.open(model);
+    for ((name, change), clean) in tampering.into_iter().flat_map(|case| [(case, false), (case, true)]) {
+        let (store_dir, model) = StoreDirectory::stopped(clean);
+        println!("{name}");
+        store_dir.tamper(change);
+        let mut bench = store_dir.open(model);
         bench.check_latest();
         bench.settle().unwrap();
-        place.check_index(&bench.close().unwrap());
+        store_dir.check_index(&bench.close().unwrap());
     }
 }
 
 /// A damaged run is a fault even if the index holds all of its data: the next rebuild or compaction needs the run. It must be
 /// found at the first start, also after a clean stop, and not by some later one.
 #[test]
-fn although_it_is_whole_damaged_files_are_found() {
+fn damaged_files_are_detected_although_the_index_is_intact() {
     for clean in [true, false] {
-        let (place, model) = StoreDirectory::stopped(clean);
-        let files = place.files();
+        let (store_dir, model) = StoreDirectory::stopped(clean);
+        let files = store_dir.files();
         assert!(!files.is_empty());
         for path in files {
-            let whole = damage(&path);
-            let Err(fault) = Bench::open(Arc::new(RealDisk), place.options.clone(), model.clone()) else {
+            let intact = damage(&path);
+            let Err(fault) = Bench::open(Arc::new(RealDisk), store_dir.options.clone(), model.clone()) else {
                 panic!("{} was not noticed", path.display())
             };
             let text = fault.to_string();
             let name = path.file_name().unwrap().to_str().unwrap().to_owned();
             assert!(text.contains(&name) && text.contains("is damaged at offset"), "{text}");
-            fs::write(&path, whole).unwrap();
+            fs::write(&path, intact).unwrap();
         }
-        place.open(model).check_latest();
+        store_dir.open(model).check_latest();
     }
 }
 
 /// Only a run is damaged, so the index must not be discarded.
 #[test]
-fn a_run_that_is_damaged_before_it_is_merged_leaves_it_as_it_is() {
-    let place = StoreDirectory::new();
-    let mut bench = place.filled();
-    let before = place.index();
+fn a_run_that_is_damaged_before_its_merge_leaves_the_index_unchanged() {
+    let store_dir = StoreDirectory::new();
+    let mut bench = store_dir.filled();
+    let before = store_dir.index();
     bench.write((0..100).map(|number| (key(number * 3), Some(value("the last")))));
     flush_only(&mut bench);
     let model = kill(bench);
-    let last = place.files().pop().unwrap();
+    let last = store_dir.files().pop().unwrap();
     damage(&last);
-    let Err(fault) = Bench::open(Arc::new(RealDisk), place.options.clone(), model) else { panic!("not noticed") };
+    let Err(fault) = Bench::open(Arc::new(RealDisk), store_dir.options.clone(), model) else { panic!("not noticed") };
     assert!(fault.is_damage() && fault.to_string().contains(last.to_str().unwrap()), "{fault}");
-    assert_eq!(place.index(), before);
+    assert_eq!(store_dir.index(), before);
 }
 
 #[test]
-fn thrown_away_it_is_rebuilt() {
+fn a_deleted_index_is_rebuilt() {
     for clean in [true, false] {
-        let (place, model) = StoreDirectory::stopped(clean);
-        fs::remove_dir_all(place.index()).unwrap();
-        place.open(model).check_latest();
+        let (store_dir, model) = StoreDirectory::stopped(clean);
+        fs::remove_dir_all(store_dir.index()).unwrap();
+        store_dir.open(model).check_latest();
     }
 }
 
 #[test]
-fn garbled_it_is_rebuilt_or_right() {
-    let place = StoreDirectory::new();
-    let model = kill(place.filled());
+fn a_garbled_index_is_rebuilt_or_still_correct() {
+    let store_dir = StoreDirectory::new();
+    let model = kill(store_dir.filled());
     let copy = tempfile::tempdir().unwrap();
     let copy = copy.path().join("copy");
-    copy_tree(&place.options.directory, &copy);
+    copy_tree(&store_dir.options.directory, &copy);
     for case in 0..6u64 {
-        fs::remove_dir_all(&place.options.directory).unwrap();
-        copy_tree(&copy, &place.options.directory);
-        let db = place.index().join("db");
+        fs::remove_dir_all(&store_dir.options.directory).unwrap();
+        copy_tree(&copy, &store_dir.options.directory);
+        let db = store_dir.index().join("db");
         let mut bytes = fs::read(&db).unwrap();
         let length = bytes.len() as u64;
         for flip in 1..=3 {
@@ -283,15 +283,15 @@ fn garbled_it_is_rebuilt_or_right() {
             bytes.truncate(length as usize / 3);
         }
         fs::write(&db, bytes).unwrap();
-        let bench = place.open(model.clone());
+        let bench = store_dir.open(model.clone());
         assert_eq!(latest(&bench.store), model.at(bench.store.checkpoint().unwrap().revision), "case {case}");
     }
 }
 
 #[test]
 fn values_of_any_size_survive() {
-    let place = StoreDirectory::new();
-    let mut bench = place.open(Model::default());
+    let store_dir = StoreDirectory::new();
+    let mut bench = store_dir.open(Model::default());
     let big = |length: usize, seed: usize| -> Bytes { (0..length).map(|at| ((at * seed) >> 3) as u8).collect() };
     let lengths = [0, 1, 127, 128, 5_120, 10_240, 65_536, 300_000, 1 << 20];
     for (number, length) in (0..).zip(lengths) {
@@ -311,25 +311,25 @@ fn values_of_any_size_survive() {
     assert_eq!(read, before);
     drop(view);
     let model = kill(bench);
-    let mut bench = place.open(model);
+    let mut bench = store_dir.open(model);
     bench.check_latest();
     bench.write((0..9).map(|number| (key(number), None)));
     bench.flush().unwrap();
     let model = bench.close().unwrap();
-    place.open(model).check_latest();
+    store_dir.open(model).check_latest();
 }
 
 #[test]
-fn an_engine_can_be_exchanged() {
-    let place = StoreDirectory::new();
-    let model = place.filled().close().unwrap();
-    let memory = Options { engine: EngineKind::Memory, ..place.options.clone() };
+fn the_index_engine_can_be_switched() {
+    let store_dir = StoreDirectory::new();
+    let model = store_dir.filled().close().unwrap();
+    let memory = Options { engine: EngineKind::Memory, ..store_dir.options.clone() };
     let mut bench = Bench::open(Arc::new(RealDisk), memory, model).unwrap();
     bench.check_latest();
     bench.put(5, "written beside the other engine");
     bench.flush().unwrap();
     let model = bench.close().unwrap();
-    place.open(model).check_latest();
+    store_dir.open(model).check_latest();
 }
 
 fn copy_tree(from: &Path, to: &Path) {

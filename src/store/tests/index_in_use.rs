@@ -32,48 +32,48 @@ fn write(bench: &mut Bench, step: usize) {
 
 /// A running store whose index is larger than its cache.
 fn filled() -> (StoreDirectory, Bench) {
-    let mut place = StoreDirectory::new();
-    place.options.cache_bytes = 64 << 10;
-    place.options.merge_pairs = 256;
-    let mut bench = place.open(Model::default());
+    let mut store_dir = StoreDirectory::new();
+    store_dir.options.cache_bytes = 64 << 10;
+    store_dir.options.merge_pairs = 256;
+    let mut bench = store_dir.open(Model::default());
     write(&mut bench, 1);
     bench.flush().unwrap();
     // So that sled has nothing in its write buffers.
-    let bench = place.open(bench.close().unwrap());
-    (place, bench)
+    let bench = store_dir.open(bench.close().unwrap());
+    (store_dir, bench)
 }
 
-fn check_rebuilt(place: &StoreDirectory, bench: &mut Bench, damaged: &Path) {
+fn check_rebuilt(store_dir: &StoreDirectory, bench: &mut Bench, damaged: &Path) {
     bench.settle().unwrap();
     assert_eq!(bench.store.status().verified_percent, 100);
-    assert_ne!(place.index(), damaged);
+    assert_ne!(store_dir.index(), damaged);
     bench.check_latest();
 }
 
 #[test]
 fn a_reader_that_finds_damage_wakes_the_merger_and_reads_the_files() {
-    for (what, damage) in DAMAGES {
-        let (place, mut bench) = filled();
-        let index = place.index();
+    for (case, damage) in DAMAGES {
+        let (store_dir, mut bench) = filled();
+        let index = store_dir.index();
         let woken = || futures_util::FutureExt::now_or_never(bench.workers[MERGER].2.raised()).is_some();
         while woken() {}
         damage(&index);
         bench.check_latest();
-        assert!(woken(), "{what}");
-        check_rebuilt(&place, &mut bench, &index);
+        assert!(woken(), "{case}");
+        check_rebuilt(&store_dir, &mut bench, &index);
         // The next start uses the new index.
-        let rebuilt = place.index();
+        let rebuilt = store_dir.index();
         let model = bench.close().unwrap();
-        place.open(model).check_latest();
-        assert_eq!(place.index(), rebuilt, "{what}");
+        store_dir.open(model).check_latest();
+        assert_eq!(store_dir.index(), rebuilt, "{case}");
     }
 }
 
 #[test]
-fn a_merge_that_finds_damage_goes_on_and_open_views_stay_right() {
+fn a_merge_that_finds_damage_continues_and_open_views_stay_correct() {
     for (_, damage) in DAMAGES {
-        let (place, mut bench) = filled();
-        let index = place.index();
+        let (store_dir, mut bench) = filled();
+        let index = store_dir.index();
         let revision = bench.model.revision;
         let view = bench.store.view(revision).unwrap();
         write(&mut bench, 3);
@@ -87,30 +87,30 @@ fn a_merge_that_finds_damage_goes_on_and_open_views_stay_right() {
         drop(view);
         // Damage that the merge has not touched is found by a reader.
         bench.check_latest();
-        check_rebuilt(&place, &mut bench, &index);
+        check_rebuilt(&store_dir, &mut bench, &index);
     }
 }
 
 #[test]
 fn a_directory_that_is_removed_is_rebuilt() {
-    let (place, mut bench) = filled();
-    let index = place.index();
+    let (store_dir, mut bench) = filled();
+    let index = store_dir.index();
     fs::remove_dir_all(&index).unwrap();
     bench.put(1, "short");
     bench.flush().unwrap();
-    check_rebuilt(&place, &mut bench, &index);
+    check_rebuilt(&store_dir, &mut bench, &index);
 }
 
 #[test]
 fn a_stop_before_the_rebuild_is_no_fault_and_loses_nothing() {
     for (_, damage) in DAMAGES {
         for is_found in [true, false] {
-            let (place, bench) = filled();
-            damage(&place.index());
+            let (store_dir, bench) = filled();
+            damage(&store_dir.index());
             if is_found {
                 bench.check_latest();
             }
-            place.open(bench.close().unwrap()).check_latest();
+            store_dir.open(bench.close().unwrap()).check_latest();
         }
     }
 }

@@ -56,7 +56,7 @@ fn no_run_goes_beyond_the_durable_log() {
 }
 
 #[test]
-fn the_writer_is_told_when_too_much_waits() {
+fn the_writer_gets_backpressure_when_too_much_is_unflushed() {
     let mut bench = open(&SimDisk::new(1), Options { flush_bytes: 5_000, ..memory() });
     for _ in 0..2 {
         assert!(!bench.store.is_backed_up());
@@ -89,12 +89,12 @@ fn a_checkpoint_without_writes_is_flushed_too() {
     bench.model.index += 10;
     bench.flush().unwrap();
     assert_eq!(bench.store.flushed().borrow().map(|position| position.index), Some(11));
-    let again = Bench::open(Arc::new(disk), memory(), bench.model.clone()).unwrap();
-    assert_eq!(again.store.checkpoint(), Some(bench.model.checkpoint()));
+    let reopened = Bench::open(Arc::new(disk), memory(), bench.model.clone()).unwrap();
+    assert_eq!(reopened.store.checkpoint(), Some(bench.model.checkpoint()));
 }
 
 #[test]
-fn what_is_kept_for_views_is_bounded_and_the_oldest_are_ended_first() {
+fn memory_retained_for_views_is_bounded_and_the_oldest_are_ended_first() {
     let mut bench = open(&SimDisk::new(1), Options { undo_bytes: 30_000, flush_bytes: 30_000, ..memory() });
     // Opens a view in the middle of a memtable, and flushes that.
     let overtaken_view = |bench: &mut Bench| {
@@ -133,7 +133,7 @@ fn a_view_keeps_replaced_files_until_the_disk_is_short() {
 }
 
 #[test]
-fn beside_an_open_view_its_revision_stays_readable() {
+fn the_revision_of_an_open_view_stays_readable() {
     let mut bench = open(&SimDisk::new(1), memory());
     bench.put(1, "old");
     bench.flush().unwrap();
@@ -147,7 +147,7 @@ fn beside_an_open_view_its_revision_stays_readable() {
 }
 
 #[test]
-fn a_view_inside_a_frozen_table_keeps_it() {
+fn a_view_inside_a_frozen_table_pins_it() {
     let mut bench = open(&SimDisk::new(1), memory());
     for round in 0..3 {
         for number in 0..10 {
@@ -184,8 +184,8 @@ fn a_dropped_scope_is_compacted_away_but_stays_for_older_views() {
     let bytes = super::snapshot::bytes_of(&bench.store.snapshot().unwrap());
     assert_eq!(super::snapshot::receive(&bench.store, &bytes).unwrap().pairs(), 30, "no snapshot has it");
     // The next start finds the garbage, too.
-    let mut again = Bench::open(Arc::new(disk.fork()), options, bench.model.clone()).unwrap();
-    for bench in [&mut bench, &mut again] {
+    let mut reopened = Bench::open(Arc::new(disk.fork()), options, bench.model.clone()).unwrap();
+    for bench in [&mut bench, &mut reopened] {
         bench.settle().unwrap();
         assert_eq!(latest(&bench.store).len(), 30);
     }
@@ -208,20 +208,20 @@ fn compaction_leaves_one_base_without_deletions() {
     assert!(status.base_bytes > 0);
     let names = disk.list("/data/store".as_ref()).unwrap();
     assert_eq!(names.iter().filter(|name| name.ends_with(".base")).count(), 1, "{names:?}");
-    let again = Bench::open(Arc::new(disk), memory(), bench.model.clone()).unwrap();
-    again.check_latest();
-    assert_eq!(again.store.checkpoint(), Some(bench.model.checkpoint()));
+    let reopened = Bench::open(Arc::new(disk), memory(), bench.model.clone()).unwrap();
+    reopened.check_latest();
+    assert_eq!(reopened.store.checkpoint(), Some(bench.model.checkpoint()));
 }
 
 #[tokio::test]
-async fn a_store_whose_workers_are_gone_closes() {
+async fn a_store_closes_after_its_workers_were_dropped() {
     let Bench { store, workers, .. } = open(&SimDisk::new(1), memory());
     drop(workers);
     store.close().await;
 }
 
 #[test]
-fn who_reads_after_the_close_is_told_so() {
+fn a_read_after_close_reports_that_the_store_is_closed() {
     let bench = open(&SimDisk::new(1), memory());
     let store = bench.store.clone();
     bench.close().unwrap();
@@ -241,7 +241,7 @@ fn filled(disk: &SimDisk) -> (Bench, u64) {
 }
 
 #[test]
-fn deletions_give_their_room_back_while_the_disk_is_short() {
+fn deletions_free_their_space_while_the_disk_is_low() {
     let disk = SimDisk::new(1);
     let (mut bench, base) = filled(&disk);
     bench.write((0..20).map(|number| (key(number), None)));
@@ -261,7 +261,7 @@ fn deletions_give_their_room_back_while_the_disk_is_short() {
 }
 
 #[test]
-fn deletions_that_come_while_the_disk_is_short_give_their_room_back() {
+fn deletions_that_arrive_while_the_disk_is_low_free_their_space() {
     let disk = SimDisk::new(1);
     let (mut bench, base) = filled(&disk);
     bench.put(7, "again");
@@ -276,7 +276,7 @@ fn deletions_that_come_while_the_disk_is_short_give_their_room_back() {
 }
 
 #[test]
-fn a_compaction_waits_for_the_room_that_it_needs() {
+fn a_compaction_waits_for_enough_free_space() {
     let disk = SimDisk::new(1);
     let mut bench = open(&disk, Options { compact_bytes: 1, floor_bytes: 10_000, ..memory() });
     bench.put(1, "one");
@@ -290,7 +290,7 @@ fn a_compaction_waits_for_the_room_that_it_needs() {
 }
 
 #[test]
-fn a_snapshot_is_not_received_into_the_last_room() {
+fn receiving_a_snapshot_does_not_use_up_the_last_free_space() {
     let disk = SimDisk::new(1);
     let mut donor = open(&SimDisk::new(1), memory());
     donor.write((0..20).map(|number| (key(number), Some(super::harness::noise(number.into(), 1 << 20)))));

@@ -136,11 +136,11 @@ impl Run {
     fn restart(mut self, clean: bool) -> Self {
         self.views.clear();
         let Self { bench, disk, options, views, .. } = self;
-        let told = *bench.store.flushed().borrow();
+        let flushed = *bench.store.flushed().borrow();
         let model = if clean { bench.close().unwrap() } else { bench.model.clone() };
         let bench = Bench::open(disk.clone(), options.clone(), model).unwrap();
         let checkpoint = bench.store.checkpoint().unwrap_or_default();
-        assert_eq!(told.unwrap_or_default(), checkpoint.position);
+        assert_eq!(flushed.unwrap_or_default(), checkpoint.position);
         assert_eq!(latest(&bench.store), bench.model.at(checkpoint.revision));
         assert_eq!(read_as_base_and_runs(&disk, &options.directory), (checkpoint.clone(), latest(&bench.store)));
         for (revision, pairs) in bench.model.writes.clone() {

@@ -157,7 +157,7 @@ fn deleting_everything_frees_a_full_disk() {
 }
 
 #[test]
-fn ranges_that_shrink_make_room_for_the_others() {
+fn ranges_that_shrink_free_space_for_the_others() {
     let (disk, mut bench) = filled();
     put(&mut bench, (0..KEYS / 2).step_by(10).map(key));
     bench.write((KEYS / 2..KEYS).map(|number| (key(number), None)));
@@ -188,7 +188,7 @@ fn garbage_is_what_is_not_live_whatever_the_number_of_tombstones() {
 }
 
 #[test]
-fn a_single_base_is_cut_into_parts() {
+fn a_single_base_is_split_into_parts() {
     let (_, donor) = filled();
     let disk = single_base(&bytes_of(&donor.store.snapshot().unwrap()));
     let mut bench = open(&disk, donor.model.clone());
@@ -264,7 +264,7 @@ fn overwrite_until(disk: &SimDisk, bench: &mut Bench, has_ended: impl Fn() -> bo
 }
 
 #[test]
-fn an_old_view_ends_before_it_makes_the_disk_short() {
+fn an_old_view_ends_before_the_disk_runs_low() {
     let (disk, mut bench) = filled();
     let view = bench.store.view(bench.model.revision).unwrap();
     bench.store.leave_free(100_000);
@@ -273,7 +273,7 @@ fn an_old_view_ends_before_it_makes_the_disk_short() {
 }
 
 #[test]
-fn a_snapshot_for_a_member_ends_before_it_makes_the_disk_short() {
+fn a_snapshot_for_a_member_ends_before_the_disk_runs_low() {
     let (disk, mut bench) = filled();
     let mut transfer = bench.store.snapshot().unwrap().reader().unwrap().yielding();
     let mut backup = bench.store.snapshot().unwrap().reader().unwrap();
@@ -324,7 +324,7 @@ fn writes_wait_for_a_compaction_that_they_outrun() {
 }
 
 /// Begins a compaction on a tight disk, and writes more than it can make up for.
-fn overdraw(disk: &SimDisk, bench: &mut Bench) {
+fn outrun_compaction(disk: &SimDisk, bench: &mut Bench) {
     put(bench, (0..KEYS).step_by(4).map(key));
     bench.store.leave_free(100_000);
     disk.fill_up(600_000);
@@ -338,7 +338,7 @@ fn overdraw(disk: &SimDisk, bench: &mut Bench) {
 #[test]
 fn writes_stay_throttled_until_no_further_compaction_is_due() {
     let (disk, mut bench) = filled();
-    overdraw(&disk, &mut bench);
+    outrun_compaction(&disk, &mut bench);
     while bench.store.status().runs > 0 {
         bench.run(MERGER);
         assert_eq!(bench.step(COMPACTOR).unwrap(), Step::Again);
@@ -352,7 +352,7 @@ fn writes_stay_throttled_until_no_further_compaction_is_due() {
 fn throttled_writes_wait_for_a_brief_reader_but_not_for_a_long_one() {
     let (disk, mut bench) = filled();
     let _reader = bench.store.snapshot().unwrap();
-    overdraw(&disk, &mut bench);
+    outrun_compaction(&disk, &mut bench);
     bench.run(COMPACTOR);
     let Step::WaitFor(pause) = bench.step(COMPACTOR).unwrap() else { panic!("the compaction does not wait") };
     assert!(bench.store.is_backed_up());
@@ -362,7 +362,7 @@ fn throttled_writes_wait_for_a_brief_reader_but_not_for_a_long_one() {
 }
 
 #[test]
-fn a_snapshot_needs_room_for_one_copy() {
+fn a_snapshot_needs_free_space_for_one_copy() {
     let (_, donor) = filled();
     let disk = SimDisk::new(1);
     disk.set_capacity(Some(LIVE_BYTES * 11 / 10));
@@ -375,7 +375,7 @@ fn a_snapshot_needs_room_for_one_copy() {
 }
 
 #[test]
-fn a_store_is_marked_as_outdated_only_if_the_snapshot_fits_in_its_place() {
+fn a_store_is_marked_as_outdated_only_if_the_snapshot_fits_without_it() {
     let (_, mut donor) = filled();
     let same = bytes_of(&donor.store.snapshot().unwrap());
     put(&mut donor, (0..10).map(key));

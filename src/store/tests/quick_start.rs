@@ -22,9 +22,9 @@ fn write(bench: &mut Bench, keys: Range<u32>) {
 
 /// A store that was killed with three large runs and a small one. Its index lacks the last two.
 fn killed() -> (StoreDirectory, Model) {
-    let mut place = StoreDirectory::new();
-    (place.options.flush_bytes, place.options.merge_pairs) = (1 << 20, 256);
-    let mut bench = place.open(Model::default());
+    let mut store_dir = StoreDirectory::new();
+    (store_dir.options.flush_bytes, store_dir.options.merge_pairs) = (1 << 20, 256);
+    let mut bench = store_dir.open(Model::default());
     for keys in [0..6_000, 2_000..3_000] {
         write(&mut bench, keys);
         bench.flush().unwrap();
@@ -33,15 +33,15 @@ fn killed() -> (StoreDirectory, Model) {
         write(&mut bench, keys);
         flush_only(&mut bench);
     }
-    (place, kill(bench))
+    (store_dir, kill(bench))
 }
 
 fn verified(bench: &Bench) -> u8 {
     bench.store.status().verified_percent
 }
 
-fn map(place: &StoreDirectory) -> PathBuf {
-    place.files()[0].with_extension("map")
+fn map(store_dir: &StoreDirectory) -> PathBuf {
+    store_dir.files()[0].with_extension("map")
 }
 
 /// Lets the verification end, and checks the content.
@@ -53,9 +53,9 @@ fn finish(bench: &mut Bench) {
 
 #[test]
 fn every_step_of_the_verification_shows_the_same_data() {
-    let (place, model) = killed();
-    let index = place.index();
-    let mut bench = place.open(model);
+    let (store_dir, model) = killed();
+    let index = store_dir.index();
+    let mut bench = store_dir.open(model);
     let mut percents = Vec::new();
     let all: Vec<_> = bench.model.at(bench.model.revision).into_iter().collect();
     let view = bench.store.view(bench.model.revision).unwrap();
@@ -74,14 +74,14 @@ fn every_step_of_the_verification_shows_the_same_data() {
     }
     assert!(percents[0] == 0 && percents.is_sorted() && percents.last() > Some(&50), "{percents:?}");
     finish(&mut bench);
-    assert_eq!(place.index(), index);
+    assert_eq!(store_dir.index(), index);
 }
 
 #[test]
-fn writes_that_never_pause_neither_get_lost_nor_hold_up_the_index() {
-    let (place, model) = killed();
-    let index = place.index();
-    let mut bench = place.open(model);
+fn continuous_writes_are_not_lost_and_do_not_block_the_index() {
+    let (store_dir, model) = killed();
+    let index = store_dir.index();
+    let mut bench = store_dir.open(model);
     let old = latest(&bench.store);
     let view = bench.store.view(bench.model.revision).unwrap();
     for round in 0..60 {
@@ -94,13 +94,13 @@ fn writes_that_never_pause_neither_get_lost_nor_hold_up_the_index() {
     assert!(view.range(b"", None, usize::MAX).unwrap().into_iter().eq(old));
     assert_eq!(verified(&bench), 100);
     finish(&mut bench);
-    assert_eq!(place.index(), index);
+    assert_eq!(store_dir.index(), index);
 }
 
 #[test]
 fn a_view_keeps_a_scope_that_is_dropped_meanwhile() {
-    let (place, model) = killed();
-    let mut bench = place.open(model);
+    let (store_dir, model) = killed();
+    let mut bench = store_dir.open(model);
     let key = key_of(2, 1);
     bench.write([(key.clone(), Some(value("kept")))]);
     flush_only(&mut bench);
@@ -118,10 +118,10 @@ fn a_view_keeps_a_scope_that_is_dropped_meanwhile() {
 
 #[test]
 fn a_stop_at_any_step_leaves_an_index_that_is_used() {
-    let (place, mut model) = killed();
-    let index = place.index();
+    let (store_dir, mut model) = killed();
+    let index = store_dir.index();
     for steps in 0..20 {
-        let mut bench = place.open(model);
+        let mut bench = store_dir.open(model);
         write(&mut bench, steps * 50..steps * 50 + 80);
         flush_only(&mut bench);
         for _ in 0..steps {
@@ -130,78 +130,82 @@ fn a_stop_at_any_step_leaves_an_index_that_is_used() {
         bench.check_latest();
         model = if steps % 2 == 0 { kill(bench) } else { bench.close().unwrap() };
     }
-    finish(&mut place.open(model));
-    assert_eq!(place.index(), index);
+    finish(&mut store_dir.open(model));
+    assert_eq!(store_dir.index(), index);
 }
 
 #[test]
-fn what_the_index_has_lost_is_never_missed() {
+fn keys_that_the_index_has_lost_stay_readable() {
     let losses: [fn(&StoreDirectory); 3] = [
-        |place| place.tamper(|pairs| drop(pairs.remove(key(5_000)).unwrap().unwrap())),
-        |place| fs::write(place.index().join("db"), vec![0xA5; 1 << 20]).unwrap(),
-        |place| fs::remove_dir_all(place.index()).unwrap(),
+        |store_dir| store_dir.tamper(|pairs| drop(pairs.remove(key(5_000)).unwrap().unwrap())),
+        |store_dir| fs::write(store_dir.index().join("db"), vec![0xA5; 1 << 20]).unwrap(),
+        |store_dir| fs::remove_dir_all(store_dir.index()).unwrap(),
     ];
     for lose in losses {
-        let (place, model) = killed();
-        lose(&place);
-        let mut bench = place.open(model);
+        let (store_dir, model) = killed();
+        lose(&store_dir);
+        let mut bench = store_dir.open(model);
         assert_eq!(verified(&bench), 0);
         for _ in 0..30 {
             assert!(bench.store.get_latest(&key(5_000)).unwrap().is_some());
             bench.step(MERGER).unwrap();
         }
         finish(&mut bench);
-        place.check_index(&bench.close().unwrap());
+        store_dir.check_index(&bench.close().unwrap());
     }
 }
 
 #[test]
 fn damage_that_is_found_later_fails_the_next_start() {
     for by_reader in [false, true] {
-        let (place, model) = killed();
-        let path = &place.files()[0];
+        let (store_dir, model) = killed();
+        let path = &store_dir.files()[0];
         damage(path);
-        let mut bench = place.open(model);
+        let mut bench = store_dir.open(model);
         let found = if by_reader { bench.store.range_latest(b"", None, usize::MAX).map(drop) } else { bench.settle() };
         let fault = found.unwrap_err();
         let named = format!("{} is damaged at offset", path.display());
         assert!(fault.asks_for_rebuild() && fault.to_string().starts_with(&named), "{fault}");
-        let fault = Bench::open(Arc::new(RealDisk), place.options.clone(), kill(bench)).err().unwrap();
+        let fault = Bench::open(Arc::new(RealDisk), store_dir.options.clone(), kill(bench)).err().unwrap();
         assert!(fault.is_damage() && !fault.asks_for_rebuild() && fault.to_string().starts_with(&named), "{fault}");
     }
 }
 
 #[test]
-fn a_map_that_is_missing_damaged_or_foreign_is_made_again() {
-    let mishaps: [fn(&StoreDirectory); 3] = [
-        |place| fs::remove_file(map(place)).unwrap(),
-        |place| drop(damage(&map(place))),
-        |place| assert!(fs::copy(place.files()[1].with_extension("map"), map(place)).is_ok()),
+fn a_missing_damaged_or_foreign_map_is_rebuilt() {
+    let tamperings: [fn(&StoreDirectory); 3] = [
+        |store_dir| fs::remove_file(map(store_dir)).unwrap(),
+        |store_dir| drop(damage(&map(store_dir))),
+        |store_dir| assert!(fs::copy(store_dir.files()[1].with_extension("map"), map(store_dir)).is_ok()),
     ];
-    for mishap in mishaps {
-        let (place, model) = killed();
-        let whole = fs::read(map(&place)).unwrap();
-        mishap(&place);
-        let mut bench = place.open(model);
+    for tamper in tamperings {
+        let (store_dir, model) = killed();
+        let intact = fs::read(map(&store_dir)).unwrap();
+        tamper(&store_dir);
+        let mut bench = store_dir.open(model);
         assert_eq!(verified(&bench), 99, "the files were verified first");
-        assert!(fs::read(map(&place)).unwrap() == whole);
+        assert!(fs::read(map(&store_dir)).unwrap() == intact);
         finish(&mut bench);
     }
 }
 
 #[test]
 fn a_snapshot_ends_the_verification_and_leaves_nothing_behind() {
-    let (mut place, model) = killed();
-    place.options.compact_runs = 2;
-    let index = place.index();
-    let mut bench = place.open(model);
+    let (mut store_dir, model) = killed();
+    store_dir.options.compact_runs = 2;
+    let index = store_dir.index();
+    let mut bench = store_dir.open(model);
     bench.step(MERGER).unwrap();
     let received = receive(&bench.store, &bytes_of(&bench.store.snapshot().unwrap())).unwrap();
     drop(bench.store.install(bench.store.build(received).unwrap()));
     finish(&mut bench);
-    assert_ne!(place.index(), index);
-    assert!(map(&place).exists());
-    assert_eq!(fs::read_dir(&place.options.directory).unwrap().count(), 7, "manifest, index, three parts, two maps");
+    assert_ne!(store_dir.index(), index);
+    assert!(map(&store_dir).exists());
+    assert_eq!(
+        fs::read_dir(&store_dir.options.directory).unwrap().count(),
+        7,
+        "manifest, index, three parts, two maps"
+    );
     for _ in 0..3 {
         write(&mut bench, 0..10);
         bench.flush().unwrap();

@@ -30,8 +30,8 @@ fn pairs(revision: u64) -> Vec<(Bytes, Option<Bytes>)> {
     }
     (0..KEYS)
         .map(|number| {
-            let there = number % 2 == 0 || revision.is_multiple_of(u64::from(number));
-            (key(number), there.then(|| value(&text)))
+            let is_present = number % 2 == 0 || revision.is_multiple_of(u64::from(number));
+            (key(number), is_present.then(|| value(&text)))
         })
         .collect()
 }
@@ -108,13 +108,13 @@ fn race(options: Options, revisions: u64) {
 // These tests never restart the store: the auditor's data in their checkpoints says that it is empty.
 
 #[test]
-fn readers_see_one_revision_beside_the_workers_in_memory() {
+fn readers_see_one_revision_while_workers_run_in_memory() {
     let directory = tempfile::tempdir().unwrap();
     race(options(directory.path().join("store"), EngineKind::Memory), 1_500);
 }
 
 #[test]
-fn readers_see_one_revision_beside_the_workers_on_sled() {
+fn readers_see_one_revision_while_workers_run_on_sled() {
     let directory = tempfile::tempdir().unwrap();
     race(options(directory.path().join("store"), EngineKind::Sled), 400);
 }

@@ -65,7 +65,7 @@ fn blocks_are_read_once_if_they_fit_into_the_cache_and_again_if_not() {
 }
 
 #[test]
-fn the_index_answers_for_its_keyspaces_once_it_has_caught_up() {
+fn the_index_serves_its_keyspaces_once_it_has_caught_up() {
     let disk = SimDisk::new(1);
     let mut bench = open(&disk, 0);
     fill(&mut bench, key);
@@ -94,7 +94,7 @@ fn a_large_value_is_not_read_for_its_neighbours() {
 }
 
 #[test]
-fn the_ends_of_a_queue_are_found_without_passing_what_was_consumed() {
+fn the_ends_of_a_queue_are_found_without_scanning_consumed_entries() {
     let disk = SimDisk::new(1);
     let mut bench = open(&disk, 0);
     bench.write((0..KEYS).map(|number| (unindexed_key(number), Some(value(format!("{number:>100}"))))));
@@ -115,7 +115,7 @@ fn the_ends_of_a_queue_are_found_without_passing_what_was_consumed() {
 }
 
 #[test]
-fn what_is_deleted_before_its_flush_never_reaches_the_disk() {
+fn keys_deleted_before_their_flush_never_reach_the_disk() {
     let disk = SimDisk::new(1);
     let mut bench = open(&disk, 0);
     bench.write((0..KEYS).map(|number| (key(number), Some(value("soon gone")))));

@@ -48,9 +48,9 @@ fn received(disk: Arc<dyn Disk>, bytes: &[u8]) -> Result<Prepared, ReceiveError>
 fn a_kill_at_any_moment_of_a_replacement() {
     let donor = filled(&SimDisk::new(1), 100..140);
     let bytes = bytes_of(&donor.store.snapshot().unwrap());
-    let whole = SimDisk::new(2);
-    let old = filled(&whole, 0..20).close().unwrap();
-    whole.crash();
+    let baseline = SimDisk::new(2);
+    let old = filled(&baseline, 0..20).close().unwrap();
+    baseline.crash();
     let mut done = false;
     let mut at = 0;
     while !done {
@@ -58,7 +58,7 @@ fn a_kill_at_any_moment_of_a_replacement() {
         for (loss, seed) in
             [(Loss::Everything, 0), (Loss::Nothing, 0), (Loss::Torn, 1), (Loss::Torn, 2), (Loss::Torn, 3)]
         {
-            let disk = whole.fork();
+            let disk = baseline.fork();
             disk.reseed(seed);
             disk.set_loss(loss);
             disk.fail_at(at);
@@ -68,12 +68,12 @@ fn a_kill_at_any_moment_of_a_replacement() {
             if replaced {
                 done = true;
             }
-            let is_there = disk.exists(STORE.as_ref()).unwrap();
+            let exists = disk.exists(STORE.as_ref()).unwrap();
             let aside = disk.exists("/data/store.damaged-1".as_ref()).unwrap();
-            assert!(is_there || aside, "change {at}, {loss:?}: the old files are gone");
+            assert!(exists || aside, "change {at}, {loss:?}: the old files are gone");
             let model = if aside { donor.model.clone() } else { old.clone() };
             let bench = Bench::open(Arc::new(disk.clone()), memory(), model).unwrap();
-            match (replaced, is_there) {
+            match (replaced, exists) {
                 (true, _) | (_, true) => bench.check_latest(),
                 (false, false) => assert!(latest(&bench.store).is_empty(), "change {at}, {loss:?}"),
             }
@@ -83,7 +83,7 @@ fn a_kill_at_any_moment_of_a_replacement() {
 }
 
 #[test]
-fn what_is_not_whole_replaces_nothing() {
+fn an_incomplete_snapshot_replaces_nothing() {
     let donor = filled(&SimDisk::new(1), 100..140);
     let bytes = bytes_of(&donor.store.snapshot().unwrap());
     let disk = SimDisk::new(2);
@@ -103,7 +103,7 @@ fn what_is_not_whole_replaces_nothing() {
 }
 
 #[test]
-fn what_is_set_aside_takes_a_name_that_nobody_has() {
+fn a_replaced_store_is_moved_to_an_unused_name() {
     let donor = filled(&SimDisk::new(1), 0..5);
     let disk = SimDisk::new(2);
     drop(filled(&disk, 0..5));

@@ -44,14 +44,14 @@ pub fn receive(store: &Store, bytes: &[u8]) -> Result<Received, ReceiveError> {
 }
 
 #[test]
-fn an_empty_store_has_none() {
+fn an_empty_store_has_no_snapshot() {
     let bench = bench(&SimDisk::new(1), "empty");
     assert!(bench.store.snapshot().is_none());
     assert!(bench.store.checkpoint().is_none());
 }
 
 #[test]
-fn it_is_one_checkpoint_whatever_goes_on() {
+fn a_snapshot_shows_one_checkpoint_while_the_store_changes() {
     let disk = SimDisk::new(1);
     let mut bench = filled(&disk, "donor");
     let snapshot = bench.store.snapshot().unwrap();
@@ -80,7 +80,7 @@ fn it_is_one_checkpoint_whatever_goes_on() {
 }
 
 #[test]
-fn its_files_are_removed_when_the_last_reader_is_done() {
+fn snapshot_files_are_removed_when_the_last_reader_is_done() {
     let disk = SimDisk::new(1);
     let options = Options { compact_bytes: 1, ..options("/data/donor", EngineKind::Memory) };
     let mut bench = Bench::open(Arc::new(disk.clone()), options, Model::default()).unwrap();
@@ -130,8 +130,8 @@ fn installing_replaces_everything() {
     bench.flush().unwrap();
     bench.check_latest();
     let options = options("/data/receiver", EngineKind::Memory);
-    let again = Bench::open(Arc::new(disk), options, bench.model.clone()).unwrap();
-    again.check_latest();
+    let reopened = Bench::open(Arc::new(disk), options, bench.model.clone()).unwrap();
+    reopened.check_latest();
 }
 
 #[test]
@@ -156,14 +156,14 @@ fn an_install_in_the_middle_of_flush_and_merge_wins() {
         bench.settle().unwrap();
         assert_eq!(latest(&bench.store), donor.model.at(checkpoint.revision));
         let options = options(format!("/data/{name}"), EngineKind::Memory);
-        let again = Bench::open(Arc::new(disk.clone()), options, donor.model.clone()).unwrap();
-        assert_eq!(again.store.checkpoint(), Some(checkpoint));
-        again.check_latest();
+        let reopened = Bench::open(Arc::new(disk.clone()), options, donor.model.clone()).unwrap();
+        assert_eq!(reopened.store.checkpoint(), Some(checkpoint));
+        reopened.check_latest();
     }
 }
 
 #[test]
-fn what_is_not_whole_is_refused_and_leaves_nothing() {
+fn an_incomplete_or_damaged_snapshot_is_refused_and_leaves_nothing() {
     let disk = SimDisk::new(1);
     let donor = filled(&disk, "donor");
     let bytes = bytes_of(&donor.store.snapshot().unwrap());
@@ -172,7 +172,7 @@ fn what_is_not_whole_is_refused_and_leaves_nothing() {
     bench.flush().unwrap();
     let before = files(&disk);
     let refused = |bytes: &[u8]| match receive(&bench.store, bytes) {
-        Err(ReceiveError::Refused(why)) => why,
+        Err(ReceiveError::Refused(reason)) => reason,
         other => panic!("{:?}", other.map(|received| received.pairs())),
     };
     for cut in [0, 1, bytes.len() / 2, bytes.len() - 1] {

@@ -32,7 +32,7 @@ fn a_spilled_revision_is_read_flushed_and_leaves_no_file() {
 }
 
 #[test]
-fn what_finds_no_room_on_the_disk_stays_in_memory() {
+fn a_spill_stays_in_memory_if_the_disk_is_full() {
     let disk = Arc::new(SimDisk::new(1));
     disk.create_dir_all(Path::new(DIRECTORY)).unwrap();
     disk.fill_up(100_000);

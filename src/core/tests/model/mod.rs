@@ -58,7 +58,7 @@ fn run(rounds: &[Round]) {
             pairs.reclaim(state.meta());
         }
         let mut batch = Batch {
-            log_time_ms: naive.log_time_ms.saturating_add_signed(round.passes_ms),
+            log_time_ms: naive.log_time_ms.saturating_add_signed(round.elapsed_ms),
             wall_ms: round.wall_ms,
             proposals: vec![],
         };
@@ -92,20 +92,20 @@ fn run(rounds: &[Round]) {
 /// If several keys claim the same unique entry, the refusal names one of them. Which one depends on the order of operations,
 /// which the naive model does not follow. So the model adopts the key that the core names, if it is one of them.
 fn reconcile(batch: &Batch, applied: &Applied, expected: &mut Applied, naive: &mut Naive) {
-    for ((proposal, seen), expected) in batch.proposals.iter().zip(&applied.outcomes).zip(&mut expected.outcomes) {
+    for ((proposal, actual), expected) in batch.proposals.iter().zip(&applied.outcomes).zip(&mut expected.outcomes) {
         let (
             Outcome::Refused { refusal: Refusal::UniqueTaken { .. }, .. },
             Outcome::Refused { refusal: Refusal::UniqueTaken { .. }, .. },
-        ) = (seen, &*expected)
+        ) = (actual, &*expected)
         else {
             continue;
         };
-        let kept =
+        let stored =
             proposal.call.and_then(|call| naive.sessions.get_mut(&call.session)?.outcomes.get_mut(&call.sequence));
-        if let Some(kept) = kept.filter(|kept| **kept == *expected) {
-            *kept = seen.clone();
+        if let Some(stored) = stored.filter(|stored| **stored == *expected) {
+            *stored = actual.clone();
         }
-        *expected = seen.clone();
+        *expected = actual.clone();
     }
 }
 
@@ -132,7 +132,7 @@ fn check(naive: &Naive, state: &mut State, pairs: &Pairs) {
     check_sessions(naive, meta);
 
     let first = naive.records.values().filter_map(|record| record.expires_at_ms).min();
-    let first = first.into_iter().chain(naive.left.first().map(|(at_ms, _)| *at_ms)).min();
+    let first = first.into_iter().chain(naive.orphaned_expiries.first().map(|(at_ms, _)| *at_ms)).min();
     let next = state.next_expiry_ms(pairs).unwrap();
     assert!(next.is_some() == first.is_some() && next <= first, "next expiry {next:?}, first due {first:?}");
 }
@@ -147,10 +147,10 @@ fn check_accounts(naive: &Naive, meta: &Meta) {
         accounts.insert(*scope, Account { count, bytes, hash, last_revision: naive.last_change(*scope) });
     }
     let is_record = |scope: &ScopeId| scope.keyspace <= keyspace::LAST_RECORD;
-    let kept = meta.scopes.iter().filter(|(scope, _)| is_record(scope));
-    let kept: BTreeMap<ScopeId, Account> = kept.map(|(id, scope)| (*id, scope.account)).collect();
+    let stored = meta.scopes.iter().filter(|(scope, _)| is_record(scope));
+    let stored: BTreeMap<ScopeId, Account> = stored.map(|(id, scope)| (*id, scope.account)).collect();
     accounts.retain(|scope, _| is_record(scope));
-    assert_eq!(kept, accounts);
+    assert_eq!(stored, accounts);
     for (id, scope) in &meta.scopes {
         let (incarnation, settings) = naive.scopes.get(id).copied().unwrap_or_default();
         if ![keyspace::HISTORY, keyspace::REFERRERS].contains(&id.keyspace) {
@@ -256,7 +256,7 @@ fn check_sessions(naive: &Naive, meta: &Meta) {
             ttl_ms: session.ttl_ms,
             deadline_ms: session.deadline_ms,
             answered_below: session.answered_below,
-            outcomes: session.outcomes.iter().map(|(sequence, kept)| (*sequence, kept.outcome.clone())).collect(),
+            outcomes: session.outcomes.iter().map(|(sequence, stored)| (*sequence, stored.outcome.clone())).collect(),
         };
         assert_eq!(Some(&session), naive.sessions.get(id));
     }

@@ -32,7 +32,7 @@ pub(crate) struct Naive {
     pub(crate) last_changes: BTreeMap<ScopeId, u64>,
     pub(crate) history: BTreeMap<Key, BTreeMap<u64, Record>>,
     /// Due times and keys of records that were removed with their scope.
-    pub(crate) left: BTreeSet<(u64, Key)>,
+    pub(crate) orphaned_expiries: BTreeSet<(u64, Key)>,
     pub(crate) sessions: BTreeMap<u64, Session>,
 }
 
@@ -46,7 +46,7 @@ impl Default for Naive {
             scopes: BTreeMap::new(),
             last_changes: BTreeMap::new(),
             history: BTreeMap::new(),
-            left: BTreeSet::new(),
+            orphaned_expiries: BTreeSet::new(),
             sessions: BTreeMap::new(),
         }
     }
@@ -80,9 +80,9 @@ impl Naive {
         self.sessions.retain(|_, session| session.deadline_ms >= now_ms);
         self.expire(batch.wall_ms, &mut commits);
         if let Some(call) = &proposal.call
-            && let Some(known) = self.known(call, &proposal.principal)
+            && let Some(remembered) = self.remembered_outcome(call, &proposal.principal)
         {
-            return (known, commits);
+            return (remembered, commits);
         }
         let outcome = self.act(batch.wall_ms, proposal, &mut commits);
         if let Some(call) = &proposal.call
@@ -95,7 +95,7 @@ impl Naive {
     }
 
     /// The stored outcome of a retried call; `None` if the call must be executed.
-    fn known(&mut self, call: &Call, principal: &str) -> Option<Outcome> {
+    fn remembered_outcome(&mut self, call: &Call, principal: &str) -> Option<Outcome> {
         if !self.keep(call.session, principal) {
             return Some(Outcome::SessionExpired);
         }
@@ -163,11 +163,11 @@ impl Naive {
                 if kept { unchanged(self.revision, true) } else { Outcome::SessionExpired }
             }
             Action::CloseSession { session } => {
-                let mine = self.sessions.get(session).is_some_and(|found| found.principal == proposal.principal);
-                if mine {
+                let is_owner = self.sessions.get(session).is_some_and(|found| found.principal == proposal.principal);
+                if is_owner {
                     self.sessions.remove(session);
                 }
-                unchanged(self.revision, mine)
+                unchanged(self.revision, is_owner)
             }
             Action::Refuse { reason } => {
                 Outcome::Refused { revision: self.revision, refusal: Refusal::Layer(reason.clone()) }
@@ -180,27 +180,27 @@ impl Naive {
         let now_ms = self.log_time_ms;
         let records = self.records.iter().filter_map(|(key, record)| Some((record.expires_at_ms?, key.clone())));
         let mut due: Vec<(u64, Key)> =
-            records.chain(self.left.iter().cloned()).filter(|(at, _)| *at <= now_ms).collect();
+            records.chain(self.orphaned_expiries.iter().cloned()).filter(|(at, _)| *at <= now_ms).collect();
         due.sort();
         let mut attempt = Attempt::new(self, wall_ms);
-        let mut held = Vec::new();
+        let mut restricted = Vec::new();
         for (at_ms, due) in due {
-            if attempt.now.left.remove(&(at_ms, due.clone())) {
+            if attempt.now.orphaned_expiries.remove(&(at_ms, due.clone())) {
                 attempt.changed = true;
             } else if attempt.now.records.contains_key(&due) {
                 let closure = attempt.closure(&due);
-                let outside = |going: &Key| {
-                    let mut referrers = attempt.now.referrers(going).into_iter();
+                let outside = |member_key: &Key| {
+                    let mut referrers = attempt.now.referrers(member_key).into_iter();
                     referrers.any(|(referrer, mode)| mode == ReferenceMode::Restrict && !closure.contains(&referrer))
                 };
                 if closure.iter().any(outside) {
-                    held.push(due);
+                    restricted.push(due);
                 } else {
-                    closure.iter().for_each(|going| attempt.write(going, None, true).unwrap());
+                    closure.iter().for_each(|member_key| attempt.write(member_key, None, true).unwrap());
                 }
             }
         }
-        for due in held {
+        for due in restricted {
             if let Some(record) = attempt.now.records.get(&due).cloned() {
                 let expires_at_ms = Some(now_ms + 60_000);
                 attempt.write(&due, Some(Record { expires_at_ms, ..record }), false).unwrap();
@@ -493,8 +493,8 @@ impl Attempt {
         if self.written.contains_key(key) {
             return Err(Refusal::KeyWrittenTwice(key.clone()));
         }
-        let entered = new.iter().flat_map(|record| &record.entries);
-        if let Some(entry) = entered.into_iter().find(|entry| entry.scope > self.now.last_scope) {
+        let new_entries = new.iter().flat_map(|record| &record.entries);
+        if let Some(entry) = new_entries.into_iter().find(|entry| entry.scope > self.now.last_scope) {
             return Err(Refusal::NoSuchScope(index_of(entry)));
         }
         self.changed = true;
@@ -566,7 +566,9 @@ impl Attempt {
         self.now.last_changes.remove(&scope);
         self.now.history.retain(|key, _| key.scope() != scope);
         for (key, record) in &self.now.records {
-            self.now.left.extend(record.expires_at_ms.filter(|_| key.scope() == scope).map(|at| (at, key.clone())));
+            self.now
+                .orphaned_expiries
+                .extend(record.expires_at_ms.filter(|_| key.scope() == scope).map(|at| (at, key.clone())));
         }
         self.now.records.retain(|key, _| key.scope() != scope);
         Ok(true)

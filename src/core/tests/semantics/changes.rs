@@ -5,7 +5,7 @@ use meshstore_core::{Change, Commit};
 use meshstore_test_support::state_machine::*;
 
 #[test]
-fn a_commit_tells_old_and_new_in_key_order() {
+fn a_commit_lists_old_and_new_records_in_key_order() {
     let mut store = Store::new();
     let a = key("a");
     let b = key("b");
@@ -35,7 +35,7 @@ fn dropped_scopes_come_last() {
 }
 
 #[test]
-fn what_no_reader_sees_is_a_revision_without_changes() {
+fn an_invisible_write_is_a_revision_without_changes() {
     let mut store = Store::new();
     store.done(vec![put(&key("a"), "")]);
     store.done(vec![
@@ -46,7 +46,7 @@ fn what_no_reader_sees_is_a_revision_without_changes() {
 }
 
 #[test]
-fn nothing_changed_is_no_commit() {
+fn a_transaction_that_changes_nothing_makes_no_commit() {
     let mut store = Store::new();
     store.done(vec![delete(&key("a")), get(&key("a"))]);
     assert_eq!(store.applied.commits, []);

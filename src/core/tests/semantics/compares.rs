@@ -25,15 +25,15 @@ fn holding(store: &mut Store, compare: impl Fn(Relation) -> Compare) -> Vec<u8> 
 fn existence() {
     let mut store = Store::new();
     store.done(vec![put(&key("a"), "")]);
-    for (name, there) in [("a", true), ("b", false)] {
+    for (name, is_present) in [("a", true), ("b", false)] {
         for exists in [true, false] {
-            assert_eq!(store.holds(vec![Compare::Exists { key: key(name), exists }]), there == exists);
+            assert_eq!(store.holds(vec![Compare::Exists { key: key(name), exists }]), is_present == exists);
         }
     }
 }
 
 #[test]
-fn numbers_of_a_record_which_are_0_where_there_is_none() {
+fn record_numbers_compare_as_0_for_a_missing_record() {
     let mut store = Store::new();
     let a = key("a");
     store.done(vec![put(&key("x"), "")]);
@@ -51,7 +51,7 @@ fn numbers_of_a_record_which_are_0_where_there_is_none() {
 }
 
 #[test]
-fn values_by_bytes_a_missing_one_is_only_not_equal() {
+fn values_compare_by_bytes_and_a_missing_one_is_only_not_equal() {
     let mut store = Store::new();
     store.done(vec![put(&key("a"), "m")]);
     let to = |to: &'static str| move |relation| Compare::Value { key: key("a"), relation, to: Bytes::from(to) };
@@ -63,7 +63,7 @@ fn values_by_bytes_a_missing_one_is_only_not_equal() {
 }
 
 #[test]
-fn numbers_of_a_scope_which_are_0_where_there_is_none() {
+fn scope_numbers_compare_as_0_for_a_missing_scope() {
     let mut store = Store::new();
     let scope = store.new_scope(ScopeSettings::default());
     store.done(vec![put(&scope.key(b"abc"), "12345"), put(&scope.key(b""), "")]);
@@ -91,7 +91,7 @@ fn unchanged(scope: ScopeId, start: &str, end: Option<&str>, count: u64, since: 
 }
 
 #[test]
-fn unchanged_up_to_1000_keys_asks_the_records() {
+fn unchanged_checks_each_record_up_to_1000_keys() {
     let mut store = Store::new();
     store.done(vec![put(&key("a"), ""), put(&key("b"), ""), put(&key("z"), "")]);
     let read = |count| unchanged(STATE, "a", Some("c"), count, 1);
@@ -119,7 +119,7 @@ fn unchanged_sees_a_deletion_by_the_count_and_a_replacement_by_its_revision() {
 }
 
 #[test]
-fn unchanged_of_nothing_sees_a_phantom() {
+fn unchanged_of_an_empty_range_detects_a_phantom() {
     let mut store = Store::new();
     assert!(store.holds(vec![unchanged(STATE, "a", Some("c"), 0, 0)]));
     store.done(vec![put(&key("b"), "")]);
@@ -129,7 +129,7 @@ fn unchanged_of_nothing_sees_a_phantom() {
 }
 
 #[test]
-fn unchanged_over_1000_keys_asks_the_whole_scope() {
+fn unchanged_checks_the_whole_scope_above_1000_keys() {
     let mut store = Store::new();
     let names: Vec<Key> = (0..1_001).map(|n| key(&format!("{n:04}"))).collect();
     store.done(names.iter().map(|key| put(key, "")).collect());
@@ -146,7 +146,7 @@ fn unchanged_over_1000_keys_asks_the_whole_scope() {
 }
 
 #[test]
-fn unchanged_of_a_dropped_scope_holds_only_for_nothing() {
+fn unchanged_of_a_dropped_scope_holds_only_for_an_empty_range() {
     let mut store = Store::new();
     let scope = store.new_scope(ScopeSettings::default());
     store.done(vec![put(&scope.key(b"a"), "")]);
@@ -173,7 +173,7 @@ fn a_malformed_range_is_never_unchanged() {
 }
 
 #[test]
-fn all_must_hold() {
+fn all_compares_must_hold() {
     let mut store = Store::new();
     store.done(vec![put(&key("a"), "")]);
     let exists = |exists| Compare::Exists { key: key("a"), exists };

@@ -9,7 +9,7 @@ use meshstore_core::{Meta, State};
 use meshstore_test_support::state_machine::*;
 
 #[test]
-fn a_lease_takes_along_what_is_attached_to_it() {
+fn an_expiring_lease_deletes_its_attached_records() {
     let mut store = Store::new();
     let lease = key("lease");
     let a = key("a");
@@ -59,7 +59,7 @@ fn expiry_happens_also_if_the_proposal_fails_or_raced() {
 }
 
 #[test]
-fn a_due_record_is_there_until_the_revision_that_deletes_it() {
+fn a_due_record_is_visible_until_the_revision_that_deletes_it() {
     let mut store = Store::new();
     let a = key("a");
     let put = store.proposal(Action::Transact(Transaction::blind(vec![
@@ -67,8 +67,8 @@ fn a_due_record_is_there_until_the_revision_that_deletes_it() {
         get(&a),
         range_all(STATE, 9),
     ])));
-    let look = store.proposal(Action::Transact(Transaction::blind(vec![get(&a)])));
-    let outcomes = store.apply(vec![put, look]);
+    let read = store.proposal(Action::Transact(Transaction::blind(vec![get(&a)])));
+    let outcomes = store.apply(vec![put, read]);
     let Outcome::Applied { revision: 1, results, .. } = &outcomes[0] else { panic!("{outcomes:?}") };
     assert!(matches!(&results[1], OperationResult::Record(Some(_))));
     assert!(matches!(&results[2], OperationResult::Records(records) if records.len() == 1));
@@ -77,7 +77,7 @@ fn a_due_record_is_there_until_the_revision_that_deletes_it() {
 }
 
 #[test]
-fn overwriting_sets_the_expiry_anew() {
+fn overwriting_resets_the_expiry() {
     let mut store = Store::new();
     let a = key("a");
     let b = key("b");
@@ -106,19 +106,19 @@ fn at_most_1024_expire_at_once() {
     let keys: Vec<Key> = (0..2_500).map(|n| key(&format!("{n:04}"))).collect();
     store.done(keys.iter().map(|key| put_ttl(key, 10, vec![])).collect());
     store.now_ms = 10;
-    for gone in [1_024, 1_024, 452] {
+    for deleted_count in [1_024, 1_024, 452] {
         assert_eq!(store.state.next_expiry_ms(&store.pairs).unwrap(), Some(10));
         let tick = store.proposal(Action::Tick);
         store.propose(tick);
         assert_eq!(store.applied.commits.len(), 1);
-        assert_eq!(deleted(&store.applied.commits).len(), gone);
+        assert_eq!(deleted(&store.applied.commits).len(), deleted_count);
     }
     assert_eq!(store.state.next_expiry_ms(&store.pairs).unwrap(), None);
     assert_eq!(store.pass(11), []);
 }
 
 #[test]
-fn every_proposal_of_a_batch_lets_the_next_1024_go() {
+fn every_proposal_of_a_batch_expires_the_next_1024() {
     let mut store = Store::new();
     store.done((0..2_000).map(|n| put_ttl(&key(&format!("{n:04}")), 10, vec![])).collect());
     store.now_ms = 10;
@@ -135,7 +135,7 @@ fn every_proposal_of_a_batch_lets_the_next_1024_go() {
 }
 
 #[test]
-fn what_restrict_holds_is_put_off_by_a_minute_without_an_event() {
+fn a_restricted_expiry_is_postponed_by_a_minute_without_an_event() {
     let mut store = Store::new();
     let lease = key("lease");
     let attached = key("attached");
@@ -158,7 +158,7 @@ fn what_restrict_holds_is_put_off_by_a_minute_without_an_event() {
 }
 
 #[test]
-fn what_is_put_off_is_due_before_what_was_next() {
+fn a_postponed_expiry_can_become_the_next_one_due() {
     let mut store = Store::new();
     let held = key("held");
     let holder = key("holder");
@@ -175,7 +175,7 @@ fn what_is_put_off_is_due_before_what_was_next() {
 }
 
 #[test]
-fn what_is_held_alone_goes_with_a_later_one_that_takes_its_holder() {
+fn a_restricted_record_expires_with_a_later_cascade_that_deletes_its_referrer() {
     let mut store = Store::new();
     let lease = key("lease");
     let held = key("held");
@@ -189,7 +189,7 @@ fn what_is_held_alone_goes_with_a_later_one_that_takes_its_holder() {
 }
 
 #[test]
-fn a_lease_with_more_than_4096_referrers_goes_in_parts() {
+fn a_lease_with_more_than_4096_referrers_expires_in_parts() {
     let mut store = Store::new();
     let lease = key("lease");
     let children: Vec<Key> = (0..5_000).map(|n| key(&format!("child {n:04}"))).collect();
@@ -222,7 +222,7 @@ fn a_large_lease_waits_for_a_transaction_of_its_own() {
 }
 
 #[test]
-fn a_large_lease_whose_referrers_have_referrers_ends_too() {
+fn a_large_lease_whose_referrers_have_referrers_expires_too() {
     let mut store = Store::new();
     let lease = key("lease");
     let children: Vec<Key> = (0..4_200).map(|n| key(&format!("child {n:04}"))).collect();
@@ -234,13 +234,13 @@ fn a_large_lease_whose_referrers_have_referrers_ends_too() {
         [put_references(child, vec![cascade(&lease), cascade(below)]), put_references(below, vec![cascade(child)])]
     });
     store.done(pairs.collect());
-    let gone: Vec<usize> = (0..3).map(|_| deleted(&store.pass(10)).len()).collect();
-    assert_eq!(gone, [4_096, 4_096, 209]);
+    let deleted_counts: Vec<usize> = (0..3).map(|_| deleted(&store.pass(10)).len()).collect();
+    assert_eq!(deleted_counts, [4_096, 4_096, 209]);
     assert_eq!(store.account(STATE).count, 0);
 }
 
 #[test]
-fn a_chain_longer_than_one_transaction_ends_too() {
+fn a_chain_longer_than_one_transaction_expires_too() {
     let mut store = Store::new();
     let chain: Vec<Key> = (0..9_000).map(|n| key(&format!("{n:04}"))).collect();
     store.done(vec![put_ttl(&chain[0], 10, vec![])]);
@@ -254,7 +254,7 @@ fn a_chain_longer_than_one_transaction_ends_too() {
 }
 
 #[test]
-fn a_large_lease_that_cannot_begin_is_put_off() {
+fn a_large_lease_whose_expiry_cannot_begin_is_postponed() {
     let mut store = Store::new();
     let lease = key("lease");
     let holder = key("~holder");
@@ -269,7 +269,7 @@ fn a_large_lease_that_cannot_begin_is_put_off() {
 }
 
 #[test]
-fn an_expiry_of_large_records_goes_in_parts() {
+fn large_records_expire_in_parts() {
     let mut store = Store::new();
     let lease = key("lease");
     let large = |n: usize| {
@@ -285,7 +285,7 @@ fn an_expiry_of_large_records_goes_in_parts() {
 }
 
 #[test]
-fn what_a_dropped_scope_left_is_cleared_away_when_due() {
+fn expiry_entries_of_a_dropped_scope_are_removed_when_due() {
     let mut store = Store::new();
     let scope = store.new_scope(ScopeSettings::default());
     store.done(vec![put_ttl(&scope.key(b"a"), 10, vec![]), put_ttl(&key("b"), 10, vec![])]);
@@ -295,7 +295,7 @@ fn what_a_dropped_scope_left_is_cleared_away_when_due() {
 }
 
 #[test]
-fn a_restarted_replica_expires_the_same() {
+fn a_restarted_replica_expires_the_same_records() {
     let mut store = Store::new();
     store.done(vec![put_ttl(&key("a"), 10, vec![]), put_ttl(&key("b"), 20, vec![])]);
     store.pass(10);

@@ -45,7 +45,7 @@ fn a_proposal_does_not_outlive_its_scope() {
 }
 
 #[test]
-fn a_failed_guard_is_no_failed_compare() {
+fn a_failed_guard_races_instead_of_taking_the_other_branch() {
     let mut store = Store::new();
     let exists = Compare::Exists { key: key("b"), exists: true };
     let mut proposal = store.proposal(Action::Transact(Transaction {
@@ -103,8 +103,8 @@ fn a_guard_that_held_for_the_proposal_before_is_checked_again_after_a_change() {
             proposal.guards.compares = vec![guard.clone()];
             proposal
         });
-        let (mut singly, _) = prepared();
-        let expected = proposals.clone().map(|proposal| singly.propose(proposal));
+        let (mut one_by_one, _) = prepared();
+        let expected = proposals.clone().map(|proposal| one_by_one.propose(proposal));
         assert_eq!(prepared().0.apply(proposals.into()), expected, "{guard:?} after {change:?}");
         raced += usize::from(expected[3] == Outcome::Raced);
     }
@@ -112,7 +112,7 @@ fn a_guard_that_held_for_the_proposal_before_is_checked_again_after_a_change() {
 }
 
 #[test]
-fn a_guard_is_not_taken_for_another_one_that_held() {
+fn a_guard_is_not_mistaken_for_another_one_that_held() {
     let mut store = Store::new();
     let proposals = [false, true].map(|exists| {
         let mut proposal = write(&store);

@@ -15,10 +15,10 @@ fn keep(history: u32) -> ScopeSettings {
 
 /// The older versions of a key, oldest first: revision and value, or a mark where it was deleted.
 fn versions(store: &Store, key: &Key) -> Vec<(u64, String)> {
-    let mut front = vec![key.scope().keyspace];
-    meshstore_api::model::key::escape(&mut front, &key.user_bytes());
+    let mut prefix = vec![key.scope().keyspace];
+    meshstore_api::model::key::escape(&mut prefix, &key.user_bytes());
     let pairs = store.derived(keyspace::HISTORY, key.scope().scope).into_iter();
-    let pairs = pairs.filter(|(pair_key, _)| pair_key.starts_with(&front));
+    let pairs = pairs.filter(|(pair_key, _)| pair_key.starts_with(&prefix));
     pairs
         .map(|(pair_key, value)| {
             let record = stored::decode(&pair_key, &value).unwrap();
@@ -37,7 +37,7 @@ fn of(pairs: &[(u64, &str)]) -> Vec<(u64, String)> {
 }
 
 #[test]
-fn the_newest_n_are_kept() {
+fn the_newest_n_versions_are_kept() {
     let mut store = Store::new();
     let scope = store.new_scope(keep(2));
     let a = scope.key(b"a");
@@ -51,7 +51,7 @@ fn the_newest_n_are_kept() {
 }
 
 #[test]
-fn a_delete_keeps_what_it_deleted_and_when_and_a_new_record_goes_on() {
+fn history_records_a_deletion_and_its_time_and_continues_with_a_new_record() {
     let mut store = Store::new();
     let scope = store.new_scope(keep(2));
     let a = scope.key(b"a");
@@ -68,7 +68,7 @@ fn a_delete_keeps_what_it_deleted_and_when_and_a_new_record_goes_on() {
 }
 
 #[test]
-fn deletions_count_for_nothing() {
+fn deletions_do_not_count_towards_the_version_limit() {
     let mut store = Store::new();
     let scope = store.new_scope(keep(64));
     let a = scope.key(b"a");
@@ -96,7 +96,7 @@ fn cascades_and_expiries_keep_history_too() {
 }
 
 #[test]
-fn what_no_reader_sees_is_no_version() {
+fn an_invisible_write_creates_no_version() {
     let mut store = Store::new();
     let scope = store.new_scope(keep(3));
     let a = scope.key(b"a");
@@ -109,7 +109,7 @@ fn what_no_reader_sees_is_no_version() {
 }
 
 #[test]
-fn a_lower_bound_trims_at_the_next_write_and_0_clears() {
+fn a_lowered_limit_trims_at_the_next_write_and_0_clears() {
     let mut store = Store::new();
     let scope = store.new_scope(keep(3));
     let a = scope.key(b"a");
@@ -127,7 +127,7 @@ fn a_lower_bound_trims_at_the_next_write_and_0_clears() {
 }
 
 #[test]
-fn at_most_64_are_kept() {
+fn at_most_64_versions_are_kept() {
     let mut store = Store::new();
     let scope = store.new_scope(keep(u32::MAX));
     assert_eq!(store.state.meta().scopes[&scope].settings.history, 64);
@@ -140,7 +140,7 @@ fn at_most_64_are_kept() {
 }
 
 #[test]
-fn keyspaces_with_one_scope_number_keep_apart() {
+fn keyspaces_with_the_same_scope_number_have_separate_histories() {
     let mut store = Store::new();
     let one = STATE.key(b"a");
     let other = ScopeId::new(0x14, 0).key(b"a");
@@ -153,7 +153,7 @@ fn keyspaces_with_one_scope_number_keep_apart() {
 }
 
 #[test]
-fn keys_that_are_fronts_of_others_keep_apart() {
+fn keys_that_are_prefixes_of_others_stay_distinct() {
     let mut store = Store::new();
     let scope = store.new_scope(keep(1));
     let keys = [

@@ -159,7 +159,7 @@ fn a_range_stays_in_its_scope() {
 }
 
 #[test]
-fn the_greatest_numbers_overflow_nothing() {
+fn maximum_numbers_do_not_overflow() {
     let mut store = Store::new();
     let session = store.open_session();
     let all = u64::MAX;
@@ -202,7 +202,7 @@ fn only_a_newer_apply_version_is_a_fault() {
 }
 
 /// Runs many operations. If their cost were quadratic, this would take minutes.
-fn at_once(store: &mut Store, operations: Vec<Operation>) -> Outcome {
+fn transact_many(store: &mut Store, operations: Vec<Operation>) -> Outcome {
     assert!(operations.len() <= 20_000);
     store.transact(Transaction::blind(operations))
 }
@@ -214,12 +214,12 @@ fn twenty_thousand_operations_are_not_quadratic() {
     let each = |with: &dyn Fn(&Key) -> Operation| -> Vec<Operation> {
         names.iter().flat_map(|name| [put(name, ""), with(name)]).collect()
     };
-    at_once(&mut store, each(&|_| range_all(STATE, 1)));
-    at_once(&mut store, each(&|name| referrers(name, 1_000)));
+    transact_many(&mut store, each(&|_| range_all(STATE, 1)));
+    transact_many(&mut store, each(&|name| referrers(name, 1_000)));
     let scope = |n: usize| ScopeId::new(0x40, 1_024 + n as u32);
-    at_once(&mut store, (0..10_000).map(|n| set_scope(scope(n), ScopeSettings::default())).collect());
+    transact_many(&mut store, (0..10_000).map(|n| set_scope(scope(n), ScopeSettings::default())).collect());
     let writes = names.iter().map(|name| put(name, ""));
-    at_once(&mut store, writes.chain((0..10_000).map(|n| drop_scope(scope(n)))).collect());
+    transact_many(&mut store, writes.chain((0..10_000).map(|n| drop_scope(scope(n)))).collect());
     assert_eq!(store.state.meta().scopes.len(), 1);
 }
 
@@ -256,7 +256,7 @@ fn a_delete_of_a_heavily_referenced_record_is_not_quadratic() {
 }
 
 #[test]
-fn a_proposal_without_anything_is_an_answer() {
+fn an_empty_proposal_gets_an_outcome() {
     let mut store = Store::new();
     let empty = Proposal {
         principal: String::new(),

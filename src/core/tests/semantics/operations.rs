@@ -76,7 +76,7 @@ fn put_stamped_numbers_by_revision_and_ordinal() {
 }
 
 #[test]
-fn add_counts_from_nothing_and_keeps_what_stands_beside_the_number() {
+fn add_starts_from_zero_and_keeps_the_rest_of_the_record() {
     let mut store = Store::new();
     let a = key("a");
     let b = key("b");
@@ -100,7 +100,7 @@ fn add_counts_from_nothing_and_keeps_what_stands_beside_the_number() {
 }
 
 #[test]
-fn add_keeps_its_bounds() {
+fn add_enforces_its_bounds() {
     let mut store = Store::new();
     let a = key("a");
     let bounded = |delta, min, max| Operation::Add { key: key("a"), delta, min, max };
@@ -119,7 +119,7 @@ fn add_keeps_its_bounds() {
 }
 
 #[test]
-fn add_to_what_is_no_number_is_refused() {
+fn add_to_a_non_numeric_value_is_refused() {
     let mut store = Store::new();
     for value in ["", "seven b", "nine byte"] {
         store.done(vec![put(&key("a"), value)]);
@@ -128,7 +128,7 @@ fn add_to_what_is_no_number_is_refused() {
 }
 
 #[test]
-fn delete_range_takes_start_up_to_end() {
+fn delete_range_includes_start_and_excludes_end() {
     let mut store = Store::new();
     store.done(["a", "b", "ba", "c"].iter().map(|name| put(&key(name), "")).collect());
     assert_eq!(store.done_one(delete_range(STATE, "b", "c")), OperationResult::Deleted(2));
@@ -203,7 +203,7 @@ fn names(result: &OperationResult) -> Vec<Key> {
 }
 
 #[test]
-fn range_answers_up_to_its_limit_and_a_thousand() {
+fn range_returns_at_most_its_limit_and_at_most_1000() {
     let mut store = Store::new();
     let keys: Vec<Key> = (0..1_100).map(|n| key(&format!("{n:04}"))).collect();
     store.done(keys.iter().map(|key| put(key, "")).collect());
@@ -217,7 +217,7 @@ fn range_answers_up_to_its_limit_and_a_thousand() {
 }
 
 #[test]
-fn range_merges_what_is_pending_with_what_is_stored() {
+fn range_merges_pending_and_stored_records() {
     let mut store = Store::new();
     let keys: Vec<Key> = (0..600).map(|n| key(&format!("{n:04}"))).collect();
     store.done(keys.iter().step_by(2).map(|key| put(key, "stored")).collect());
@@ -250,7 +250,7 @@ fn range_ends_after_a_mebibyte() {
 }
 
 #[test]
-fn a_transaction_answers_at_most_8_mebibytes() {
+fn a_transaction_returns_at_most_8_mebibytes() {
     let mut store = Store::new();
     let a = key("a");
     store.done(vec![put(&a, &"v".repeat(1 << 20))]);

@@ -46,7 +46,7 @@ fn a_target_deleted_in_the_same_transaction_is_missing() {
 }
 
 #[test]
-fn a_deletion_meets_a_referrer_that_was_put_after_earlier_deletions() {
+fn a_deletion_sees_a_referrer_that_was_put_after_earlier_deletions() {
     let mut store = Store::new();
     let [first, second, target, referrer] = ["first", "second", "target", "referrer"].map(key);
     store.done(vec![put(&first, ""), put(&second, ""), put(&target, "")]);
@@ -56,7 +56,7 @@ fn a_deletion_meets_a_referrer_that_was_put_after_earlier_deletions() {
 }
 
 #[test]
-fn a_cascade_takes_all_that_hangs_on_the_record() {
+fn a_cascade_deletes_all_transitive_referrers() {
     let mut store = Store::new();
     let root = key("root");
     let child = key("child");
@@ -75,7 +75,7 @@ fn a_cascade_takes_all_that_hangs_on_the_record() {
 }
 
 #[test]
-fn cycles_go_as_a_whole() {
+fn cycles_are_deleted_as_a_whole() {
     let mut store = Store::new();
     let a = key("a");
     let b = key("b");
@@ -121,7 +121,7 @@ fn restrict_counts_only_from_outside_the_closure() {
 }
 
 #[test]
-fn a_record_may_hold_itself() {
+fn a_restrict_reference_to_itself_does_not_block_a_deletion() {
     let mut store = Store::new();
     let a = key("a");
     store.done(vec![put_references(&a, vec![restrict(&a)])]);
@@ -129,7 +129,7 @@ fn a_record_may_hold_itself() {
 }
 
 #[test]
-fn set_null_is_a_rewrite_of_the_referrer_beside_the_delete() {
+fn set_null_is_a_rewrite_of_the_referrer_together_with_the_delete() {
     let mut store = Store::new();
     let target = key("target");
     let referrer = key("referrer");
@@ -145,7 +145,7 @@ fn set_null_is_a_rewrite_of_the_referrer_beside_the_delete() {
 }
 
 #[test]
-fn exactly_4096_records_go_at_once_and_4097_are_refused() {
+fn deleting_4096_records_at_once_succeeds_and_4097_is_refused() {
     let mut store = Store::new();
     let root = key("root");
     let children: Vec<_> = (0..4_096).map(|n| key(&format!("child {n:04}"))).collect();
@@ -159,7 +159,7 @@ fn exactly_4096_records_go_at_once_and_4097_are_refused() {
 }
 
 #[test]
-fn the_bound_is_one_for_all_deletions_of_a_transaction() {
+fn all_deletions_of_a_transaction_share_one_limit() {
     let mut store = Store::new();
     let keys: Vec<_> = (0..4_097).map(|n| key(&format!("{n:04}"))).collect();
     store.done(keys.iter().map(|key| put(key, "")).collect());
@@ -169,7 +169,7 @@ fn the_bound_is_one_for_all_deletions_of_a_transaction() {
 }
 
 #[test]
-fn referrers_of_a_dropped_scope_are_none() {
+fn referrers_in_a_dropped_scope_are_ignored() {
     let mut store = Store::new();
     let target = key("target");
     let scope = store.new_scope(ScopeSettings::default());
@@ -184,7 +184,7 @@ fn referrers_of_a_dropped_scope_are_none() {
 }
 
 #[test]
-fn two_references_to_one_record_are_one_the_later_wins() {
+fn the_later_of_two_references_to_one_record_wins() {
     let mut store = Store::new();
     let target = key("target");
     let referrer = key("referrer");

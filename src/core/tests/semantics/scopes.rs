@@ -28,7 +28,7 @@ fn a_scope_must_be_created_before_it_is_written() {
 }
 
 #[test]
-fn numbers_must_be_new_over_all_keyspaces() {
+fn scope_numbers_must_be_new_across_all_keyspaces() {
     let mut store = Store::new();
     let first = ScopeId::new(0x40, 2_000);
     assert_eq!(store.done_one(set_scope(first, NONE)), OperationResult::Changed(true));
@@ -83,7 +83,7 @@ fn settings_change_without_an_event() {
 }
 
 #[test]
-fn a_full_scope_takes_no_further_key_but_overwrites() {
+fn a_full_scope_refuses_new_keys_but_allows_overwrites() {
     let mut store = Store::new();
     let scope = store.new_scope(ScopeSettings { max_keys: 2, ..NONE });
     let at = |name: &str| scope.key(name.as_bytes());
@@ -94,7 +94,7 @@ fn a_full_scope_takes_no_further_key_but_overwrites() {
 }
 
 #[test]
-fn a_full_scope_takes_no_further_bytes_but_shrinks() {
+fn a_full_scope_refuses_more_bytes_but_may_shrink() {
     let mut store = Store::new();
     let scope = store.new_scope(ScopeSettings { max_bytes: 140, ..NONE });
     let at = |name: &str| scope.key(name.as_bytes());
@@ -119,7 +119,7 @@ fn an_index_can_be_full() {
 }
 
 #[test]
-fn a_drop_takes_everything_at_once_and_is_one_event() {
+fn a_drop_deletes_everything_at_once_and_is_one_event() {
     let mut store = Store::new();
     let scope = store.new_scope(ScopeSettings { history: 2, ..NONE });
     let at = |name: &str| scope.key(name.as_bytes());
@@ -187,7 +187,7 @@ fn a_scope_that_others_reference_is_not_dropped() {
 }
 
 #[test]
-fn a_scope_may_reference_itself_and_go_together_with_its_referrers() {
+fn a_scope_may_reference_itself_and_be_dropped_with_its_referrers() {
     let mut store = Store::new();
     let parents = store.new_scope(NONE);
     let children = store.new_scope(NONE);
@@ -212,7 +212,7 @@ fn dropping_the_referrers_frees_the_referenced() {
 }
 
 #[test]
-fn a_dropped_index_lets_its_entries_go_and_one_to_come_cannot_be_entered() {
+fn entries_are_ignored_for_a_dropped_index_and_refused_for_a_future_one() {
     let mut store = Store::new();
     let index = ScopeId::new(keyspace::ENTRIES, 1_024);
     let with = |number| vec![put_entries(&key("a"), vec![entry(number, "e", "")])];
@@ -229,16 +229,16 @@ fn a_dropped_index_lets_its_entries_go_and_one_to_come_cannot_be_entered() {
 #[test]
 fn only_the_pairs_that_have_outlived_their_records_are_orphans() {
     let mut store = Store::new();
-    let doomed = ScopeId::new(0x40, 1_024);
+    let to_drop = ScopeId::new(0x40, 1_024);
     let attached = |record: &Key, target: &Key| put_ttl(record, 60_000, vec![cascade(target)]);
-    store.done(vec![set_scope(doomed, NONE), put(&key("lease"), ""), attached(&key("stays"), &key("lease"))]);
+    store.done(vec![set_scope(to_drop, NONE), put(&key("lease"), ""), attached(&key("stays"), &key("lease"))]);
     let of_live_record = [keyspace::EXPIRY, keyspace::REFERRERS].map(|keyspace| store.derived(keyspace, 0));
-    store.done(vec![attached(&doomed.key(b"a"), &key("lease")), attached(&doomed.key(b"b"), &doomed.key(b"a"))]);
+    store.done(vec![attached(&to_drop.key(b"a"), &key("lease")), attached(&to_drop.key(b"b"), &to_drop.key(b"a"))]);
     let derived = View::new(store.revision(), Box::new(store.readable())).expiries_and_referrers(None, 99).unwrap();
     let pairs = derived.into_iter().map(|(pair, _)| pair).chain([key("stays").as_bytes().clone(), "".into()]).collect();
     let drop_orphans = Operation::DropOrphans { pairs };
     assert_eq!(store.done_one(drop_orphans.clone()), OperationResult::Deleted(0));
-    store.done(vec![drop_scope(doomed)]);
+    store.done(vec![drop_scope(to_drop)]);
     assert_eq!(store.done(vec![drop_orphans; 2]), [OperationResult::Deleted(3), OperationResult::Deleted(0)]);
     assert_eq!([keyspace::EXPIRY, keyspace::REFERRERS].map(|keyspace| store.derived(keyspace, 0)), of_live_record);
 }

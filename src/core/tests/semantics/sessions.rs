@@ -22,7 +22,7 @@ fn a_session_is_named_by_its_revision() {
 }
 
 #[test]
-fn a_retry_gets_the_same_answer_and_does_nothing() {
+fn a_retry_gets_the_same_outcome_and_does_nothing() {
     let mut store = Store::new();
     let session = store.open_session();
     let first = store.call(session, 1, 0, vec![add(&key("n"), 1), get(&key("n"))]);
@@ -34,7 +34,7 @@ fn a_retry_gets_the_same_answer_and_does_nothing() {
 }
 
 #[test]
-fn a_retry_in_the_same_batch_gets_the_same_answer() {
+fn a_retry_in_the_same_batch_gets_the_same_outcome() {
     let mut store = Store::new();
     let session = store.open_session();
     let add = store.proposal(Action::Transact(Transaction::blind(vec![add(&key("n"), 1)])));
@@ -44,7 +44,7 @@ fn a_retry_in_the_same_batch_gets_the_same_answer() {
 }
 
 #[test]
-fn a_refusal_is_an_answer_that_stays() {
+fn a_refusal_is_remembered_like_any_outcome() {
     let mut store = Store::new();
     let session = store.open_session();
     store.done(vec![put(&key("a"), "no number")]);
@@ -66,7 +66,7 @@ fn calls_may_come_out_of_order() {
 }
 
 #[test]
-fn what_was_answered_is_forgotten_and_never_executed_again() {
+fn acknowledged_calls_are_forgotten_and_never_executed_again() {
     let mut store = Store::new();
     let session = store.open_session();
     for sequence in 1..=4 {
@@ -115,7 +115,7 @@ fn a_session_lives_in_log_time_from_its_last_call() {
 }
 
 #[test]
-fn keep_prolongs_and_close_ends() {
+fn keep_alive_extends_a_session_and_close_ends_it() {
     let mut store = Store::new();
     let session = store.open_session();
     let keep = store.proposal(Action::KeepSession { session });
@@ -131,7 +131,7 @@ fn keep_prolongs_and_close_ends() {
 }
 
 #[test]
-fn a_session_belongs_to_who_opened_it() {
+fn a_session_belongs_to_the_principal_that_opened_it() {
     let mut store = Store::new();
     let session = store.open_session();
     let first = store.call(session, 1, 0, vec![put(&key("a"), "secret"), get(&key("a"))]);
@@ -149,7 +149,7 @@ fn a_session_belongs_to_who_opened_it() {
 }
 
 #[test]
-fn the_lowest_of_more_than_1024_outcomes_goes() {
+fn the_lowest_of_more_than_1024_outcomes_is_evicted() {
     let mut store = Store::new();
     let session = store.open_session();
     let nothing = store.proposal(Action::Transact(Transaction::default()));
@@ -190,7 +190,7 @@ fn a_large_reason_is_not_kept() {
 }
 
 #[test]
-fn refuse_closes_the_sequence_unless_it_was_answered() {
+fn refuse_closes_the_sequence_unless_it_has_an_outcome() {
     let mut store = Store::new();
     let session = store.open_session();
     let refuse = store.proposal(Action::Refuse { reason: "no such node".to_owned() });
@@ -222,7 +222,7 @@ fn a_session_may_close_itself() {
 }
 
 #[test]
-fn at_most_10000_are_open() {
+fn at_most_10000_sessions_are_open() {
     let mut store = Store::new();
     let open = store.proposal(Action::OpenSession { ttl_ms: 1_000 });
     store.apply(vec![open.clone(); 10_000]);

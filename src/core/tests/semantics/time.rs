@@ -14,14 +14,14 @@ fn log_time_never_goes_back() {
 }
 
 #[test]
-fn log_time_alone_is_no_revision() {
+fn advancing_log_time_alone_creates_no_revision() {
     let mut store = Store::new();
     assert_eq!(store.pass(500), []);
     assert_eq!(store.revision(), 0);
 }
 
 #[test]
-fn an_empty_batch_lets_no_time_pass() {
+fn an_empty_batch_does_not_advance_time() {
     let mut store = Store::new();
     store.now_ms = 500;
     store.apply(vec![]);
@@ -29,7 +29,7 @@ fn an_empty_batch_lets_no_time_pass() {
 }
 
 #[test]
-fn wall_time_is_stamped_as_it_comes() {
+fn wall_time_is_stamped_unchanged() {
     let mut store = Store::new();
     let a = key("a");
     store.wall_ms = 2_000;
@@ -44,7 +44,7 @@ fn wall_time_is_stamped_as_it_comes() {
 }
 
 #[test]
-fn the_end_of_time_is_no_overflow() {
+fn the_maximum_time_does_not_overflow() {
     let mut store = Store::new();
     let a = key("a");
     let b = key("b");

@@ -18,7 +18,7 @@ fn taken(taken: &str, owner: &str) -> Refusal {
 }
 
 #[test]
-fn what_another_record_owns_refuses_the_transaction() {
+fn an_entry_that_another_record_owns_refuses_the_transaction() {
     let mut store = Store::new();
     store.done(vec![with("a", "x")]);
     assert_eq!(store.refused(vec![with("b", "x")]), taken("x", "a"));
@@ -39,7 +39,7 @@ fn two_records_swap_in_either_order() {
 }
 
 #[test]
-fn three_records_pass_entries_round() {
+fn three_records_rotate_their_entries() {
     let mut store = Store::new();
     store.done(vec![with("a", "x"), with("b", "y"), with("c", "z")]);
     store.done(vec![with("a", "y"), with("b", "z"), with("c", "x")]);
@@ -47,19 +47,19 @@ fn three_records_pass_entries_round() {
 }
 
 #[test]
-fn an_entry_is_free_once_its_owner_lets_go_before_or_after() {
+fn an_entry_is_free_if_its_owner_releases_it_before_or_after() {
     let mut store = Store::new();
     store.done(vec![with("a", "x")]);
     store.done(vec![with("b", "x"), delete(&key("a"))]);
     store.done(vec![put(&key("b"), "none"), with("c", "x")]);
-    let let_go = Operation::Reindex { key: key("c"), entries: vec![] };
-    store.done(vec![with("d", "x"), let_go]);
+    let release = Operation::Reindex { key: key("c"), entries: vec![] };
+    store.done(vec![with("d", "x"), release]);
     assert_eq!(store.refused(vec![with("e", "x")]), taken("x", "d"));
     assert_eq!(store.derived(keyspace::UNIQUE, INDEX).len(), 1);
 }
 
 #[test]
-fn two_takers_of_one_entry_are_refused() {
+fn two_claims_of_one_entry_are_refused() {
     let mut store = Store::new();
     store.done(vec![with("a", "x")]);
     assert_eq!(store.refused(vec![with("b", "x"), with("c", "x"), delete(&key("a"))]), taken("x", "b"));
@@ -67,7 +67,7 @@ fn two_takers_of_one_entry_are_refused() {
 }
 
 #[test]
-fn reindex_takes_unique_entries_too() {
+fn reindex_claims_unique_entries_too() {
     let mut store = Store::new();
     store.done(vec![put(&key("a"), ""), with("b", "x")]);
     let take = |name: &str| Operation::Reindex { key: key(name), entries: vec![unique(INDEX, "x")] };
@@ -77,7 +77,7 @@ fn reindex_takes_unique_entries_too() {
 }
 
 #[test]
-fn the_same_entry_twice_in_one_record_is_one() {
+fn the_same_entry_twice_in_one_record_counts_once() {
     let mut store = Store::new();
     let second = Entry { payload: "second".into(), ..unique(INDEX, "x") };
     store.done(vec![put_entries(&key("a"), vec![unique(INDEX, "x"), second])]);
@@ -89,7 +89,7 @@ fn the_same_entry_twice_in_one_record_is_one() {
 }
 
 #[test]
-fn indexes_do_not_see_one_another() {
+fn unique_indexes_are_independent() {
     let mut store = Store::new();
     store.done(vec![
         with("a", "x"),
@@ -109,7 +109,7 @@ fn an_entry_is_free_once_its_owners_scope_is_dropped() {
 }
 
 #[test]
-fn a_dropped_index_holds_nobody_and_cannot_be_entered() {
+fn a_dropped_index_enforces_nothing_and_is_not_revived_by_entries() {
     let mut store = Store::new();
     let index = ScopeId::new(keyspace::UNIQUE, 2_000);
     store.done(vec![set_scope(index, ScopeSettings::default())]);

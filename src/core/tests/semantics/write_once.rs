@@ -7,7 +7,7 @@ use meshstore_api::model::{
 use meshstore_test_support::state_machine::*;
 
 #[test]
-fn two_writes_of_one_key_are_refused_whichever_they_are() {
+fn any_two_writes_of_one_key_are_refused() {
     let mut store = Store::new();
     let a = key("a");
     store.done(vec![put(&a, "old")]);
@@ -43,7 +43,7 @@ fn the_rule_holds_for_keys_that_did_not_exist() {
 }
 
 #[test]
-fn deleting_what_is_already_deleted_or_never_was_is_no_write() {
+fn deleting_a_deleted_or_missing_key_is_not_a_write() {
     let mut store = Store::new();
     let a = key("a");
     store.done(vec![put(&a, "1")]);

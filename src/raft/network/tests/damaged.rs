@@ -46,11 +46,11 @@ impl CorruptingProxy {
         let mut damage = Some(damage);
         let mut connections = JoinSet::new();
         connections.spawn(async move {
-            let mut carried = JoinSet::new();
+            let mut relays = JoinSet::new();
             loop {
-                let (near, _) = listener.accept().await.unwrap();
-                let far = TcpStream::connect(&to).await.unwrap();
-                carried.spawn(carry(near, far, damage.take()));
+                let (client, _) = listener.accept().await.unwrap();
+                let server = TcpStream::connect(&to).await.unwrap();
+                relays.spawn(relay(client, server, damage.take()));
             }
         });
         Self { member, _connections: connections }
@@ -79,53 +79,53 @@ impl Frame {
 }
 
 /// Forwards frames up to the first wanted one, which it returns unsent.
-async fn intercept(from: &mut TcpStream, to: &mut TcpStream, is_wanted: fn(&Frame) -> bool) -> Frame {
+async fn intercept(from: &mut TcpStream, to: &mut TcpStream, matches: fn(&Frame) -> bool) -> Frame {
     loop {
         let frame = Frame::read(from).await;
-        if is_wanted(&frame) {
+        if matches(&frame) {
             return frame;
         }
         frame.write(to).await;
     }
 }
 
-async fn carry(mut near: TcpStream, mut far: TcpStream, damage: Option<Damage>) {
+async fn relay(mut client: TcpStream, mut server: TcpStream, damage: Option<Damage>) {
     let mut preface = [0; PREFACE_BYTES];
-    near.read_exact(&mut preface).await.unwrap();
-    far.write_all(&preface).await.unwrap();
+    client.read_exact(&mut preface).await.unwrap();
+    server.write_all(&preface).await.unwrap();
     match damage {
         Some(Damage::Header { at, length }) => {
-            let mut frame = intercept(&mut near, &mut far, |frame| frame.head[3] == HEADERS).await;
+            let mut frame = intercept(&mut client, &mut server, |frame| frame.head[3] == HEADERS).await;
             if let Some(byte) = frame.payload.get_mut(at) {
                 *byte ^= 1 << (at % 8);
             }
-            frame.write(&mut far).await;
+            frame.write(&mut server).await;
             length.send_replace(frame.payload.len());
         }
         Some(Damage::NoWindow) => {
-            let mut settings = Frame::read(&mut far).await;
+            let mut settings = Frame::read(&mut server).await;
             settings.payload.extend([0, INITIAL_WINDOW_SIZE, 0, 0, 0, 0]);
-            settings.write(&mut near).await;
+            settings.write(&mut client).await;
         }
         Some(Damage::NoEnd) => {
-            let mut frame = intercept(&mut near, &mut far, |frame| frame.head[3..5] == [DATA, END_STREAM]).await;
+            let mut frame = intercept(&mut client, &mut server, |frame| frame.head[3..5] == [DATA, END_STREAM]).await;
             frame.head[4] ^= END_STREAM;
-            frame.write(&mut far).await;
+            frame.write(&mut server).await;
         }
         None => {}
     }
     // Either end may break it off.
-    let _ = copy_bidirectional(&mut near, &mut far).await;
+    let _ = copy_bidirectional(&mut client, &mut server).await;
 }
 
 /// Wherever the first headers of a connection are damaged, later calls must not suffer, although both ends keep headers in
 /// tables.
 #[tokio::test]
-async fn a_connection_whose_tables_of_headers_were_damaged_is_let_go() {
+async fn a_connection_with_damaged_header_tables_is_discarded() {
     let node = FakeNode::second().await;
     node.standing.index.store(42, Ordering::SeqCst);
     let mut at = 0;
-    let mut spoiled = 0;
+    let mut damaged_count = 0;
     loop {
         let length = watch::Sender::new(0);
         let proxy = CorruptingProxy::new(&node, Damage::Header { at, length: length.clone() }).await;
@@ -138,13 +138,13 @@ async fn a_connection_whose_tables_of_headers_were_damaged_is_let_go() {
             assert!(failed.len() <= MAX_FAILED_CALLS, "byte {at}: {failed:#?}");
         }
         assert_eq!(peers.read_index(2, &member, Duration::from_secs(20)).await, Ok(42), "byte {at}");
-        spoiled += usize::from(!failed.is_empty());
+        damaged_count += usize::from(!failed.is_empty());
         at += 1;
         if at >= *length.borrow() {
             break;
         }
     }
-    assert!(at > 100 && spoiled > at / 2, "{spoiled} of {at} damages were felt");
+    assert!(at > 100 && damaged_count > at / 2, "{damaged_count} of {at} damages were felt");
 }
 
 /// Repeats a call until it has failed, and then until it succeeds. The first may be sent before the damage has arrived.
@@ -159,20 +159,20 @@ async fn assert_recovers(mut succeeds: impl AsyncFnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn appends_leave_a_connection_that_answers_pings_and_carries_no_data() {
+async fn appends_abandon_a_connection_that_acks_pings_but_carries_no_data() {
     let node = FakeNode::second().await;
     let proxy = CorruptingProxy::new(&node, Damage::NoWindow).await;
     let mut peer = factory(first()).new_client(2, &proxy.member).await;
     assert_recovers(async || {
         let input = stream::iter([append_of(vec![entry(3)])]).chain(stream::pending());
-        let answer = peer.stream_append(input, RPCOption::new(Duration::from_secs(1))).await.unwrap().next().await;
-        answer.unwrap().is_ok()
+        let response = peer.stream_append(input, RPCOption::new(Duration::from_secs(1))).await.unwrap().next().await;
+        response.unwrap().is_ok()
     })
     .await;
 }
 
 #[tokio::test]
-async fn reads_leave_a_connection_that_answers_pings_and_carries_no_data() {
+async fn reads_abandon_a_connection_that_acks_pings_but_carries_no_data() {
     let node = FakeNode::second().await;
     node.standing.index.store(42, Ordering::SeqCst);
     let proxy = CorruptingProxy::new(&node, Damage::NoWindow).await;
@@ -182,13 +182,13 @@ async fn reads_leave_a_connection_that_answers_pings_and_carries_no_data() {
 
 /// openraft sends the follower nothing more until the responses end.
 #[tokio::test]
-async fn the_answers_to_appends_end_although_the_end_of_the_request_is_lost() {
+async fn append_responses_end_although_the_end_of_the_request_is_lost() {
     let node = FakeNode::second().await;
     let proxy = CorruptingProxy::new(&node, Damage::NoEnd).await;
     let mut peer = factory(first()).new_client(2, &proxy.member).await;
     let input = stream::iter([append_of(vec![entry(3)])]);
-    let mut answers = peer.stream_append(input, RPCOption::new(Duration::from_secs(5))).await.unwrap();
-    answers.next().await.unwrap().unwrap().unwrap();
-    let rest = tokio::time::timeout(Duration::from_secs(60), answers.next()).await;
+    let mut responses = peer.stream_append(input, RPCOption::new(Duration::from_secs(5))).await.unwrap();
+    responses.next().await.unwrap().unwrap().unwrap();
+    let rest = tokio::time::timeout(Duration::from_secs(60), responses.next()).await;
     assert!(rest.expect("the answers do not end").is_none());
 }

@@ -119,7 +119,7 @@ fn entry_of(index: u64, bytes: usize) -> LogEntry {
 }
 
 #[tokio::test]
-async fn every_call_arrives_and_is_answered() {
+async fn every_call_arrives_and_gets_a_response() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
     let append = append_of(vec![entry(3), entry(4)]);
@@ -183,7 +183,7 @@ fn assert_unreachable(error: &RPCError<TypeConfig>, expected: &str) {
 }
 
 #[tokio::test]
-async fn whatever_fails_can_be_tried_again() {
+async fn every_failure_is_retryable() {
     let node = FakeNode::second().await;
     node.raft.stopped.store(true, Ordering::SeqCst);
     let mut peer = connect(&node).await;
@@ -199,8 +199,8 @@ async fn whatever_fails_can_be_tried_again() {
     let mut peer = connect(&node).await;
     assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "wiped or replaced");
 
-    let nowhere = Member { peer_address: "no address".into(), ..node.member() };
-    let mut peer = factory(first()).new_client(2, &nowhere).await;
+    let misaddressed = Member { peer_address: "no address".into(), ..node.member() };
+    let mut peer = factory(first()).new_client(2, &misaddressed).await;
     assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "no address");
 }
 
@@ -220,7 +220,7 @@ async fn a_node_that_is_back_is_reached_again() {
 }
 
 #[tokio::test]
-async fn a_learner_rests_after_entries_and_whoever_votes_does_not() {
+async fn appends_to_a_learner_pause_after_entries_and_those_to_a_voter_do_not() {
     let node = FakeNode::second().await;
     let peers = peers(first());
     let mut peer =
@@ -241,12 +241,12 @@ async fn a_learner_rests_after_entries_and_whoever_votes_does_not() {
 
 /// openraft keeps the connection that it has, so that one has to follow the new address.
 #[tokio::test]
-async fn a_member_that_moved_is_reached_where_it_is_now() {
+async fn a_member_that_moved_is_reached_at_its_new_address() {
     let node = FakeNode::second().await;
-    let (listener, nobody) = bind().await;
+    let (listener, dead_address) = bind().await;
     drop(listener);
     let peers = peers(first());
-    let before = Member { peer_address: nobody, ..node.member() };
+    let before = Member { peer_address: dead_address, ..node.member() };
     let mut peer = PeerNetwork::<Scripted>::new(&Environment::real(), peers.clone()).new_client(2, &before).await;
     assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "refused");
     // Another directory is another node, wherever it is.
@@ -257,7 +257,7 @@ async fn a_member_that_moved_is_reached_where_it_is_now() {
 }
 
 #[tokio::test]
-async fn a_node_that_never_answers_times_out() {
+async fn a_node_that_never_responds_times_out() {
     // The listener takes connections (the kernel does), and nobody serves them.
     let (_listener, address) = bind().await;
     let member = Member { peer_address: address, client_address: String::new(), directory: 0xD2 };
@@ -289,7 +289,7 @@ fn chunk(text: &'static str) -> Script {
     Script::Chunk(Bytes::from_static(text.as_bytes()))
 }
 
-async fn nothing_left(node: &FakeNode) {
+async fn assert_nothing_left(node: &FakeNode) {
     node.raft.receiver.open.subscribe().wait_for(|open| *open == 0).await.unwrap();
     assert!(node.raft.installed.lock().unwrap().is_empty());
 }
@@ -309,8 +309,8 @@ async fn a_snapshot_arrives_whole() {
     let node = FakeNode::second().await;
     let large = Bytes::from(vec![5; 3 * limits::SNAPSHOT_CHUNK_BYTES + 17]);
     let script = vec![chunk(""), Script::Chunk(large.clone()), chunk("END")];
-    let answer = send(&node, script, option()).await.unwrap();
-    assert_eq!(answer, Installed { vote: vote() });
+    let response = send(&node, script, option()).await.unwrap();
+    assert_eq!(response, Installed { vote: vote() });
     let installed = node.raft.installed.lock().unwrap().clone();
     assert_eq!(installed.len(), 1);
     assert_eq!(installed[0].0, meta());
@@ -323,31 +323,31 @@ async fn a_fault_of_the_sender_leaves_nothing_behind() {
     let error = send(&node, vec![chunk("some"), Script::Fault, chunk("END")], option()).await.unwrap_err();
     assert!(matches!(error, StreamingError::StorageError(_)), "{error}");
     assert!(error.to_string().contains("run-7"), "{error}");
-    nothing_left(&node).await;
+    assert_nothing_left(&node).await;
     send_whole(&node).await;
 }
 
 #[tokio::test]
-async fn damage_and_cuts_are_refused() {
+async fn damaged_and_truncated_snapshots_are_refused() {
     let node = FakeNode::second().await;
     for (script, expected) in [
         (vec![chunk("some"), chunk("bad"), chunk("more"), chunk("END")], "chunk 3 is damaged"),
         (vec![chunk("some"), chunk("more")], "the trailer is missing"),
     ] {
         let error = loop {
-            match send(&node, script_again(&script), option()).await.unwrap_err() {
+            match send(&node, clone_script(&script), option()).await.unwrap_err() {
                 error if error.to_string().contains("another snapshot") => {}
                 error => break error,
             }
         };
         assert!(matches!(error, StreamingError::Unreachable(_)), "{error}");
         assert!(error.to_string().contains(expected), "{error}");
-        nothing_left(&node).await;
+        assert_nothing_left(&node).await;
     }
     send_whole(&node).await;
 }
 
-fn script_again(script: &[Script]) -> Vec<Script> {
+fn clone_script(script: &[Script]) -> Vec<Script> {
     let again = script.iter().map(|step| match step {
         Script::Chunk(bytes) => Script::Chunk(bytes.clone()),
         Script::Fault | Script::Wait(_) => panic!("only chunks can be sent again"),
@@ -372,12 +372,12 @@ async fn a_stream_that_breaks_in_the_middle_leaves_nothing_behind() {
     assert_eq!(*node.raft.receiver.open.borrow(), 1);
 
     sending.abort();
-    nothing_left(&node).await;
+    assert_nothing_left(&node).await;
     send_whole(&node).await;
 }
 
 #[tokio::test]
-async fn a_snapshot_can_be_called_off() {
+async fn a_snapshot_can_be_cancelled() {
     let node = FakeNode::second().await;
     let mut bytes = node.raft.receiver.bytes.subscribe();
     let (_gate, wait) = mpsc::channel();
@@ -389,12 +389,12 @@ async fn a_snapshot_can_be_called_off() {
     };
     let error = peer.full_snapshot(vote(), snapshot, cancel, option()).await.unwrap_err();
     assert!(matches!(error, StreamingError::Closed(_)), "{error}");
-    nothing_left(&node).await;
+    assert_nothing_left(&node).await;
     send_whole(&node).await;
 }
 
 #[tokio::test]
-async fn a_receiver_that_hangs_is_given_up() {
+async fn a_receiver_that_hangs_times_out() {
     let node = FakeNode::second().await;
     let (release, hold) = mpsc::channel();
     *node.raft.receiver.hold.lock().unwrap() = Some(hold);

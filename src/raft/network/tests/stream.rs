@@ -16,25 +16,29 @@ fn append_at(index: u64) -> Append {
 }
 
 /// Waits until the node has received this many appends, and has acknowledged none.
-async fn all_taken(node: &FakeNode, answers: &mut (impl stream::Stream<Item: std::fmt::Debug> + Unpin), count: usize) {
+async fn wait_until_received(
+    node: &FakeNode,
+    responses: &mut (impl stream::Stream<Item: std::fmt::Debug> + Unpin),
+    count: usize,
+) {
     let mut taken = node.raft.taken.subscribe();
     tokio::select! {
-        answer = answers.next() => panic!("nothing is to be answered: {answer:?}"),
+        response = responses.next() => panic!("nothing is to be answered: {response:?}"),
         taken = taken.wait_for(|taken| *taken == count) => drop(taken.unwrap()),
     }
 }
 
 #[tokio::test]
-async fn some_are_under_way_at_once_and_all_are_answered_in_order() {
+async fn appends_are_pipelined_and_responses_arrive_in_order() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
     node.raft.released.send_replace(0);
-    let mut answers = peer.stream_append(appends(3..9), option()).await.unwrap();
-    all_taken(&node, &mut answers, 4).await;
+    let mut responses = peer.stream_append(appends(3..9), option()).await.unwrap();
+    wait_until_received(&node, &mut responses, 4).await;
     assert_eq!(node.raft.seen().len(), 4, "and none is answered so far");
     node.raft.released.send_replace(usize::MAX);
-    let answers: Vec<_> = answers.map(|answer| answer.unwrap().unwrap()).collect().await;
-    assert_eq!(answers, (3..9).map(at).collect::<Vec<_>>());
+    let responses: Vec<_> = responses.map(|response| response.unwrap().unwrap()).collect().await;
+    assert_eq!(responses, (3..9).map(at).collect::<Vec<_>>());
     let expected = (3..9).map(|index| format!("append {}", append_at(index)));
     assert_eq!(node.raft.seen(), expected.collect::<Vec<_>>());
 }
@@ -44,56 +48,56 @@ async fn an_append_that_is_larger_than_the_window_is_split() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
     let append = append_of((3..40).map(|index| entry_of(index, 30 << 10)).collect());
-    let answers = peer.stream_append(stream::iter([append]), option()).await.unwrap();
-    let answers: Vec<_> = answers.map(|answer| answer.unwrap().unwrap()).collect().await;
-    assert_eq!((answers[0], answers[answers.len() - 1]), (at(4), at(39)));
-    assert!(answers.is_sorted(), "{answers:?}");
+    let responses = peer.stream_append(stream::iter([append]), option()).await.unwrap();
+    let responses: Vec<_> = responses.map(|response| response.unwrap().unwrap()).collect().await;
+    assert_eq!((responses[0], responses[responses.len() - 1]), (at(4), at(39)));
+    assert!(responses.is_sorted(), "{responses:?}");
 }
 
 #[tokio::test]
-async fn nothing_follows_what_was_not_taken() {
+async fn the_stream_ends_after_a_failed_append() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
     let differs = Append { prev_log_id: None, ..append_of(vec![entry(1)]) };
-    let answers = peer.stream_append(stream::iter([differs.clone()]), option()).await.unwrap();
-    let answers: Vec<_> = answers.collect().await;
-    assert_unreachable(answers[0].as_ref().unwrap_err(), "differs where there is none");
-    assert_eq!(answers.len(), 1);
+    let responses = peer.stream_append(stream::iter([differs.clone()]), option()).await.unwrap();
+    let responses: Vec<_> = responses.collect().await;
+    assert_unreachable(responses[0].as_ref().unwrap_err(), "differs where there is none");
+    assert_eq!(responses.len(), 1);
 
     // The node responds to what it received before it stopped, then reports the stop.
     node.raft.stopped.store(true, Ordering::SeqCst);
-    let answers: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
-    assert_unreachable(answers[0].as_ref().unwrap_err(), "node 2 has stopped");
-    assert_eq!(answers.len(), 1);
+    let responses: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
+    assert_unreachable(responses[0].as_ref().unwrap_err(), "node 2 has stopped");
+    assert_eq!(responses.len(), 1);
     node.raft.stopped.store(false, Ordering::SeqCst);
-    let answers: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
-    assert_eq!(answers.len(), 2);
+    let responses: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
+    assert_eq!(responses.len(), 2);
 }
 
 #[tokio::test]
-async fn a_conflict_names_the_entry_before() {
+async fn a_conflict_names_the_previous_entry() {
     let node = FakeNode::second().await;
     node.raft.differs.store(true, Ordering::SeqCst);
     let mut peer = connect(&node).await;
-    let answers: Vec<_> = peer.stream_append(appends(3..9), option()).await.unwrap().collect().await;
-    let Ok(Err(AppendError::Conflict { log_id: conflict, .. })) = &answers[0] else { panic!("{answers:?}") };
-    assert_eq!((Some(*conflict), answers.len()), (at(2), 1));
+    let responses: Vec<_> = peer.stream_append(appends(3..9), option()).await.unwrap().collect().await;
+    let Ok(Err(AppendError::Conflict { log_id: conflict, .. })) = &responses[0] else { panic!("{responses:?}") };
+    assert_eq!((Some(*conflict), responses.len()), (at(2), 1));
 }
 
 #[tokio::test]
-async fn an_answer_that_does_not_come_is_not_waited_for_for_ever() {
+async fn a_missing_response_times_out() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
     node.raft.released.send_replace(1);
-    let soon = RPCOption::new(Duration::from_millis(10));
-    let mut answers = peer.stream_append(appends(3..5), soon).await.unwrap();
-    assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), at(3));
-    assert!(matches!(answers.next().await, Some(Err(RPCError::Timeout(_)))));
-    assert!(answers.next().await.is_none());
+    let short_timeout = RPCOption::new(Duration::from_millis(10));
+    let mut responses = peer.stream_append(appends(3..5), short_timeout).await.unwrap();
+    assert_eq!(responses.next().await.unwrap().unwrap().unwrap(), at(3));
+    assert!(matches!(responses.next().await, Some(Err(RPCError::Timeout(_)))));
+    assert!(responses.next().await.is_none());
 }
 
 #[tokio::test]
-async fn a_node_that_knows_no_streams_is_sent_one_at_a_time() {
+async fn a_node_without_streams_is_sent_one_append_at_a_time() {
     let node = FakeNode::second().await;
     let (listener, address) = bind().await;
     let older =
@@ -106,39 +110,39 @@ async fn a_node_that_knows_no_streams_is_sent_one_at_a_time() {
     assert_eq!(unknown.len(), 1);
     drop(older);
     peers.set_members(voters([(2, node.member())]));
-    let answers: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
-    assert_eq!((answers.len(), node.raft.seen().len()), (2, 2));
+    let responses: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
+    assert_eq!((responses.len(), node.raft.seen().len()), (2, 2));
     assert_eq!(*node.raft.taken.borrow(), 0, "none came in a stream");
 }
 
 #[tokio::test]
-async fn to_a_learner_one_is_under_way() {
+async fn a_learner_has_one_append_in_flight() {
     let node = FakeNode::second().await;
     let peers = peers(first());
     let mut peer =
         PeerNetwork::<Scripted>::new(&Environment::real(), peers.clone()).new_client(2, &node.member()).await;
     peers.set_members(Members { voters: [1].into(), ..voters([(2, node.member())]) });
     node.raft.released.send_replace(0);
-    let mut answers = peer.stream_append(appends(3..6), option()).await.unwrap();
+    let mut responses = peer.stream_append(appends(3..6), option()).await.unwrap();
     for number in 1..4 {
-        all_taken(&node, &mut answers, number).await;
+        wait_until_received(&node, &mut responses, number).await;
         node.raft.released.send_replace(number);
-        assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), at(number as u64 + 2));
+        assert_eq!(responses.next().await.unwrap().unwrap().unwrap(), at(number as u64 + 2));
     }
 }
 
 #[tokio::test]
-async fn nobody_is_called_before_there_is_something_to_say() {
+async fn no_stream_is_opened_before_the_first_append() {
     let node = FakeNode::second().await;
-    let (listener, nobody) = bind().await;
+    let (listener, dead_address) = bind().await;
     drop(listener);
-    let mut peer = factory(first()).new_client(2, &Member { peer_address: nobody, ..node.member() }).await;
-    let mut answers = peer.stream_append(stream::pending(), option()).await.unwrap();
-    assert!(answers.next().now_or_never().is_none());
-    drop(answers);
-    let answers: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
-    assert_unreachable(answers[0].as_ref().unwrap_err(), "refused");
-    assert_eq!(answers.len(), 1);
+    let mut peer = factory(first()).new_client(2, &Member { peer_address: dead_address, ..node.member() }).await;
+    let mut responses = peer.stream_append(stream::pending(), option()).await.unwrap();
+    assert!(responses.next().now_or_never().is_none());
+    drop(responses);
+    let responses: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
+    assert_unreachable(responses[0].as_ref().unwrap_err(), "refused");
+    assert_eq!(responses.len(), 1);
     let none = peer.stream_append(appends(3..3), option()).await.unwrap();
     assert_eq!(none.count().await, 0);
 }
@@ -155,7 +159,7 @@ fn manual_input() -> (mpsc::UnboundedSender<Append>, stream::BoxStream<'static, 
 }
 
 #[tokio::test]
-async fn what_is_sent_ends_with_the_answers() {
+async fn dropping_the_responses_drops_the_input_stream() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
     node.raft.released.send_replace(0);
@@ -163,39 +167,39 @@ async fn what_is_sent_ends_with_the_answers() {
     for index in 3..20 {
         sender.send(append_at(index)).unwrap();
     }
-    let soon = RPCOption::new(Duration::from_millis(10));
-    let mut answers = peer.stream_append(input, soon).await.unwrap();
-    assert!(matches!(answers.next().await, Some(Err(RPCError::Timeout(_)))), "with a full window");
-    drop(answers);
+    let short_timeout = RPCOption::new(Duration::from_millis(10));
+    let mut responses = peer.stream_append(input, short_timeout).await.unwrap();
+    assert!(matches!(responses.next().await, Some(Err(RPCError::Timeout(_)))), "with a full window");
+    drop(responses);
     assert!(dropped.await.is_err(), "nobody asks for more");
 }
 
 /// Opens a stream and completes one append. Returns the sender for further appends, and the responses.
-async fn begun(
+async fn open_stream(
     peer: &mut PeerConnection<Scripted>,
-) -> (mpsc::UnboundedSender<Append>, crate::network::pipeline::Answers<'_>) {
+) -> (mpsc::UnboundedSender<Append>, crate::network::pipeline::AppendOutcomes<'_>) {
     let (sender, input, _) = manual_input();
-    let mut answers = peer.stream_append(input, option()).await.unwrap();
+    let mut responses = peer.stream_append(input, option()).await.unwrap();
     sender.send(append_at(3)).unwrap();
-    assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), at(3));
-    (sender, answers)
+    assert_eq!(responses.next().await.unwrap().unwrap().unwrap(), at(3));
+    (sender, responses)
 }
 
 #[tokio::test]
 async fn a_listener_that_closes_ends_the_stream() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
-    let (_give, mut answers) = begun(&mut peer).await;
+    let (_give, mut responses) = open_stream(&mut peer).await;
     node.raft.closed.send_replace(true);
-    assert!(answers.next().await.is_none());
+    assert!(responses.next().await.is_none());
 }
 
 #[tokio::test]
-async fn who_is_removed_meanwhile_is_refused() {
+async fn a_sender_that_is_removed_mid_stream_is_refused() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
-    let (sender, mut answers) = begun(&mut peer).await;
+    let (sender, mut responses) = open_stream(&mut peer).await;
     node.standing.removed.lock().unwrap().insert(1, 0xD1);
     sender.send(append_at(4)).unwrap();
-    assert_unreachable(&answers.next().await.unwrap().unwrap_err(), "its id is retired");
+    assert_unreachable(&responses.next().await.unwrap().unwrap_err(), "its id is retired");
 }

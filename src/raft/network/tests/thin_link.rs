@@ -16,7 +16,7 @@ const PACKET_BYTES: usize = 4 << 10;
 const TIME_PER_PACKET: Duration = Duration::from_millis(20);
 
 /// Carries one connection to a node. Notes the most bytes that were queued.
-async fn carry(listener: TcpListener, to: String, longest_queue: &AtomicUsize) {
+async fn relay(listener: TcpListener, to: String, longest_queue: &AtomicUsize) {
     let (mut from_leader, mut to_leader) = listener.accept().await.unwrap().0.into_split();
     let (mut from_node, mut to_node) = TcpStream::connect(to).await.unwrap().into_split();
     let (queue, mut packets) = mpsc::unbounded_channel();
@@ -50,11 +50,11 @@ async fn an_entry_that_takes_longer_than_any_timeout_arrives_without_filling_the
     let member = Member { peer_address: listener.local_addr().unwrap().to_string(), ..node.member() };
     let mut peer = factory(first()).new_client(2, &member).await;
     let input = stream::iter([append_of(vec![entry_of(3, ENTRY_BYTES)])]);
-    let mut answers = peer.stream_append(input, RPCOption::new(Duration::from_millis(50))).await.unwrap();
+    let mut responses = peer.stream_append(input, RPCOption::new(Duration::from_millis(50))).await.unwrap();
     let longest_queue = AtomicUsize::new(0);
     tokio::select! {
-        answer = answers.next() => assert_eq!(answer.unwrap().unwrap(), Ok(at(3))),
-        () = carry(listener, node.address.clone(), &longest_queue) => panic!("the connection was closed"),
+        response = responses.next() => assert_eq!(response.unwrap().unwrap(), Ok(at(3))),
+        () = relay(listener, node.address.clone(), &longest_queue) => panic!("the connection was closed"),
     }
     let longest_queue = longest_queue.into_inner();
     assert!(longest_queue < ENTRY_BYTES / 4, "{longest_queue} bytes were queued");

@@ -149,9 +149,9 @@ fn a_kill_while_the_log_is_created_leaves_a_log_or_none() {
             drop(opened);
             disk.crash();
             let mut log = Stepped::open(&disk, super::SMALL).unwrap();
-            let told = log.append(entries(1, 0..3, 50)).unwrap();
+            let ack = log.append(entries(1, 0..3, 50)).unwrap();
             log.settle().unwrap();
-            assert!(told.is_durable());
+            assert!(ack.is_durable());
             drop(log);
             disk.set_loss(Loss::Everything);
             disk.crash();
@@ -167,10 +167,10 @@ fn bytes_that_a_failed_sync_left_in_the_cache_are_written_again() {
     log.append(entries(1, 0..2, 50)).unwrap();
     log.settle().unwrap();
     disk.fail_next_sync();
-    let told = log.append(entries(1, 2..4, 50)).unwrap();
+    let ack = log.append(entries(1, 2..4, 50)).unwrap();
     let fault = log.settle().unwrap_err();
     assert!(fault.to_string().contains("cannot sync"), "{fault}");
-    assert!(matches!(told.get(), Some(Err(_))), "whoever waits is told");
+    assert!(matches!(ack.get(), Some(Err(_))), "whoever waits is told");
     assert!(log.append(entries(1, 4..5, 0)).is_err(), "nothing is accepted any more");
     assert!(log.log.truncate_after(None).is_err());
     let handle = log.log.clone();
@@ -187,7 +187,7 @@ fn bytes_that_a_failed_sync_left_in_the_cache_are_written_again() {
 }
 
 #[test]
-fn on_a_full_disk_the_log_waits_until_there_is_room() {
+fn on_a_full_disk_the_log_waits_for_free_space() {
     for crashes in [false, true] {
         let disk = SimDisk::new(1);
         disk.set_capacity(Some(20_000));
@@ -195,10 +195,10 @@ fn on_a_full_disk_the_log_waits_until_there_is_room() {
         let mut durable = Vec::new();
         let last = loop {
             let index = durable.len() as u64;
-            let told = log.append(entries(1, index..index + 1, 400)).unwrap();
+            let ack = log.append(entries(1, index..index + 1, 400)).unwrap();
             log.settle().unwrap();
-            if !told.is_durable() {
-                break told;
+            if !ack.is_durable() {
+                break ack;
             }
             durable.push(index);
         };

@@ -67,7 +67,7 @@ fn every_flipped_bit_of_a_closed_log_is_a_fault_that_names_the_file() {
 }
 
 #[test]
-fn a_flipped_bit_in_the_last_batch_is_a_fault_even_before_a_marker_stands_behind_it() {
+fn a_flipped_bit_in_the_last_batch_is_a_fault_even_before_a_marker_follows() {
     let disk = SimDisk::new(1);
     let mut log = Stepped::open(&disk, SMALL).unwrap();
     log.append(entries(1, 0..3, 50)).unwrap();
@@ -90,7 +90,7 @@ fn a_flipped_bit_in_the_last_batch_is_a_fault_even_before_a_marker_stands_behind
 }
 
 #[test]
-fn a_lost_sector_of_the_last_batch_is_a_torn_end_and_of_any_other_damage() {
+fn a_lost_sector_is_a_torn_end_in_the_last_batch_and_damage_elsewhere() {
     let disk = SimDisk::new(1);
     let mut log = Stepped::open(&disk, super::Options { segment_bytes: 1 << 16, ..SMALL }).unwrap();
     let mut ends = Vec::new();
@@ -116,7 +116,7 @@ fn a_lost_sector_of_the_last_batch_is_a_torn_end_and_of_any_other_damage() {
 }
 
 #[test]
-fn what_was_cut_never_comes_back() {
+fn a_discarded_torn_batch_never_reappears() {
     for seed in 0..40 {
         let disk = SimDisk::new(seed);
         let mut log = Stepped::open(&disk, SMALL).unwrap();
@@ -133,9 +133,9 @@ fn what_was_cut_never_comes_back() {
         let found = log.indexes();
         assert!(found == [0, 1] || found == [0, 1, 2, 3, 4], "{found:?}");
         log.log.truncate_after(log.log.position_at(1)).unwrap();
-        let told = log.append(entries(2, 2..3, 10)).unwrap();
+        let ack = log.append(entries(2, 2..3, 10)).unwrap();
         log.settle().unwrap();
-        assert!(told.is_durable());
+        assert!(ack.is_durable());
         drop(log);
         disk.crash();
         let log = Stepped::open(&disk, SMALL).unwrap();
@@ -144,7 +144,7 @@ fn what_was_cut_never_comes_back() {
 }
 
 #[test]
-fn bytes_of_a_log_inside_an_entry_are_only_bytes() {
+fn log_records_inside_an_entry_are_not_parsed() {
     let other = closed().0;
     let disk = SimDisk::new(1);
     let mut stolen = other.bytes(&segments(&other)[1]);
@@ -195,7 +195,7 @@ fn a_shortened_segment_is_damage() {
 }
 
 #[test]
-fn a_segment_of_another_log_or_place_is_refused() {
+fn a_segment_of_another_log_or_position_is_refused() {
     let (disk, _) = closed();
     let all = segments(&disk);
     let first = disk.bytes(&all[0]);
@@ -228,7 +228,7 @@ fn a_newer_format_is_refused_by_name() {
         }
     }
     // The offset of the next batch.
-    let place = {
+    let location = {
         let end = written(&bytes) as u64;
         // The marker ends with zeros, so its end follows from its start (found by its magic) and its size of 69 bytes.
         let start = (0..end).rev().find(|at| bytes[*at as usize..].starts_with(&[0x4D, 0x53, 23, 1])).unwrap();
@@ -237,15 +237,18 @@ fn a_newer_format_is_refused_by_name() {
     };
     let newer = codec::seal(Kind::LogBatch, 2, 0, &[7; 80]);
     disk.edit(path, |bytes| {
-        let at = place as usize;
+        let at = location as usize;
         bytes[at..at + newer.len()].copy_from_slice(&newer);
     });
     let fault = open(&disk).unwrap_err().to_string();
-    assert!(fault.contains("newer than this program knows") && fault.contains(&format!("offset {place}")), "{fault}");
+    assert!(
+        fault.contains("newer than this program knows") && fault.contains(&format!("offset {location}")),
+        "{fault}"
+    );
 }
 
 #[test]
-fn a_damaged_entry_is_noticed_when_it_is_read() {
+fn a_damaged_entry_is_detected_when_it_is_read() {
     let (disk, _) = closed();
     let log = Stepped::open(&disk, SMALL).unwrap();
     let path = &segments(&disk)[0];

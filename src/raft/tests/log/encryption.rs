@@ -24,7 +24,7 @@ fn two_copies_of_a_log_use_different_nonces() {
 }
 
 #[test]
-fn damage_and_a_missing_key_are_never_taken_for_each_other() {
+fn damage_and_a_missing_key_are_distinct_faults() {
     let keys = KeyFile::generate();
     let disk = SimDisk::new(1);
     append(&keys, &disk, 0..2);

@@ -108,12 +108,12 @@ impl Stepped {
         self.finish(log.close())
     }
 
-    /// Appends entries. The returned value shows what the callback was told, once it is called.
+    /// Appends entries. The returned value shows the callback's result, once it is called.
     pub fn append(&self, entries: Vec<LogEntry>) -> Result<AppendResult, Fault> {
-        let told = AppendResult::default();
-        let teller = told.clone();
-        self.log.append(entries, move |result| *teller.0.lock().unwrap() = Some(result))?;
-        Ok(told)
+        let ack = AppendResult::default();
+        let callback_result = ack.clone();
+        self.log.append(entries, move |result| *callback_result.0.lock().unwrap() = Some(result))?;
+        Ok(ack)
     }
 
     pub fn all(&self) -> Vec<LogEntry> {

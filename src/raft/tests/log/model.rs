@@ -66,11 +66,11 @@ impl Model {
         self.last.map_or(0, |last| last.index + 1)
     }
 
-    fn purge(&mut self, upto: Position) {
-        if self.purged.is_none_or(|purged| purged.index < upto.index) {
-            self.purged = Some(upto);
-            self.entries.retain(|entry| entry.log_id_parts().1 > upto.index);
-            self.last = self.last.max(Some(upto));
+    fn purge(&mut self, up_to: Position) {
+        if self.purged.is_none_or(|purged| purged.index < up_to.index) {
+            self.purged = Some(up_to);
+            self.entries.retain(|entry| entry.log_id_parts().1 > up_to.index);
+            self.last = self.last.max(Some(up_to));
         }
     }
 
@@ -101,10 +101,10 @@ pub struct Run {
     /// The expected states since the log was opened, one after each change.
     history: Vec<Model>,
     /// Acknowledgements: the number of changes that each includes, and whether it was given.
-    told: Vec<(usize, AppendResult)>,
+    acknowledgements: Vec<(usize, AppendResult)>,
     term: u64,
     committed: Option<Position>,
-    wanted: Option<Position>,
+    purge_target: Option<Position>,
     floor: Option<Position>,
     kill: Option<(u64, Loss)>,
 }
@@ -120,10 +120,10 @@ impl Run {
             options: SMALL,
             log,
             history: vec![Model::default()],
-            told: Vec::new(),
+            acknowledgements: Vec::new(),
             term: 1,
             committed: None,
-            wanted: None,
+            purge_target: None,
             floor: None,
             kill: None,
         }
@@ -161,7 +161,7 @@ impl Run {
             Action::Append(sizes) => {
                 let next = model.next();
                 let new: Vec<_> = (next..).zip(sizes).map(|(index, bytes)| entry(self.term, index, *bytes)).collect();
-                let told = log.append(new.clone())?;
+                let ack = log.append(new.clone())?;
                 // A crash may cut a batch after any of its entries.
                 for mut entry in new {
                     entry.sealed();
@@ -169,7 +169,7 @@ impl Run {
                     model.entries.push(entry);
                     self.history.push(model.clone());
                 }
-                self.told.push((self.history.len() - 1, told));
+                self.acknowledgements.push((self.history.len() - 1, ack));
             }
             Action::Vote => {
                 self.term += 1;
@@ -179,7 +179,7 @@ impl Run {
                 self.history.push(model);
                 let handle = log.log.clone();
                 log.finish(handle.save_vote(vote))?;
-                self.told.push((self.history.len() - 1, AppendResult::durable()));
+                self.acknowledgements.push((self.history.len() - 1, AppendResult::durable()));
             }
             Action::Truncate(entries) => {
                 self.term += 1;
@@ -211,10 +211,10 @@ impl Run {
             }
             Action::Purge(behind) => {
                 let Some(committed) = self.committed else { return Ok(()) };
-                let Some(upto) = log.log.position_at(committed.index.saturating_sub(*behind)) else { return Ok(()) };
+                let Some(up_to) = log.log.position_at(committed.index.saturating_sub(*behind)) else { return Ok(()) };
                 let handle = log.log.clone();
-                log.finish(handle.purge(upto))?;
-                self.wanted = higher(self.wanted, upto);
+                log.finish(handle.purge(up_to))?;
+                self.purge_target = higher(self.purge_target, up_to);
                 self.purge();
             }
             Action::RaiseFloor => {
@@ -227,15 +227,15 @@ impl Run {
                 self.purge();
             }
             Action::Snapshot(beyond) => {
-                let upto = at(self.term, model.next() + beyond);
-                self.committed = Some(upto);
-                log.log.set_purge_floor(upto);
+                let up_to = at(self.term, model.next() + beyond);
+                self.committed = Some(up_to);
+                log.log.set_purge_floor(up_to);
                 let handle = log.log.clone();
-                log.finish(handle.purge(upto))?;
+                log.finish(handle.purge(up_to))?;
                 // The new floor may first have allowed an older purge.
-                self.floor = higher(self.floor, upto);
+                self.floor = higher(self.floor, up_to);
                 self.purge();
-                self.wanted = higher(self.wanted, upto);
+                self.purge_target = higher(self.purge_target, up_to);
                 self.purge();
             }
             _ => {}
@@ -260,7 +260,7 @@ impl Run {
                 let committed = log.log.committed();
                 let handle = log.log.clone();
                 log.finish(handle.close())?;
-                self.told.push((self.history.len() - 1, AppendResult::durable()));
+                self.acknowledgements.push((self.history.len() - 1, AppendResult::durable()));
                 self.open()?;
                 assert_eq!(self.log.as_ref().unwrap().log.committed(), committed, "after a clean stop");
             }
@@ -285,9 +285,9 @@ impl Run {
 
     /// Adds a purge to the history, if the requested and allowed position has moved.
     fn purge(&mut self) {
-        let (Some(wanted), Some(floor)) = (self.wanted, self.floor) else { return };
+        let (Some(purge_target), Some(floor)) = (self.purge_target, self.floor) else { return };
         let mut model = self.now();
-        model.purge(if floor.index < wanted.index { floor } else { wanted });
+        model.purge(if floor.index < purge_target.index { floor } else { purge_target });
         if model != self.now() {
             self.history.push(model);
         }
@@ -295,7 +295,7 @@ impl Run {
 
     /// The number of changes that are acknowledged.
     fn acknowledged(&self) -> usize {
-        self.told.iter().filter(|(_, told)| told.is_durable()).map(|(changes, _)| *changes).max().unwrap_or(0)
+        self.acknowledgements.iter().filter(|(_, ack)| ack.is_durable()).map(|(changes, _)| *changes).max().unwrap_or(0)
     }
 
     /// Kills the process, with data loss as `loss` says. If `again` is not 0, kills it once more during recovery.
@@ -329,8 +329,8 @@ impl Run {
             assert_eq!(log.log.position_at(committed.index), Some(committed), "what is committed is there");
         }
         self.history = vec![found];
-        self.told.clear();
-        self.wanted = None;
+        self.acknowledgements.clear();
+        self.purge_target = None;
         if let Some(floor) = self.floor {
             log.log.truncate_if_conflicting(floor)?;
             let model = self.now();
@@ -342,7 +342,7 @@ impl Run {
             if self.now().last.is_none_or(|last| last.index < floor.index) {
                 let handle = log.log.clone();
                 log.finish(handle.purge(floor))?;
-                self.wanted = Some(floor);
+                self.purge_target = Some(floor);
                 self.purge();
             }
         }

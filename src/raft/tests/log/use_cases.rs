@@ -23,32 +23,32 @@ fn stepped() -> (SimDisk, Stepped) {
 }
 
 #[test]
-fn entries_are_readable_at_once_and_told_of_only_after_the_sync() {
+fn entries_are_readable_at_once_and_acknowledged_only_after_the_sync() {
     let (disk, mut log) = stepped();
     let durable = log.log.durable_index();
-    let told = log.append(entries(1, 0..4, 30)).unwrap();
+    let ack = log.append(entries(1, 0..4, 30)).unwrap();
     assert_eq!(log.indexes(), [0, 1, 2, 3]);
-    assert_eq!((told.get().is_some(), *durable.borrow()), (false, 0));
+    assert_eq!((ack.get().is_some(), *durable.borrow()), (false, 0));
     let syncs = disk.syncs();
     log.settle().unwrap();
-    assert!(told.is_durable());
+    assert!(ack.is_durable());
     assert_eq!((*durable.borrow(), disk.syncs()), (3, syncs + 1));
 }
 
 #[test]
-fn what_queues_together_is_synced_once() {
+fn appends_that_queue_together_share_one_sync() {
     let (disk, mut log) = stepped();
-    let told: Vec<_> = (0..20).map(|index| log.append(vec![entry(1, index, 10)]).unwrap()).collect();
+    let acks: Vec<_> = (0..20).map(|index| log.append(vec![entry(1, index, 10)]).unwrap()).collect();
     let syncs = disk.syncs();
     log.worker.step().unwrap();
     assert_eq!(disk.syncs(), syncs + 1);
-    assert!(told.iter().all(super::AppendResult::is_durable));
+    assert!(acks.iter().all(super::AppendResult::is_durable));
     let statistics = log.log.statistics();
     assert_eq!((statistics.batches, statistics.entries, statistics.segments), (1, 20, 1));
 }
 
 #[test]
-fn a_batch_is_bounded_and_whoever_waits_for_its_last_entry_is_told_with_it() {
+fn a_batch_is_bounded_and_notifies_the_waiter_for_its_last_entry() {
     let (_, mut log) = stepped();
     let first = log.append(entries(1, 0..3, 600)).unwrap();
     let second = log.append(entries(1, 3..4, 600)).unwrap();
@@ -211,12 +211,12 @@ fn a_marker_is_written_at_idle_and_segments_are_prepared_ahead() {
 }
 
 #[test]
-fn whoever_waits_when_the_writer_goes_is_told() {
+fn waiters_are_notified_when_the_writer_is_dropped() {
     let (_, mut log) = stepped();
-    let told = log.append(entries(1, 0..2, 10)).unwrap();
+    let ack = log.append(entries(1, 0..2, 10)).unwrap();
     let closing = log.log.clone();
     log.worker = Box::new(Nothing);
-    assert!(told.get().unwrap().is_err());
+    assert!(ack.get().unwrap().is_err());
     assert!(log.finish(closing.close()).is_err());
 }
 
@@ -230,7 +230,7 @@ impl meshstore_platform::Worker for Nothing {
 
 /// openraft's own traits, on real files, with the writer as a background task.
 #[tokio::test]
-async fn openraft_finds_what_it_asks_for() {
+async fn the_log_serves_openrafts_storage_interface() {
     let directory = tempfile::tempdir().unwrap();
     let environment = Environment {
         disk: Arc::new(RealDisk),

@@ -13,13 +13,13 @@ use crate::{
 /// The decompressed pairs of a block.
 pub(super) fn open_block(sealed: &[u8]) -> Result<Bytes, DecodeError> {
     let payload = open_envelope(sealed, Kind::FileChunk)?;
-    let malformed = |what: &dyn std::fmt::Display| DecodeError::Payload(format!("block: {what}"));
+    let malformed = |reason: &dyn std::fmt::Display| DecodeError::Payload(format!("block: {reason}"));
     let (raw_len, compressed) = payload.split_first_chunk::<4>().ok_or(DecodeError::Short)?;
     let raw_len = u32::from_le_bytes(*raw_len) as usize;
     if raw_len == 0 || raw_len > BLOCK_BYTES_MAX {
         return Err(malformed(&format!("{raw_len} bytes of pairs")));
     }
-    decompress(compressed, raw_len).map(Bytes::from).map_err(|why| malformed(&why))
+    decompress(compressed, raw_len).map(Bytes::from).map_err(|error| malformed(&error))
 }
 
 /// A pair as it stands in a block.

@@ -48,7 +48,7 @@ pub const CHUNK_BYTES: usize = 64 << 10;
 const BLOCK_BYTES_MAX: usize = 64 << 20;
 /// Max bytes of uncompressed meta.
 const META_BYTES_MAX: usize = 1 << 30;
-/// The format version that this program writes, and the newest that it reads.
+/// The format version that this binary writes, and the newest that it reads.
 const FORMAT: u8 = 1;
 /// zstd's fastest ordinary level, which still halves most data.
 const ZSTD_LEVEL: i32 = 1;
@@ -130,12 +130,12 @@ pub fn decode_front(sealed: &[u8]) -> Result<Header, DecodeError> {
 
 fn decode_header(payload: &[u8]) -> Result<Header, DecodeError> {
     let stored: StoredHeader = codec::decode_payload(payload)?;
-    let malformed = |what: &dyn std::fmt::Display| DecodeError::Payload(format!("meta: {what}"));
+    let malformed = |reason: &dyn std::fmt::Display| DecodeError::Payload(format!("meta: {reason}"));
     let meta_bytes = usize::try_from(stored.meta_bytes).unwrap_or(usize::MAX);
     if meta_bytes > META_BYTES_MAX {
         return Err(malformed(&format!("{meta_bytes} bytes")));
     }
-    let meta = decompress(&stored.meta_zstd, meta_bytes).map_err(|why| malformed(&why))?;
+    let meta = decompress(&stored.meta_zstd, meta_bytes).map_err(|error| malformed(&error))?;
     let checkpoint = Checkpoint {
         position: stored.position,
         revision: stored.revision,
@@ -154,7 +154,7 @@ fn decompress(compressed: &[u8], bytes: usize) -> Result<Vec<u8>, String> {
         return Err(format!("{bytes} bytes, of {} compressed", compressed.len()));
     }
     thread_local! {
-        /// Making one takes longer than decompressing a block.
+        /// Creating one takes longer than decompressing a block.
         static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
     }
     let mut raw = Vec::with_capacity(bytes);
@@ -217,7 +217,7 @@ mod tests {
         MS\x08\x01\x00\x14\x00\x00\x001\xd8qR\x02\x01\x1c\xfe\xff5FA4\x1dB\xc02\x93\x16\xd8\xad&{c";
 
     #[test]
-    fn a_length_is_believed_only_if_it_can_be() {
+    fn an_impossible_decompressed_length_is_refused() {
         let zeros = vec![0; 8 << 20];
         let compressed = zstd::bulk::compress(&zeros, ZSTD_LEVEL).unwrap();
         assert_eq!(decompress(&compressed, zeros.len()), Ok(zeros));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn format_1_can_be_read_for_good() {
+    fn format_1_stays_readable() {
         let directory = tempfile::tempdir().unwrap();
         for bytes in [FORMAT_1, &encode()] {
             let (header, pairs) = read(&directory.path().join("file"), bytes);

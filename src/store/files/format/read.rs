@@ -234,8 +234,8 @@ impl Content {
         })
     }
 
-    fn damaged(&self, what: impl std::fmt::Display) -> Fault {
-        Fault::damaged(&self.path, self.offset, what)
+    fn damaged(&self, reason: impl std::fmt::Display) -> Fault {
+        Fault::damaged(&self.path, self.offset, reason)
     }
 
     /// The next pair of the current block, which must not be empty.
@@ -302,10 +302,10 @@ impl Iterator for Reader {
 /// Reads the envelope at an offset. A length that reaches beyond the end of the file is refused before memory is allocated. No
 /// byte is read twice, because the file may be a stream that can be read only once.
 fn read_envelope(file: &dyn File, path: &Path, offset: u64, length: u64) -> Result<Vec<u8>, Fault> {
-    let damaged = |what: DecodeError| Fault::damaged(path, offset, what);
-    let mut front = [0; codec::HEADER_BYTES];
-    read_exactly(file, path, &mut front, offset, offset)?;
-    let Some(sealed_len) = codec::sealed_len(&front) else {
+    let damaged = |error: DecodeError| Fault::damaged(path, offset, error);
+    let mut header_bytes = [0; codec::HEADER_BYTES];
+    read_exactly(file, path, &mut header_bytes, offset, offset)?;
+    let Some(sealed_len) = codec::sealed_len(&header_bytes) else {
         return Err(damaged(DecodeError::Payload("no envelope begins here".into())));
     };
     if sealed_len as u64 > length.saturating_sub(offset) {
@@ -313,7 +313,7 @@ fn read_envelope(file: &dyn File, path: &Path, offset: u64, length: u64) -> Resu
     }
     let mut sealed = vec![0; sealed_len];
     if let Some((begin, rest)) = sealed.split_first_chunk_mut() {
-        *begin = front;
+        *begin = header_bytes;
         read_exactly(file, path, rest, offset + codec::HEADER_BYTES as u64, offset)?;
     }
     Ok(sealed)
@@ -327,7 +327,7 @@ pub(super) fn read_exactly(
     offset: u64,
     envelope_offset: u64,
 ) -> Result<(), Fault> {
-    let damaged = |what: DecodeError| Fault::damaged(path, envelope_offset, what);
+    let damaged = |reason: DecodeError| Fault::damaged(path, envelope_offset, reason);
     match file.read_at(buffer, offset) {
         Ok(read) if read == buffer.len() => Ok(()),
         Ok(_) => Err(damaged(DecodeError::Short)),

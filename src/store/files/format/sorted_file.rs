@@ -85,9 +85,9 @@ impl SortedFile {
         self.cache.value(id, key).or_else(|| fetch().inspect(|value| self.cache.insert_value(id, key, value)))
     }
 
-    /// The pairs with `start <= key < end`, in order; with `back` in reverse order.
-    pub fn range(self: &Arc<Self>, start: &[u8], end: Option<&[u8]>, back: bool) -> Range {
-        self.range_of(&Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice).as_ref(), back, Caching::Keep)
+    /// The pairs with `start <= key < end`, in order; with `reverse` in reverse order.
+    pub fn range(self: &Arc<Self>, start: &[u8], end: Option<&[u8]>, reverse: bool) -> Range {
+        self.range_of(&Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice).as_ref(), reverse, Caching::Keep)
     }
 
     /// Like [`SortedFile::range`], for bounds that several files share.
@@ -95,7 +95,7 @@ impl SortedFile {
         self: &Arc<Self>,
         start: &Bytes,
         end: Option<&Bytes>,
-        back: bool,
+        reverse: bool,
         caching: Caching,
     ) -> Range {
         let blocks = self.map.blocks_within(start, end.map(|end| &end[..]));
@@ -103,7 +103,7 @@ impl SortedFile {
             file: Arc::clone(self),
             start: start.clone(),
             end: end.cloned(),
-            back,
+            reverse,
             caching,
             blocks: blocks.clone(),
             unread_blocks: blocks,
@@ -143,7 +143,7 @@ pub struct Range {
     file: Arc<SortedFile>,
     start: Bytes,
     end: Option<Bytes>,
-    back: bool,
+    reverse: bool,
     caching: Caching,
     /// The numbers of all blocks of the range.
     blocks: ops::Range<usize>,
@@ -174,8 +174,8 @@ impl Iterator for Range {
     type Item = Result<Pair, Fault>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let back = self.back;
-        let take = |numbers: &mut ops::Range<usize>| if back { numbers.next_back() } else { numbers.next() };
+        let reverse = self.reverse;
+        let take = |numbers: &mut ops::Range<usize>| if reverse { numbers.next_back() } else { numbers.next() };
         loop {
             if let Some(number) = take(&mut self.pairs) {
                 return self.block.as_ref()?.pair(number).map(Ok);

@@ -181,7 +181,7 @@ impl Writer {
     pub(crate) fn finish_with_map(mut self) -> Result<MappedFile, Fault> {
         self.encoder.end(&mut self.buffer)?;
         self.write()?;
-        let failed = |doing, error| Fault::io(doing, self.guard.path(), &error);
+        let failed = |operation, error| Fault::io(operation, self.guard.path(), &error);
         self.file.sync().map_err(|error| failed("syncing", error))?;
         let directory = self.guard.path().parent().unwrap_or(Path::new("/"));
         self.disk.sync_dir(directory).map_err(|error| failed("syncing the directory of", error))?;

@@ -34,9 +34,9 @@ pub(super) fn unescape(stored: &[u8]) -> Option<Bytes> {
     let mut key = BytesMut::with_capacity(stored.len());
     let mut rest = stored;
     while let Some(at) = rest.windows(RUN.len()).position(|run| run == RUN) {
-        let (before, behind) = rest.split_at(at + RUN.len());
+        let (before, after) = rest.split_at(at + RUN.len());
         key.extend_from_slice(before);
-        rest = behind.strip_prefix(&[STUFFING])?;
+        rest = after.strip_prefix(&[STUFFING])?;
     }
     key.extend_from_slice(rest);
     Some(key.freeze())
@@ -58,7 +58,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_stored_key_keeps_its_place_and_comes_back() {
+    fn escaped_keys_keep_their_order_and_round_trip() {
         let keys = keys();
         let stored: Vec<_> = keys.iter().map(|key| escape(key).into_owned()).collect();
         assert!(stored.is_sorted());

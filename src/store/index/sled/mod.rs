@@ -72,7 +72,7 @@ const DEAD_BYTES_KEY: &[u8] = b"dead";
 /// sled, in a directory of its own.
 pub(crate) struct Sled {
     directory: PathBuf,
-    /// sled's data file, opened before any write, so that it hears of every failed sync.
+    /// sled's data file, opened before any write, so that every failed sync is reported on it.
     data_file: fs::File,
     db: Db,
     pairs: Tree,
@@ -96,20 +96,20 @@ struct WriterState {
 impl Sled {
     /// Opens the index in a directory, or creates it. May panic if its files are damaged.
     pub(crate) fn open(directory: &Path, cache_bytes: u64) -> Result<Self, Fault> {
-        let failed = |doing: &str, error: &dyn std::fmt::Display| {
-            Fault::new(format!("{doing} the index {}: {error}", directory.display()))
+        let failed = |operation: &str, error: &dyn std::fmt::Display| {
+            Fault::new(format!("{operation} the index {}: {error}", directory.display()))
         };
         let config = Config::new()
             .path(directory)
             .cache_capacity(cache_bytes)
             .mode(Mode::HighThroughput)
             .flush_every_ms(u64::try_from(CLEAN_EVERY.as_millis()).ok());
-        let mut tries = 0;
+        let mut attempts = 0;
         let db = loop {
             match config.open() {
                 Ok(db) => break db,
-                Err(error) if tries < LOCK_TRIES && error.to_string().contains("could not acquire lock") => {
-                    tries += 1;
+                Err(error) if attempts < LOCK_TRIES && error.to_string().contains("could not acquire lock") => {
+                    attempts += 1;
                     thread::sleep(LOCK_WAIT);
                 }
                 Err(error) => return Err(failed("opening", &error)),
@@ -159,9 +159,9 @@ impl Sled {
         self.data_file.sync_all().map_err(|error| sync_fault(&self.directory.join(DATA_FILE), &error))
     }
 
-    fn damaged(&self, key: &[u8], what: &str) -> Fault {
+    fn damaged(&self, key: &[u8], reason: &str) -> Fault {
         Fault::new(format!(
-            "the index {} is damaged at key {}: {what}",
+            "the index {} is damaged at key {}: {reason}",
             self.directory.display(),
             meshstore_api::redact::key(key)
         ))
@@ -172,17 +172,17 @@ impl Sled {
     }
 
     /// The value that a stored entry stands for; `None` if it was moved or removed meanwhile.
-    fn load(&self, key: &[u8], stored: &[u8], ahead: &mut ReadAhead) -> Result<Option<Bytes>, Fault> {
+    fn load(&self, key: &[u8], stored: &[u8], read_ahead: &mut ReadAhead) -> Result<Option<Bytes>, Fault> {
         match stored.split_first() {
             Some((&TAG_INLINE, value)) => Ok(Some(Bytes::copy_from_slice(value))),
-            _ => self.values.get(key, pointer(stored).ok_or_else(|| self.damaged(key, "not a value"))?, ahead),
+            _ => self.values.get(key, pointer(stored).ok_or_else(|| self.damaged(key, "not a value"))?, read_ahead),
         }
     }
 
     /// The value of a stored key, given its entry in sled. Reads the entry again for as long as it changes meanwhile.
-    fn resolve(&self, key: &[u8], mut stored: IVec, ahead: &mut ReadAhead) -> Result<Option<Bytes>, Fault> {
+    fn resolve(&self, key: &[u8], mut stored: IVec, read_ahead: &mut ReadAhead) -> Result<Option<Bytes>, Fault> {
         loop {
-            if let Some(value) = self.load(key, &stored, ahead)? {
+            if let Some(value) = self.load(key, &stored, read_ahead)? {
                 return Ok(Some(value));
             }
             match self.pairs.get(key).map_err(|error| self.fault(error))? {
@@ -211,11 +211,11 @@ impl Sled {
     fn pair(
         &self,
         found: Result<(IVec, IVec), sled::Error>,
-        ahead: &mut ReadAhead,
+        read_ahead: &mut ReadAhead,
     ) -> Result<Option<(Bytes, Bytes)>, Fault> {
         let (stored, value) = found.map_err(|error| self.fault(error))?;
         let key = unescape(&stored).ok_or_else(|| self.damaged(&stored, "it is not as keys are stored"))?;
-        Ok(self.resolve(&stored, value, ahead)?.map(|value| (key, value)))
+        Ok(self.resolve(&stored, value, read_ahead)?.map(|value| (key, value)))
     }
 
     /// Stores an entry in sled. Returns the previous one.
@@ -279,13 +279,13 @@ impl Engine for Sled {
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        let mut ahead = ReadAhead::for_entries(limit);
-        Page::fill(self.within(start, end), limit, |pair| self.pair(pair, &mut ahead))
+        let mut read_ahead = ReadAhead::for_entries(limit);
+        Page::fill(self.within(start, end), limit, |pair| self.pair(pair, &mut read_ahead))
     }
 
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        let mut ahead = ReadAhead::default();
-        Page::fill(self.within(start, end).rev(), limit, |pair| self.pair(pair, &mut ahead))
+        let mut read_ahead = ReadAhead::default();
+        Page::fill(self.within(start, end).rev(), limit, |pair| self.pair(pair, &mut read_ahead))
     }
 
     fn write(&self, pairs: &[Pair]) -> Result<(), Fault> {
@@ -293,7 +293,7 @@ impl Engine for Sled {
         self.preallocate()?;
         let pairs: Vec<_> = pairs.iter().map(|(key, value)| (escape(key), value.as_deref())).collect();
         let is_external = |value: &&[u8]| value.len() >= EXTERNAL_VALUE_BYTES;
-        // Written before sled's entries, so that a reader who finds a pointer finds the value there.
+        // Written before sled's entries, so that a reader that finds a pointer finds the value there.
         let mut pointers = self
             .values
             .append(pairs.iter().filter_map(|(key, value)| Some((key.as_ref(), value.filter(is_external)?))))?

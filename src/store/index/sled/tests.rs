@@ -5,7 +5,7 @@ use std::process::Command;
 use super::{keys::tests::keys, *};
 
 #[test]
-fn a_key_that_an_earlier_program_wrote_is_found_out() {
+fn an_unescaped_key_from_an_earlier_release_is_a_fault() {
     let directory = tempfile::tempdir().unwrap();
     let sled = Sled::open(directory.path(), 1 << 20).unwrap();
     // If it were decoded as it stands, it would be counted, though `get` would not find it.
@@ -38,7 +38,7 @@ fn bytes_in(directory: &Path) -> u64 {
 }
 
 #[test]
-fn values_are_overwritten_without_end_and_their_files_do_not_grow() {
+fn value_files_stay_bounded_under_repeated_overwrites() {
     let directory = tempfile::tempdir().unwrap();
     let open = || Sled::open(directory.path(), 1 << 20).unwrap();
     let mut sled = open();
@@ -73,7 +73,7 @@ fn values_are_overwritten_without_end_and_their_files_do_not_grow() {
 }
 
 #[test]
-fn what_was_removed_before_a_kill_is_won_back() {
+fn space_of_values_removed_before_a_kill_is_reclaimed() {
     let directory = tempfile::tempdir().unwrap();
     let pair = |key: usize, value: Option<usize>| {
         (Bytes::from(key.to_string()), value.map(|byte| Bytes::from(vec![u8::try_from(byte).unwrap(); 64 << 10])))
@@ -118,7 +118,7 @@ fn owned(path: &Path) -> u64 {
 }
 
 #[test]
-fn what_a_write_may_take_is_there_before_it_begins() {
+fn a_write_preallocates_space_in_the_data_file() {
     let directory = tempfile::tempdir().unwrap();
     let sled = Sled::open(directory.path(), 1 << 20).unwrap();
     let file = directory.path().join(DATA_FILE);
@@ -129,35 +129,38 @@ fn what_a_write_may_take_is_there_before_it_begins() {
 
 /// A file system in a file on a small tmpfs. When the tmpfs is full, writes to the inner file system cannot reach it. `None`,
 /// with a message, if this process may not mount.
-fn unreliable(home: &Path) -> Option<PathBuf> {
+fn unreliable(root: &Path) -> Option<PathBuf> {
     let script = "mkdir memory disk && mount -t tmpfs -o size=64m meshstore-test memory && truncate -s 200M memory/image \
                   && mkfs.ext4 -q -F -m 0 -O ^has_journal memory/image && mount -o loop memory/image disk";
-    let made = Command::new("sh").args(["-c", script]).current_dir(home).output().unwrap();
-    if !made.status.success() {
-        meshstore_test_support::skip(&format!("cannot mount a file system: {}", String::from_utf8_lossy(&made.stderr)));
+    let output = Command::new("sh").args(["-c", script]).current_dir(root).output().unwrap();
+    if !output.status.success() {
+        meshstore_test_support::skip(&format!(
+            "cannot mount a file system: {}",
+            String::from_utf8_lossy(&output.stderr)
+        ));
         return None;
     }
-    Some(home.join("disk"))
+    Some(root.join("disk"))
 }
 
 #[test]
-fn a_sync_that_failed_for_another_is_heard() {
-    let home = tempfile::tempdir().unwrap();
-    let heard = unreliable(home.path()).map(|disk| {
+fn a_failed_sync_on_another_file_handle_is_reported() {
+    let root = tempfile::tempdir().unwrap();
+    let sync_result = unreliable(root.path()).map(|disk| {
         let sled = Sled::open(&disk.join("index"), 1 << 20).unwrap();
         sled.sync().unwrap();
-        let mut ballast = fs::File::create(home.path().join("memory/ballast")).unwrap();
+        let mut ballast = fs::File::create(root.path().join("memory/ballast")).unwrap();
         while std::io::Write::write_all(&mut ballast, &[7; 4_096]).is_ok() {}
         // More data takes the same way: into the page cache, where it can never be written back.
         let file = fs::File::options().write(true).open(disk.join("index").join(DATA_FILE)).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &vec![7; 8 << 20], 16 << 20).unwrap();
         // sled's thread gets the error, and only logs it.
         let other_sync_failed = file.sync_all().is_err();
-        let heard = sled.sync_data_file();
+        let sync_result = sled.sync_data_file();
         Box::new(sled).abandon();
-        (other_sync_failed, heard.map_err(|fault| fault.is_full()))
+        (other_sync_failed, sync_result.map_err(|fault| fault.is_full()))
     });
     let unmount = "umount -l disk; umount -l memory";
-    let _ = Command::new("sh").args(["-c", unmount]).current_dir(home.path()).output();
-    assert!(heard.is_none_or(|heard| heard == (true, Err(false))), "{heard:?}");
+    let _ = Command::new("sh").args(["-c", unmount]).current_dir(root.path()).output();
+    assert!(sync_result.is_none_or(|sync_result| sync_result == (true, Err(false))), "{sync_result:?}");
 }

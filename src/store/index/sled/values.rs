@@ -179,44 +179,52 @@ impl Values {
         self.directory.join(number.to_string())
     }
 
-    fn damaged(&self, pointer: ValuePointer, what: &str) -> Fault {
+    fn damaged(&self, pointer: ValuePointer, reason: &str) -> Fault {
         // Not reported as damage, which would ask peers for help: the index is rebuilt from this node's own files.
         Fault::new(format!(
-            "{} is not what was written at offset {}: {what}",
+            "{} is not what was written at offset {}: {reason}",
             self.path(pointer.file).display(),
             pointer.offset
         ))
     }
 
     /// The value at a pointer, whose entry must have this key; `None` if the file was removed meanwhile.
-    pub(super) fn get(&self, key: &[u8], pointer: ValuePointer, ahead: &mut ReadAhead) -> Result<Option<Bytes>, Fault> {
-        if ahead.entry(pointer).is_none() {
+    pub(super) fn get(
+        &self,
+        key: &[u8],
+        pointer: ValuePointer,
+        read_ahead: &mut ReadAhead,
+    ) -> Result<Option<Bytes>, Fault> {
+        if read_ahead.entry(pointer).is_none() {
             let Some((file, bytes)) = self.file(pointer.file) else { return Ok(None) };
             let rest = bytes.saturating_sub(pointer.offset.into());
             if u64::from(pointer.bytes) > rest {
                 return Err(self.damaged(pointer, "it ends there"));
             }
-            let is_sequential = ahead.last == Some((pointer.file, pointer.offset));
-            let likely = pointer.bytes.saturating_mul(ahead.remaining).min(READ_AHEAD_BYTES);
-            let bytes =
-                if is_sequential { u64::from(pointer.bytes.max(likely)).min(rest) } else { pointer.bytes.into() };
+            let is_sequential = read_ahead.last == Some((pointer.file, pointer.offset));
+            let estimated_bytes = pointer.bytes.saturating_mul(read_ahead.remaining).min(READ_AHEAD_BYTES);
+            let bytes = if is_sequential {
+                u64::from(pointer.bytes.max(estimated_bytes)).min(rest)
+            } else {
+                pointer.bytes.into()
+            };
             // Reuses the buffer, unless a returned value is still a slice of it.
-            let mut read = mem::take(&mut ahead.read).try_into_mut().unwrap_or_default();
+            let mut read = mem::take(&mut read_ahead.read).try_into_mut().unwrap_or_default();
             read.resize(usize::try_from(bytes).unwrap_or(usize::MAX), 0);
             file.read_exact_at(&mut read, pointer.offset.into())
                 .map_err(|error| Fault::io("reading", &self.path(pointer.file), &error))?;
-            ahead.file = pointer.file;
-            ahead.offset = pointer.offset;
-            ahead.read = read.freeze();
+            read_ahead.file = pointer.file;
+            read_ahead.offset = pointer.offset;
+            read_ahead.read = read.freeze();
         }
-        ahead.last = Some((pointer.file, pointer.end()));
-        ahead.remaining = ahead.remaining.saturating_sub(1);
-        match ahead.entry(pointer).and_then(parse) {
+        read_ahead.last = Some((pointer.file, pointer.end()));
+        read_ahead.remaining = read_ahead.remaining.saturating_sub(1);
+        match read_ahead.entry(pointer).and_then(parse) {
             // Copied, because a slice would keep everything that was read with it in memory.
             Some((stored_key, value)) if stored_key == key && value.len() < ZERO_COPY_BYTES => {
                 Ok(Some(Bytes::copy_from_slice(value)))
             }
-            Some((stored_key, value)) if stored_key == key => Ok(Some(ahead.read.slice_ref(value))),
+            Some((stored_key, value)) if stored_key == key => Ok(Some(read_ahead.read.slice_ref(value))),
             _ => Err(self.damaged(pointer, "its checksum or its key differs")),
         }
     }
@@ -306,7 +314,7 @@ impl Values {
             if !entries.is_empty() {
                 return Ok(entries);
             }
-            offset = offset.saturating_add(length(next_begin(&piece)));
+            offset = offset.saturating_add(length(next_envelope_offset(&piece)));
         }
         Ok(Vec::new())
     }
@@ -392,11 +400,11 @@ fn entries(mut piece: Bytes, mut pointer: ValuePointer) -> Vec<Entry> {
 }
 
 /// How many bytes to skip from the front of a piece, where no valid entry begins, to where one may begin.
-fn next_begin(piece: &[u8]) -> usize {
-    let begins = |at: &usize| piece.get(*at..).and_then(codec::sealed_len).is_some();
+fn next_envelope_offset(piece: &[u8]) -> usize {
+    let is_envelope_start = |at: &usize| piece.get(*at..).and_then(codec::sealed_len).is_some();
     // A header may be cut off at the end of the piece, so its last bytes are not skipped.
     let all = if piece.len() > codec::HEADER_BYTES { piece.len() - codec::HEADER_BYTES } else { piece.len() };
-    (1..all).find(begins).unwrap_or(all)
+    (1..all).find(is_envelope_start).unwrap_or(all)
 }
 
 /// Key and value of an entry; `None` if it is damaged.
@@ -411,16 +419,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_appended_is_read_in_order_however_long_it_is() {
+    fn appended_values_of_any_length_are_read_in_order() {
         let directory = tempfile::tempdir().unwrap();
         let values = Values::open(directory.path().join("values"), &[]).unwrap();
         let lengths = [3 * PIECE_BYTES, 0, 700, PIECE_BYTES, 1, 2 * PIECE_BYTES];
         let pairs = lengths.map(|length| (length.to_string(), vec![7; length]));
         let pointers = values.append(pairs.iter().map(|(key, value)| (key.as_bytes(), value.as_slice()))).unwrap();
         let mut offset = 0;
-        let mut ahead = ReadAhead::for_entries(pairs.len());
+        let mut read_ahead = ReadAhead::for_entries(pairs.len());
         for ((key, value), pointer) in pairs.iter().zip(pointers) {
-            assert_eq!(values.get(key.as_bytes(), pointer, &mut ahead).unwrap().as_deref(), Some(value.as_slice()));
+            assert_eq!(
+                values.get(key.as_bytes(), pointer, &mut read_ahead).unwrap().as_deref(),
+                Some(value.as_slice())
+            );
             let entries = values.read(0, offset).unwrap();
             let Entry { pointer: found, key: stored_key, value: read } = &entries[0];
             assert_eq!((*found, stored_key.as_ref(), read.as_ref()), (pointer, key.as_bytes(), value.as_slice()));
@@ -430,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_behind_a_hole_is_found() {
+    fn entries_after_a_hole_are_found() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("values");
         let values = Values::open(path.clone(), &[]).unwrap();

@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Paths and the only places where they may be used. Which crate may use which others stands in the manifests, and cargo holds it;
+/// Paths and the only files or folders that may use them. The manifests define the dependencies between crates, which cargo enforces;
 /// these are the finer rules.
 const HOMES: &[(&str, &[&str])] = &[
     ("sled", &["src/store/index/sled"]),
@@ -59,10 +59,10 @@ const HOMES: &[(&str, &[&str])] = &[
 
 /// Text that ties code to one operating system, in strings, too.
 const SYSTEM_SPECIFIC: &[&str] = &["target_os", "target_vendor", "\"/proc\"", "/proc/", "/sys/", "/dev/shm"];
-/// Where that may stand. The clock is apart because clients use it.
+/// Where such text is allowed. The clock is separate because clients use it.
 const SYSTEM_SPECIFIC_HOMES: &[&str] = &["src/platform/os/", "src/api/uptime.rs"];
 
-/// Paths that may not be used in these places, and why.
+/// Paths that may not be used in these files or folders, with the reason.
 const BANNED: &[(&str, &[&str], &str)] = &[
     ("meshstore_api::limits", &["src/core/"], "a limit may change with a release, what apply does may not"),
     ("tonic", &["src/api/model/"], "the model is plain data"),
@@ -306,7 +306,7 @@ fn assert_none_broken(broken: &[String]) {
 }
 
 #[test]
-fn crates_stay_at_home() {
+fn restricted_paths_are_used_only_where_allowed() {
     let mut broken = Vec::new();
     for source in sources().iter().filter(|source| !is_test(&source.path)) {
         let named = |path: &str| -> Vec<usize> {
@@ -314,15 +314,15 @@ fn crates_stay_at_home() {
             let found = paths(&source.code, first).into_iter();
             found.filter(|(_, found)| begins(found, path)).map(|(line, _)| line).collect()
         };
-        let is_in = |places: &[&str]| places.iter().any(|place| source.path.starts_with(place));
+        let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| source.path.starts_with(prefix));
         for (path, homes) in HOMES.iter().filter(|(_, homes)| !is_in(homes)) {
             for line in named(path) {
                 broken.push(format!("{}:{line}: `{path}` is at home in {}", source.path, homes.join(", ")));
             }
         }
-        for (path, _, why) in BANNED.iter().filter(|(_, places, _)| is_in(places)) {
+        for (path, _, reason) in BANNED.iter().filter(|(_, prefixes, _)| is_in(prefixes)) {
             for line in named(path) {
-                broken.push(format!("{}:{line}: `{path}` may not be used here: {why}", source.path));
+                broken.push(format!("{}:{line}: `{path}` may not be used here: {reason}", source.path));
             }
         }
     }
@@ -331,7 +331,7 @@ fn crates_stay_at_home() {
 
 /// Compiling for macOS would find neither a path that only Linux has, nor a step that is left out there.
 #[test]
-fn one_module_knows_the_operating_system() {
+fn os_specific_code_is_confined_to_one_module() {
     let mut broken = Vec::new();
     let is_exempt = |path: &str| is_test(path) || SYSTEM_SPECIFIC_HOMES.iter().any(|home| path.starts_with(home));
     for Source { path, text, .. } in sources().iter().filter(|source| !is_exempt(&source.path)) {
@@ -357,7 +357,7 @@ fn no_check_needs_a_debug_build() {
 }
 
 #[test]
-fn every_file_is_finished_and_says_what_it_is() {
+fn every_file_has_a_module_doc_and_no_unfinished_marker() {
     let mut broken = Vec::new();
     for Source { path, text, .. } in &sources() {
         for (line, content) in (1..).zip(text.lines()) {
@@ -374,15 +374,15 @@ fn every_file_is_finished_and_says_what_it_is() {
 
 /// A rule about a folder that was renamed would hold for ever.
 #[test]
-fn every_place_of_a_rule_exists() {
+fn every_path_in_a_rule_exists() {
     let sources = sources();
-    let homes = HOMES.iter().flat_map(|(_, places)| *places);
-    let banned = BANNED.iter().flat_map(|(_, places, _)| *places);
+    let homes = HOMES.iter().flat_map(|(_, prefixes)| *prefixes);
+    let banned = BANNED.iter().flat_map(|(_, prefixes, _)| *prefixes);
     let server = SERVER_FOLDERS.iter().map(|folder| format!("src/server/{folder}"));
-    let places = homes.chain(banned).chain(SYSTEM_SPECIFIC_HOMES).map(ToString::to_string).chain(server);
-    let gone = places.filter(|place| !sources.iter().any(|source| source.path.starts_with(place)));
+    let prefixes = homes.chain(banned).chain(SYSTEM_SPECIFIC_HOMES).map(ToString::to_string).chain(server);
+    let missing = prefixes.filter(|prefix| !sources.iter().any(|source| source.path.starts_with(prefix)));
     assert_none_broken(
-        &gone.map(|place| format!("tests/tidy.rs names {place}, which does not exist")).collect::<Vec<_>>(),
+        &missing.map(|prefix| format!("tests/tidy.rs names {prefix}, which does not exist")).collect::<Vec<_>>(),
     );
 }
 
@@ -462,7 +462,7 @@ fn every_dependency_is_explained() {
 }
 
 #[test]
-fn this_test_reads_code_as_it_is_meant() {
+fn the_source_scanner_parses_code_correctly() {
     let code =
         code_of("a \"sled::x\" b // crate::rpc\nr#\"crate::a\"# '\"' crate::model /* sled:: /* */ */ 'a: &'a str\n");
     assert_eq!(paths(&code, "sled"), []);

@@ -81,10 +81,10 @@ fn plan(seed: u64, nemeses: &[Nemesis], chosen: bool) -> Plan {
 /// Makes the runs one after the other, and lists the failures with their seeds at the end.
 pub async fn run() {
     super::tools::sweep();
-    let wanted = names("CHAOS_NEMESIS");
-    let (nemeses, skipped) = available(&wanted, text("MESHSTORE_OTHER_BINARY").is_some());
-    for why in &skipped {
-        eprintln!("left out: {why}");
+    let requested = names("CHAOS_NEMESIS");
+    let (nemeses, skipped) = available(&requested, text("MESHSTORE_OTHER_BINARY").is_some());
+    for reason in &skipped {
+        eprintln!("left out: {reason}");
     }
     assert!(!nemeses.is_empty(), "this machine can inject none of these faults");
     let runs = number("CHAOS_RUNS").unwrap_or(1);
@@ -94,7 +94,7 @@ pub async fn run() {
     let mut faults = 0;
     let mut summary = String::from("# Runs\n\n");
     for number in 0..runs {
-        let plan = plan(first + number, &nemeses, !wanted.is_empty());
+        let plan = plan(first + number, &nemeses, !requested.is_empty());
         let report = run::run(&plan).await;
         answered += report.answered();
         faults += report.faults.len();
@@ -117,8 +117,8 @@ pub async fn regress() {
         let [seed, seconds, nodes, kinds, faults] = schedule.split(' ').collect::<Vec<_>>()[..] else {
             panic!("not five words: {schedule}")
         };
-        let of = |names: &str| names.split(',').map(str::to_owned).collect::<Vec<_>>();
-        let (nemeses, skipped) = available(&of(faults), false);
+        let split = |names: &str| names.split(',').map(str::to_owned).collect::<Vec<_>>();
+        let (nemeses, skipped) = available(&split(faults), false);
         if !skipped.is_empty() {
             meshstore_test_support::skip(&format!("schedule {seed}: the fault {}", skipped.join("; ")));
             continue;
@@ -127,7 +127,7 @@ pub async fn regress() {
             seed: seed.parse().unwrap(),
             seconds: seconds.parse().unwrap(),
             nodes: nodes.parse().unwrap(),
-            workloads: of(kinds),
+            workloads: split(kinds),
             nemeses,
             injects_all: false,
             liveness: None,
@@ -149,7 +149,7 @@ pub fn list() {
     let kinds: Vec<&str> = workloads::all().iter().map(|workload| workload.name()).collect();
     println!("workloads: {}\nnemeses:\n{}", kinds.join(", "), nemesis::list());
     let (_, skipped) = available(&[], text("MESHSTORE_OTHER_BINARY").is_some());
-    for why in skipped {
-        println!("not here: {why}");
+    for reason in skipped {
+        println!("not here: {reason}");
     }
 }

@@ -24,12 +24,12 @@ pub const LIMIT: Duration = Duration::from_secs(60);
 /// Prefix of the clusters' directories; the process id follows.
 pub const DIRECTORY: &str = "meshstore-chaos-";
 
-/// Repeats `ask` until it returns something, or the time is over.
-pub async fn within<T>(limit: Duration, mut ask: impl AsyncFnMut() -> Option<T>) -> Option<T> {
+/// Repeats `poll` until it returns something, or the time is over.
+pub async fn within<T>(limit: Duration, mut poll: impl AsyncFnMut() -> Option<T>) -> Option<T> {
     let end = Instant::now() + limit;
     loop {
-        if let Some(answer) = ask().await {
-            return Some(answer);
+        if let Some(value) = poll().await {
+            return Some(value);
         }
         if Instant::now() > end {
             return None;
@@ -153,7 +153,7 @@ impl Cluster {
             });
             match ready.await {
                 Some(true) => {}
-                Some(false) => return Err(format!("node {} ended while it started: {}", node.id, node.last_words())),
+                Some(false) => return Err(format!("node {} ended while it started: {}", node.id, node.last_error())),
                 None => return Err(format!("node {} is not ready after {:?}", node.id, self.ready_limit)),
             }
         }
@@ -195,19 +195,19 @@ impl Cluster {
         let original = self.nodes.iter().find(|node| node.id == id).unwrap();
         let addresses = match &self.network {
             Some(network) => {
-                let address = network.address(original.place as usize);
+                let address = network.address(original.slot as usize);
                 [7_411, 7_412, 7_413].map(|port| format!("{address}:{port}"))
             }
             None => addresses(),
         };
         // Not on the node's own volume, which may be full.
         let [toml, data, log] = ["copy.toml", "copy", "copy.log"].map(|name| original.toml.with_file_name(name));
-        let mut made = Node::new(id, addresses, toml, data, log);
-        made.binary = original.binary.clone();
-        made.enter = original.enter.clone();
-        copy(&original.data, &made.data);
-        fs::write(&made.toml, format!("{}{others}{}", self.common, made.listed())).unwrap();
-        made
+        let mut created = Node::new(id, addresses, toml, data, log);
+        created.binary = original.binary.clone();
+        created.enter = original.enter.clone();
+        copy(&original.data, &created.data);
+        fs::write(&created.toml, format!("{}{others}{}", self.common, created.listed())).unwrap();
+        created
     }
 
     /// Replaces a removed node by a new one with a new id, which has no data yet and will join. Returns that id.

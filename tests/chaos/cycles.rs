@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{
     cluster::{Cluster, Settings, copy, fresh, within},
-    damage::{KINDS, damage, is_clear},
+    damage::{KINDS, damage, names_the_damage},
     volume::FileSystem,
     writers::{Ledger, WriteOutcome, Writers, check, check_all, count},
 };
@@ -30,12 +30,13 @@ impl Totals {
         self.unknown += count(ledger, &WriteOutcome::Unknown);
     }
 
-    fn note(&mut self, what: impl Into<String>) {
-        *self.notes.entry(what.into()).or_default() += 1;
+    fn note(&mut self, description: impl Into<String>) {
+        *self.notes.entry(description.into()).or_default() += 1;
     }
 
     pub fn line(&self) -> String {
-        let notes: Vec<String> = self.notes.iter().map(|(what, count)| format!("{count} {what}")).collect();
+        let notes: Vec<String> =
+            self.notes.iter().map(|(description, count)| format!("{count} {description}")).collect();
         format!(
             "{} cycles ({}), {} acknowledged writes, {} of unknown outcome: {} wrong",
             self.cycles,
@@ -51,17 +52,17 @@ impl Totals {
         self.acknowledged += other.acknowledged;
         self.unknown += other.unknown;
         self.wrong.extend(other.wrong);
-        for (what, count) in other.notes {
-            *self.notes.entry(what).or_default() += count;
+        for (description, count) in other.notes {
+            *self.notes.entry(description).or_default() += count;
         }
         self
     }
 }
 
 /// Prints the progress from time to time.
-fn progress(what: &str, cycle: u64, of: u64, totals: &Totals) {
-    if (cycle + 1).is_multiple_of(10) || cycle + 1 == of {
-        eprintln!("{what}: {} of {of}, {} wrong", cycle + 1, totals.wrong.len());
+fn progress(description: &str, cycle: u64, total: u64, totals: &Totals) {
+    if (cycle + 1).is_multiple_of(10) || cycle + 1 == total {
+        eprintln!("{description}: {} of {total}, {} wrong", cycle + 1, totals.wrong.len());
     }
 }
 
@@ -73,16 +74,16 @@ pub async fn kills(cycles: u64, seed: u64, out: &Path) -> Totals {
     let strike = async |cluster: &mut Cluster, rng: &mut StdRng| {
         let leader = cluster.leader().await.unwrap_or(1);
         let all = cluster.ids();
-        let (ids, what) = match rng.random_range(0..4) {
+        let (ids, description) = match rng.random_range(0..4) {
             0 => (vec![all[rng.random_range(0..3)]], "of one node"),
             1 => (vec![leader], "of the leader"),
             2 => (vec![leader, leader % 3 + 1], "of a majority"),
             _ => (all, "of all nodes"),
         };
         cluster.kill(&ids);
-        Ok(what.to_owned())
+        Ok(description.to_owned())
     };
-    live(&mut cluster, "kills", cycles, &mut rng, strike).await
+    run_cycles(&mut cluster, "kills", cycles, &mut rng, strike).await
 }
 
 /// Cuts the power of all nodes in each cycle. With one node there is no other that could restore what it lost; `all` uses three.
@@ -106,13 +107,13 @@ pub async fn power_cuts(cycles: u64, all: bool, seed: u64, out: &Path) -> Totals
             Ok(format!("on {kind:?}{}", if frozen { ", frozen" } else { "" }))
         };
         let name = if all { "power cuts of all" } else { "power cuts of one" };
-        totals = totals.join(live(&mut cluster, name, cycles, &mut rng, strike).await);
+        totals = totals.join(run_cycles(&mut cluster, name, cycles, &mut rng, strike).await);
     }
     totals
 }
 
-/// Runs a cluster through many lives, each ended by `strike`, and checks its data after each.
-async fn live(
+/// Runs a cluster through many cycles, each ended by `strike`, and checks its data after each.
+async fn run_cycles(
     cluster: &mut Cluster,
     name: &str,
     cycles: u64,
@@ -126,8 +127,8 @@ async fn live(
         writers.turn(cycle);
         let result = async {
             writers.more(rng.random_range(20..200)).await?;
-            let what = strike(cluster, rng).await?;
-            totals.note(what);
+            let description = strike(cluster, rng).await?;
+            totals.note(description);
             cluster.start_all().await?;
             writers.more(10).await?;
             // Copy the ledger before reading: writes acknowledged later need not be in the result.
@@ -195,13 +196,13 @@ async fn damage_once(
     copy(&data, &whole);
     let kind = KINDS[rng.random_range(0..KINDS.len())];
     let done = damage(&data, kind, rng);
-    let said = start_damaged(cluster).await?;
-    let wrong = match &said {
-        Some(said) if is_clear(said) => {
+    let message = start_damaged(cluster).await?;
+    let wrong = match &message {
+        Some(message) if names_the_damage(message) => {
             totals.note(format!("{kind:?} refused"));
             None
         }
-        Some(said) => Some(format!("it stopped, and said: {said}")),
+        Some(message) => Some(format!("it stopped, and said: {message}")),
         None => {
             totals.note(format!("{kind:?} harmless or repaired"));
             check_all(cluster, ledger).await.into_iter().next().map(|first| format!("SILENT: {first}"))
@@ -211,7 +212,7 @@ async fn damage_once(
         let stopped = if ordered { "in order" } else { "by a kill" };
         totals.wrong.push(format!("cycle {cycle}, stopped {stopped}, {done}: {wrong}"));
     }
-    if said.is_some() || wrong.is_some() {
+    if message.is_some() || wrong.is_some() {
         cluster.kill(&[1]);
         fs::remove_dir_all(&data).map_err(|error| error.to_string())?;
         fs::rename(&whole, &data).map_err(|error| error.to_string())?;
@@ -226,10 +227,10 @@ async fn start_damaged(cluster: &mut Cluster) -> Result<Option<String>, String> 
     node.start();
     let ended = within(super::cluster::LIMIT, async || match node.has_ended() {
         true => Some(true),
-        false => node.is_whole().await.then_some(false),
+        false => node.is_verified().await.then_some(false),
     });
     match ended.await {
-        Some(true) => Ok(Some(cluster.nodes[0].last_words())),
+        Some(true) => Ok(Some(cluster.nodes[0].last_error())),
         Some(false) => Ok(None),
         None => Err("it neither serves nor ends".into()),
     }
@@ -251,7 +252,7 @@ pub async fn control(out: &Path) -> usize {
     let ledger = writers.ledger();
     drop(writers);
     cluster.cut_power(&[1], true).unwrap();
-    if start_damaged(&mut cluster).await.is_ok_and(|said| said.is_some()) {
+    if start_damaged(&mut cluster).await.is_ok_and(|message| message.is_some()) {
         // The node noticed the loss itself and refused to start.
         return count(&ledger, &WriteOutcome::Acknowledged);
     }

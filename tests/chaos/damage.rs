@@ -71,9 +71,9 @@ pub fn damage(directory: &Path, kind: Kind, rng: &mut StdRng) -> String {
                     break other;
                 }
             };
-            let theirs = fs::read(other).unwrap();
+            let other_bytes = fs::read(other).unwrap();
             fs::write(other, &bytes).unwrap();
-            fs::write(path, theirs).unwrap();
+            fs::write(path, other_bytes).unwrap();
             return format!("{name} and {} swapped", other.strip_prefix(directory).unwrap().display());
         }
         Kind::Flip | Kind::Swap => {
@@ -97,8 +97,8 @@ pub fn damage(directory: &Path, kind: Kind, rng: &mut StdRng) -> String {
 }
 
 /// Whether the last message of a node names the damage.
-pub fn is_clear(said: &str) -> bool {
+pub fn names_the_damage(message: &str) -> bool {
     let named =
         ["is damaged", "newer than this program knows", "lost its log", "belongs to", "no IDENTITY", "is missing"];
-    said.starts_with("error: ") && named.iter().any(|words| said.contains(words)) && !said.contains("panicked")
+    message.starts_with("error: ") && named.iter().any(|words| message.contains(words)) && !message.contains("panicked")
 }

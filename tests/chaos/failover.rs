@@ -21,9 +21,9 @@ pub async fn apart(distance: Duration, logs: &Path) -> Cluster {
     if let Some(network) = &cluster.network {
         network.set_all(Link { delay: distance / 2, ..Link::default() });
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     cluster.start_all().await.unwrap_or_else(|error| panic!("{distance:?} apart: {error}"));
-    println!("{distance:?} apart: ready after {:.1} s", begun.elapsed().as_secs_f64());
+    println!("{distance:?} apart: ready after {:.1} s", started.elapsed().as_secs_f64());
     cluster
 }
 
@@ -79,16 +79,16 @@ async fn round_of(cluster: &mut Cluster, writers: &mut Writers, loss: Loss) -> D
     still
 }
 
-fn line(what: &str, mut all: Vec<Duration>) -> String {
+fn line(description: &str, mut all: Vec<Duration>) -> String {
     all.sort();
     let ns: Vec<u64> = all.iter().map(|pause| pause.as_nanos() as u64).collect();
-    let of = |part: f64| quantile(&ns, part).unwrap_or_default() as f64 / 1e6;
+    let quantile_ms = |part: f64| quantile(&ns, part).unwrap_or_default() as f64 / 1e6;
     format!(
-        "{what}, {} rounds: median {:.0} ms, p95 {:.0} ms, longest {:.0} ms, shortest {:.0} ms",
+        "{description}, {} rounds: median {:.0} ms, p95 {:.0} ms, longest {:.0} ms, shortest {:.0} ms",
         all.len(),
-        of(0.5),
-        of(0.95),
-        of(1.0),
-        of(0.0)
+        quantile_ms(0.5),
+        quantile_ms(0.95),
+        quantile_ms(1.0),
+        quantile_ms(0.0)
     )
 }

@@ -19,7 +19,7 @@ const DOCUMENTS: u64 = 30_000;
 const COUNTS: usize = 64;
 /// Length of each measurement, without and with counts.
 const LENGTH: Duration = Duration::from_secs(15);
-const REST: Duration = Duration::from_millis(5);
+const CALL_PAUSE: Duration = Duration::from_millis(5);
 
 pub async fn measure(nodes: u64, out: &Path) {
     let settings = Settings { storage: "", raft: "", ..Settings::plain(nodes) };
@@ -68,26 +68,26 @@ async fn calls(cluster: &Cluster, when: &str) -> String {
     let mut finds = vec![];
     let mut healths = vec![];
     let end = Instant::now() + LENGTH;
-    let timed = |times: &mut Vec<u64>, begun: Instant| times.push(begun.elapsed().as_nanos() as u64);
+    let timed = |times: &mut Vec<u64>, started: Instant| times.push(started.elapsed().as_nanos() as u64);
     while Instant::now() < end {
-        let begun = Instant::now();
+        let started = Instant::now();
         client.state().get("key").await.unwrap();
-        timed(&mut gets, begun);
-        let begun = Instant::now();
+        timed(&mut gets, started);
+        let started = Instant::now();
         client.state().put("key", "value").await.unwrap();
-        timed(&mut puts, begun);
-        let begun = Instant::now();
+        timed(&mut puts, started);
+        let started = Instant::now();
         documents.get("none").await.unwrap_err();
-        timed(&mut finds, begun);
-        let begun = Instant::now();
+        timed(&mut finds, started);
+        let started = Instant::now();
         assert!(node.is_ready().await, "{when}: not ready");
-        timed(&mut healths, begun);
-        tokio::time::sleep(REST).await;
+        timed(&mut healths, started);
+        tokio::time::sleep(CALL_PAUSE).await;
     }
-    let line = |what: &str, mut times: Vec<u64>| {
+    let line = |description: &str, mut times: Vec<u64>| {
         times.sort_unstable();
         let ms = |part| quantile(&times, part).unwrap_or_default() as f64 / 1e6;
-        format!("{what} {:.1}/{:.1}/{:.1} ms ({})", ms(0.5), ms(0.99), ms(1.0), times.len())
+        format!("{description} {:.1}/{:.1}/{:.1} ms ({})", ms(0.5), ms(0.99), ms(1.0), times.len())
     };
     format!(
         "{when} (median/p99/longest): {}, {}, {}, {}",

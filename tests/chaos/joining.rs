@@ -20,10 +20,10 @@ use tokio::{sync::watch, task::JoinSet};
 use super::cluster::{Cluster, Settings, fresh, within};
 
 /// Number of values in each write of the initial data.
-const AT_ONCE: u64 = 500;
+const CONCURRENCY: u64 = 500;
 const WRITERS: usize = 16;
 /// Pause of a writer between two writes: the cluster should be busy, but not overloaded.
-const REST: Duration = Duration::from_millis(5);
+const WRITE_PAUSE: Duration = Duration::from_millis(5);
 /// How long the latency is measured before the node joins.
 const ORDINARY: Duration = Duration::from_secs(20);
 /// How long a node may take to join.
@@ -76,12 +76,12 @@ async fn fill(client: &Client, records: u64) {
         let next = next.clone();
         filling.spawn(async move {
             loop {
-                let first = next.fetch_add(AT_ONCE, Relaxed);
+                let first = next.fetch_add(CONCURRENCY, Relaxed);
                 if first >= records {
                     return;
                 }
                 let value = |n: u64| Value::Bytes(n.to_le_bytes().repeat(32).into());
-                let sets = (first..records.min(first + AT_ONCE)).map(|n| Set::new(format!("{n:09}"), value(n)));
+                let sets = (first..records.min(first + CONCURRENCY)).map(|n| Set::new(format!("{n:09}"), value(n)));
                 kv.set_many(sets.collect()).await.unwrap();
             }
         });
@@ -105,7 +105,7 @@ async fn writes(client: &Client, until: impl Future<Output = ()>) -> Vec<u64> {
                 let sent = Instant::now();
                 state.put(&format!("{writer}/{}", n % 1_000), vec![b'v'; 256]).await.unwrap();
                 latencies.push(u64::try_from(sent.elapsed().as_nanos()).unwrap());
-                tokio::time::sleep(REST).await;
+                tokio::time::sleep(WRITE_PAUSE).await;
             }
             latencies
         });
@@ -117,7 +117,13 @@ async fn writes(client: &Client, until: impl Future<Output = ()>) -> Vec<u64> {
     all
 }
 
-fn line(what: &str, all: &[u64]) -> String {
+fn line(description: &str, all: &[u64]) -> String {
     let ms = |part: f64| quantile(all, part).unwrap_or_default() as f64 / 1e6;
-    format!("{what}: {} writes, p50 {:.2} ms, p99 {:.2} ms, longest {:.0} ms", all.len(), ms(0.5), ms(0.99), ms(1.0))
+    format!(
+        "{description}: {} writes, p50 {:.2} ms, p99 {:.2} ms, longest {:.0} ms",
+        all.len(),
+        ms(0.5),
+        ms(0.99),
+        ms(1.0)
+    )
 }

@@ -30,7 +30,7 @@ pub async fn run(world: &mut World, scenario: &Scenario) -> Result<String, Strin
     if scenario.limits_disks() {
         world.cluster.nodes.iter_mut().for_each(|node| node.shrink_disk(FREE_BYTES));
     }
-    inflict(world, scenario, &victims);
+    inject_scenario(world, scenario, &victims);
 
     let overwritten_bytes = if scenario.small_disks { 20 << 20 } else { 4 << 20 };
     let load = Load { overwritten_bytes, deleted_keys: 8_192, total_bytes: 128 << 20, bytes_per_second: 8 << 20 };
@@ -64,8 +64,8 @@ pub async fn run(world: &mut World, scenario: &Scenario) -> Result<String, Strin
 /// What is required of a cluster with these faults.
 pub fn phase(cluster: &Cluster, scenario: &Scenario, victims: &[(u64, Lasting)], load: Load) -> Phase {
     let fault_of = |node: &Node| victims.iter().find(|(id, _)| *id == node.id).map(|(_, fault)| *fault);
-    let endpoints = |wanted: fn(Option<Lasting>) -> bool| {
-        let nodes = cluster.nodes.iter().filter(|node| wanted(fault_of(node)));
+    let endpoints = |is_selected: fn(Option<Lasting>) -> bool| {
+        let nodes = cluster.nodes.iter().filter(|node| is_selected(fault_of(node)));
         nodes.map(|node| node.client.clone()).collect()
     };
     Phase {
@@ -83,7 +83,7 @@ pub fn phase(cluster: &Cluster, scenario: &Scenario, victims: &[(u64, Lasting)],
 }
 
 /// Turns on the faults of the links and of the victims.
-pub fn inflict(world: &mut World, scenario: &Scenario, victims: &[(u64, Lasting)]) {
+pub fn inject_scenario(world: &mut World, scenario: &Scenario, victims: &[(u64, Lasting)]) {
     let all = world.cluster.ids();
     for node in &world.cluster.nodes {
         if let Some(bits_per_second) = scenario.bits_per_second {
@@ -104,5 +104,5 @@ pub fn inflict(world: &mut World, scenario: &Scenario, victims: &[(u64, Lasting)
             Lasting::Isolated | Lasting::Deaf | Lasting::Mute | Lasting::ThinLinks(_) | Lasting::LargePacketsLost => {}
         }
     }
-    network::enact(world);
+    network::apply_link_faults(world);
 }

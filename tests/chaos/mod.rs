@@ -96,7 +96,7 @@ async fn short_history_of_transactions_in_a_bad_network() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn short_history_of_sessions_and_counters_with_processes_that_come_and_go() {
+async fn short_history_of_sessions_and_counters_with_process_faults() {
     let nemeses = ["kill", "kill-all", "restart", "pause-majority", "wipe", "truncate", "starve", "clock-jump"];
     short_history(4, 3, &["session", "counter", "expiry"], &nemeses).await;
 }
@@ -128,14 +128,14 @@ async fn liveness_under(seed: u64, scenario: Scenario) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn writes_go_on_for_good_with_a_hung_leader_and_a_wrong_clock() {
+async fn writes_stay_live_with_a_hung_leader_and_a_wrong_clock() {
     let minority = vec![Lasting::HungDisk];
     liveness_under(7, Scenario { minority, hits_leader: true, clock_excursion: true, ..Scenario::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn writes_go_on_for_good_on_thin_links_with_a_leader_that_loses_large_packets() {
+async fn writes_stay_live_on_thin_links_with_a_leader_that_loses_large_packets() {
     let minority = vec![Lasting::LargePacketsLost];
     let bits_per_second = Some(4_000_000);
     liveness_under(8, Scenario { minority, hits_leader: true, bits_per_second, ..Scenario::default() }).await;
@@ -143,7 +143,7 @@ async fn writes_go_on_for_good_on_thin_links_with_a_leader_that_loses_large_pack
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn writes_go_on_for_good_on_small_disks_of_which_one_is_full() {
+async fn writes_stay_live_on_small_disks_of_which_one_is_full() {
     liveness_under(9, Scenario { minority: vec![Lasting::FullDisk], small_disks: true, ..Scenario::default() }).await;
 }
 
@@ -155,8 +155,8 @@ async fn memory_and_disk_level_off_while_a_node_is_down() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_a_quarter_of_a_second_apart_form_a_cluster() {
-    if let Some(why) = network::Network::missing() {
-        return skip(&why);
+    if let Some(reason) = network::Network::missing() {
+        return skip(&reason);
     }
     let cluster = failover::apart(Duration::from_millis(250), &cluster::fresh(out().join("slice/apart"))).await;
     let client = cluster.client(cluster::LIMIT);
@@ -184,8 +184,8 @@ async fn twenty_power_cuts_lose_nothing() {
     if volume::rerun_with_private_mounts() {
         return;
     }
-    if let Some(why) = volume::Volume::missing() {
-        return skip(&why);
+    if let Some(reason) = volume::Volume::missing() {
+        return skip(&reason);
     }
     judge(&cycles::power_cuts(14, false, 1, &out().join("slice/one")).await);
     judge(&cycles::power_cuts(6, true, 1, &out().join("slice/all")).await);
@@ -197,8 +197,8 @@ async fn a_disk_that_lies_loses_acknowledged_writes() {
     if volume::rerun_with_private_mounts() {
         return;
     }
-    if let Some(why) = volume::Volume::missing().or(strace_unavailable()) {
-        return skip(&why);
+    if let Some(reason) = volume::Volume::missing().or(strace_unavailable()) {
+        return skip(&reason);
     }
     let lost = cycles::control(&out().join("slice")).await;
     println!("{lost} acknowledged writes were lost on a disk that lies");

@@ -27,7 +27,7 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Node {
     pub id: u64,
     /// Number of its namespace, volume and addresses. It equals the id of the first node there; later nodes have other ids.
-    pub place: u64,
+    pub slot: u64,
     pub client: String,
     pub peer: String,
     pub http: String,
@@ -56,7 +56,7 @@ impl Node {
         let [client, peer, http] = addresses;
         Self {
             id,
-            place: id,
+            slot: id,
             client,
             peer,
             http,
@@ -157,7 +157,7 @@ impl Node {
         };
         match status || self.may_end {
             true => Ok(()),
-            false => Err(format!("node {} stopped with an error: {}", self.id, self.last_words())),
+            false => Err(format!("node {} stopped with an error: {}", self.id, self.last_error())),
         }
     }
 
@@ -180,7 +180,7 @@ impl Node {
         ended
     }
 
-    /// Sends SIGSTOP: the process stands still, and its connections stay open.
+    /// Sends SIGSTOP: the process is frozen, and its connections stay open.
     pub fn pause(&mut self) {
         self.signal(Signal::STOP);
     }
@@ -192,13 +192,13 @@ impl Node {
         }
     }
 
-    /// Changes the results of system calls of this process. `calls` and `what` are in the syntax of strace's option `inject`.
-    pub fn inject(&mut self, calls: &str, what: &str) {
+    /// Changes the results of system calls of this process. `calls` and `description` are in the syntax of strace's option `inject`.
+    pub fn inject(&mut self, calls: &str, description: &str) {
         let Some(pid) = self.pid() else { return };
         self.detach();
         let mut command = Command::new("strace");
         command.args(["-qq", "-o", "/dev/null", "-e", &format!("trace={calls}"), "-e"]);
-        command.arg(format!("inject={calls}:{what}")).args(["-f", "-p", &pid.to_string()]);
+        command.arg(format!("inject={calls}:{description}")).args(["-f", "-p", &pid.to_string()]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         self.tracer = Some(command.spawn().unwrap());
     }
@@ -218,9 +218,9 @@ impl Node {
         }
     }
 
-    /// Limits the process to this percentage of one processor; `None` removes the limit.
-    pub fn limit_processor(&mut self, percent: Option<u32>) -> Result<(), String> {
-        let group = Path::new("/sys/fs/cgroup/cpu").join(format!("meshstore-{}-{}", std::process::id(), self.place));
+    /// Limits the process to this percentage of one CPU; `None` removes the limit.
+    pub fn limit_cpu(&mut self, percent: Option<u32>) -> Result<(), String> {
+        let group = Path::new("/sys/fs/cgroup/cpu").join(format!("meshstore-{}-{}", std::process::id(), self.slot));
         let write = |path: PathBuf, text: String| fs::write(&path, text).map_err(|error| error.to_string());
         match percent {
             Some(percent) => {
@@ -250,7 +250,7 @@ impl Node {
     }
 
     /// Whether it is ready, and has verified all of its storage.
-    pub async fn is_whole(&self) -> bool {
+    pub async fn is_verified(&self) -> bool {
         self.is_ready().await && self.status(false).await.is_some_and(|status| status.verifying_percent.is_none())
     }
 
@@ -259,11 +259,12 @@ impl Node {
     }
 
     /// The last error or panic in its log since it was started.
-    pub fn last_words(&self) -> String {
+    pub fn last_error(&self) -> String {
         let log = self.whole_log();
         let lines = log.get(self.began..).unwrap_or_default().lines();
-        let said: Vec<&str> = lines.filter(|line| line.starts_with("error: ") || line.contains("panicked")).collect();
-        said.last().map_or_else(|| "it said nothing".into(), |line| (*line).to_owned())
+        let error_lines: Vec<&str> =
+            lines.filter(|line| line.starts_with("error: ") || line.contains("panicked")).collect();
+        error_lines.last().map_or_else(|| "it said nothing".into(), |line| (*line).to_owned())
     }
 
     /// A client that asks only this node.
@@ -282,7 +283,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.kill();
         if self.group.is_some()
-            && let Err(error) = self.limit_processor(None)
+            && let Err(error) = self.limit_cpu(None)
         {
             eprintln!("{error}");
         }

@@ -30,7 +30,7 @@ pub struct Plan {
     /// Names of the workloads, which run concurrently.
     pub workloads: Vec<String>,
     pub nemeses: Vec<Nemesis>,
-    /// Takes the faults in turn instead of at random, and goes on until each was injected.
+    /// Takes the faults in turn instead of at random, and continues until each was injected.
     pub injects_all: bool,
     /// The lasting faults of a liveness phase, which follows the history.
     pub liveness: Option<Scenario>,
@@ -97,7 +97,7 @@ impl Plan {
         report
             .verdict()
             .why()
-            .map(|why| format!("seed {}: {why}\nsee {}", self.seed, self.out.join(self.name()).display()))
+            .map(|reason| format!("seed {}: {reason}\nsee {}", self.seed, self.out.join(self.name()).display()))
     }
 }
 
@@ -111,7 +111,7 @@ pub async fn run(plan: &Plan) -> Report {
         plan.workloads.iter().map(|name| workloads::named(name).unwrap_or_else(|| panic!("no workload {name}")));
     let run = Run::start(chosen.collect(), cluster.endpoints(), ReadMode::Linearizable, plan.seed).await.unwrap();
     let mut world = World::new(cluster, rng, plan.other_binary.clone());
-    let faults = torment(plan, &mut world).await;
+    let faults = inject_faults(plan, &mut world).await;
 
     let volumes = settings.volumes.map_or("none".into(), |kind| format!("{kind:?}"));
     let setup = format!("{} nodes. Namespaces: {}. Volumes: {volumes}.", plan.nodes, settings.network);
@@ -138,7 +138,7 @@ pub async fn run(plan: &Plan) -> Report {
 }
 
 /// Injects faults one after the other, sometimes two at a time, until the time is over. At the end everything is healed.
-async fn torment(plan: &Plan, world: &mut World) -> Vec<Fault> {
+async fn inject_faults(plan: &Plan, world: &mut World) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
     let end_ns = now_ns() + plan.seconds * 1_000_000_000;
     // Longer runs have longer faults.
@@ -157,12 +157,18 @@ async fn torment(plan: &Plan, world: &mut World) -> Vec<Fault> {
             };
             world.watch();
             let from_ns = now_ns();
-            let what = nemesis.inject(world).await;
+            let description = nemesis.inject(world).await;
             // The short runs print each fault, since one that hangs is killed before it writes its report.
             if plan.injects_all {
-                println!("{what}");
+                println!("{description}");
             }
-            faults.push(Fault { name: nemesis.name().into(), what, from_ns, until_ns: from_ns, ..Fault::default() });
+            faults.push(Fault {
+                name: nemesis.name().into(),
+                what: description,
+                from_ns,
+                until_ns: from_ns,
+                ..Fault::default()
+            });
         }
         tokio::time::sleep(Duration::from_millis(world.rng.random_range(hold.clone()))).await;
         world.heal().await;
@@ -180,16 +186,16 @@ pub fn available(names: &[String], other_binary: bool) -> (Vec<Nemesis>, Vec<Str
     if let Some(unknown) = names.iter().find(|name| Nemesis::by_name(name).is_none()) {
         panic!("there is no nemesis {unknown}; there are:\n{}", nemesis::list());
     }
-    let mut there = Vec::new();
+    let mut available = Vec::new();
     let mut skipped = Vec::new();
     for (nemesis, name, ..) in ALL {
-        if !names.is_empty() && !names.iter().any(|wanted| wanted == name) {
+        if !names.is_empty() && !names.iter().any(|requested| requested == name) {
             continue;
         }
         match nemesis.missing(other_binary) {
-            None => there.push(*nemesis),
-            Some(why) => skipped.push(format!("{name}: {why}")),
+            None => available.push(*nemesis),
+            Some(reason) => skipped.push(format!("{name}: {reason}")),
         }
     }
-    (there, skipped)
+    (available, skipped)
 }

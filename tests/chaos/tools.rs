@@ -8,13 +8,13 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = tokio::task::block_in_place(|| {
         Command::new(program).args(arguments).stdin(Stdio::null()).env("LC_ALL", "C").output()
     });
-    let told = || format!("{program} {}", arguments.join(" "));
-    let output = output.map_err(|error| format!("{}: {error}", told()))?;
+    let command_line = || format!("{program} {}", arguments.join(" "));
+    let output = output.map_err(|error| format!("{}: {error}", command_line()))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{}: {} ({})", told(), said.trim(), output.status))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{}: {} ({})", command_line(), stderr.trim(), output.status))
 }
 
 /// Runs a program that must succeed.

@@ -20,9 +20,9 @@ use super::cluster::Cluster;
 
 const WRITERS: u64 = 8;
 /// Pause of a writer after each write, which limits how much must be read back.
-const REST: Duration = Duration::from_millis(2);
+const WRITE_PAUSE: Duration = Duration::from_millis(2);
 /// Longest time to wait for an acknowledgement.
-const PATIENCE: Duration = Duration::from_secs(60);
+const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Size of a value in bytes.
 const BYTES: usize = 120;
 
@@ -97,19 +97,19 @@ impl Writers {
     pub async fn more(&mut self, count: u64) -> Result<(), String> {
         let begin = *self.acknowledged.borrow();
         while *self.acknowledged.borrow_and_update() < begin + count {
-            if !matches!(timeout(PATIENCE, self.acknowledged.changed()).await, Ok(Ok(()))) {
-                return Err(format!("no write was acknowledged for {PATIENCE:?}"));
+            if !matches!(timeout(ACK_TIMEOUT, self.acknowledged.changed()).await, Ok(Ok(()))) {
+                return Err(format!("no write was acknowledged for {ACK_TIMEOUT:?}"));
             }
         }
         Ok(())
     }
 
-    /// Waits until a write that began after `begun` is acknowledged. Returns the time of the acknowledgement.
-    pub async fn acknowledged_after(&mut self, begun: Instant) -> Result<Instant, String> {
-        let newer = self.newest_start.wait_for(|newest| newest.is_some_and(|newest| newest > begun));
-        match timeout(PATIENCE, newer).await {
+    /// Waits until a write that began after `started` is acknowledged. Returns the time of the acknowledgement.
+    pub async fn acknowledged_after(&mut self, started: Instant) -> Result<Instant, String> {
+        let newer = self.newest_start.wait_for(|newest| newest.is_some_and(|newest| newest > started));
+        match timeout(ACK_TIMEOUT, newer).await {
             Ok(Ok(_)) => Ok(Instant::now()),
-            _ => Err(format!("no write was acknowledged for {PATIENCE:?}")),
+            _ => Err(format!("no write was acknowledged for {ACK_TIMEOUT:?}")),
         }
     }
 
@@ -147,22 +147,22 @@ impl Shared {
             let cycle = self.cycle.load(Ordering::SeqCst);
             let name = format!("{writer}-{number}");
             let [a, b] = keys(cycle, &name);
-            let begun = Instant::now();
+            let started = Instant::now();
             let write = Transaction::default().put_state(&a, content(&a)).put_state(&b, content(&b));
-            let told = match client.commit(write).await {
+            let outcome = match client.commit(write).await {
                 Ok(_) => WriteOutcome::Acknowledged,
                 Err(error) if error.may_have_applied() => WriteOutcome::Unknown,
                 Err(_) => WriteOutcome::Refused,
             };
-            if told == WriteOutcome::Acknowledged {
+            if outcome == WriteOutcome::Acknowledged {
                 self.acknowledged.send_modify(|count| *count += 1);
-                self.newest_start.send_modify(|newest| *newest = (*newest).max(Some(begun)));
+                self.newest_start.send_modify(|newest| *newest = (*newest).max(Some(started)));
                 let mut pause = self.pause.lock().unwrap();
                 let now = Instant::now();
                 *pause = Pause { last: now, longest: pause.longest.max(now - pause.last) };
             }
-            self.ledger.lock().unwrap().entry(cycle).or_default().insert(name, told);
-            tokio::time::sleep(REST).await;
+            self.ledger.lock().unwrap().entry(cycle).or_default().insert(name, outcome);
+            tokio::time::sleep(WRITE_PAUSE).await;
         }
     }
 }
@@ -176,20 +176,20 @@ fn content(key: &str) -> Vec<u8> {
 }
 
 /// Number of writes with this outcome.
-pub fn count(ledger: &Ledger, told: &WriteOutcome) -> usize {
-    ledger.values().flat_map(BTreeMap::values).filter(|other| *other == told).count()
+pub fn count(ledger: &Ledger, outcome: &WriteOutcome) -> usize {
+    ledger.values().flat_map(BTreeMap::values).filter(|other| *other == outcome).count()
 }
 
 /// Compares the stored data with the outcomes of one cycle. Returns the contradictions.
 pub async fn check(client: &Client, ledger: &Ledger, cycle: u64) -> Result<Vec<String>, Error> {
     let empty = BTreeMap::new();
-    let told = ledger.get(&cycle).unwrap_or(&empty);
+    let outcomes = ledger.get(&cycle).unwrap_or(&empty);
     let found = client.state().list_all(&format!("cycle/{cycle:05}/")).await?;
     let found: BTreeMap<_, _> = found.into_iter().collect();
     let mut wrong = Vec::new();
-    for (name, told) in told {
+    for (name, outcome) in outcomes {
         let [a, b] = keys(cycle, name).map(|key| found.get(&key));
-        match (told, a, b) {
+        match (outcome, a, b) {
             (WriteOutcome::Acknowledged, None, None) => {
                 wrong.push(format!("LOST: {name} of cycle {cycle} was acknowledged"))
             }
@@ -224,7 +224,9 @@ pub async fn check_all(cluster: &Cluster, ledger: &Ledger) -> Vec<String> {
         let client = node.pinned(Duration::from_secs(20)).with_read(ReadMode::AtLeast(revision));
         for cycle in ledger.keys() {
             match check(&client, ledger, *cycle).await {
-                Ok(found) => wrong.extend(found.into_iter().map(|what| format!("on node {}: {what}", node.id))),
+                Ok(found) => {
+                    wrong.extend(found.into_iter().map(|description| format!("on node {}: {description}", node.id)))
+                }
                 Err(error) => wrong.push(format!("node {} did not answer: {error}", node.id)),
             }
         }

@@ -45,7 +45,7 @@ fn commands() -> Vec<Vec<&'static str>> {
 }
 
 #[test]
-fn every_command_explains_itself_with_an_example() {
+fn every_command_has_help_with_an_example() {
     for mut command in commands() {
         let is_group = command.len() == 1 && !["serve", "status", "bench"].contains(&command[0]);
         command.push("--help");
@@ -60,7 +60,7 @@ fn every_command_explains_itself_with_an_example() {
 }
 
 #[test]
-fn a_wrong_command_line_is_refused_with_2_in_either_face() {
+fn a_usage_error_exits_with_2_in_text_and_json_mode() {
     for wrong in [
         &["stat"][..],
         &["state", "put", "key"],
@@ -106,7 +106,7 @@ fn a_wrong_command_line_is_refused_with_2_in_either_face() {
 }
 
 #[test]
-fn what_cannot_be_part_of_a_transaction_is_not_done_as_if_none_was_named() {
+fn a_non_transactional_command_is_refused_in_a_transaction() {
     let inside = |arguments: &[&str]| {
         let output = command(arguments).env("MESHSTORE_TRANSACTION", "T-1").output().unwrap();
         (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
@@ -124,14 +124,14 @@ fn what_cannot_be_part_of_a_transaction_is_not_done_as_if_none_was_named() {
 }
 
 #[test]
-fn a_port_below_zero_is_told_what_it_is() {
+fn a_negative_port_reports_the_valid_range() {
     let (code, _, stderr) = run(&["mesh", "seed", "lab", "first", "--address", "lab-1", "--port", "-5"]);
     assert_eq!(code, 2);
     assert!(stderr.contains("must be a port from 1 to 65535"), "{stderr}");
 }
 
 #[test]
-fn a_cluster_that_does_not_answer_is_4() {
+fn an_unreachable_cluster_exits_with_4() {
     for reads in [&["state", "get", "key"][..], &["message", "list"], &["config", "list", "--all"]] {
         let (code, stdout, stderr) = run(&[reads, &["--timeout", "200ms"]].concat());
         assert_eq!((code, stdout.as_str()), (4, ""), "{stderr}");
@@ -147,7 +147,7 @@ fn a_cluster_that_does_not_answer_is_4() {
 }
 
 #[test]
-fn status_shows_who_does_not_answer() {
+fn status_lists_unreachable_nodes() {
     let (code, stdout, stderr) = run(&["status"]);
     assert_eq!(code, 4);
     assert!(stdout.contains(NOBODY) && stdout.contains("unreachable"), "{stdout}");
@@ -169,7 +169,7 @@ fn a_closed_output_ends_the_command_quietly() {
 }
 
 #[test]
-fn serve_names_file_and_line_of_what_is_wrong() {
+fn serve_reports_file_and_line_of_a_config_error() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(include_bytes!("../../cluster.toml")).unwrap();
     let path = file.path().to_str().unwrap().to_owned();

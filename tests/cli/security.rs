@@ -33,7 +33,7 @@ fn initialised() -> TempDir {
 }
 
 #[test]
-fn init_makes_what_a_cluster_needs_and_says_what_to_do() {
+fn init_creates_the_security_files_and_prints_the_next_steps() {
     let directory = TempDir::new().unwrap();
     let tls = directory.path().join("tls");
     let toml = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster.toml");
@@ -92,8 +92,8 @@ fn certificates_are_added_and_renewed() {
     assert!(at("node-1.crt").unwrap() != old && at("node-1.key").unwrap() != old_key);
     let (code, stdout, _) =
         security(directory.path(), &["cert", "DIR", "--service", "billing", "--days", "30", "--json"]);
-    let answer: serde_json::Value = serde_json::from_str(&stdout).unwrap();
-    assert_eq!((code, answer["files"].as_array().unwrap().len()), (0, 2));
+    let output: serde_json::Value = serde_json::from_str(&stdout).unwrap();
+    assert_eq!((code, output["files"].as_array().unwrap().len()), (0, 2));
     assert!(at("service-billing.crt").is_ok() && at("service-billing.key").is_ok());
     assert!(names(directory.path()).iter().all(|name| !name.ends_with(".new")));
 }
@@ -120,7 +120,7 @@ fn tokens_are_added_listed_and_revoked() {
 }
 
 #[test]
-fn what_is_wrong_is_refused_before_anything_is_written() {
+fn invalid_input_is_refused_before_anything_is_written() {
     let directory = initialised();
     let before = contents(directory.path());
     for (words, code, expected) in [
@@ -144,7 +144,7 @@ fn what_is_wrong_is_refused_before_anything_is_written() {
 }
 
 #[test]
-fn tokens_expire_unless_that_is_declined() {
+fn tokens_expire_unless_expiry_is_disabled() {
     let directory = initialised();
     security(directory.path(), &["token", "create", "DIR", "--service", "usual"]);
     security(directory.path(), &["token", "add", "DIR", "--service", "lasting"]);

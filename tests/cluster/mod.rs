@@ -17,7 +17,7 @@
 //! | `commands` | the command line: first steps, `doctor`, pipes, input files, the runbooks |
 //! | `dev` | `meshstore dev`: each fault, starts and stops, `dev check`, the fixture |
 //! | `transcripts` | every command that the manual shows, with its output |
-//! | `released` | the data, answers, commands and gRPC API of earlier releases |
+//! | `released` | the data, responses, commands and gRPC API of earlier releases |
 //! | `upgrade` | rolling upgrades with mixed versions |
 
 mod backups;

@@ -1,4 +1,4 @@
-//! Holds this build against what each release promised: the data that it stored, its answers, its commands and its gRPC API. What
+//! Checks this build against what each release promised: the data that it stored, its responses, its commands and its gRPC API. What
 //! it promised to Rust programs is in `tests/released/rust`.
 
 use std::{fs, path::Path, process::Command};
@@ -6,7 +6,7 @@ use std::{fs, path::Path, process::Command};
 use meshstore_test_support::has_program;
 
 #[test]
-fn what_a_release_promised_is_kept() {
+fn released_interfaces_stay_compatible() {
     if !has_program("python3") {
         return;
     }
@@ -23,9 +23,9 @@ fn what_a_release_promised_is_kept() {
         let mut check = Command::new("python3");
         check.arg(release.join("check")).args(["--binary", env!("CARGO_BIN_EXE_meshstore")]);
         let output = check.arg("--proto").arg(root.join("proto")).output().unwrap();
-        let told = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{}: {told}", release.display());
-        println!("{told}");
+        let printed = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{}: {printed}", release.display());
+        println!("{printed}");
     }
 }
 

@@ -4,7 +4,7 @@
 //! In a `console` block, a line that begins with `$ ` is given to a shell (`> ` continues it). The lines after it are the
 //! expected output of stdout and stderr, and `(exit code N)` if it fails. Values that differ from run to run are replaced by
 //! words in capitals. Comments control the cluster: `<!-- nodes: 3 -->` sets the number of nodes, `<!-- stop -->` stops them,
-//! `<!-- backups -->` gives them a place for backups, and `<!-- scripts/cluster -->` or `<!-- meshstore dev -->` leaves
+//! `<!-- backups -->` gives them a backup location, and `<!-- scripts/cluster -->` or `<!-- meshstore dev -->` leaves
 //! starting them to the page.
 //!
 //! After changing the output of a command, run the test with `MESHSTORE_NEW_TRANSCRIPTS=1` to update the pages, and review the
@@ -83,8 +83,8 @@ struct Run {
 impl Run {
     async fn start(text: &str) -> Self {
         let nodes = text.split_once("<!-- nodes: ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
-        let place = "[backup]\nplace = \"kept\"\ntrial_every = 0\n";
-        let raft = if text.contains("<!-- backups -->") { place } else { "" };
+        let backup_config = "[backup]\nplace = \"kept\"\ntrial_every = 0\n";
+        let raft = if text.contains("<!-- backups -->") { backup_config } else { "" };
         let mut cluster = Cluster::new(nodes.unwrap_or(1), Settings { storage: "", raft });
         let home = tempfile::tempdir().unwrap();
         let stop = if text.contains("<!-- scripts/cluster -->") {
@@ -101,7 +101,7 @@ impl Run {
     }
 
     /// Runs a command in a shell. Returns its output, and the exit code if it fails.
-    fn say(&self, command: &str) -> String {
+    fn run_shell(&self, command: &str) -> String {
         let path = format!("{}:{}", binary().parent().unwrap().display(), env::var("PATH").unwrap_or_default());
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("exec 2>&1\n{command}")]).current_dir(self.home.path()).stdin(Stdio::null());
@@ -115,26 +115,26 @@ impl Run {
             shell.env(format!("DATA_{}", node.id), &node.data).env(format!("PEER_{}", node.id), &node.peer);
         }
         let output = shell.output().unwrap();
-        let mut said = String::from_utf8_lossy(&output.stdout).trim_end().to_owned();
+        let mut printed = String::from_utf8_lossy(&output.stdout).trim_end().to_owned();
         for node in &self.cluster.nodes {
-            said = said.replace(node.data.to_str().unwrap(), &format!("DATA_{}", node.id));
+            printed = printed.replace(node.data.to_str().unwrap(), &format!("DATA_{}", node.id));
         }
-        said = said.replace(self.home.path().to_str().unwrap(), "HOME");
+        printed = printed.replace(self.home.path().to_str().unwrap(), "HOME");
         for (pattern, word) in &self.different {
-            said = pattern.replace_all(&said, *word).into_owned();
+            printed = pattern.replace_all(&printed, *word).into_owned();
         }
         if self.stop.is_some() {
             // Any node may win an election.
-            said = Regex::new(r"leader: node \d").unwrap().replace_all(&said, "leader: node N").into_owned();
+            printed = Regex::new(r"leader: node \d").unwrap().replace_all(&printed, "leader: node N").into_owned();
         }
-        let lines: Vec<&str> = said.lines().map(str::trim_end).collect();
-        said = lines.join("\n");
-        if !said.is_empty() {
-            said.push('\n');
+        let lines: Vec<&str> = printed.lines().map(str::trim_end).collect();
+        printed = lines.join("\n");
+        if !printed.is_empty() {
+            printed.push('\n');
         }
         match output.status.code() {
-            Some(0) => said,
-            code => format!("{said}(exit code {})\n", code.unwrap_or(-1)),
+            Some(0) => printed,
+            code => format!("{printed}(exit code {})\n", code.unwrap_or(-1)),
         }
     }
 
@@ -160,7 +160,7 @@ impl Run {
                 now.push_str(more);
                 now.push('\n');
             }
-            now.push_str(&self.say(&command));
+            now.push_str(&self.run_shell(&command));
             while lines.next_if(|line| !line.starts_with("$ ") && *line != "```").is_some() {}
         }
         now
@@ -170,7 +170,7 @@ impl Run {
 impl Drop for Run {
     fn drop(&mut self) {
         if let Some(stop) = self.stop {
-            self.say(stop);
+            self.run_shell(stop);
         }
     }
 }
@@ -190,7 +190,7 @@ async fn check_page(path: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_command_says_what_its_transcripts_show() {
+async fn the_cli_output_matches_the_transcripts() {
     for path in transcripts() {
         check_page(&path).await;
     }
@@ -202,19 +202,22 @@ async fn the_tutorial_works() {
 }
 
 /// All commands without subcommands, from the output of `--help`.
-fn leaves(path: &str) -> Vec<String> {
+fn leaf_commands(path: &str) -> Vec<String> {
     let arguments = path.split_whitespace().chain(["--help"]);
     let output = Command::new(binary()).args(arguments).env("COLUMNS", "200").output().unwrap();
     let help = String::from_utf8(output.stdout).unwrap();
     let Some((_, listed)) = help.split_once("\nCommands:\n") else { return vec![path.trim().to_owned()] };
     let listed = listed.lines().take_while(|line| line.is_empty() || line.starts_with(' '));
     let names = listed.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
-    names.filter_map(|line| line.split_whitespace().next()).flat_map(|name| leaves(&format!("{path} {name}"))).collect()
+    names
+        .filter_map(|line| line.split_whitespace().next())
+        .flat_map(|name| leaf_commands(&format!("{path} {name}")))
+        .collect()
 }
 
 #[test]
 fn every_command_is_in_a_transcript() {
-    let mut missing: BTreeSet<String> = leaves("").into_iter().collect();
+    let mut missing: BTreeSet<String> = leaf_commands("").into_iter().collect();
     assert!(missing.len() > 40, "{missing:?}");
     for path in transcripts() {
         let text = fs::read_to_string(&path).unwrap();

@@ -19,7 +19,7 @@ use meshstore_test_support::processes::{Cluster, EAGER, Settings, binary, run, u
 use tonic::{Request, Status, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
-use crate::cluster::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::verify_data};
 
 /// Log message of a node after all members have reported their feature level.
 const ALL_REPORTED: &str = "every member supports the features of this program";
@@ -46,7 +46,7 @@ async fn put_through_etcd(cluster: &Cluster) -> Result<PutResponse, Status> {
 /// The first use of a new feature needs only a majority if all members have reported their feature level before, even to
 /// another node, and before a restart.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_used_first_needs_a_majority() {
+async fn the_first_use_of_a_feature_needs_only_a_majority() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     for node in &cluster.nodes {
         until("all members to report their feature level", async || node.log().contains(ALL_REPORTED).then_some(()))
@@ -66,9 +66,9 @@ async fn what_is_used_first_needs_a_majority() {
 }
 
 /// If a member has not reported its feature level yet, the first use of a new feature waits for it, and the error of the client
-/// names that member, even if its last attempt got no answer.
+/// names that member, even if its last attempt got no response.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_used_first_waits_for_who_has_not_said_what_it_knows() {
+async fn the_first_use_of_a_feature_waits_for_a_member_of_unknown_level() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let silent = cluster.follower().await;
     cluster.node(silent).pause();
@@ -83,17 +83,17 @@ async fn what_is_used_first_waits_for_who_has_not_said_what_it_knows() {
     let client = Client::builder().endpoints(cluster.endpoints()).deadline(Duration::from_secs(8)).connect_lazy();
     let error = client.unwrap().retention().set(Some("n1"), RULE).await.unwrap_err();
     let Error::DeadlineExceeded { waiting_for, .. } = error else { panic!("{error:?}") };
-    let said = format!(
+    let message = format!(
         "cannot tell whether every member supports feature level 2 (large messages and retention): node {silent}"
     );
-    assert!(waiting_for.contains(&said), "{waiting_for}");
+    assert!(waiting_for.contains(&message), "{waiting_for}");
     cluster.node(silent).resume();
     cluster.client().retention().set(Some("n1"), RULE).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/upgrade runs it"]
-async fn what_only_newer_builds_can_read_waits_for_all_of_them() {
+async fn a_new_feature_waits_until_all_nodes_are_upgraded() {
     let older = release("MESHSTORE_RELEASED_BINARY");
     let mut cluster = Cluster::with_default_segments(3, Settings::default());
     for id in [2, 3] {
@@ -104,9 +104,9 @@ async fn what_only_newer_builds_can_read_waits_for_all_of_them() {
     load.more(100).await;
     let client = cluster.client();
     client.cluster().transfer_leadership(1).await.unwrap();
-    let said = put_through_etcd(&cluster).await.unwrap_err().message().to_owned();
-    assert!(said.contains("etcd's API cannot be used until every member"), "{said}");
-    assert!(said.contains("node 2 runs meshstore ") && said.contains("node 3 runs"), "{said}");
+    let message = put_through_etcd(&cluster).await.unwrap_err().message().to_owned();
+    assert!(message.contains("etcd's API cannot be used until every member"), "{message}");
+    assert!(message.contains("node 2 runs meshstore ") && message.contains("node 3 runs"), "{message}");
     for id in [2, 3] {
         load.more(100).await;
         let node = cluster.node(id);
@@ -116,18 +116,18 @@ async fn what_only_newer_builds_can_read_waits_for_all_of_them() {
         node.ready().await;
         client.cluster().transfer_leadership(1).await.unwrap();
         if id == 2 {
-            let said = put_through_etcd(&cluster).await.unwrap_err().message().to_owned();
-            assert!(!said.contains("node 2") && said.contains("node 3 runs"), "{said}");
+            let message = put_through_etcd(&cluster).await.unwrap_err().message().to_owned();
+            assert!(!message.contains("node 2") && message.contains("node 3 runs"), "{message}");
         }
     }
     put_through_etcd(&cluster).await.unwrap();
     // From now on, a node of the old version cannot join.
-    let late = cluster.lay_out(4);
+    let late = cluster.prepare_node(4);
     late.binary = older;
-    let said = late.refusal(1).await;
-    assert!(said.contains("node 4 runs meshstore") && said.contains("has reached level 19"), "{said}");
+    let message = late.refusal(1).await;
+    assert!(message.contains("node 4 runs meshstore") && message.contains("has reached level 19"), "{message}");
     cluster.nodes.retain(|node| node.id != 4);
-    prove(&cluster, &load.finish().await, 256).await;
+    verify_data(&cluster, &load.finish().await, 256).await;
 }
 
 /// Restarts the nodes with a program as `docs/guides/upgrading.md` says: one by one, the leader last.
@@ -144,7 +144,7 @@ async fn roll(cluster: &mut Cluster, load: &mut Load, program: &Path) {
 }
 
 /// Runs a program's command, which must succeed, and returns its output.
-fn ask(program: &Path, cluster: &Cluster, line: &str) -> String {
+fn run_program(program: &Path, cluster: &Cluster, line: &str) -> String {
     let mut command = Command::new(program);
     command.env("MESHSTORE_ENDPOINTS", cluster.endpoints().join(",")).args(["--timeout", "60s"]);
     let output = command.args(line.split(' ')).output().unwrap();
@@ -154,7 +154,7 @@ fn ask(program: &Path, cluster: &Cluster, line: &str) -> String {
 
 /// Writes to the parts of the store that the load leaves out. Returns the commands that read them.
 fn fill(program: &Path, cluster: &Cluster, name: &str) -> Vec<String> {
-    let lease = ask(program, cluster, "lease grant 1h");
+    let lease = run_program(program, cluster, "lease grant 1h");
     for line in [
         format!("state put {name} up --lease {}", lease.trim()),
         format!("lock {name} -- true"),
@@ -165,7 +165,7 @@ fn fill(program: &Path, cluster: &Cluster, name: &str) -> Vec<String> {
         format!("doc insert shop.{name} {{\"item\":\"tea\"}}"),
         format!("mesh seed {name} {name}-1 --address 10.0.0.{} --join open", name.len()),
     ] {
-        ask(program, cluster, &line);
+        run_program(program, cluster, &line);
     }
     [
         "state get NAME --raw",
@@ -178,7 +178,7 @@ fn fill(program: &Path, cluster: &Cluster, name: &str) -> Vec<String> {
 }
 
 /// Upgrades a cluster of a release under load, goes back, and upgrades it for good. `level` is the release's feature level.
-async fn upgrade_and_go_back(old: &Path, level: u32) {
+async fn upgrade_and_roll_back(old: &Path, level: u32) {
     let new = binary();
     let mut cluster = Cluster::with_default_segments(3, EAGER);
     cluster.nodes.iter_mut().for_each(|node| node.binary = old.into());
@@ -187,8 +187,8 @@ async fn upgrade_and_go_back(old: &Path, level: u32) {
     let mut reads = fill(old, &cluster, "before");
     let raises_level = level < features::LEVEL;
     if level == FIRST_RELEASE_LEVEL {
-        let said = run(&["member", "finish-upgrade", "--endpoints", &cluster.endpoints().join(",")]);
-        assert_ne!(said.0, 0, "{said:?}");
+        let message = run(&["member", "finish-upgrade", "--endpoints", &cluster.endpoints().join(",")]);
+        assert_ne!(message.0, 0, "{message:?}");
     }
 
     roll(&mut cluster, &mut load, &new).await;
@@ -197,8 +197,8 @@ async fn upgrade_and_go_back(old: &Path, level: u32) {
             .await;
     }
     reads.extend(fill(&new, &cluster, "between"));
-    let answers = |cluster: &Cluster| reads.iter().map(|read| ask(old, cluster, read)).collect::<Vec<_>>();
-    let upgraded = answers(&cluster);
+    let outputs = |cluster: &Cluster| reads.iter().map(|read| run_program(old, cluster, read)).collect::<Vec<_>>();
+    let upgraded = outputs(&cluster);
     // Until the upgrade is finished sessions keep only small results, which is worth a reminder.
     if raises_level {
         assert!(
@@ -207,20 +207,20 @@ async fn upgrade_and_go_back(old: &Path, level: u32) {
     }
 
     roll(&mut cluster, &mut load, old).await;
-    assert_eq!(answers(&cluster), upgraded);
+    assert_eq!(outputs(&cluster), upgraded);
 
     roll(&mut cluster, &mut load, &new).await;
-    ask(&new, &cluster, "member finish-upgrade");
+    run_program(&new, &cluster, "member finish-upgrade");
     load.more(200).await;
-    assert_eq!(answers(&cluster), upgraded);
+    assert_eq!(outputs(&cluster), upgraded);
     let ledger = load.finish().await;
     assert!(ledger.failures().is_empty(), "{:?}", ledger.failures());
     for name in ["before", "between"] {
-        let delivery = ask(&new, &cluster, "mailbox receive billing --ack");
+        let delivery = run_program(&new, &cluster, "mailbox receive billing --ack");
         assert!(delivery.contains(&format!(" {name}:")), "{delivery}");
-        ask(&new, &cluster, &format!("state delete {name}"));
+        run_program(&new, &cluster, &format!("state delete {name}"));
     }
-    prove(&cluster, &ledger, 256).await;
+    verify_data(&cluster, &ledger, 256).await;
     if !raises_level {
         return;
     }
@@ -232,37 +232,37 @@ async fn upgrade_and_go_back(old: &Path, level: u32) {
     node.refusal(1).await;
     node.binary = new;
     cluster.start_all().await;
-    prove(&cluster, &ledger, 256).await;
+    verify_data(&cluster, &ledger, 256).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/upgrade runs it"]
-async fn the_first_release_is_upgraded_under_load_and_comes_back() {
-    upgrade_and_go_back(&release("MESHSTORE_RELEASED_BINARY"), FIRST_RELEASE_LEVEL).await;
+async fn the_first_release_is_upgraded_under_load_and_rolled_back() {
+    upgrade_and_roll_back(&release("MESHSTORE_RELEASED_BINARY"), FIRST_RELEASE_LEVEL).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/upgrade runs it"]
-async fn the_second_release_is_upgraded_under_load_and_comes_back() {
-    upgrade_and_go_back(&release("MESHSTORE_SECOND_RELEASED_BINARY"), SECOND_RELEASE_LEVEL).await;
+async fn the_second_release_is_upgraded_under_load_and_rolled_back() {
+    upgrade_and_roll_back(&release("MESHSTORE_SECOND_RELEASED_BINARY"), SECOND_RELEASE_LEVEL).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/upgrade runs it"]
-async fn the_last_release_is_upgraded_under_load_and_comes_back() {
-    upgrade_and_go_back(&release("MESHSTORE_LAST_RELEASED_BINARY"), LAST_RELEASE_LEVEL).await;
+async fn the_last_release_is_upgraded_under_load_and_rolled_back() {
+    upgrade_and_roll_back(&release("MESHSTORE_LAST_RELEASED_BINARY"), LAST_RELEASE_LEVEL).await;
 }
 
 /// An engine sends numbered messages and a second consumer forwards them, while the nodes are replaced and the level is raised.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/upgrade runs it"]
-async fn mail_is_neither_lost_nor_doubled_by_an_upgrade() {
+async fn mail_is_neither_lost_nor_duplicated_by_an_upgrade() {
     const HOUR: Duration = Duration::from_secs(3_600);
     let old = release("MESHSTORE_LAST_RELEASED_BINARY");
     let mut cluster = Cluster::with_default_segments(3, EAGER);
     cluster.nodes.iter_mut().for_each(|node| node.binary = old.clone());
     cluster.start_all().await;
-    ask(&old, &cluster, "mesh seed m sender --address 10.0.0.1 --join open");
+    run_program(&old, &cluster, "mesh seed m sender --address 10.0.0.1 --join open");
     let client = cluster.client().with_deadline(Duration::from_secs(120));
     let engine = client.engine("m", "sender").ttl(HOUR).join().await.unwrap();
     let kept = client.mailbox("kept").with_claim_time(HOUR);
@@ -316,7 +316,7 @@ async fn mail_is_neither_lost_nor_doubled_by_an_upgrade() {
 
 /// A restarted cluster that has data may come from the first release, so it does not raise its feature level by itself.
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_operator_ends_the_way_back() {
+async fn only_finish_upgrade_raises_the_feature_level_after_a_restart() {
     let mut cluster = Cluster::start(1, Settings::default()).await;
     let mut mesh = MeshClient::connect(format!("http://{}", cluster.nodes[0].client)).await.unwrap();
     let without_session = PutStateRequest { key: "key".into(), ..PutStateRequest::default() };
@@ -329,7 +329,7 @@ async fn only_the_operator_ends_the_way_back() {
     assert!(level().await < features::MOMENTS && client.cluster().examine().await.unwrap().session_checks_off);
 
     // A node that was added has started empty, but has not formed the cluster.
-    let added = cluster.lay_out(2);
+    let added = cluster.prepare_node(2);
     added.join.clear();
     added.start();
     until("node 2 to be added", async || client.cluster().add(2, &added.peer, false).await.ok()).await;

@@ -81,7 +81,8 @@ async fn an_engine_needs_grants_only_for_its_address() {
     assert_eq!(admin.mailbox("staging/worker").next().await.unwrap().message().from, "staging/gateway");
 
     let denied = client.engine("production", "gateway").join().await.unwrap_err();
-    let names_both = |why: &str| why.contains("node-state:gateway") && why.contains("node-state:production/gateway");
-    assert!(matches!(&denied, Error::PermissionDenied(why) if names_both(why)), "{denied}");
+    let names_both =
+        |reason: &str| reason.contains("node-state:gateway") && reason.contains("node-state:production/gateway");
+    assert!(matches!(&denied, Error::PermissionDenied(reason) if names_both(reason)), "{denied}");
     nodes.discard().await;
 }

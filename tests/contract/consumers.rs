@@ -97,7 +97,7 @@ fn a_slow_handler_holds_only_its_own_message_and_gets_smaller_batches() {
 }
 
 #[test]
-fn a_short_claim_is_acknowledged_before_it_runs_out_and_a_late_one_is_counted() {
+fn a_short_claim_is_acknowledged_before_it_expires_and_a_late_one_is_counted() {
     with_messages(2, async |_, mailbox| {
         let consumer = mailbox.clone().with_claim_time(Duration::from_millis(200)).consumer(1).unwrap();
         handle(&consumer, 1).await;
@@ -133,11 +133,11 @@ fn closing_or_dropping_acknowledges_and_releases() {
     with_messages(20, async |client, mailbox| {
         let consumer = mailbox.consumer(8).unwrap();
         handle(&consumer, 4).await;
-        let in_hand = next(&consumer).await;
+        let current = next(&consumer).await;
         consumer.close().await.unwrap();
         assert_eq!(counts(&mailbox).await, [15, 1]);
         assert!(consumer.next().await.unwrap().is_none());
-        consumer.ack(in_hand.claim());
+        consumer.ack(current.claim());
         until_counts(&mailbox, [15, 0]).await;
 
         let consumer = mailbox.consumer(8).unwrap();
@@ -184,7 +184,7 @@ fn closing_confirms_acknowledgements_that_another_call_is_sending() {
 }
 
 #[test]
-fn a_cancelled_receive_gives_back_what_it_has_claimed() {
+fn a_cancelled_receive_releases_its_claims() {
     with_messages(0, async |client, mailbox| {
         mailbox.configure(MailboxSettings { max_deliveries: Some(1), ..MailboxSettings::default() }).await.unwrap();
         let consumer = mailbox.consumer(8).unwrap();
@@ -207,7 +207,7 @@ async fn cancel_once_claimed(mailbox: &Mailbox, call: impl Future) {
 }
 
 #[test]
-fn a_wait_ends_and_a_bound_is_checked() {
+fn a_wait_times_out_and_the_prefetch_is_validated() {
     with_messages(1, async |_, mailbox| {
         let consumer = mailbox.consumer(Consumer::DEFAULT_PREFETCH).unwrap();
         assert!(consumer.next_within(Duration::ZERO).await.unwrap().is_some());

@@ -70,13 +70,13 @@ pub async fn with_nodes(nodes: Nodes, test: impl AsyncFnOnce(Client)) {
 }
 
 /// A plain gRPC connection, for calls that the client does not make. Sends a token if the cluster requires one.
-pub type Wire = InterceptedService<Channel, Introduction>;
+pub type Wire = InterceptedService<Channel, TokenInterceptor>;
 
 /// Adds the token to each call.
 #[derive(Clone)]
-pub struct Introduction(Option<Access>);
+pub struct TokenInterceptor(Option<Access>);
 
-impl Interceptor for Introduction {
+impl Interceptor for TokenInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(Access { token, .. }) = &self.0 {
             request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
@@ -113,5 +113,5 @@ async fn connect(address: &str, access: Option<Access>) -> Wire {
     };
     let channel =
         if simulated::is_running() { simulated::channel(endpoint) } else { endpoint.connect().await.unwrap() };
-    InterceptedService::new(channel, Introduction(access))
+    InterceptedService::new(channel, TokenInterceptor(access))
 }

@@ -19,7 +19,7 @@ async fn keep(client: &Client, target: &str) -> History {
     history
 }
 
-async fn until_it_has(history: &History, changes: u64) {
+async fn wait_for_changes(history: &History, changes: u64) {
     while history.show().await.unwrap().changes != changes {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -40,7 +40,7 @@ async fn watched(client: &Client, target: Target, after: u64, count: usize) -> V
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_reads_and_watches_the_past_of_a_namespace_after_a_restart() {
+async fn every_node_reads_and_watches_namespace_history_after_a_restart() {
     let nodes = Nodes::start(3, "sled").await;
     let client = nodes.ready().await;
     let kv = client.kv("shop");
@@ -70,7 +70,7 @@ async fn every_node_reads_and_watches_the_past_of_a_namespace_after_a_restart() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn documents_of_the_past_are_found_under_the_grants_of_today() {
+async fn historical_reads_use_the_current_grants() {
     let nodes = Nodes::start_with_tls(1, "sled").await;
     let admin = nodes.ready().await;
     let billing = nodes.client_of("service/billing").connect().await.unwrap();
@@ -106,7 +106,7 @@ async fn documents_of_the_past_are_found_under_the_grants_of_today() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn documents_of_the_past_belong_to_the_owners_of_today() {
+async fn historical_reads_use_the_current_owners() {
     let nodes = Nodes::start_with_tls(1, "sled").await;
     let admin = nodes.ready().await;
     let bills = |client: &Client| client.broker("").collection("shop.bills");
@@ -147,7 +147,7 @@ async fn documents_of_the_past_belong_to_the_owners_of_today() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_with_a_dot_uses_what_it_was_granted() {
+async fn a_service_with_a_dot_in_its_name_can_use_its_grants() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let admin = nodes.ready().await;
     let engine = nodes.client_of("service/de1.de").connect().await.unwrap();
@@ -190,22 +190,22 @@ async fn changes_are_listed_in_pages_and_dropped_by_each_limit() {
     assert!(matches!(history.compact(u64::MAX).await, Err(Error::InvalidArgument { .. })));
 
     history.compact(revisions[8]).await.unwrap();
-    until_it_has(&history, 8).await;
+    wait_for_changes(&history, 8).await;
     let max_bytes = history.show().await.unwrap().bytes / 2;
     history.keep(HistoryLimits { max_bytes, ..Default::default() }).await.unwrap();
-    until_it_has(&history, 4).await;
+    wait_for_changes(&history, 4).await;
     history.keep(HistoryLimits { max_revisions: 1, ..Default::default() }).await.unwrap();
-    until_it_has(&history, 0).await;
+    wait_for_changes(&history, 0).await;
     history.keep(HistoryLimits { max_age_ms: 1_000, ..Default::default() }).await.unwrap();
     client.config().save("k", &10).await.unwrap();
-    until_it_has(&history, 0).await;
+    wait_for_changes(&history, 0).await;
     history.drop().await.unwrap();
     assert!(matches!(history.show().await, Err(Error::NotFound { .. })));
     nodes.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_history_a_list_goes_on_until_its_table_changes() {
+async fn without_a_history_a_list_continues_until_its_table_changes() {
     let nodes = Nodes::start(1, "sled").await;
     let client = nodes.ready().await;
     for destination in ["a", "b"] {

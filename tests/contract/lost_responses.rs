@@ -2,7 +2,7 @@
 //! the data has changed completely, and after a restart of all nodes.
 //!
 //! The table is a script, since later calls need what earlier ones create. A call that only the leader serves must be in it, or in
-//! [`ELSEWHERE`].
+//! [`SESSIONLESS_CALLS`].
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::cases::leader;
 
 /// Calls of the leader that are not writes in a session.
-const ELSEWHERE: [&str; 14] = [
+const SESSIONLESS_CALLS: [&str; 14] = [
     // A second one is unused, and expires.
     "Session/OpenSession",
     "Storage/BeginTransaction",
@@ -87,7 +87,8 @@ async fn lose_every_response(size: Size) {
 
     let calls = methods::of_clients().filter(|method| method.is_leaders);
     let names = calls.map(|method| method.path.trim_start_matches("/meshstore.v1."));
-    let missing: Vec<_> = names.filter(|name| !script.covered.contains(name) && !ELSEWHERE.contains(name)).collect();
+    let missing: Vec<_> =
+        names.filter(|name| !script.covered.contains(name) && !SESSIONLESS_CALLS.contains(name)).collect();
     assert!(missing.is_empty(), "add these calls to the script: {missing:?}");
     nodes.discard().await;
 }

@@ -62,8 +62,8 @@ async fn messages_from_before_the_first_use_of_queues_are_delivered_in_order() {
 }
 
 #[track_caller]
-fn assert_denied<T>(answer: Result<T, Error>) {
-    assert!(matches!(answer.as_ref().err(), Some(Error::PermissionDenied(_))), "{:?}", answer.err());
+fn assert_denied<T>(result: Result<T, Error>) {
+    assert!(matches!(result.as_ref().err(), Some(Error::PermissionDenied(_))), "{:?}", result.err());
 }
 
 #[tokio::test(flavor = "multi_thread")]

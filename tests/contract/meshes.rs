@@ -46,7 +46,7 @@ async fn drain(mailbox: &Mailbox) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn namesakes_have_their_own_mailbox_state_presence_and_grants() {
+async fn nodes_of_the_same_name_have_their_own_mailbox_state_presence_and_grants() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let admin = nodes.client().connect().await.unwrap();
     apply(&admin, "production", &["gateway", "edge"]).await;

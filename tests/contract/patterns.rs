@@ -48,7 +48,7 @@ async fn on_a_node(test: impl AsyncFnOnce(Client)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_patterns_print_what_they_promise() {
+async fn the_patterns_example_prints_the_expected_output() {
     on_a_node(async |client| {
         for _ in 0..2 {
             let mut out = Vec::new();
@@ -60,7 +60,7 @@ async fn the_patterns_print_what_they_promise() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_example_of_the_data_layer_prints_what_it_promises() {
+async fn the_data_layer_example_prints_the_expected_output() {
     on_a_node(async |client| {
         let mut out = Vec::new();
         accounts::run(&client, &mut out).await.unwrap();
@@ -70,7 +70,7 @@ async fn the_example_of_the_data_layer_prints_what_it_promises() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cache_answers_as_long_as_its_collection_may_be_read() {
+async fn a_cache_serves_reads_only_while_its_collection_is_readable() {
     on_a_node(async |client| {
         let prices = client.broker("shop").collection("prices");
         prices.declare(Declaration::new()).await.unwrap();

@@ -41,9 +41,9 @@ async fn grant(admin: &Client, to: &str, text: &str) {
 }
 
 #[track_caller]
-fn denied<T: std::fmt::Debug>(answer: Result<T, Error>) -> String {
-    match answer {
-        Err(Error::PermissionDenied(why)) => why,
+fn denied<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
+    match result {
+        Err(Error::PermissionDenied(reason)) => reason,
         other => panic!("not denied: {other:?}"),
     }
 }
@@ -78,7 +78,7 @@ impl Cluster {
 }
 
 /// Calls a gRPC method, and returns the status code.
-async fn ask<T: prost::Message + Default + 'static>(
+async fn call_method<T: prost::Message + Default + 'static>(
     channel: &Channel,
     token: Option<&str>,
     path: &'static str,
@@ -92,83 +92,83 @@ async fn ask<T: prost::Message + Default + 'static>(
     }
     request.set_timeout(Duration::from_secs(2));
     let codec = tonic_prost::ProstCodec::<T, ()>::default();
-    let answer = grpc.streaming(request, path.parse().unwrap(), codec).await;
-    let read = async |mut answer: Streaming<()>| match answer.message().await {
-        // The content of the answer does not matter here, so it is decoded as an empty message.
+    let response = grpc.streaming(request, path.parse().unwrap(), codec).await;
+    let read = async |mut response: Streaming<()>| match response.message().await {
+        // The content of the response does not matter here, so it is decoded as an empty message.
         Ok(_) => Code::Ok,
         Err(status) => status.code(),
     };
-    match answer {
-        Ok(answer) => read(answer.into_inner()).await,
+    match response {
+        Ok(response) => read(response.into_inner()).await,
         Err(status) => status.code(),
     }
 }
 
 /// A collection that belongs to none of the callers.
-const OTHERS: &str = "others.things";
+const FOREIGN_COLLECTION: &str = "others.things";
 
 /// Calls a method of the data broker with a valid request, so that only missing permissions can make it fail.
-async fn ask_broker(channel: &Channel, token: Option<&str>, path: &'static str) -> Code {
-    let collection = OTHERS.to_owned();
+async fn call_broker(channel: &Channel, token: Option<&str>, path: &'static str) -> Code {
+    let collection = FOREIGN_COLLECTION.to_owned();
     let target_service = "third".to_owned();
     let id = "a".to_owned();
     let document_json = "{}".to_owned();
     let update_json = r#"{"a":1}"#.to_owned();
     let filter_json = "{}".to_owned();
-    macro_rules! ask {
+    macro_rules! call_method {
         ($request:ident { $($field:ident $(: $value:expr)?),* }) => {
-            ask(channel, token, path, v1::$request { $($field $(: $value)?,)* ..Default::default() }).await
+            call_method(channel, token, path, v1::$request { $($field $(: $value)?,)* ..Default::default() }).await
         };
     }
     match path.rsplit_once('/').unwrap().1 {
-        "RequestCollection" => ask!(RequestCollectionRequest { collection, description: "ours".into() }),
-        "DropCollection" => ask!(DropCollectionRequest { collection }),
-        "SwapCollections" => ask!(SwapCollectionsRequest { other: collection.clone(), collection }),
-        "ShowCollection" => ask!(ShowCollectionRequest { collection }),
-        "ListCollections" => ask!(ListCollectionsRequest { owner: "others".into() }),
-        "ValidateCollection" => ask!(ValidateCollectionRequest { collection }),
-        "Insert" => ask!(InsertRequest { collection, documents_json: vec![document_json] }),
-        "GetDocument" => ask!(GetDocumentRequest { collection, id }),
-        "Find" => ask!(FindRequest { collection }),
-        "CountDocuments" => ask!(CountDocumentsRequest { collection }),
-        "Distinct" => ask!(DistinctRequest { collection, field: "a".into() }),
-        "Aggregate" => ask!(AggregateRequest { collection, pipeline_json: "[]".into() }),
-        "Update" => ask!(UpdateRequest { collection, filter_json, update_json }),
-        "FindAndUpdate" => ask!(FindAndUpdateRequest { collection, filter_json, update_json }),
-        "Replace" => ask!(ReplaceRequest { collection, id, document_json, upsert: true }),
-        "DeleteDocuments" => ask!(DeleteDocumentsRequest { collection, filter_json }),
-        "GrantAccess" => ask!(GrantAccessRequest { collection, target_service, permission: 1 }),
-        "RevokeAccess" => ask!(RevokeAccessRequest { collection, target_service }),
-        "ListGrants" => ask!(ListGrantsRequest { collection }),
+        "RequestCollection" => call_method!(RequestCollectionRequest { collection, description: "ours".into() }),
+        "DropCollection" => call_method!(DropCollectionRequest { collection }),
+        "SwapCollections" => call_method!(SwapCollectionsRequest { other: collection.clone(), collection }),
+        "ShowCollection" => call_method!(ShowCollectionRequest { collection }),
+        "ListCollections" => call_method!(ListCollectionsRequest { owner: "others".into() }),
+        "ValidateCollection" => call_method!(ValidateCollectionRequest { collection }),
+        "Insert" => call_method!(InsertRequest { collection, documents_json: vec![document_json] }),
+        "GetDocument" => call_method!(GetDocumentRequest { collection, id }),
+        "Find" => call_method!(FindRequest { collection }),
+        "CountDocuments" => call_method!(CountDocumentsRequest { collection }),
+        "Distinct" => call_method!(DistinctRequest { collection, field: "a".into() }),
+        "Aggregate" => call_method!(AggregateRequest { collection, pipeline_json: "[]".into() }),
+        "Update" => call_method!(UpdateRequest { collection, filter_json, update_json }),
+        "FindAndUpdate" => call_method!(FindAndUpdateRequest { collection, filter_json, update_json }),
+        "Replace" => call_method!(ReplaceRequest { collection, id, document_json, upsert: true }),
+        "DeleteDocuments" => call_method!(DeleteDocumentsRequest { collection, filter_json }),
+        "GrantAccess" => call_method!(GrantAccessRequest { collection, target_service, permission: 1 }),
+        "RevokeAccess" => call_method!(RevokeAccessRequest { collection, target_service }),
+        "ListGrants" => call_method!(ListGrantsRequest { collection }),
         "ApplyManifest" => {
             let manifest = json!({
                 "kind": "AOLAgent", "apiVersion": "v1", "metadata": {"name": "others", "version": "1.0.0"},
                 "spec": {"endpoints": {"grpc": 1, "health": 2}, "dependencies": ["aol-core"],
                     "dataRequirements": {"enabled": true, "collections": [{"name": "more"}]}},
             });
-            ask!(ApplyManifestRequest { manifest: manifest.to_string() })
+            call_method!(ApplyManifestRequest { manifest: manifest.to_string() })
         }
-        "ListAccessRequests" => ask!(ListAccessRequestsRequest { owner: "others".into() }),
-        "DecideAccessRequest" => ask!(DecideAccessRequestRequest { collection, target_service, allow: true }),
+        "ListAccessRequests" => call_method!(ListAccessRequestsRequest { owner: "others".into() }),
+        "DecideAccessRequest" => call_method!(DecideAccessRequestRequest { collection, target_service, allow: true }),
         "BeginMigration" => {
             let service = "others".into();
             let name = "new".into();
             let migration = r#"{"up": [], "down": []}"#.into();
-            ask!(BeginMigrationRequest { service, name, migration, version: 1 })
+            call_method!(BeginMigrationRequest { service, name, migration, version: 1 })
         }
-        "ShowQueries" => ask!(ShowQueriesRequest { owner: "others".into() }),
-        "ListSizes" => ask!(ListSizesRequest { owner: "others".into() }),
+        "ShowQueries" => call_method!(ShowQueriesRequest { owner: "others".into() }),
+        "ListSizes" => call_method!(ListSizesRequest { owner: "others".into() }),
         "SetDocumentRetention" => {
             let retention = Some(v1::DocumentRetention { after_ms: 86_400_000, ..Default::default() });
-            ask!(SetDocumentRetentionRequest { collection, retention })
+            call_method!(SetDocumentRetentionRequest { collection, retention })
         }
-        "ClearDocumentRetention" => ask!(ClearDocumentRetentionRequest { collection }),
-        "ShowDocumentRetention" => ask!(ShowDocumentRetentionRequest { collection }),
-        "ListArchives" => ask!(ListArchivesRequest { collection }),
-        "ReadArchive" => ask!(ReadArchiveRequest { collection }),
-        "UndoMigration" => ask!(UndoMigrationRequest { service: "others".into(), version: 1 }),
-        "SteerMigration" => ask!(SteerMigrationRequest { service: "others".into(), steer: 1 }),
-        "ListMigrations" => ask!(ListMigrationsRequest { service: "others".into() }),
+        "ClearDocumentRetention" => call_method!(ClearDocumentRetentionRequest { collection }),
+        "ShowDocumentRetention" => call_method!(ShowDocumentRetentionRequest { collection }),
+        "ListArchives" => call_method!(ListArchivesRequest { collection }),
+        "ReadArchive" => call_method!(ReadArchiveRequest { collection }),
+        "UndoMigration" => call_method!(UndoMigrationRequest { service: "others".into(), version: 1 }),
+        "SteerMigration" => call_method!(SteerMigrationRequest { service: "others".into(), steer: 1 }),
+        "ListMigrations" => call_method!(ListMigrationsRequest { service: "others".into() }),
         new => panic!("{new} needs a request here"),
     }
 }
@@ -185,7 +185,7 @@ async fn every_rpc_is_refused_to_who_may_not_make_it() {
     let address = format!("https://{}", cluster.nodes.endpoints[0]);
     let channel = Channel::from_shared(address).unwrap().tls_config(tls).unwrap().connect().await.unwrap();
     let of = |name: &str| Some(access.others[name].as_str());
-    let who = [
+    let principal = [
         ("nobody", None, None),
         ("who has nothing", of("service/stranger"), None),
         ("a reader", of("service/billing"), Some(Permission::Read)),
@@ -200,12 +200,12 @@ async fn every_rpc_is_refused_to_who_may_not_make_it() {
         let of_broker = [".Broker/", ".Migrations/", ".Insight/"].iter().any(|of| path.contains(of));
         if of_broker {
             // The previous method may have deleted the collection.
-            cluster.admin.broker("").collection(OTHERS).declare(Declaration::new()).await.unwrap();
+            cluster.admin.broker("").collection(FOREIGN_COLLECTION).declare(Declaration::new()).await.unwrap();
         }
-        for (name, token, has) in who {
+        for (name, token, has) in principal {
             let code = match of_broker {
-                true => ask_broker(&channel, token, path).await,
-                false => ask(&channel, token, path, ()).await,
+                true => call_broker(&channel, token, path).await,
+                false => call_method(&channel, token, path, ()).await,
             };
             if token.is_none() {
                 assert_eq!(code, Code::Unauthenticated, "{path} by {name}");
@@ -229,11 +229,11 @@ async fn every_rpc_is_refused_to_who_may_not_make_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_granted_counts_at_once_whichever_node_is_asked() {
+async fn a_grant_takes_effect_at_once_on_every_node() {
     let cluster = Cluster::start(3).await;
     let billing = cluster.client("service/billing").await;
-    let why = denied(billing.kv("orders").set(set("o1", 1)).await);
-    assert!(why.contains("meshstore policy grant service/billing write 'namespace:orders'"), "{why}");
+    let reason = denied(billing.kv("orders").set(set("o1", 1)).await);
+    assert!(reason.contains("meshstore policy grant service/billing write 'namespace:orders'"), "{reason}");
     for (round, node) in cluster.nodes.endpoints.iter().cycle().take(9).enumerate() {
         let at = billing.clone().pin(node).unwrap();
         let rule = format!("write namespace:orders-{round}*");
@@ -325,7 +325,7 @@ fn a_grant_expires() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_administers_something_allows_it_to_others() {
+async fn an_administrator_of_a_resource_can_grant_it_to_others() {
     let cluster = Cluster::start(1).await;
     let admin = &cluster.admin;
     let ada = cluster.client("person/ada").await;
@@ -348,8 +348,8 @@ async fn who_administers_something_allows_it_to_others() {
     let less = Role { rules: vec!["read lock".parse().unwrap()], ..till };
     admin.policy().put_role(less).await.unwrap();
     denied(billing.lock("till/1").acquire(SOON).await.map(drop));
-    let who = Principal::Service("billing".into());
-    let explained = admin.policy().explain(&who, &"write lock:till/1".parse().unwrap()).await.unwrap();
+    let principal = Principal::Service("billing".into());
+    let explained = admin.policy().explain(&principal, &"write lock:till/1".parse().unwrap()).await.unwrap();
     assert!(!explained.allowed);
     let held: Vec<String> =
         explained.held.iter().map(|held| format!("{} through {}", held.rule, held.through)).collect();
@@ -361,10 +361,10 @@ async fn who_administers_something_allows_it_to_others() {
             "admin collection:billing.* through owner"
         ]
     );
-    let of = AuditFilter { operation: "grant-rule".into(), ..AuditFilter::default() };
+    let filter = AuditFilter { operation: "grant-rule".into(), ..AuditFilter::default() };
     let audited = loop {
         // Denied calls are added to the audit trail with a short delay.
-        let audited = admin.audit().list_all(&of).await.unwrap();
+        let audited = admin.audit().list_all(&filter).await.unwrap();
         let denied = audited.iter().filter(|one| one.entry.outcome.name() == "denied").count();
         if denied == 2 {
             break audited;
@@ -418,8 +418,9 @@ async fn collections_are_open_to_owners_grants_and_rules() {
 
     admin.policy().revoke("person/ada", granted("read collection:billing.bills")).await.unwrap();
     ends_denied(watch).await;
-    let of = AuditFilter { collection: "billing.bills".into(), operation: "insert".into(), ..AuditFilter::default() };
-    let audited = admin.audit().list_all(&of).await.unwrap();
+    let filter =
+        AuditFilter { collection: "billing.bills".into(), operation: "insert".into(), ..AuditFilter::default() };
+    let audited = admin.audit().list_all(&filter).await.unwrap();
     let by: Vec<&str> = audited.iter().map(|one| one.entry.allowed_by.as_str()).collect();
     assert_eq!(by.iter().filter(|by| **by == "role").count(), 2, "{by:?}");
     cluster.nodes.stop().await;
@@ -427,7 +428,7 @@ async fn collections_are_open_to_owners_grants_and_rules() {
 
 /// Ending a lease deletes the keys attached to it, so only its owner may use it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_is_whose_it_is() {
+async fn a_lease_is_restricted_to_its_owner() {
     let cluster = Cluster::start(1).await;
     let admin = &cluster.admin;
     let billing = cluster.client("service/billing").await;
@@ -438,8 +439,8 @@ async fn a_lease_is_whose_it_is() {
     let minute = Duration::from_secs(60);
     let lease = billing.leases().grant_only(minute, None).await.unwrap();
     billing.with_lease(lease).state().put("billing", "up").await.unwrap();
-    let why = denied(stranger.leases().revoke(lease).await);
-    assert!(why.contains("is service/billing's") && why.contains("`admin lease`"), "{why}");
+    let reason = denied(stranger.leases().revoke(lease).await);
+    assert!(reason.contains("is service/billing's") && reason.contains("`admin lease`"), "{reason}");
     denied(stranger.leases().keep_alive(lease).await);
     denied(stranger.leases().show(lease).await);
     denied(stranger.with_lease(lease).state().put("billing", "down").await);
@@ -466,7 +467,7 @@ async fn a_lease_is_whose_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quotas_bound_calls_and_what_a_service_holds() {
+async fn quotas_limit_the_calls_and_the_data_of_a_service() {
     let cluster = Cluster::start(1).await;
     let admin = &cluster.admin;
     let billing = cluster.client("service/billing").await;
@@ -480,12 +481,15 @@ async fn quotas_bound_calls_and_what_a_service_holds() {
         collection.declare(Declaration::new()).await.unwrap();
         collection.insert(&json!({"_id": "1"})).await.unwrap();
     }
-    let full = |answer: Result<String, Error>| match answer {
+    let full = |result: Result<String, Error>| match result {
         Err(Error::ResourceExhausted { reason, .. }) => reason,
         other => panic!("not full: {other:?}"),
     };
-    let why = full(bills.insert_many([json!({}), json!({})]).await.map(|ids| ids.concat()));
-    assert!(why.contains("service billing, in all its collections, holds at most 3 documents and 2000 bytes"), "{why}");
+    let message = full(bills.insert_many([json!({}), json!({})]).await.map(|ids| ids.concat()));
+    assert!(
+        message.contains("service billing, in all its collections, holds at most 3 documents and 2000 bytes"),
+        "{message}"
+    );
     bills.insert(&json!({"_id": "2"})).await.unwrap();
     full(more.upsert(&json!({"_id": "2"}), &json!({"$set": {"n": 1}})).await.map(|done| format!("{done:?}")));
     // When the quota is exhausted, documents can still be deleted, and changed unless they grow too much.

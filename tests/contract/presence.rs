@@ -35,12 +35,12 @@ fn ring(count: usize) -> Spec {
 }
 
 #[track_caller]
-fn assert_needs<T: std::fmt::Debug>(answer: Result<T>, resource: &str) {
-    assert!(matches!(&answer, Err(Error::PermissionDenied(why)) if why.contains(resource)), "{answer:?}");
+fn assert_needs<T: std::fmt::Debug>(result: Result<T>, resource: &str) {
+    assert!(matches!(&result, Err(Error::PermissionDenied(reason)) if reason.contains(resource)), "{result:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_engine_speaks_only_for_its_own_node() {
+async fn an_engine_acts_only_for_its_own_node() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let admin = nodes.client().connect().await.unwrap();
     let grant = async |to: &str, rule: &str| {

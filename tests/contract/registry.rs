@@ -26,32 +26,32 @@ macro_rules! registry_tests {
             $run:
             a_contract_is_created_read_and_changed,
             the_same_contract_changes_nothing,
-            whatever_differs_is_told,
+            a_diff_reports_every_difference,
             a_version_is_used_once_and_grows,
-            what_breaks_others_is_refused_with_a_list,
-            names_are_unique_if_that_is_asked_for,
-            a_status_follows_another_or_is_refused,
+            breaking_changes_are_refused_and_listed,
+            names_are_unique_if_so_configured,
+            invalid_status_transitions_are_refused,
             a_review_is_decided_by_its_reviewers,
-            who_submitted_a_contract_takes_it_back,
-            who_made_a_contract_overrules_no_rejection,
-            a_retired_contract_gives_its_name_free,
+            the_submitter_can_withdraw_a_contract,
+            the_author_of_a_contract_cannot_override_a_rejection,
+            a_retired_contract_frees_its_name,
             contracts_follow_the_defaults_of_the_registry,
-            contracts_of_all_versions_come_back_as_they_were,
-            a_contract_goes_from_the_older_layout_to_the_newer,
-            a_deprecated_contract_names_another,
-            a_contract_goes_back_to_what_it_was,
+            contracts_of_all_versions_round_trip,
+            a_contract_moves_from_the_older_layout_to_the_newer,
+            a_deprecated_contract_names_its_replacement,
+            a_contract_is_rolled_back_to_an_earlier_version,
             sections_change_without_a_version,
             contracts_are_listed_with_their_total,
             contracts_are_found_by_words_in_their_fields,
             the_catalog_follows_the_contracts,
-            the_large_example_is_taken_whole,
-            validations_are_kept_and_counted,
-            runs_go_on_and_end,
-            issues_are_resolved_by_saying_how,
+            the_large_example_is_imported_completely,
+            validations_are_stored_and_counted,
+            runs_progress_and_finish,
+            issues_are_closed_with_a_resolution,
             comments_are_oldest_first_and_reactions_count_once,
             approvals_need_all_and_one_rejection_decides,
-            what_is_not_there_is_told,
-            what_is_wrong_is_told_and_changes_nothing,
+            missing_records_are_reported,
+            invalid_input_is_reported_and_changes_nothing,
         }
     };
     ($run:ident: $($case:ident,)+) => {
@@ -141,20 +141,23 @@ async fn a_contract_is_created_read_and_changed(registry: &Registry) {
     let contracts = registry.contracts();
     assert!(!contracts.exists(&id).await.unwrap());
     let first = contract(&id, "1.0.0", json!([number()]));
-    let made = contracts.create(&first.to_string()).await.unwrap();
-    assert_eq!((made.version.as_str(), made.status, made.created_by.as_str()), ("1.0.0", ContractStatus::Draft, "ada"));
-    assert_eq!((&made.document, made.owner.as_str()), (&first, format!("{id} team").as_str()));
+    let created = contracts.create(&first.to_string()).await.unwrap();
+    assert_eq!(
+        (created.version.as_str(), created.status, created.created_by.as_str()),
+        ("1.0.0", ContractStatus::Draft, "ada")
+    );
+    assert_eq!((&created.document, created.owner.as_str()), (&first, format!("{id} team").as_str()));
     assert!(matches!(refused(contracts.create(&first.to_string())).await, Error::AlreadyExists { .. }));
 
     let next = contract(&id, "1.0.0", json!([number(), field("total", "number")]));
     let changed = contracts.update(&next.to_string(), Bump::Minor, "totals").await.unwrap();
-    assert_eq!((changed.version.as_str(), changed.created_at_ms), ("1.1.0", made.created_at_ms));
+    assert_eq!((changed.version.as_str(), changed.created_at_ms), ("1.1.0", created.created_at_ms));
     let (versions, total) = contracts.list_versions(&id, Part::default()).await.unwrap();
-    let told: Vec<_> = versions.iter().map(|one| (one.version.as_str(), one.notes.as_str(), one.bump)).collect();
-    assert_eq!((told, total), (vec![("1.1.0", "totals", Some(Bump::Minor)), ("1.0.0", "first version", None)], 2));
+    let reported: Vec<_> = versions.iter().map(|one| (one.version.as_str(), one.notes.as_str(), one.bump)).collect();
+    assert_eq!((reported, total), (vec![("1.1.0", "totals", Some(Bump::Minor)), ("1.0.0", "first version", None)], 2));
     assert!(versions.iter().all(|version| version.document.is_null()));
-    let was = contracts.get_version(&id, "1.0.0").await.unwrap().unwrap();
-    assert_eq!(was.document, first);
+    let earlier = contracts.get_version(&id, "1.0.0").await.unwrap().unwrap();
+    assert_eq!(earlier.document, first);
     let difference = contracts.diff(&id, "1.0.0", "").await.unwrap();
     let changes: Vec<_> = difference.changes.iter().map(|one| (one.kind, one.field.as_str(), one.breaking)).collect();
     assert_eq!((changes, difference.to.as_str()), (vec![(ChangeKind::FieldAdded, "orders.total", false)], "1.1.0"));
@@ -167,10 +170,10 @@ async fn the_same_contract_changes_nothing(registry: &Registry) {
     assert!(first.changed && first.before.is_empty());
     let again = registry.contracts().push(&text, Push::default()).await.unwrap();
     assert!(!again.changed && again.version == "1.0.0");
-    let asked = Push { dry_run: true, bump: Some(Bump::Minor), ..Push::default() };
+    let options = Push { dry_run: true, bump: Some(Bump::Minor), ..Push::default() };
     let next = contract(&id, "1.0.0", json!([number(), field("more", "string")])).to_string();
-    let would = registry.contracts().push(&next, asked).await.unwrap();
-    assert_eq!((would.version.as_str(), would.changes.len()), ("1.1.0", 1));
+    let preview = registry.contracts().push(&next, options).await.unwrap();
+    assert_eq!((preview.version.as_str(), preview.changes.len()), ("1.1.0", 1));
     assert_eq!(registry.contracts().get(&id).await.unwrap().unwrap().version, "1.0.0");
 
     // `bump` raises the version, whatever the file says; pushing the same file again changes nothing.
@@ -187,8 +190,8 @@ async fn the_same_contract_changes_nothing(registry: &Registry) {
     let mut silent = contract(&unique("same"), "1.0.0", json!([number()]));
     silent["apiVersion"] = "v3.2.0".into();
     silent.as_object_mut().unwrap().remove("status");
-    let made = registry.contracts().create(&silent.to_string()).await.unwrap();
-    registry.contracts().act(&made.id, ContractAction::SetStatus(ContractStatus::Active)).await.unwrap();
+    let created = registry.contracts().create(&silent.to_string()).await.unwrap();
+    registry.contracts().act(&created.id, ContractAction::SetStatus(ContractStatus::Active)).await.unwrap();
     assert!(!registry.contracts().push(&silent.to_string(), Push::default()).await.unwrap().changed);
 }
 
@@ -197,7 +200,7 @@ async fn json_of(calls: &dyn Calls, repository: Repository, id: &str) -> String 
     calls.ask(Question::Get { repository, id: id.into() }).await.unwrap().items.remove(0)
 }
 
-/// Compares the JSON text of answers, since a [`Value`] would round the numbers.
+/// Compares the JSON text of responses, since a [`Value`] would round the numbers.
 async fn numbers_keep_all_their_digits(calls: &dyn Calls) {
     let id = unique("digits");
     let long = "12345678901234567890.123456789";
@@ -222,8 +225,8 @@ async fn numbers_keep_all_their_digits(calls: &dyn Calls) {
     for (repository, id, maximum) in
         [(Repository::Contracts, id.clone(), longer), (Repository::Versions, format!("{id}@1.0.0"), long)]
     {
-        let kept = json_of(calls, repository, &id).await;
-        assert!(kept.contains(&format!("{{\"maximum\":{maximum},\"multipleOf\":0.50}}")), "{kept}");
+        let stored = json_of(calls, repository, &id).await;
+        assert!(stored.contains(&format!("{{\"maximum\":{maximum},\"multipleOf\":0.50}}")), "{stored}");
     }
 
     let item = format!(r#"{{"contract_id":"{id}","result":{{"revenue":{long}}},"metadata":{{"rate":0.10}}}}"#);
@@ -232,11 +235,11 @@ async fn numbers_keep_all_their_digits(calls: &dyn Calls) {
     let run: Run = serde_json::from_str(&run).unwrap();
     let action = format!(r#"{{"set_status":{{"status":"completed","result":{longer}}}}}"#);
     calls.execute("", Command::Act { repository: Repository::Runs, id: run.id.clone(), action }).await.unwrap();
-    let kept = json_of(calls, Repository::Runs, &run.id).await;
-    assert!(kept.contains(&format!(r#""result":{longer},"metadata":{{"rate":0.10}}"#)), "{kept}");
+    let stored = json_of(calls, Repository::Runs, &run.id).await;
+    assert!(stored.contains(&format!(r#""result":{longer},"metadata":{{"rate":0.10}}"#)), "{stored}");
 }
 
-async fn whatever_differs_is_told(registry: &Registry) {
+async fn a_diff_reports_every_difference(registry: &Registry) {
     let id = unique("details");
     let contracts = registry.contracts();
     let email = |more: Value| {
@@ -249,13 +252,13 @@ async fn whatever_differs_is_told(registry: &Registry) {
     contracts.push(&contract(&id, "1.0.0", marked).to_string(), Push::default()).await.unwrap();
     let next = contract(&id, "1.0.1", email(json!({"description": "where to write"}))).to_string();
     let pushed = contracts.push(&next, Push::default()).await.unwrap();
-    let told: Vec<_> = pushed.details.iter().map(|one| (one.field.as_str(), &one.from, &one.to)).collect();
+    let reported: Vec<_> = pushed.details.iter().map(|one| (one.field.as_str(), &one.from, &one.to)).collect();
     let expected = [
         ("orders.email (classification)", &json!("PII"), &Value::Null),
         ("orders.email (description)", &Value::Null, &json!("where to write")),
         ("orders.email (quality)", &json!([rule]), &Value::Null),
     ];
-    assert_eq!((told, pushed.changes.len(), &pushed.sections), (expected.to_vec(), 0, &vec!["schema".to_owned()]));
+    assert_eq!((reported, pushed.changes.len(), &pushed.sections), (expected.to_vec(), 0, &vec!["schema".to_owned()]));
     let difference = contracts.diff(&id, "1.0.0", "1.0.1").await.unwrap();
     assert_eq!((difference.details, difference.sections), (pushed.details, pushed.sections));
 }
@@ -266,18 +269,18 @@ async fn a_version_is_used_once_and_grows(registry: &Registry) {
     let next = |version: &str| contract(&id, version, json!([number(), field("more", "string")])).to_string();
     assert!(matches!(refused(contracts.push(&next("1.0.0"), Push::default())).await, Error::AlreadyExists { .. }));
     for wrong in ["0.9.0", "2", "1.1", "next"] {
-        let told = refused(contracts.push(&next(wrong), Push::default())).await;
-        assert!(matches!(&told, Error::InvalidArgument { field, .. } if field == "version"), "{wrong}: {told}");
+        let reported = refused(contracts.push(&next(wrong), Push::default())).await;
+        assert!(matches!(&reported, Error::InvalidArgument { field, .. } if field == "version"), "{wrong}: {reported}");
     }
     assert_eq!(contracts.push(&next("1.4.2"), Push::default()).await.unwrap().version, "1.4.2");
 }
 
-async fn what_breaks_others_is_refused_with_a_list(registry: &Registry) {
+async fn breaking_changes_are_refused_and_listed(registry: &Registry) {
     let id = created(registry, "breaking").await;
     let contracts = registry.contracts();
     let without = |version: &str| contract(&id, version, json!([field("total", "number")])).to_string();
-    let told = refused(contracts.push(&without("1.1.0"), Push::default())).await.to_string();
-    assert!(told.contains("orders.number (field removed"), "{told}");
+    let reported = refused(contracts.push(&without("1.1.0"), Push::default())).await.to_string();
+    assert!(reported.contains("orders.number (field removed"), "{reported}");
     let allowed = || Push { allow_breaking: true, ..Push::default() };
     // A breaking change needs a new major version.
     assert!(matches!(refused(contracts.push(&without("1.1.0"), allowed())).await, Error::InvalidArgument { .. }));
@@ -299,33 +302,33 @@ async fn what_breaks_others_is_refused_with_a_list(registry: &Registry) {
     ));
 }
 
-async fn names_are_unique_if_that_is_asked_for(registry: &Registry) {
+async fn names_are_unique_if_so_configured(registry: &Registry) {
     let one = created(registry, "name").await;
     let other = unique("name");
     let contracts = registry.contracts();
     let mut same = contract(&other, "1.0.0", json!([]));
     same["name"] = format!("{one} name").into();
-    let told = refused(contracts.create(&same.to_string())).await;
+    let reported = refused(contracts.create(&same.to_string())).await;
     assert!(
-        matches!(&told, Error::AlreadyExists { kind: "contract", name } if name.contains(&one) && name.contains("names are unique")),
-        "{told}"
+        matches!(&reported, Error::AlreadyExists { kind: "contract", name } if name.contains(&one) && name.contains("names are unique")),
+        "{reported}"
     );
     contracts.set_settings(Settings { unique_names: false, ..Settings::default() }).await.unwrap();
-    let made = contracts.create(&same.to_string()).await;
+    let result = contracts.create(&same.to_string()).await;
     let strict = Settings { refuse_findings: true, unique_names: true };
     contracts.set_settings(strict.clone()).await.unwrap();
     assert_eq!(contracts.settings().await.unwrap(), strict);
     let poor = contracts.create(&contract(&unique("poor"), "1.0.0", json!([])).to_string()).await;
     contracts.set_settings(Settings::default()).await.unwrap();
-    made.unwrap();
-    assert!(matches!(poor.unwrap_err(), Error::Refused(why) if why.contains("has no fields")));
+    result.unwrap();
+    assert!(matches!(poor.unwrap_err(), Error::Refused(reason) if reason.contains("has no fields")));
 }
 
-async fn a_status_follows_another_or_is_refused(registry: &Registry) {
+async fn invalid_status_transitions_are_refused(registry: &Registry) {
     let id = created(registry, "status").await;
     let contracts = registry.contracts();
-    let told = refused(contracts.act(&id, ContractAction::SetStatus(ContractStatus::Retired))).await.to_string();
-    assert!(told.contains("is draft and cannot become retired: it may become active or deprecated"), "{told}");
+    let reported = refused(contracts.act(&id, ContractAction::SetStatus(ContractStatus::Retired))).await.to_string();
+    assert!(reported.contains("is draft and cannot become retired: it may become active or deprecated"), "{reported}");
     for status in [ContractStatus::Active, ContractStatus::Deprecated, ContractStatus::Retired] {
         let now = contracts.act(&id, ContractAction::SetStatus(status)).await.unwrap();
         assert_eq!((now.status, now.document["status"].as_str()), (status, Some(status.name())));
@@ -345,110 +348,118 @@ async fn a_status_follows_another_or_is_refused(registry: &Registry) {
 
 async fn a_review_is_decided_by_its_reviewers(registry: &Registry) {
     let id = created(registry, "review").await;
-    let who = |by: &str| registry.clone().acting_as(by);
+    let acting_as = |by: &str| registry.clone().acting_as(by);
     let submit = |reviewers: &[&str]| ContractAction::Submit {
         reviewers: reviewers.iter().map(ToString::to_string).collect(),
         message: "please".into(),
     };
     let feedback = |text: &str| text.to_owned();
-    assert!(matches!(refused(who("ada").contracts().act(&id, submit(&[]))).await, Error::InvalidArgument { .. }));
-    let waiting = who("ada").contracts().act(&id, submit(&["linus"])).await.unwrap();
+    assert!(matches!(refused(acting_as("ada").contracts().act(&id, submit(&[]))).await, Error::InvalidArgument { .. }));
+    let waiting = acting_as("ada").contracts().act(&id, submit(&["linus"])).await.unwrap();
     assert_eq!(waiting.status, ContractStatus::PendingReview);
     let sections = ContractAction::SetMetadata(json!({"domain": "x"}));
-    assert!(matches!(refused(who("eve").contracts().act(&id, sections)).await, Error::Refused(_)));
-    let own = who("eve").approvals().create_request(&id, vec!["eve".into()], "").await.unwrap();
-    who("eve").approvals().approve(&own.id, "").await.unwrap();
+    assert!(matches!(refused(acting_as("eve").contracts().act(&id, sections)).await, Error::Refused(_)));
+    let own = acting_as("eve").approvals().create_request(&id, vec!["eve".into()], "").await.unwrap();
+    acting_as("eve").approvals().approve(&own.id, "").await.unwrap();
     assert_eq!(registry.contracts().get(&id).await.unwrap().unwrap().status, ContractStatus::PendingReview);
-    let told = refused(who("eve").contracts().act(&id, ContractAction::Approve { feedback: feedback("") })).await;
-    assert!(matches!(&told, Error::PermissionDenied(why) if why.contains("linus")), "{told}");
+    let reported =
+        refused(acting_as("eve").contracts().act(&id, ContractAction::Approve { feedback: feedback("") })).await;
+    assert!(matches!(&reported, Error::PermissionDenied(reason) if reason.contains("linus")), "{reported}");
     assert!(matches!(
-        refused(who("linus").contracts().act(&id, ContractAction::Reject { feedback: feedback(" ") })).await,
+        refused(acting_as("linus").contracts().act(&id, ContractAction::Reject { feedback: feedback(" ") })).await,
         Error::InvalidArgument { .. }
     ));
-    let back =
-        who("linus").contracts().act(&id, ContractAction::Reject { feedback: feedback("no owner") }).await.unwrap();
+    let back = acting_as("linus")
+        .contracts()
+        .act(&id, ContractAction::Reject { feedback: feedback("no owner") })
+        .await
+        .unwrap();
     assert_eq!((back.status, back.review.unwrap().feedback.as_str()), (ContractStatus::Draft, "no owner"));
     // If the team is named as reviewer, any of its members can approve.
-    who("ada").contracts().act(&id, submit(&[&format!("{id} team")])).await.unwrap();
-    let done = who("grace").contracts().act(&id, ContractAction::Approve { feedback: feedback("") }).await.unwrap();
+    acting_as("ada").contracts().act(&id, submit(&[&format!("{id} team")])).await.unwrap();
+    let done =
+        acting_as("grace").contracts().act(&id, ContractAction::Approve { feedback: feedback("") }).await.unwrap();
     assert_eq!((done.status, done.review.unwrap().decided_by.as_str()), (ContractStatus::Active, "grace"));
 }
 
-async fn who_submitted_a_contract_takes_it_back(registry: &Registry) {
+async fn the_submitter_can_withdraw_a_contract(registry: &Registry) {
     let id = created(registry, "withdrawn").await;
-    let who = |by: &str| registry.clone().acting_as(by);
+    let acting_as = |by: &str| registry.clone().acting_as(by);
     let submit = |to: &str| ContractAction::Submit { reviewers: vec![to.into()], message: String::new() };
     let draft = || ContractAction::SetStatus(ContractStatus::Draft);
-    let waiting = who("ada").contracts().act(&id, submit("linus, bob,")).await.unwrap();
+    let waiting = acting_as("ada").contracts().act(&id, submit("linus, bob,")).await.unwrap();
     assert_eq!(waiting.review.unwrap().reviewers, ["linus", "bob"]);
-    let told = refused(who("bob").contracts().act(&id, draft())).await.to_string();
-    assert!(told.contains("or ada, who submitted it, must make it a draft again"), "{told}");
-    let now = who("ada").contracts().act(&id, draft()).await.unwrap();
+    let reported = refused(acting_as("bob").contracts().act(&id, draft())).await.to_string();
+    assert!(reported.contains("or ada, who submitted it, must make it a draft again"), "{reported}");
+    let now = acting_as("ada").contracts().act(&id, draft()).await.unwrap();
     assert_eq!((now.status, now.document["status"].as_str(), now.review), (ContractStatus::Draft, Some("draft"), None));
-    assert!(matches!(refused(who("ada").contracts().act(&id, submit(" , "))).await, Error::InvalidArgument { .. }));
+    assert!(matches!(
+        refused(acting_as("ada").contracts().act(&id, submit(" , "))).await,
+        Error::InvalidArgument { .. }
+    ));
 
     // Withdrawing a later submission does not undo an earlier rejection.
-    who("ada").contracts().act(&id, submit("linus")).await.unwrap();
-    who("linus").contracts().act(&id, ContractAction::Reject { feedback: "no".into() }).await.unwrap();
-    who("ada").contracts().act(&id, submit("bob")).await.unwrap();
-    who("ada").contracts().act(&id, draft()).await.unwrap();
+    acting_as("ada").contracts().act(&id, submit("linus")).await.unwrap();
+    acting_as("linus").contracts().act(&id, ContractAction::Reject { feedback: "no".into() }).await.unwrap();
+    acting_as("ada").contracts().act(&id, submit("bob")).await.unwrap();
+    acting_as("ada").contracts().act(&id, draft()).await.unwrap();
     let active = ContractAction::SetStatus(ContractStatus::Active);
-    assert!(matches!(refused(who("ada").contracts().act(&id, active)).await, Error::Refused(_)));
+    assert!(matches!(refused(acting_as("ada").contracts().act(&id, active)).await, Error::Refused(_)));
     let request = registry.approvals().create_request(&id, vec!["linus,bob".into()], "").await.unwrap();
     assert_eq!(request.approvers, ["linus", "bob"]);
 }
 
-async fn who_made_a_contract_overrules_no_rejection(registry: &Registry) {
-    let who = |by: &str| registry.clone().acting_as(by);
+async fn the_author_of_a_contract_cannot_override_a_rejection(registry: &Registry) {
+    let acting_as = |by: &str| registry.clone().acting_as(by);
     let id = unique("overruled");
     let active = |version: &str, status: &str| {
         let mut contract = contract(&id, version, json!([number(), field("more", "string")]));
         contract["status"] = status.into();
         contract.to_string()
     };
-    who("ada").contracts().create(&contract(&id, "1.0.0", json!([number()])).to_string()).await.unwrap();
+    acting_as("ada").contracts().create(&contract(&id, "1.0.0", json!([number()])).to_string()).await.unwrap();
     let submit = |to: &[&str]| ContractAction::Submit {
         reviewers: to.iter().map(ToString::to_string).collect(),
         message: String::new(),
     };
     let reject = || ContractAction::Reject { feedback: "no".into() };
     let approve = || ContractAction::Approve { feedback: String::new() };
-    let refused_as = async |by: &str, action: ContractAction| refused(who(by).contracts().act(&id, action)).await;
-    who("ada").contracts().act(&id, submit(&["linus"])).await.unwrap();
-    who("linus").contracts().act(&id, reject()).await.unwrap();
+    let refused_as = async |by: &str, action: ContractAction| refused(acting_as(by).contracts().act(&id, action)).await;
+    acting_as("ada").contracts().act(&id, submit(&["linus"])).await.unwrap();
+    acting_as("linus").contracts().act(&id, reject()).await.unwrap();
 
     // The author cannot get around the rejection by setting the status, pushing a new version, or approving the contract herself.
-    let told = refused_as("ada", ContractAction::SetStatus(ContractStatus::Active)).await.to_string();
-    assert!(told.contains("linus has rejected the contract"), "{told}");
+    let reported = refused_as("ada", ContractAction::SetStatus(ContractStatus::Active)).await.to_string();
+    assert!(reported.contains("linus has rejected the contract"), "{reported}");
     assert!(matches!(
-        refused(who("ada").contracts().push(&active("1.1.0", "Active"), Push::default())).await,
+        refused(acting_as("ada").contracts().push(&active("1.1.0", "Active"), Push::default())).await,
         Error::Refused(_)
     ));
     assert!(matches!(refused_as("ada", submit(&["ada"])).await, Error::InvalidArgument { .. }));
-    who("ada").contracts().act(&id, submit(&["ada", "eve"])).await.unwrap();
+    acting_as("ada").contracts().act(&id, submit(&["ada", "eve"])).await.unwrap();
     assert!(matches!(refused_as("ada", approve()).await, Error::PermissionDenied(_)));
-    who("eve").contracts().act(&id, reject()).await.unwrap();
-    let own = who("ada").approvals().create_request(&id, vec!["ada".into()], "").await.unwrap();
-    assert!(matches!(refused(who("ada").approvals().approve(&own.id, "")).await, Error::PermissionDenied(_)));
+    acting_as("eve").contracts().act(&id, reject()).await.unwrap();
+    let own = acting_as("ada").approvals().create_request(&id, vec!["ada".into()], "").await.unwrap();
+    assert!(matches!(refused(acting_as("ada").approvals().approve(&own.id, "")).await, Error::PermissionDenied(_)));
     assert_eq!(registry.contracts().get(&id).await.unwrap().unwrap().status, ContractStatus::Draft);
 
     // She can push a corrected version, and somebody else can approve it.
-    who("ada").contracts().push(&active("1.1.0", "draft"), Push::default()).await.unwrap();
-    let other = who("ada").approvals().create_request(&id, vec!["grace".into()], "").await.unwrap();
-    who("grace").approvals().approve(&other.id, "").await.unwrap();
+    acting_as("ada").contracts().push(&active("1.1.0", "draft"), Push::default()).await.unwrap();
+    let other = acting_as("ada").approvals().create_request(&id, vec!["grace".into()], "").await.unwrap();
+    acting_as("grace").approvals().approve(&other.id, "").await.unwrap();
     let now = registry.contracts().get(&id).await.unwrap().unwrap();
     assert!(now.status == ContractStatus::Active && now.review.unwrap().approved);
 
     // A rejected approval request also blocks the contract. The one who rejected it can still activate the contract.
     let id = created(registry, "overruled").await;
-    let request = who("ada").approvals().create_request(&id, vec!["linus".into()], "").await.unwrap();
-    who("linus").approvals().reject(&request.id, "no").await.unwrap();
+    let request = acting_as("ada").approvals().create_request(&id, vec!["linus".into()], "").await.unwrap();
+    acting_as("linus").approvals().reject(&request.id, "no").await.unwrap();
     let set = || ContractAction::SetStatus(ContractStatus::Active);
-    assert!(matches!(refused(who("ada").contracts().act(&id, set())).await, Error::Refused(_)));
-    who("linus").contracts().act(&id, set()).await.unwrap();
+    assert!(matches!(refused(acting_as("ada").contracts().act(&id, set())).await, Error::Refused(_)));
+    acting_as("linus").contracts().act(&id, set()).await.unwrap();
 }
 
-async fn a_retired_contract_gives_its_name_free(registry: &Registry) {
+async fn a_retired_contract_frees_its_name(registry: &Registry) {
     let old = created(registry, "retired").await;
     let new = unique("retired");
     let mut next = contract(&new, "1.0.0", json!([number()]));
@@ -456,8 +467,8 @@ async fn a_retired_contract_gives_its_name_free(registry: &Registry) {
     assert!(matches!(refused(registry.contracts().create(&next.to_string())).await, Error::AlreadyExists { .. }));
     registry.contracts().delete(&old).await.unwrap();
     registry.contracts().create(&next.to_string()).await.unwrap();
-    let was = registry.contracts().get(&old).await.unwrap().unwrap();
-    assert_eq!((was.status, was.name), (ContractStatus::Retired, format!("{old} name")));
+    let earlier = registry.contracts().get(&old).await.unwrap().unwrap();
+    assert_eq!((earlier.status, earlier.name), (ContractStatus::Retired, format!("{old} name")));
 }
 
 async fn contracts_follow_the_defaults_of_the_registry(registry: &Registry) {
@@ -486,7 +497,7 @@ fn older(id: &str, version: &str) -> Value {
     })
 }
 
-async fn contracts_of_all_versions_come_back_as_they_were(registry: &Registry) {
+async fn contracts_of_all_versions_round_trip(registry: &Registry) {
     let with = |version: &str, more: Value| {
         let mut contract = contract(&unique("version"), "1.0.0", json!([number()]));
         contract["apiVersion"] = version.into();
@@ -503,23 +514,26 @@ async fn contracts_of_all_versions_come_back_as_they_were(registry: &Registry) {
         with("v3.1.0", json!({})),
         with("v3.2.0", named.clone()),
     ] {
-        let made = registry.contracts().create(&contract.to_string()).await.unwrap();
-        assert_eq!(made.document, contract);
-        let was = registry.contracts().get_version(&made.id, "1.0.0").await.unwrap().unwrap();
-        assert_eq!(was.document, contract);
+        let created = registry.contracts().create(&contract.to_string()).await.unwrap();
+        assert_eq!(created.document, contract);
+        let earlier = registry.contracts().get_version(&created.id, "1.0.0").await.unwrap().unwrap();
+        assert_eq!(earlier.document, contract);
     }
     // Fields that were added in v3.2 are refused in a contract that declares v3.1.
-    let told = refused(registry.contracts().create(&with("v3.1.0", named).to_string())).await.to_string();
-    assert!(told.contains("Standard v3.1.0") && told.contains("say `apiVersion: v3.2.0`"), "{told}");
+    let reported = refused(registry.contracts().create(&with("v3.1.0", named).to_string())).await.to_string();
+    assert!(reported.contains("Standard v3.1.0") && reported.contains("say `apiVersion: v3.2.0`"), "{reported}");
 }
 
-async fn a_contract_goes_from_the_older_layout_to_the_newer(registry: &Registry) {
+async fn a_contract_moves_from_the_older_layout_to_the_newer(registry: &Registry) {
     let id = unique("layout").replace(['-', '_'], "");
     let contracts = registry.contracts();
-    let made = contracts.create(&older(&id, "1.0.0").to_string()).await.unwrap();
-    assert_eq!((made.id.as_str(), made.name, made.status), (id.as_str(), format!("{id} name"), ContractStatus::Active));
-    let of = SchemaFilter { contract_id: Some(id.clone()), has_pii: Some(true), ..SchemaFilter::default() };
-    let (found, _) = registry.schema_catalog().find_schemas(of, Part::default()).await.unwrap();
+    let created = contracts.create(&older(&id, "1.0.0").to_string()).await.unwrap();
+    assert_eq!(
+        (created.id.as_str(), created.name, created.status),
+        (id.as_str(), format!("{id} name"), ContractStatus::Active)
+    );
+    let filter = SchemaFilter { contract_id: Some(id.clone()), has_pii: Some(true), ..SchemaFilter::default() };
+    let (found, _) = registry.schema_catalog().find_schemas(filter, Part::default()).await.unwrap();
     assert_eq!((found[0].name.as_str(), found[0].primary_key_field.as_str()), ("orders", "number"));
     let named = ContractFilter { schema_name: Some("orders".into()), ..ContractFilter::default() };
     let hits = contracts.search(&id, named, 100).await.unwrap();
@@ -539,7 +553,7 @@ async fn a_contract_goes_from_the_older_layout_to_the_newer(registry: &Registry)
     assert_eq!((pushed.before.as_str(), pushed.changes), ("1.0.0", vec![]));
 }
 
-async fn a_deprecated_contract_names_another(registry: &Registry) {
+async fn a_deprecated_contract_names_its_replacement(registry: &Registry) {
     let old = created(registry, "old").await;
     let new = created(registry, "new").await;
     let contracts = registry.contracts();
@@ -552,11 +566,11 @@ async fn a_deprecated_contract_names_another(registry: &Registry) {
     assert!(matches!(refused(contracts.act(&old, deprecate("old", &new))).await, Error::InvalidArgument { .. }));
     assert!(matches!(refused(contracts.act(&old, deprecate("old", "nothing"))).await, Error::NotFound { .. }));
     contracts.act(&new, ContractAction::SetStatus(ContractStatus::Active)).await.unwrap();
-    let gone = contracts.act(&old, deprecate("old", &new)).await.unwrap();
-    assert_eq!((gone.status, gone.deprecation.unwrap().replacement), (ContractStatus::Deprecated, new));
+    let deprecated = contracts.act(&old, deprecate("old", &new)).await.unwrap();
+    assert_eq!((deprecated.status, deprecated.deprecation.unwrap().replacement), (ContractStatus::Deprecated, new));
 }
 
-async fn a_contract_goes_back_to_what_it_was(registry: &Registry) {
+async fn a_contract_is_rolled_back_to_an_earlier_version(registry: &Registry) {
     let id = created(registry, "back").await;
     let contracts = registry.contracts();
     let next = contract(&id, "1.1.0", json!([number(), field("more", "string")])).to_string();
@@ -611,8 +625,8 @@ async fn contracts_are_listed_with_their_total(registry: &Registry) {
     let by_schema = registry.schema_catalog().get_contracts_by_schema(&format!("{team}_1")).await.unwrap();
     assert_eq!(by_schema, [ids[1].clone(), ids[3].clone()]);
     for wrong in [part(0, 0), part(101, 0)] {
-        let told = contracts.list(of_team(), wrong).await;
-        assert!(wrong.limit == 0 || matches!(told, Err(Error::InvalidArgument { .. })));
+        let reported = contracts.list(of_team(), wrong).await;
+        assert!(wrong.limit == 0 || matches!(reported, Err(Error::InvalidArgument { .. })));
     }
 }
 
@@ -674,14 +688,14 @@ async fn the_catalog_follows_the_contracts(registry: &Registry) {
     let allowed = Push { allow_breaking: true, ..Push::default() };
     registry.contracts().push(&next.to_string(), allowed).await.unwrap();
     let (found, _) = catalog.find_schemas(of(SchemaFilter::default()), Part::default()).await.unwrap();
-    let told: Vec<_> =
+    let reported: Vec<_> =
         found.iter().map(|one| (one.name.as_str(), one.contract_version.as_str(), one.contract_status)).collect();
-    assert_eq!(told, [("lines", "2.0.0", ContractStatus::Active)]);
+    assert_eq!(reported, [("lines", "2.0.0", ContractStatus::Active)]);
     assert!(catalog.rebuild_catalog().await.unwrap() >= 1);
     assert_eq!(catalog.find_schemas(of(SchemaFilter::default()), Part::default()).await.unwrap().0, found);
 }
 
-async fn the_large_example_is_taken_whole(registry: &Registry) {
+async fn the_large_example_is_imported_completely(registry: &Registry) {
     let text = include_str!("../../examples/data/contracts/postgresql-adventureworks-contract.odcs.yaml");
     let id = unique("works");
     let text = text.replace("6aeafdc1-ed62-4c8f-bf0a-da1061c98cdb", &id);
@@ -689,13 +703,13 @@ async fn the_large_example_is_taken_whole(registry: &Registry) {
     assert!(pushed.changed && !pushed.findings.is_empty());
     let whole = registry.contracts().get(&id).await.unwrap().unwrap();
     let tables = whole.document["schema"].as_array().unwrap().len();
-    let of = SchemaFilter { contract_id: Some(id.clone()), ..SchemaFilter::default() };
-    let (found, total) = registry.schema_catalog().find_schemas(of, Part { limit: 100, offset: 0 }).await.unwrap();
+    let filter = SchemaFilter { contract_id: Some(id.clone()), ..SchemaFilter::default() };
+    let (found, total) = registry.schema_catalog().find_schemas(filter, Part { limit: 100, offset: 0 }).await.unwrap();
     assert_eq!((found.len(), total), (tables, tables as u64));
     assert!(!registry.contracts().search("\"vacation hours\"", ContractFilter::default(), 5).await.unwrap().is_empty());
 }
 
-async fn validations_are_kept_and_counted(registry: &Registry) {
+async fn validations_are_stored_and_counted(registry: &Registry) {
     let contract_id = created(registry, "validation").await;
     let validations = registry.validations();
     let record = |passed: bool, errors: u64, took: Option<f64>| ValidationRecord {
@@ -711,15 +725,15 @@ async fn validations_are_kept_and_counted(registry: &Registry) {
     let second = validations.record(record(false, 5, Some(20.0))).await.unwrap();
     validations.record(record(true, 0, None)).await.unwrap();
     assert!(first.id != second.id && first.recorded_at_ms > 0 && second.error_rate == 0.05);
-    let of =
+    let filter =
         |passed| ValidationFilter { contract_id: Some(contract_id.clone()), passed, ..ValidationFilter::default() };
-    let (found, total) = validations.list(of(None), Part { limit: 2, offset: 1 }).await.unwrap();
+    let (found, total) = validations.list(filter(None), Part { limit: 2, offset: 1 }).await.unwrap();
     assert_eq!(
         (found.iter().map(|one| one.id.clone()).collect::<Vec<_>>(), total),
         (vec![second.id.clone(), first.id], 3)
     );
-    assert_eq!(validations.list(of(Some(false)), Part::default()).await.unwrap().0, std::slice::from_ref(&second));
-    let then = ValidationFilter { from_ms: Some(second.recorded_at_ms + 86_400_000), ..of(None) };
+    assert_eq!(validations.list(filter(Some(false)), Part::default()).await.unwrap().0, std::slice::from_ref(&second));
+    let then = ValidationFilter { from_ms: Some(second.recorded_at_ms + 86_400_000), ..filter(None) };
     assert_eq!(validations.list(then, Part::default()).await.unwrap().1, 0);
     let stats = validations.get_stats(&contract_id, 30).await.unwrap();
     assert_eq!((stats.total_runs, stats.passed_runs, stats.failed_runs, stats.total_rows), (3, 2, 1, 300));
@@ -729,14 +743,14 @@ async fn validations_are_kept_and_counted(registry: &Registry) {
     assert!(matches!(refused(validations.get_stats(&contract_id, 366)).await, Error::InvalidArgument { .. }));
 }
 
-async fn runs_go_on_and_end(registry: &Registry) {
+async fn runs_progress_and_finish(registry: &Registry) {
     let contract_id = created(registry, "run").await;
     let runs = registry.runs();
     let run = runs.create(Run { contract_id: contract_id.clone(), ..Run::default() }).await.unwrap();
     assert_eq!((run.status, run.completed_at_ms), (RunStatus::Pending, None));
     let result = json!({"rows": 7});
-    let going = runs.update_status(&run.id, RunStatus::Running, Some(result.clone())).await.unwrap();
-    assert!(going.updated_at_ms.is_some() && going.completed_at_ms.is_none());
+    let running = runs.update_status(&run.id, RunStatus::Running, Some(result.clone())).await.unwrap();
+    assert!(running.updated_at_ms.is_some() && running.completed_at_ms.is_none());
     let ended = runs.update_status(&run.id, RunStatus::Completed, None).await.unwrap();
     assert!(ended.completed_at_ms.is_some() && ended.result == result);
     assert_eq!(runs.get(&run.id).await.unwrap(), Some(ended));
@@ -745,7 +759,7 @@ async fn runs_go_on_and_end(registry: &Registry) {
     assert!(matches!(refused(runs.update_status("nothing", RunStatus::Failed, None)).await, Error::NotFound { .. }));
 }
 
-async fn issues_are_resolved_by_saying_how(registry: &Registry) {
+async fn issues_are_closed_with_a_resolution(registry: &Registry) {
     let contract_id = created(registry, "issue").await;
     let registry = registry.clone().acting_as("ada");
     let issues = registry.issues();
@@ -799,10 +813,10 @@ async fn comments_are_oldest_first_and_reactions_count_once(registry: &Registry)
     let first = comments.get(&first.id).await.unwrap().unwrap();
     assert_eq!(first.reactions["+1"].iter().collect::<Vec<_>>(), ["ada", "grace"]);
     let second = comments.update(&second.id, "three").await.unwrap();
-    let of = || CommentFilter { contract_id: Some(contract_id.clone()), thread_id: None };
-    assert_eq!(comments.list(of(), Part::default()).await.unwrap(), (vec![first.clone(), second], 2));
+    let filter = || CommentFilter { contract_id: Some(contract_id.clone()), thread_id: None };
+    assert_eq!(comments.list(filter(), Part::default()).await.unwrap(), (vec![first.clone(), second], 2));
     assert!(comments.delete(&first.id).await.unwrap() && !comments.delete(&first.id).await.unwrap());
-    assert_eq!(comments.list(of(), Part::default()).await.unwrap().1, 1);
+    assert_eq!(comments.list(filter(), Part::default()).await.unwrap().1, 1);
     for wrong in ["", " ", &"x".repeat(5_001)] {
         assert!(matches!(refused(comments.create(new(wrong))).await, Error::InvalidArgument { .. }));
     }
@@ -816,11 +830,11 @@ async fn approvals_need_all_and_one_rejection_decides(registry: &Registry) {
     let contract_id = created(registry, "approval").await;
     let approvers = || vec!["ada".to_owned(), "grace".to_owned()];
     let request = registry.approvals().create_request(&contract_id, approvers(), "").await.unwrap();
-    let who = |by: &str| registry.clone().acting_as(by);
-    assert!(matches!(refused(who("eve").approvals().approve(&request.id, "")).await, Error::PermissionDenied(_)));
+    let acting_as = |by: &str| registry.clone().acting_as(by);
+    assert!(matches!(refused(acting_as("eve").approvals().approve(&request.id, "")).await, Error::PermissionDenied(_)));
     // Two approvals by the same person count once.
     for _ in 0..2 {
-        let now = who("ada").approvals().approve(&request.id, "fine").await.unwrap();
+        let now = acting_as("ada").approvals().approve(&request.id, "fine").await.unwrap();
         assert_eq!(now.status, ApprovalStatus::Pending);
     }
     let waiting = |approver: &str| ApprovalFilter {
@@ -830,13 +844,13 @@ async fn approvals_need_all_and_one_rejection_decides(registry: &Registry) {
     };
     assert_eq!(registry.approvals().list(waiting("grace"), Part::default()).await.unwrap().1, 1);
     assert_eq!(registry.approvals().list(waiting("eve"), Part::default()).await.unwrap().1, 0);
-    let done = who("grace").approvals().approve(&request.id, "").await.unwrap();
+    let done = acting_as("grace").approvals().approve(&request.id, "").await.unwrap();
     assert_eq!((done.status, done.approvals.len()), (ApprovalStatus::Approved, 3));
     assert_eq!(registry.contracts().get(&contract_id).await.unwrap().unwrap().status, ContractStatus::Active);
-    assert!(matches!(refused(who("grace").approvals().reject(&request.id, "late")).await, Error::Refused(_)));
+    assert!(matches!(refused(acting_as("grace").approvals().reject(&request.id, "late")).await, Error::Refused(_)));
 
     let other = registry.approvals().create_request(&contract_id, approvers(), "").await.unwrap();
-    let no = who("ada").approvals().reject(&other.id, "no").await.unwrap();
+    let no = acting_as("ada").approvals().reject(&other.id, "no").await.unwrap();
     assert_eq!((no.status, no.rejections[0].reason.as_str()), (ApprovalStatus::Rejected, "no"));
     assert!(matches!(
         refused(registry.approvals().create_request(&contract_id, vec![], "")).await,
@@ -844,21 +858,21 @@ async fn approvals_need_all_and_one_rejection_decides(registry: &Registry) {
     ));
 }
 
-async fn what_is_not_there_is_told(registry: &Registry) {
+async fn missing_records_are_reported(registry: &Registry) {
     let nothing = "nobody has this";
     assert_eq!(registry.contracts().get(nothing).await.unwrap(), None);
     assert_eq!(registry.contracts().get_version(nothing, "1.0.0").await.unwrap(), None);
     assert_eq!(registry.runs().get(nothing).await.unwrap(), None);
     assert!(matches!(refused(registry.contracts().diff(nothing, "", "")).await, Error::NotFound { .. }));
     let update = contract(nothing, "1.0.0", json!([])).to_string();
-    let how = Push { mode: PushMode::Update, ..Push::default() };
-    assert!(matches!(refused(registry.contracts().push(&update, how)).await, Error::NotFound { .. }));
+    let options = Push { mode: PushMode::Update, ..Push::default() };
+    assert!(matches!(refused(registry.contracts().push(&update, options)).await, Error::NotFound { .. }));
     let run = Run { contract_id: nothing.into(), ..Run::default() };
     assert!(matches!(refused(registry.runs().create(run)).await, Error::NotFound { kind: "contract", .. }));
     assert!(matches!(refused(registry.issues().resolve(nothing, Resolution::Fixed, "")).await, Error::NotFound { .. }));
 }
 
-async fn what_is_wrong_is_told_and_changes_nothing(registry: &Registry) {
+async fn invalid_input_is_reported_and_changes_nothing(registry: &Registry) {
     let id = unique("wrong");
     let contracts = registry.contracts();
     let good = contract(&id, "1.0.0", json!([number()]));
@@ -867,7 +881,7 @@ async fn what_is_wrong_is_told_and_changes_nothing(registry: &Registry) {
         contract[name] = value;
         contract.to_string()
     };
-    for (text, told) in [
+    for (text, expected) in [
         ("[".to_owned(), "must be YAML or JSON"),
         (with("kind", "Contract".into()), "kind"),
         (with("colour", "red".into()), "colour"),
@@ -878,7 +892,10 @@ async fn what_is_wrong_is_told_and_changes_nothing(registry: &Registry) {
         ("x".repeat(2 << 20), "at most"),
     ] {
         let error = refused(contracts.push(&text, Push::default())).await;
-        assert!(matches!(&error, Error::InvalidArgument { .. }) && error.to_string().contains(told), "{told}: {error}");
+        assert!(
+            matches!(&error, Error::InvalidArgument { .. }) && error.to_string().contains(expected),
+            "{expected}: {error}"
+        );
     }
     assert!(!contracts.exists(&id).await.unwrap());
     let none = refused(contracts.search("", ContractFilter::default(), 10)).await;

@@ -1,7 +1,7 @@
-//! Row-level access: the answers to a caller who sees only his own documents must not depend on the documents of others.
+//! Row-level access: the responses to a caller who sees only his own documents must not depend on the documents of others.
 //!
 //! Each case has a seed, which creates two data sets ("worlds"). What the caller may see is the same in both; the other documents
-//! differ in number, ids and content. The caller makes the same calls in both worlds, and must get the same answers, including
+//! differ in number, ids and content. The caller makes the same calls in both worlds, and must get the same responses, including
 //! errors. He must not change any document of others. Two facts about others may be revealed, so they are the same in both
 //! worlds: that a unique value is taken, and that another document refers to one of his.
 
@@ -134,13 +134,13 @@ impl World<'_> {
             let ids: Vec<&Json> = held.chain(others.iter().map(|note| &note["_id"])).collect();
             let hidden = ids.into_iter().enumerate().flat_map(|(at, id)| {
                 let by = plan.namesake();
-                let answer = move |n| json!({"_id": format!("hidden{mark}-{at}-{n}"), "by": by, "note": id});
-                (0..rng.random_range(1..4)).map(answer)
+                let result = move |n| json!({"_id": format!("hidden{mark}-{at}-{n}"), "by": by, "note": id});
+                (0..rng.random_range(1..4)).map(result)
             });
             answers.insert_many(hidden).await.unwrap();
         }
-        let kept = DocumentRetention { after_ms: 1_000_000_000, ..DocumentRetention::default() };
-        notes.set_retention(kept).await.unwrap();
+        let retention = DocumentRetention { after_ms: 1_000_000_000, ..DocumentRetention::default() };
+        notes.set_retention(retention).await.unwrap();
         assert_eq!(notes.show().await.unwrap().owner, *service);
     }
 
@@ -163,33 +163,33 @@ impl World<'_> {
     }
 }
 
-/// The answers that the caller got.
+/// The responses that the caller got.
 struct Transcript {
     service: String,
     answers: Vec<String>,
 }
 
 impl Transcript {
-    fn note<T: Debug>(&mut self, what: &str, answer: Result<T, Error>) {
-        let answer = match answer {
-            Ok(answer) => format!("{answer:?}"),
+    fn note<T: Debug>(&mut self, description: &str, result: Result<T, Error>) {
+        let result = match result {
+            Ok(result) => format!("{result:?}"),
             Err(error) => format!("{error}"),
         };
-        self.answers.push(format!("{what}: {}", answer.replace(&self.service, "SERVICE")));
+        self.answers.push(format!("{description}: {}", result.replace(&self.service, "SERVICE")));
     }
 }
 
 /// Documents without their times and revisions, which differ between the worlds.
-fn timeless(documents: Vec<Document>) -> Vec<(String, String, String, u64, u64)> {
+fn without_times(documents: Vec<Document>) -> Vec<(String, String, String, u64, u64)> {
     let one = |one: Document| (one.id, one.json, one.owner, one.version, one.score_millionths);
     documents.into_iter().map(one).collect()
 }
 
-fn measured(of: Collection) -> Collection {
-    Collection { created_at_ms: 0, create_revision: 0, ..of }
+fn without_creation(collection: Collection) -> Collection {
+    Collection { created_at_ms: 0, create_revision: 0, ..collection }
 }
 
-async fn read(told: &mut Transcript, client: &Client, world: &World<'_>) {
+async fn read(transcript: &mut Transcript, client: &Client, world: &World<'_>) {
     let broker = client.broker("");
     for name in ["notes", "answers", "none"] {
         let documents = broker.collection(format!("{}.{name}", world.service));
@@ -203,57 +203,60 @@ async fn read(told: &mut Transcript, client: &Client, world: &World<'_>) {
                 "" => documents.find(&filter).unwrap(),
                 sort => documents.find(&filter).unwrap().sort_by(sort),
             };
-            told.note(&format!("{name} {filter}"), find().all().await.map(timeless));
-            told.note("part", find().skip(1).limit(2).page().await.map(|page| timeless(page.items)));
-            told.note("explained", find().explain().await.map(|found| found.explanation));
-            told.note("count", documents.count(&filter).await);
-            told.note("distinct", documents.distinct("text", &filter).await);
+            transcript.note(&format!("{name} {filter}"), find().all().await.map(without_times));
+            transcript.note("part", find().skip(1).limit(2).page().await.map(|page| without_times(page.items)));
+            transcript.note("explained", find().explain().await.map(|found| found.explanation));
+            transcript.note("count", documents.count(&filter).await);
+            transcript.note("distinct", documents.distinct("text", &filter).await);
         }
         for related in ["answers.note", "nothing.note", "note"] {
             let found = documents.find(&json!({})).unwrap().with_related([related]).page().await;
-            told.note(related, found.map(|page| timeless(page.items)));
+            transcript.note(related, found.map(|page| without_times(page.items)));
         }
-        told.note("show", documents.show().await.map(measured));
-        told.note("retention", documents.retention().await);
-        told.note("declared", documents.declare(Declaration::new().schema(&json!({"closed": true}))).await);
-        told.note("grants", documents.all_grants().await.map(|grants| grants.len()));
+        transcript.note("show", documents.show().await.map(without_creation));
+        transcript.note("retention", documents.retention().await);
+        transcript.note("declared", documents.declare(Declaration::new().schema(&json!({"closed": true}))).await);
+        transcript.note("grants", documents.all_grants().await.map(|grants| grants.len()));
         if name != "answers" || world.plan.hides_answers() {
-            told.note("watch", documents.watch(&json!({})).unwrap().start().await.map(drop));
+            transcript.note("watch", documents.watch(&json!({})).unwrap().start().await.map(drop));
         }
     }
     if world.plan.who.starts_with("service/") {
         let all = broker.all_collections(&world.service).await;
-        told.note("list", all.map(|all| all.into_iter().map(measured).collect::<Vec<_>>()));
+        transcript.note("list", all.map(|all| all.into_iter().map(without_creation).collect::<Vec<_>>()));
         let sizes = broker.all_sizes(&world.service).await;
-        let size = |one: meshstore::client::CollectionSize| (measured(one.collection), one.day_ago, one.week_ago);
-        told.note("sizes", sizes.map(|all| all.into_iter().map(size).collect::<Vec<_>>()));
+        let size =
+            |one: meshstore::client::CollectionSize| (without_creation(one.collection), one.day_ago, one.week_ago);
+        transcript.note("sizes", sizes.map(|all| all.into_iter().map(size).collect::<Vec<_>>()));
     }
 }
 
-async fn write(told: &mut Transcript, client: &Client, world: &World<'_>) {
+async fn write(transcript: &mut Transcript, client: &Client, world: &World<'_>) {
     let notes = client.broker("").collection(format!("{}.notes", world.service));
     let taken = json!({"$set": {"tag": "taken"}});
     let first = json!({"_id": "own0"});
-    told.note("insert", notes.insert(&json!({"_id": "new", "n": 1, "text": "new tea"})).await);
-    told.note("insert taken", notes.insert(&json!({"tag": "taken"})).await);
-    told.note("update taken", notes.update(&first, &taken).await);
+    transcript.note("insert", notes.insert(&json!({"_id": "new", "n": 1, "text": "new tea"})).await);
+    transcript.note("insert taken", notes.insert(&json!({"tag": "taken"})).await);
+    transcript.note("update taken", notes.update(&first, &taken).await);
     let modification = Modification { filter: first.to_string(), update: taken.to_string(), ..Modification::default() };
-    let wanted = FindAndUpdate { modification, sort: vec![], before: false };
-    told.note("find and update taken", notes.find_and_update(wanted).await.map(|found| found.map(|one| one.json)));
-    told.note("replace taken", notes.replace("own0", &json!({"by": world.plan.who, "tag": "taken"})).await.map(drop));
-    told.note("replace another's", notes.replace("ghost", &json!({})).await.map(drop));
-    told.note("get another's", notes.get("ghost").await.map(drop));
-    told.note("delete another's", notes.delete(&json!({"_id": "ghost"})).await);
-    told.note("give away", notes.update(&first, &json!({"$set": {"by": world.plan.namesake()}})).await);
-    told.note("update all", notes.update(&json!({}), &json!({"$inc": {"n": 1}})).await);
+    let request = FindAndUpdate { modification, sort: vec![], before: false };
+    transcript
+        .note("find and update taken", notes.find_and_update(request).await.map(|found| found.map(|one| one.json)));
+    transcript
+        .note("replace taken", notes.replace("own0", &json!({"by": world.plan.who, "tag": "taken"})).await.map(drop));
+    transcript.note("replace another's", notes.replace("ghost", &json!({})).await.map(drop));
+    transcript.note("get another's", notes.get("ghost").await.map(drop));
+    transcript.note("delete another's", notes.delete(&json!({"_id": "ghost"})).await);
+    transcript.note("give away", notes.update(&first, &json!({"$set": {"by": world.plan.namesake()}})).await);
+    transcript.note("update all", notes.update(&json!({}), &json!({"$inc": {"n": 1}})).await);
     for (note, _) in &world.plan.own {
-        told.note(&format!("delete {note}"), notes.delete(&json!({"_id": note["_id"]})).await);
+        transcript.note(&format!("delete {note}"), notes.delete(&json!({"_id": note["_id"]})).await);
     }
-    told.note("delete all", notes.delete(&json!({})).await);
+    transcript.note("delete all", notes.delete(&json!({})).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_his_changes_nothing_for_somebody_nor_does_he_change_it() {
+async fn hidden_rows_neither_affect_a_caller_nor_are_changed_by_it() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let owner = nodes.client().connect().await.unwrap();
     for seed in 0..CASES {
@@ -266,12 +269,12 @@ async fn what_is_not_his_changes_nothing_for_somebody_nor_does_he_change_it() {
             let world = World { plan: &plan, service, owner: owner.clone(), has_ghost };
             world.make(&mut StdRng::seed_from_u64(seed << 8 | u64::from(has_ghost))).await;
             let before = world.hidden().await;
-            let mut told = Transcript { service: world.service.clone(), answers: vec![] };
-            read(&mut told, &client, &world).await;
-            write(&mut told, &client, &world).await;
-            read(&mut told, &client, &world).await;
+            let mut transcript = Transcript { service: world.service.clone(), answers: vec![] };
+            read(&mut transcript, &client, &world).await;
+            write(&mut transcript, &client, &world).await;
+            read(&mut transcript, &client, &world).await;
             assert_eq!(world.hidden().await, before, "seed {seed}: {plan:?}");
-            both.push(told.answers);
+            both.push(transcript.answers);
         }
         for (left, right) in both[0].iter().zip(&both[1]) {
             assert_eq!(left, right, "seed {seed}: {plan:?}");
@@ -285,7 +288,7 @@ async fn ids(documents: &Documents) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_and_a_person_of_one_name_are_two() {
+async fn a_service_and_a_person_of_the_same_name_are_distinct() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let admin = nodes.client().connect().await.unwrap();
     let notes = admin.broker("shop").collection("notes");
@@ -315,29 +318,29 @@ async fn a_service_and_a_person_of_one_name_are_two() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_denied_and_what_is_not_there_are_one_answer() {
+async fn denied_and_missing_collections_return_the_same_error() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let admin = nodes.client().connect().await.unwrap();
     admin.broker("billing").collection("bills").declare(Declaration::new()).await.unwrap();
     for who in ["service/stranger", "person/ada"] {
         let client = nodes.client_of(who).connect().await.unwrap();
         let answers = async |name: &str| {
-            let of = client.broker("").collection(format!("billing.{name}"));
-            let told = [
-                of.get("a").await.map(drop),
-                of.insert(&json!({})).await.map(drop),
-                of.delete(&json!({"a": 1})).await.map(drop),
-                of.show().await.map(drop),
-                of.drop().await.map(drop),
-                of.declare(Declaration::new().description("mine")).await.map(drop),
-                of.all_grants().await.map(drop),
-                of.revoke("other").await.map(drop),
-                of.retention().await.map(drop),
-                of.watch(&json!({})).unwrap().start().await.map(drop),
-                of.swap("billing.other").await.map(drop),
+            let collection = client.broker("").collection(format!("billing.{name}"));
+            let results = [
+                collection.get("a").await.map(drop),
+                collection.insert(&json!({})).await.map(drop),
+                collection.delete(&json!({"a": 1})).await.map(drop),
+                collection.show().await.map(drop),
+                collection.drop().await.map(drop),
+                collection.declare(Declaration::new().description("mine")).await.map(drop),
+                collection.all_grants().await.map(drop),
+                collection.revoke("other").await.map(drop),
+                collection.retention().await.map(drop),
+                collection.watch(&json!({})).unwrap().start().await.map(drop),
+                collection.swap("billing.other").await.map(drop),
             ];
-            told.map(|answer| match answer {
-                Err(Error::PermissionDenied(why)) => why.replace(name, "NAME"),
+            results.map(|result| match result {
+                Err(Error::PermissionDenied(reason)) => reason.replace(name, "NAME"),
                 other => panic!("{who} {name}: {other:?}"),
             })
         };
@@ -347,7 +350,7 @@ async fn what_is_denied_and_what_is_not_there_are_one_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deletion_reaches_what_whoever_deletes_may_change() {
+async fn a_cascade_is_limited_by_the_permissions_of_the_caller() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let admin = nodes.client().connect().await.unwrap();
     let users = admin.broker("shop").collection("users");
@@ -355,7 +358,7 @@ async fn a_deletion_reaches_what_whoever_deletes_may_change() {
     let visits = admin.broker("shop").collection("visits");
     users.declare(Declaration::new()).await.unwrap();
     users.grant_access("billing", Permission::Write, "to refer to them", None).await.unwrap();
-    let refers = |how: &str| json!({"fields": {"user": {"references": "shop.users", "onDelete": how}}});
+    let refers = |on_delete: &str| json!({"fields": {"user": {"references": "shop.users", "onDelete": on_delete}}});
     orders.declare(Declaration::new().schema(&refers("cascade"))).await.unwrap();
     visits.declare(Declaration::new().schema(&refers("setNull"))).await.unwrap();
     for user in ["a", "b", "c"] {
@@ -366,8 +369,8 @@ async fn a_deletion_reaches_what_whoever_deletes_may_change() {
     users.insert(&json!({"_id": "alone"})).await.unwrap();
     users.grant_access("stranger", Permission::Write, "", None).await.unwrap();
     let stranger = nodes.client_of("service/stranger").connect().await.unwrap();
-    let theirs = stranger.broker("").collection("shop.users");
-    let delete = async |id: &str| theirs.delete(&json!({"_id": id})).await;
+    let foreign = stranger.broker("").collection("shop.users");
+    let delete = async |id: &str| foreign.delete(&json!({"_id": id})).await;
     assert_eq!(delete("alone").await, Ok(1));
     let hidden = "the document a cannot be deleted: another document refers to it";
     assert_eq!(delete("a").await, Err(Error::Refused(hidden.into())));
@@ -375,7 +378,7 @@ async fn a_deletion_reaches_what_whoever_deletes_may_change() {
     visits.grant_access("stranger", Permission::Write, "", None).await.unwrap();
     let denied = delete("a").await;
     assert!(
-        matches!(&denied, Err(Error::PermissionDenied(why)) if why.contains("`write` on billing.orders")),
+        matches!(&denied, Err(Error::PermissionDenied(reason)) if reason.contains("`write` on billing.orders")),
         "{denied:?}"
     );
     orders.grant_access("stranger", Permission::Write, "", None).await.unwrap();

@@ -20,13 +20,13 @@ struct Curl {
     more: Vec<String>,
 }
 
-struct Answer {
+struct HttpResponse {
     status: u16,
     headers: Value,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("{}", self.body.escape_ascii()))
     }
@@ -65,7 +65,7 @@ impl Curl {
         Self { kind, ..self.clone() }
     }
 
-    async fn post(&self, call: &str, body: impl Into<Vec<u8>>) -> Answer {
+    async fn post(&self, call: &str, body: impl Into<Vec<u8>>) -> HttpResponse {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--noproxy", "*", "--max-time", "60", "--data-binary", "@-"]);
         curl.args(["--write-out", "%{stderr}[%{http_code}, %{header_json}]"]);
@@ -74,9 +74,9 @@ impl Curl {
         let mut curl = curl.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         curl.stdin.take().unwrap().write_all(&body.into()).await.unwrap();
         let output = curl.wait_with_output().await.unwrap();
-        let told = serde_json::from_slice(&output.stderr);
-        let (status, headers) = told.unwrap_or_else(|_| panic!("{call}: curl ended with {}", output.status));
-        Answer { status, headers, body: output.stdout }
+        let reported = serde_json::from_slice(&output.stderr);
+        let (status, headers) = reported.unwrap_or_else(|_| panic!("{call}: curl ended with {}", output.status));
+        HttpResponse { status, headers, body: output.stdout }
     }
 }
 
@@ -108,7 +108,7 @@ async fn a_last_index_of_zero_is_not_an_absent_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_takes_every_protocol() {
+async fn every_node_accepts_every_protocol() {
     if !has_program("curl") {
         return;
     }
@@ -121,16 +121,16 @@ async fn every_node_takes_every_protocol() {
         let curl = Curl::to(node).with(&[version, "-H", "Connect-Timeout-Ms: 30000"]);
         let json = |key: &str| json!({"key": key, "value": "aGk="}).to_string();
         let packed = gzipped(json("gzip").as_bytes()).await;
-        let answers = [
+        let responses = [
             curl.of("application/json; charset=utf-8").post(PUT, json("json")).await,
             curl.with(&["-H", "Content-Encoding: gzip"]).post(PUT, packed).await,
             curl.of("application/proto").post(PUT, put("proto").encode_to_vec()).await,
             curl.of("application/grpc-web+proto").post(PUT, framed(put("web").encode_to_vec())).await,
         ];
-        assert_eq!(answers.each_ref().map(|answer| answer.status), [200; 4], "{node} {version}");
-        assert_eq!(answers[3].frames()[1], (0x80, b"grpc-status:0\r\n".as_slice()));
+        assert_eq!(responses.each_ref().map(|response| response.status), [200; 4], "{node} {version}");
+        assert_eq!(responses[3].frames()[1], (0x80, b"grpc-status:0\r\n".as_slice()));
         let revision = client.state().get("json").await.unwrap().mod_revision;
-        assert_eq!(answers[0].json()["revision"], revision.to_string());
+        assert_eq!(responses[0].json()["revision"], revision.to_string());
         for key in ["json", "gzip", "proto", "web"] {
             assert_eq!(curl.post(GET, json!({ "key": key }).to_string()).await.json()["value"], "aGk=", "{key}");
             client.state().delete(key).await.unwrap();
@@ -156,10 +156,10 @@ async fn a_stream_ends_with_its_outcome() {
         .unwrap();
     let curl = Curl::to(&nodes.endpoints[0]).of("application/connect+proto");
     let read = v1::ReadLargeMessageRequest { id: "m".into(), read: None }.encode_to_vec();
-    let answer = curl.post("Mesh/ReadLargeMessage", framed(read)).await;
-    let frames = answer.frames();
+    let response = curl.post("Mesh/ReadLargeMessage", framed(read)).await;
+    let frames = response.frames();
     assert_eq!(frames.last(), Some(&(2, b"{}".as_slice())));
-    assert!(frames.len() > 2 && answer.body.len() > content.len());
+    assert!(frames.len() > 2 && response.body.len() > content.len());
     for (request, code) in [
         (framed(r#"{"id":"none"}"#), "not_found"),
         (framed(r#"{"id":7}"#), "invalid_argument"),
@@ -167,16 +167,16 @@ async fn a_stream_ends_with_its_outcome() {
         (vec![0, 0xFF, 0xFF, 0xFF, 0xFF], "invalid_argument"),
         (vec![1, 0, 0, 0, 2, b'{', b'}'], "invalid_argument"),
     ] {
-        let answer = curl.of("application/connect+json").post("Mesh/ReadLargeMessage", request).await;
-        let [(2, end)] = answer.frames()[..] else { panic!("{}", answer.body.escape_ascii()) };
+        let response = curl.of("application/connect+json").post("Mesh/ReadLargeMessage", request).await;
+        let [(2, end)] = response.frames()[..] else { panic!("{}", response.body.escape_ascii()) };
         let end: Value = serde_json::from_slice(end).unwrap();
-        assert_eq!((answer.status, &end["error"]["code"]), (200, &json!(code)), "{end}");
+        assert_eq!((response.status, &end["error"]["code"]), (200, &json!(code)), "{end}");
     }
     nodes.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_requests_are_refused_by_name_and_change_nothing() {
+async fn bad_requests_get_a_specific_error_and_change_nothing() {
     if !has_program("curl") {
         return;
     }
@@ -187,7 +187,7 @@ async fn bad_requests_are_refused_by_name_and_change_nothing() {
     let good = br#"{"key":"k"}"#.to_vec();
     let gzip = curl.with(&["-H", "Content-Encoding: gzip"]);
     let huge = vec![b' '; limits::HTTP_MESSAGE_BYTES + 1];
-    for (curl, call, body, status, said) in [
+    for (curl, call, body, status, expected) in [
         (curl.clone(), PUT, br#"{"key":"k","vaule":""}"#.to_vec(), 400, "vaule"),
         (curl.clone(), PUT, br#"{"key":"k","value":"not base64!"}"#.to_vec(), 400, "invalid value"),
         (curl.clone(), PUT, br#"{"key":"k""#.to_vec(), 400, "must be JSON"),
@@ -211,9 +211,9 @@ async fn bad_requests_are_refused_by_name_and_change_nothing() {
         (curl.clone(), "Mesh/Nothing", good.clone(), 404, "unknown method"),
         (curl.clone(), "Peer/Vote", b"{}".to_vec(), 501, "unknown method"),
     ] {
-        let answer = curl.post(call, body).await;
-        let message = answer.json()["message"].to_string();
-        assert!(answer.status == status && message.contains(said), "{said}: {} {message}", answer.status);
+        let response = curl.post(call, body).await;
+        let message = response.json()["message"].to_string();
+        assert!(response.status == status && message.contains(expected), "{expected}: {} {message}", response.status);
     }
     assert!(client.state().get("k").await.is_err());
     nodes.stop().await;
@@ -230,25 +230,25 @@ async fn a_page_of_another_origin_gets_nothing_and_changes_nothing() {
     let from = |origin: &str| Curl::to(&nodes.endpoints[0]).with(&["-H", &format!("Origin: {origin}")]);
     let put = v1::PutStateRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
     for origin in ["https://app.example.com.evil.example", "null", &format!("http://{}", nodes.endpoints[0])] {
-        for answer in [
+        for response in [
             from(origin).with(&["-X", "OPTIONS"]).post(PUT, "").await,
             from(origin).post(PUT, r#"{"key":"k"}"#).await,
             from(origin).of("application/grpc").post(PUT, framed(&put)).await,
             from(origin).of("application/grpc-web").post(PUT, framed(&put)).await,
         ] {
-            assert_eq!(answer.refusal(), (403, "PERMISSION_DENIED".into()));
-            assert_eq!(answer.headers["access-control-allow-origin"], Value::Null);
+            assert_eq!(response.refusal(), (403, "PERMISSION_DENIED".into()));
+            assert_eq!(response.headers["access-control-allow-origin"], Value::Null);
         }
     }
     assert!(client.state().get("k").await.is_err());
     let page = from("https://app.example.com");
-    for (answer, status) in [
+    for (response, status) in [
         (page.with(&["-X", "OPTIONS"]).post(PUT, "").await, 204),
         (page.post(GET, r#"{"key":"k"}"#).await, 404),
         (page.post(PUT, r#"{"key":"k"}"#).await, 200),
     ] {
-        assert_eq!(answer.status, status);
-        assert_eq!(answer.headers["access-control-allow-origin"], json!(["https://app.example.com"]));
+        assert_eq!(response.status, status);
+        assert_eq!(response.headers["access-control-allow-origin"], json!(["https://app.example.com"]));
     }
     nodes.stop().await;
 }
@@ -264,8 +264,8 @@ async fn callers_are_checked_as_over_grpc() {
     let ca = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&ca, &access.ca).unwrap();
     let plain = Curl::to(&nodes.endpoints[0]);
-    let told = plain.post(GET, r#"{"key":"k"}"#).await.json();
-    assert!(told["message"].as_str().unwrap().contains("speaks TLS"), "{told}");
+    let reported = plain.post(GET, r#"{"key":"k"}"#).await.json();
+    assert!(reported["message"].as_str().unwrap().contains("speaks TLS"), "{reported}");
     for version in ["--http1.1", "--http2"] {
         let curl = Curl { base: format!("https://{}", nodes.endpoints[0]), ..plain.clone() };
         let curl = curl.with(&[version, "--cacert", ca.path().to_str().unwrap()]);

@@ -41,10 +41,10 @@ fn value(file: &str, expression: &str) -> u64 {
 }
 
 /// Removes an operator from the beginning of the text, if it is there.
-fn takes(rest: &mut &str, operator: &str) -> bool {
+fn consume(rest: &mut &str, operator: &str) -> bool {
     match rest.trim_start().strip_prefix(operator) {
-        Some(behind) => {
-            *rest = behind;
+        Some(remainder) => {
+            *rest = remainder;
             true
         }
         None => false,
@@ -53,7 +53,7 @@ fn takes(rest: &mut &str, operator: &str) -> bool {
 
 fn shifted(file: &str, rest: &mut &str) -> u64 {
     let mut value = sum(file, rest);
-    while takes(rest, "<<") {
+    while consume(rest, "<<") {
         value <<= sum(file, rest);
     }
     value
@@ -62,9 +62,9 @@ fn shifted(file: &str, rest: &mut &str) -> u64 {
 fn sum(file: &str, rest: &mut &str) -> u64 {
     let mut value = product(file, rest);
     loop {
-        if takes(rest, "+") {
+        if consume(rest, "+") {
             value += product(file, rest);
-        } else if takes(rest, "-") {
+        } else if consume(rest, "-") {
             value -= product(file, rest);
         } else {
             return value;
@@ -75,9 +75,9 @@ fn sum(file: &str, rest: &mut &str) -> u64 {
 fn product(file: &str, rest: &mut &str) -> u64 {
     let mut value = atom(file, rest);
     loop {
-        if takes(rest, "*") {
+        if consume(rest, "*") {
             value *= atom(file, rest);
-        } else if takes(rest, "/") {
+        } else if consume(rest, "/") {
             value /= atom(file, rest);
         } else {
             return value;
@@ -86,9 +86,9 @@ fn product(file: &str, rest: &mut &str) -> u64 {
 }
 
 fn atom(file: &str, rest: &mut &str) -> u64 {
-    if takes(rest, "(") {
+    if consume(rest, "(") {
         let value = shifted(file, rest);
-        assert!(takes(rest, ")"), "{file}: a bracket is not closed before {rest:?}");
+        assert!(consume(rest, ")"), "{file}: a bracket is not closed before {rest:?}");
         return value;
     }
     let text = rest.trim_start();
@@ -126,20 +126,20 @@ fn written(name: &str, value: u64) -> Vec<String> {
 }
 
 /// Finds the first of these values that stands by itself in a text. Returns the text after it.
-fn behind<'a>(text: &'a str, any: &[String]) -> Option<&'a str> {
+fn text_after<'a>(text: &'a str, any: &[String]) -> Option<&'a str> {
     let is_part = |c: char| c.is_alphanumeric() || c == ',' || c == '.';
-    let places = any.iter().flat_map(|one| text.match_indices(one.as_str()));
-    let alone = places.filter(|(at, one)| {
+    let matches = any.iter().flat_map(|one| text.match_indices(one.as_str()));
+    let alone = matches.filter(|(at, one)| {
         let rest = &text[at + one.len()..];
-        let goes_on = rest.starts_with(char::is_alphanumeric)
+        let continues = rest.starts_with(char::is_alphanumeric)
             || rest.starts_with([',', '.']) && rest[1..].starts_with(|c: char| c.is_ascii_digit());
-        !text[..*at].ends_with(is_part) && !goes_on
+        !text[..*at].ends_with(is_part) && !continues
     });
     alone.min_by_key(|(at, _)| *at).map(|(at, one)| &text[at + one.len()..])
 }
 
 #[test]
-fn limits_are_written_down_as_they_are() {
+fn documented_limits_match_the_code() {
     let page = read("docs/reference/limits.md");
     let mut named = BTreeSet::new();
     for line in page.lines() {
@@ -151,7 +151,7 @@ fn limits_are_written_down_as_they_are() {
                 named.insert(expression.split('/').next().unwrap().to_owned());
             }
             let any = written(expression, value(file, expression));
-            rest = behind(rest, &any)
+            rest = text_after(rest, &any)
                 .unwrap_or_else(|| panic!("{item} is {any:?}, which docs/reference/limits.md does not say: {row}"));
         }
     }
@@ -168,7 +168,7 @@ fn limits_are_written_down_as_they_are() {
 }
 
 #[test]
-fn every_operation_of_the_audit_trail_is_written_down() {
+fn every_audited_operation_is_documented() {
     let page = read("docs/guides/audit.md");
     let source = read("src/api/model/security/audit.rs");
     let names =
@@ -200,7 +200,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn links_and_paths_lead_somewhere() {
+fn links_and_paths_resolve() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let link = Regex::new(r"\]\(([^)#:\s]*)(?:#([^)\s]+))?\)").unwrap();
     let quoted_path = Regex::new(r"`((?:src|tests|scripts|docs|benches|packaging)/[\w./-]+)[` ]").unwrap();

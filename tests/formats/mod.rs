@@ -555,7 +555,7 @@ fn the_agreed_hash_of_the_state() {
 }
 
 #[test]
-fn the_state_beside_the_records() {
+fn the_state_metadata() {
     let mut golden = Golden::open("meta");
     golden.pin("empty", &Meta::default().encode());
     let store = history(|_| {});

@@ -8,7 +8,7 @@
 //! * `SIMULATION_STOP`: stops after the first failure;
 //! * `SIMULATION_WORKLOAD`: runs only this workload, instead of those that the seed chooses.
 //!
-//! The seeds are run by worker processes, one per processor; `SIMULATION_EVERY` is the distance between the seeds of one worker.
+//! The seeds are run by worker processes, one per CPU; `SIMULATION_EVERY` is the distance between the seeds of one worker.
 //! Processes rather than threads, because some counters belong to the process, such as tokio's task ids, and must be the same in
 //! every run of a seed.
 
@@ -70,7 +70,7 @@ impl Totals {
         self.answered += outcome.answered;
         self.faults += outcome.faults;
         self.simulated += outcome.simulated;
-        self.failed.extend(outcome.failed.map(|why| (outcome.seed, why)));
+        self.failed.extend(outcome.failed.map(|reason| (outcome.seed, reason)));
     }
 }
 
@@ -84,10 +84,10 @@ fn length() -> Duration {
 ///
 /// If there is no workload of this name.
 pub fn workload() -> Option<&'static str> {
-    let wanted = env::var("SIMULATION_WORKLOAD").ok()?;
+    let requested = env::var("SIMULATION_WORKLOAD").ok()?;
     let names: Vec<_> = workloads::all().iter().map(|workload| workload.name()).collect();
-    let found = names.iter().copied().find(|name| *name == wanted);
-    Some(found.unwrap_or_else(|| panic!("no workload {wanted:?}; there are: {}", names.join(", "))))
+    let found = names.iter().copied().find(|name| *name == requested);
+    Some(found.unwrap_or_else(|| panic!("no workload {requested:?}; there are: {}", names.join(", "))))
 }
 
 /// Runs a campaign and prints a summary.
@@ -134,11 +134,11 @@ pub fn run() {
         totals.answered,
         totals.failed.len()
     );
-    for (seed, why) in totals.failed.iter().take(3) {
-        println!("\nseed {seed}: {why}");
+    for (seed, reason) in totals.failed.iter().take(3) {
+        println!("\nseed {seed}: {reason}");
     }
-    for (seed, why) in totals.failed.iter().skip(3) {
-        println!("seed {seed}: {}", why.lines().next().unwrap_or_default());
+    for (seed, reason) in totals.failed.iter().skip(3) {
+        println!("seed {seed}: {}", reason.lines().next().unwrap_or_default());
     }
     let seeds: Vec<u64> = totals.failed.iter().map(|(seed, _)| *seed).collect();
     assert!(seeds.is_empty(), "failed seeds: {seeds:?}");
@@ -146,12 +146,12 @@ pub fn run() {
 
 /// Runs one seed twice, in a process of its own. Returns why it failed, if it did.
 pub fn run_twice(seed: u64, length: Duration) -> Result<(), String> {
-    verdict_of_twice(run_apart(seed, length, &[("SIMULATION_TWICE", "1")]))
+    verdict_of_twice(run_in_subprocess(seed, length, &[("SIMULATION_TWICE", "1")]))
 }
 
 /// Like [`run_twice`], with a liveness phase.
 pub fn run_twice_with_liveness(seed: u64, length: Duration) -> Result<(), String> {
-    verdict_of_twice(run_apart(seed, length, &[("SIMULATION_TWICE", "1"), ("SIMULATION_LIVENESS", "1")]))
+    verdict_of_twice(run_in_subprocess(seed, length, &[("SIMULATION_TWICE", "1"), ("SIMULATION_LIVENESS", "1")]))
 }
 
 fn verdict_of_twice(outcome: Outcome) -> Result<(), String> {
@@ -162,11 +162,11 @@ fn verdict_of_twice(outcome: Outcome) -> Result<(), String> {
 /// Runs one seed with a deliberate bug, in a process of its own. Returns why it failed, if it did.
 #[cfg(feature = "sabotage")]
 pub fn run_with(bug: meshstore_platform::sabotage::Bug, seed: u64, length: Duration) -> Option<String> {
-    run_apart(seed, length, &[("MESHSTORE_SABOTAGE", bug.name())]).failed
+    run_in_subprocess(seed, length, &[("MESHSTORE_SABOTAGE", bug.name())]).failed
 }
 
 /// Runs one seed in a process of its own, with these environment variables.
-fn run_apart(seed: u64, length: Duration, variables: &[(&str, &str)]) -> Outcome {
+fn run_in_subprocess(seed: u64, length: Duration, variables: &[(&str, &str)]) -> Outcome {
     let mut command = worker(seed, 1, 1);
     command.env("SIMULATION_SECONDS", length.as_secs().to_string()).envs(variables.iter().copied());
     let mut ended = None;
@@ -216,9 +216,9 @@ fn follow(mut worker: Child, mut ended: impl FnMut(Outcome) -> bool) {
     }
     let status = worker.wait().unwrap();
     if let Some(seed) = running {
-        let why = format!("its process ended: {status}");
+        let reason = format!("its process ended: {status}");
         let nothing = Duration::ZERO;
-        ended(Outcome { seed, twice: false, answered: 0, faults: 0, simulated: nothing, failed: Some(why) });
+        ended(Outcome { seed, twice: false, answered: 0, faults: 0, simulated: nothing, failed: Some(reason) });
     }
 }
 
@@ -236,7 +236,8 @@ pub fn work() {
     std::panic::set_hook(Box::new(|panic| {
         let message = panic.payload_as_str().unwrap_or("a panic without words");
         let line = message.lines().next().unwrap_or_default();
-        let at = panic.location().map_or(String::new(), |place| format!(" ({}:{})", place.file(), place.line()));
+        let at =
+            panic.location().map_or(String::new(), |location| format!(" ({}:{})", location.file(), location.line()));
         eprintln!("seed {}: {line}{at}", SEED.get());
     }));
     for seed in (0..seeds).map(|number| first + number * every) {
@@ -272,7 +273,7 @@ fn one(seed: u64, length: Duration, twice: bool) -> Outcome {
             (outcome.answered, outcome.faults) = (report.answered, report.faults);
             outcome.simulated = report.simulated;
         }
-        Ok(Err(why)) => outcome.failed = Some(why),
+        Ok(Err(reason)) => outcome.failed = Some(reason),
         Err(panic) => {
             outcome.failed = Some(match (panic.downcast_ref::<String>(), panic.downcast_ref::<&str>()) {
                 (Some(text), _) => text.clone(),

@@ -20,7 +20,7 @@ use super::{
 };
 
 /// Pause between two attempts to invite a node.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// One change of the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,40 +69,40 @@ impl Gate {
 
 /// The plan of a seed: the number of spare nodes, the changes, and the faults that hit new nodes, each in order of time.
 #[derive(Default)]
-pub struct Coming {
+pub struct ChurnPlan {
     pub spares: u64,
     pub changes: Vec<(Duration, Churn)>,
     pub faults: Vec<(Duration, Fault)>,
 }
 
 /// Chooses the plan of a seed.
-pub fn plan(rng: &mut StdRng, founders: u64, length: Duration) -> Coming {
-    let mut coming = Coming::default();
+pub fn plan(rng: &mut StdRng, founders: u64, length: Duration) -> ChurnPlan {
+    let mut churn_plan = ChurnPlan::default();
     if rng.random_bool(0.5) {
-        return coming;
+        return churn_plan;
     }
     let part = |rng: &mut StdRng, from: f64, to: f64| length.mul_f64(rng.random_range(from..to));
-    coming.spares = rng.random_range(1..=2);
-    let all = founders + coming.spares;
+    churn_plan.spares = rng.random_range(1..=2);
+    let all = founders + churn_plan.spares;
     for id in founders + 1..=all {
         let at = part(rng, 0.05, 0.6);
-        coming.changes.push((at, Churn::Join(id)));
+        churn_plan.changes.push((at, Churn::Join(id)));
         if rng.random_bool(0.6) {
             let at = at + Duration::from_millis(rng.random_range(0..1_500));
-            coming.faults.push((at, Fault::Crash(id, Loss::Torn)));
-            coming.faults.push((at + Duration::from_millis(rng.random_range(10..2_000)), Fault::Restart(id)));
+            churn_plan.faults.push((at, Fault::Crash(id, Loss::Torn)));
+            churn_plan.faults.push((at + Duration::from_millis(rng.random_range(10..2_000)), Fault::Restart(id)));
         }
     }
     for _ in 0..rng.random_range(0..=all.min(3)) {
         let at = part(rng, 0.3, 1.0);
         let change = if rng.random_bool(0.3) { Churn::RemoveLeader } else { Churn::Remove(rng.random_range(1..=all)) };
-        coming.changes.push((at, change));
+        churn_plan.changes.push((at, change));
     }
     if rng.random_bool(0.5) {
-        coming.changes.push((part(rng, 0.1, 1.0), Churn::Transfer));
+        churn_plan.changes.push((part(rng, 0.1, 1.0), Churn::Transfer));
     }
-    coming.changes.sort_by_key(|(at, _)| *at);
-    coming
+    churn_plan.changes.sort_by_key(|(at, _)| *at);
+    churn_plan
 }
 
 /// The operator: makes the changes at their times, one after the other. A change that is refused or not answered in time is not
@@ -112,8 +112,8 @@ pub async fn operate(plan: Plan, changes: Vec<(Duration, Churn)>, gates: Vec<Gat
     for (at, change) in changes {
         let now = turmoil::sim_elapsed().unwrap_or_default();
         tokio::time::sleep(at.saturating_sub(now)).await;
-        let told = make(&client, &change, &gates).await.map_or_else(|error| error.to_string(), |()| "done".into());
-        plan.ledger.record(Event::Churned { change: format!("{change:?}"), told });
+        let outcome = make(&client, &change, &gates).await.map_or_else(|error| error.to_string(), |()| "done".into());
+        plan.ledger.record(Event::Churned { change: format!("{change:?}"), outcome });
     }
     plan.working.fetch_sub(1, Ordering::SeqCst);
     Ok(())
@@ -129,8 +129,10 @@ async fn invite(client: &Client, id: u64) -> meshstore::Result<()> {
     loop {
         match client.cluster().add(id, format!("n{id}:7501"), false).await {
             Ok(_) => return Ok(()),
-            Err(Error::Refused(why)) if !why.contains("start the node there first") => return Err(Error::Refused(why)),
-            Err(_) => tokio::time::sleep(AGAIN).await,
+            Err(Error::Refused(reason)) if !reason.contains("start the node there first") => {
+                return Err(Error::Refused(reason));
+            }
+            Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
         }
     }
 }

@@ -42,7 +42,7 @@ pub type Ended = Result<(), Box<dyn std::error::Error>>;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Pause between two rounds of asking all nodes. It is longer, since the simulated network uses up a port for each refused
 /// connection.
-const ROUND: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub fn now_ns() -> u64 {
     u64::try_from(turmoil::sim_elapsed().unwrap_or_default().as_nanos()).unwrap()
@@ -79,7 +79,7 @@ impl Plan {
 }
 
 /// Runs these tasks concurrently on one simulated machine.
-pub async fn side_by_side(tasks: Vec<LocalBoxFuture<'static, Ended>>) -> Ended {
+pub async fn run_concurrently(tasks: Vec<LocalBoxFuture<'static, Ended>>) -> Ended {
     let tasks: Vec<_> = tasks.into_iter().map(tokio::task::spawn_local).collect();
     for task in tasks {
         task.await??;
@@ -113,7 +113,7 @@ pub async fn conclude(plan: Plan, seed: u64) -> Ended {
     while !*plan.healed.lock().unwrap() || plan.working.load(Ordering::SeqCst) > 0 {
         tokio::time::sleep(PAUSE).await;
     }
-    let waits_for = |what: String| *plan.waiting_for.lock().unwrap() = what;
+    let waits_for = |description: String| *plan.waiting_for.lock().unwrap() = description;
     for workload in &plan.workloads {
         waits_for(format!("the last reads of {}", workload.name()));
         workload.clone().conclude(plan.worker(0, seed)?).await?;
@@ -121,20 +121,20 @@ pub async fn conclude(plan: Plan, seed: u64) -> Ended {
     let client = plan.client(seed)?;
     let (statuses, members) = loop {
         let members = settled(&client).await;
-        let answers = client.cluster().status_of_all(true).await;
-        let mut statuses: Vec<_> = answers.into_iter().filter_map(|(_, status)| status.ok()).collect();
+        let results = client.cluster().status_of_all(true).await;
+        let mut statuses: Vec<_> = results.into_iter().filter_map(|(_, status)| status.ok()).collect();
         statuses.sort_by_key(|status| status.node_id);
-        let led = statuses.iter().any(|status| status.leader_id != 0);
-        let level = statuses.windows(2).all(|pair| pair[0].applied_index == pair[1].applied_index);
-        let whole = statuses.iter().all(|status| status.applied_index == status.last_log_index);
+        let has_leader = statuses.iter().any(|status| status.leader_id != 0);
+        let same_applied_index = statuses.windows(2).all(|pair| pair[0].applied_index == pair[1].applied_index);
+        let fully_applied = statuses.iter().all(|status| status.applied_index == status.last_log_index);
         // Removed nodes must have stopped, so only members may answer.
-        let all = statuses.iter().map(|status| status.node_id).eq(members.iter().copied());
-        if !members.is_empty() && all && led && level && whole {
+        let only_members = statuses.iter().map(|status| status.node_id).eq(members.iter().copied());
+        if !members.is_empty() && only_members && has_leader && same_applied_index && fully_applied {
             break (statuses, members);
         }
-        let at = |status: &Status| (status.node_id, status.leader_id, status.applied_index, status.last_log_index);
-        waits_for(format!("the members {members:?}; there are {:?}", statuses.iter().map(at).collect::<Vec<_>>()));
-        tokio::time::sleep(ROUND).await;
+        let summary = |status: &Status| (status.node_id, status.leader_id, status.applied_index, status.last_log_index);
+        waits_for(format!("the members {members:?}; there are {:?}", statuses.iter().map(summary).collect::<Vec<_>>()));
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     plan.ledger.record(Event::Members { nodes: members });
     for status in statuses {
@@ -151,8 +151,8 @@ pub async fn conclude(plan: Plan, seed: u64) -> Ended {
 /// The members, once no change of the membership is pending; until then an empty list.
 async fn settled(client: &Client) -> Vec<u64> {
     let Ok(listed) = client.cluster().members().await else { return Vec::new() };
-    let open = |status: &MemberStatus| status.to_be_voter || status.to_be_removed || status.to_be_added;
-    if listed.members.iter().any(open) {
+    let is_pending = |status: &MemberStatus| status.to_be_voter || status.to_be_removed || status.to_be_added;
+    if listed.members.iter().any(is_pending) {
         return Vec::new();
     }
     listed.members.into_iter().filter_map(|status| Some(status.member?.node_id)).collect()

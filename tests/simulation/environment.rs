@@ -76,8 +76,8 @@ impl Knobs {
         self.slept_ms.fetch_add(u64::try_from(time.as_millis()).unwrap(), Ordering::SeqCst);
     }
 
-    pub fn set_disk_step(&self, most: Duration) {
-        self.disk_step_us.store(u64::try_from(most.as_micros()).unwrap(), Ordering::SeqCst);
+    pub fn set_disk_step(&self, max: Duration) {
+        self.disk_step_us.store(u64::try_from(max.as_micros()).unwrap(), Ordering::SeqCst);
     }
 
     pub fn set_disk_hung(&self, is_hung: bool) {

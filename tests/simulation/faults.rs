@@ -29,7 +29,7 @@ pub enum Fault {
     /// The current leader is cut off from all other nodes.
     CutLeader,
     /// All packets pass again.
-    Mend,
+    HealNetwork,
     /// Packets take up to this long.
     Delay(Duration),
     /// Packets between these two nodes take up to this long.
@@ -55,7 +55,7 @@ pub enum Fault {
     /// The node's machine wakes up after sleeping for this long.
     Wake(u64, Duration),
     /// The node's storage loses the next record that it should write. No plan contains this: until the loss is noticed, clients
-    /// may get wrong answers.
+    /// may get wrong responses.
     LoseRecord(u64),
     /// The current leader's storage loses the next record.
     LeaderLosesRecord,
@@ -165,7 +165,7 @@ pub fn sleeps(rng: &mut StdRng, nodes: u64, length: Duration) -> Vec<(Duration, 
         let wakes = at + Duration::from_millis(rng.random_range(2_000..6_000));
         let slept = Duration::from_secs(*[5, 60, 3_600, 86_400].choose(rng).unwrap());
         sleeps.push((at, Fault::Cut(between(&[node], &others))));
-        sleeps.extend([(wakes, Fault::Wake(node, slept)), (wakes, Fault::Mend)]);
+        sleeps.extend([(wakes, Fault::Wake(node, slept)), (wakes, Fault::HealNetwork)]);
         at = wakes + Duration::from_millis(rng.random_range(1_000..20_000));
     }
     sleeps
@@ -220,14 +220,14 @@ fn storm(rng: &mut StdRng, nodes: u64) -> Vec<(Duration, Fault)> {
             0..3 => Fault::CrashLeader(Loss::Everything),
             3..6 => Fault::Crash(rng.random_range(1..=nodes), Loss::Everything),
             6..8 => Fault::CutLeader,
-            _ => Fault::Mend,
+            _ => Fault::HealNetwork,
         };
         storm.push((at, fault));
         let back = Duration::from_millis(rng.random_range(5..60));
         storm.extend((1..=nodes).map(|node| (at + back, Fault::Restart(node))));
         at += back + Duration::from_millis(rng.random_range(0..500));
     }
-    storm.push((at, Fault::Mend));
+    storm.push((at, Fault::HealNetwork));
     storm.extend((1..=nodes).map(|node| (at, Fault::SlowDisk(node, DISK_STEP))));
     storm
 }
@@ -243,11 +243,11 @@ fn episode(rng: &mut StdRng, kind: Kind, nodes: u64) -> (Vec<Fault>, Vec<Fault>)
     let (node, others) = all.split_first().unwrap();
     let node = *node;
     let loss = *[Loss::Torn, Loss::Everything, Loss::Nothing].choose(rng).unwrap();
-    let crash = |who: &[u64]| {
-        let ends = who.iter().map(|node| Fault::Restart(*node)).collect();
-        (who.iter().map(|node| Fault::Crash(*node, loss)).collect::<Vec<_>>(), ends)
+    let crash = |ids: &[u64]| {
+        let ends = ids.iter().map(|node| Fault::Restart(*node)).collect();
+        (ids.iter().map(|node| Fault::Crash(*node, loss)).collect::<Vec<_>>(), ends)
     };
-    let cut = |pairs| (vec![Fault::Cut(pairs)], vec![Fault::Mend]);
+    let cut = |pairs| (vec![Fault::Cut(pairs)], vec![Fault::HealNetwork]);
     match kind {
         Kind::CrashOne => crash(&[node]),
         Kind::CrashSome => crash(&all[..rng.random_range(1..=all.len())]),
@@ -261,7 +261,7 @@ fn episode(rng: &mut StdRng, kind: Kind, nodes: u64) -> (Vec<Fault>, Vec<Fault>)
         }
         Kind::Stop => (vec![Fault::Stop(node)], vec![Fault::Restart(node)]),
         Kind::CutOne => cut(between(&[node], others)),
-        Kind::CutLeader => (vec![Fault::CutLeader], vec![Fault::Mend]),
+        Kind::CutLeader => (vec![Fault::CutLeader], vec![Fault::HealNetwork]),
         Kind::CutHalves => {
             let (left, right) = all.split_at(all.len() / 2);
             cut(between(left, right))
@@ -274,10 +274,10 @@ fn episode(rng: &mut StdRng, kind: Kind, nodes: u64) -> (Vec<Fault>, Vec<Fault>)
         // Each node reaches only its two neighbours.
         Kind::CutRing => {
             let apart = |a: usize, b: usize| a.abs_diff(b) > 1 && a.abs_diff(b) < all.len() - 1;
-            let places = 0..all.len();
-            cut(places
+            let positions = 0..all.len();
+            cut(positions
                 .clone()
-                .flat_map(|a| places.clone().filter(move |b| apart(a, *b)).map(move |b| (a, b)))
+                .flat_map(|a| positions.clone().filter(move |b| apart(a, *b)).map(move |b| (a, b)))
                 .map(|(a, b)| (all[a], all[b]))
                 .collect())
         }

@@ -25,8 +25,8 @@ pub enum Event {
     /// A node stopped by itself.
     Stopped { node: u64, reason: String },
     /// The result of an operator's change of the membership.
-    Churned { change: String, told: String },
-    /// A node has said that it needs no old key.
+    Churned { change: String, outcome: String },
+    /// A node has reported that it needs no old key.
     Rotated { node: u64 },
     /// The summary of a liveness phase that was passed.
     Live(String),

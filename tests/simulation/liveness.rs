@@ -163,12 +163,12 @@ fn thin_links(mbit: u64) -> Scenario {
 }
 
 #[test]
-fn writes_go_on_over_links_of_4_mbit() {
+fn writes_continue_over_links_of_4_mbit() {
     run(1, thin_links(4), 2);
 }
 
 #[test]
-fn writes_go_on_when_the_disk_of_the_leader_hangs() {
+fn writes_continue_when_the_disk_of_the_leader_hangs() {
     run(2, leader(Lasting::HungDisk), 7);
 }
 
@@ -178,7 +178,7 @@ fn the_leader_stays_when_the_disk_of_a_follower_hangs() {
 }
 
 #[test]
-fn writes_go_on_when_the_leader_loses_large_packets() {
+fn writes_continue_when_the_leader_loses_large_packets() {
     run(3, leader(Lasting::LargePacketsLost), 2);
 }
 
@@ -189,7 +189,7 @@ fn age_limits_hold_when_the_clock_of_the_leader_is_a_year_ahead_for_seconds() {
 
 #[test]
 #[ignore = "second tier"]
-fn overwrites_go_on_on_small_disks() {
+fn overwrites_continue_on_small_disks() {
     run(6, Scenario { small_disks: true, ..Scenario::default() }, 32);
 }
 
@@ -219,19 +219,19 @@ fn a_follower_catches_up_over_a_link_of_1_mbit() {
 
 #[test]
 #[ignore = "second tier"]
-fn writes_go_on_over_links_of_1_mbit() {
+fn writes_continue_over_links_of_1_mbit() {
     run(13, thin_links(1), 2);
 }
 
 #[test]
 #[ignore = "second tier"]
-fn writes_go_on_over_links_of_20_mbit() {
+fn writes_continue_over_links_of_20_mbit() {
     run(14, thin_links(20), 7);
 }
 
 #[test]
 #[ignore = "second tier"]
-fn writes_go_on_when_the_leader_is_isolated_deaf_or_mute() {
+fn writes_continue_when_the_leader_is_isolated_deaf_or_mute() {
     for (seed, fault) in [(15, Lasting::Isolated), (17, Lasting::Deaf), (18, Lasting::Mute)] {
         run(seed, leader(fault), 2);
     }

@@ -122,12 +122,12 @@ fn all_invariants_hold_for_fresh_seeds() {
 /// Two of the fixed seeds: in one the leader asks a quorum, in the other it reads under its lease.
 #[cfg(feature = "sabotage")]
 #[test]
-fn the_fixed_seeds_catch_a_read_that_goes_back() {
+fn the_fixed_seeds_catch_a_non_monotonic_read() {
     let bug = meshstore_platform::sabotage::Bug::AppliedReadIndex;
     for (seed, under_lease) in [(25_u64, false), (32, true)] {
         assert_eq!(seed.is_multiple_of(world::LEASE_READS), under_lease);
-        let why = campaign::run_with(bug, seed, LENGTH).unwrap_or_else(|| panic!("seed {seed} notices nothing"));
-        assert!(why.contains("went back: Linearizable"), "{why}");
+        let reason = campaign::run_with(bug, seed, LENGTH).unwrap_or_else(|| panic!("seed {seed} notices nothing"));
+        assert!(reason.contains("went back: Linearizable"), "{reason}");
     }
 }
 
@@ -146,25 +146,25 @@ fn run_found(share: usize) {
 
 #[test]
 #[ignore = "second tier"]
-fn a_seed_that_once_failed_does_not_in_share_1() {
+fn regression_seeds_pass_in_shard_1() {
     run_found(0);
 }
 
 #[test]
 #[ignore = "second tier"]
-fn a_seed_that_once_failed_does_not_in_share_2() {
+fn regression_seeds_pass_in_shard_2() {
     run_found(1);
 }
 
 #[test]
 #[ignore = "second tier"]
-fn a_seed_that_once_failed_does_not_in_share_3() {
+fn regression_seeds_pass_in_shard_3() {
     run_found(2);
 }
 
 #[test]
 #[ignore = "second tier"]
-fn a_seed_that_once_failed_does_not_in_share_4() {
+fn regression_seeds_pass_in_shard_4() {
     run_found(3);
 }
 

@@ -40,7 +40,7 @@ use tokio::sync::Notify;
 
 use super::{
     churn::{
-        Coming, Gate, {self},
+        ChurnPlan, Gate, {self},
     },
     clients::{
         Ended, Plan, {self},
@@ -61,7 +61,7 @@ const STUCK: Duration = Duration::from_secs(120);
 /// A multiple of the number of shards in which tokio keeps the tasks of a host.
 const TASK_IDS: u64 = 64;
 /// How long the nodes that lose power in a coup are down.
-const COUP_BACK: Duration = Duration::from_millis(20);
+const COUP_DOWNTIME: Duration = Duration::from_millis(20);
 /// How long the new leader is cut off in a coup.
 const COUP: Duration = Duration::from_secs(3);
 /// Mixed into the seed, so that changes of the membership have random numbers of their own. New kinds of faults then leave the
@@ -111,7 +111,7 @@ pub struct StoredLog {
 
 /// What happens after a node has stopped by itself.
 #[derive(Clone, Copy)]
-enum Then {
+enum AfterStop {
     /// It starts again, as `meshstore serve` does with a node that has to be rebuilt.
     Again,
     /// Nothing: it was removed from the cluster. It is started once more at the very end, and must refuse to run.
@@ -129,7 +129,7 @@ struct Host {
     /// Whether the node may stop by itself: the plan tells it to, or breaks its disk.
     excused: Rc<RefCell<bool>>,
     /// Set when the node has stopped by itself.
-    ended: Rc<Cell<Option<Then>>>,
+    ended: Rc<Cell<Option<AfterStop>>>,
     /// The node was removed and does not run. Its machine still exists, and refuses connections.
     gone: Rc<Cell<bool>>,
     /// Closed until the node starts for the first time.
@@ -249,11 +249,11 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
     settings.liveness = script.liveness.is_some();
     let mut chance = StdRng::seed_from_u64(seed ^ CHURN);
     let scripted = script.faults.is_some();
-    let coming = match scripted || settings.liveness {
-        true => Coming::default(),
+    let churn_plan = match scripted || settings.liveness {
+        true => ChurnPlan::default(),
         false => churn::plan(&mut chance, settings.nodes, length),
     };
-    settings.spares = coming.spares;
+    settings.spares = churn_plan.spares;
     let ledger = Ledger::default();
     let mut sim = turmoil::Builder::new()
         .rng_seed(rng.random())
@@ -266,7 +266,7 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
         .ephemeral_ports(10_000..=65_535)
         .build();
     let mut hosts: Vec<Host> = (1..=settings.nodes).map(|id| host(&mut sim, id, settings, &ledger, &mut rng)).collect();
-    let plan = seat_clients(&mut sim, settings, script.workload, &ledger, &mut rng);
+    let plan = add_clients(&mut sim, settings, script.workload, &ledger, &mut rng);
     let mut faults = faults::plan(&mut rng, settings.nodes, length);
     if let Some(scripted) = script.faults {
         faults = scripted;
@@ -286,10 +286,10 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
         // What is in force when the phase begins does not end by itself.
         faults.retain(|(at, _)| *at < length);
     }
-    faults.extend(coming.faults.iter().cloned());
+    faults.extend(churn_plan.faults.iter().cloned());
     faults.sort_by_key(|(at, _)| *at);
-    if !coming.changes.is_empty() {
-        seat_newcomers(&mut sim, &mut hosts, coming, &plan, settings, &mut chance);
+    if !churn_plan.changes.is_empty() {
+        add_joining_nodes(&mut sim, &mut hosts, churn_plan, &plan, settings, &mut chance);
     }
     if let Some(keys) = hosts.iter().map(|host| host.keys.clone()).collect() {
         plan.working.fetch_add(1, Ordering::SeqCst);
@@ -314,9 +314,9 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
             prepared_at = now;
         }
         while let Some((_, fault)) = faults.next_if(|(at, _)| prepared_at + *at <= now) {
-            world.inflict(fault);
+            world.inject(fault);
         }
-        world.go_on(now);
+        world.run_due_steps(now);
         if faults.peek().is_none() && now > prepared_at + length && healed_at.is_none() {
             plan.stage.close();
             let mut stage = stage.borrow_mut();
@@ -327,7 +327,7 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
                 }
                 (liveness::Stage::Passed, _) => {
                     if settings.liveness {
-                        world.inflict(Fault::LastingEnds);
+                        world.inject(Fault::LastingEnds);
                     }
                     world.heal_all();
                     *plan.healed.lock().unwrap() = true;
@@ -338,7 +338,7 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
         }
         let stuck = healed_at.is_some_and(|healed| now > healed + STUCK);
         assert!(!stuck, "not concluded after {now:?}: {}\n{replay}\n{}", plan.stuck(), world.ledger.history());
-        world.see_to_ended();
+        world.reap_stopped_nodes();
         match world.sim.step() {
             Ok(false) => {}
             Ok(true) => break,
@@ -349,10 +349,10 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
 }
 
 /// Adds the nodes that may join later, and the operator who changes the membership.
-fn seat_newcomers(
+fn add_joining_nodes(
     sim: &mut turmoil::Sim<'_>,
     hosts: &mut Vec<Host>,
-    coming: Coming,
+    churn_plan: ChurnPlan,
     plan: &Plan,
     settings: Settings,
     rng: &mut StdRng,
@@ -362,7 +362,7 @@ fn seat_newcomers(
     }
     plan.working.fetch_add(1, Ordering::SeqCst);
     let gates = hosts.iter().map(|host| host.gate.clone()).collect();
-    sim.client("operator", churn::operate(plan.clone(), coming.changes, gates, rng.random()));
+    sim.client("operator", churn::operate(plan.clone(), churn_plan.changes, gates, rng.random()));
 }
 
 fn host(sim: &mut turmoil::Sim<'_>, id: u64, settings: Settings, ledger: &Ledger, rng: &mut StdRng) -> Host {
@@ -388,7 +388,7 @@ fn host(sim: &mut turmoil::Sim<'_>, id: u64, settings: Settings, ledger: &Ledger
     let gate = host.gate.clone();
     let gone = host.gone.clone();
     sim.host(format!("n{id}"), move || {
-        let life = Life {
+        let life = Incarnation {
             id,
             settings,
             disk: disk.clone(),
@@ -411,7 +411,7 @@ fn host(sim: &mut turmoil::Sim<'_>, id: u64, settings: Settings, ledger: &Ledger
     host
 }
 
-fn seat_clients(
+fn add_clients(
     sim: &mut turmoil::Sim<'_>,
     settings: Settings,
     workload: Option<&str>,
@@ -446,12 +446,12 @@ fn seat_clients(
     tasks.push(clients::prepare(plan.clone(), rng.random()).boxed_local());
     tasks.push(clients::conclude(plan.clone(), rng.random()).boxed_local());
     // All clients are on one machine, because turmoil visits every machine and every link in each simulated millisecond.
-    sim.client("clients", clients::side_by_side(tasks));
+    sim.client("clients", clients::run_concurrently(tasks));
     plan
 }
 
 impl World<'_> {
-    fn inflict(&mut self, fault: Fault) {
+    fn inject(&mut self, fault: Fault) {
         self.ledger.record_at(self.sim.elapsed(), Event::Fault(format!("{fault:?}")));
         let name = |id: u64| format!("n{id}");
         match fault {
@@ -461,7 +461,7 @@ impl World<'_> {
                 self.coup = Some(self.ledger.elections());
                 if let Some(leader) = self.ledger.leader() {
                     self.crash(leader, Loss::Everything);
-                    self.later.push((self.sim.elapsed() + COUP_BACK, Fault::Restart(leader)));
+                    self.later.push((self.sim.elapsed() + COUP_DOWNTIME, Fault::Restart(leader)));
                 }
             }
             Fault::Restart(id) => self.restart(id),
@@ -471,7 +471,7 @@ impl World<'_> {
             }
             Fault::Cut(pairs) => self.cut(&pairs),
             Fault::CutLeader => self.at_leader(Self::cut_off),
-            Fault::Mend => {
+            Fault::HealNetwork => {
                 let ids = 1..=self.hosts.len() as u64;
                 for (a, b) in ids.clone().flat_map(|a| ids.clone().map(move |b| (a, b))).filter(|(a, b)| a < b) {
                     self.sim.repair(name(a), name(b));
@@ -488,11 +488,11 @@ impl World<'_> {
             }
             Fault::Lose(per_million) => self.sim.set_fail_rate(f64::from(per_million) / 1e6),
             Fault::DieAt(id, operation) => {
-                self.excuse(id);
+                self.allow_stop(id);
                 self.host(id).disk.fail_at(operation);
             }
             Fault::FailSync(id) => {
-                self.excuse(id);
+                self.allow_stop(id);
                 self.host(id).disk.fail_next_sync();
             }
             Fault::Fill(id, left) => {
@@ -511,8 +511,8 @@ impl World<'_> {
             // no time has passed.
             Fault::Wake(id, _) if self.ledger.leader() == Some(id) => {}
             Fault::Wake(id, slept) => self.host(id).knobs.sleep(slept),
-            Fault::Lasting(id, fault) => self.afflict(id, fault),
-            Fault::LeaderLasting(fault) => self.at_leader(|world, leader| world.afflict(leader, fault)),
+            Fault::Lasting(id, fault) => self.inject_lasting(id, fault),
+            Fault::LeaderLasting(fault) => self.at_leader(|world, leader| world.inject_lasting(leader, fault)),
             Fault::LastingEnds => {
                 self.links = Links::default();
                 self.apply_links();
@@ -528,7 +528,7 @@ impl World<'_> {
         (1..=self.hosts.len() as u64).collect()
     }
 
-    fn afflict(&mut self, id: u64, fault: Lasting) {
+    fn inject_lasting(&mut self, id: u64, fault: Lasting) {
         match fault {
             Lasting::Unhealed => {}
             Lasting::Down => self.crash(id, Loss::Torn),
@@ -561,9 +561,9 @@ impl World<'_> {
         let healed: Vec<u64> = all.iter().copied().filter(|id| !victims.contains(&(*id, Lasting::Unhealed))).collect();
         self.coup = None;
         self.later.clear();
-        self.inflict(Fault::LastingEnds);
-        self.inflict(Fault::Delay(faults::DELAY));
-        self.inflict(Fault::Lose(0));
+        self.inject(Fault::LastingEnds);
+        self.inject(Fault::Delay(faults::DELAY));
+        self.inject(Fault::Lose(0));
         for (a, b) in all.iter().flat_map(|a| all.iter().map(move |b| (*a, *b))).filter(|(a, b)| a < b) {
             if !self.distant {
                 self.sim.set_link_max_message_latency(format!("n{a}"), format!("n{b}"), faults::DELAY);
@@ -590,9 +590,9 @@ impl World<'_> {
             }
             self.apply_links();
         }
-        victims.iter().for_each(|(id, fault)| self.inflict(Fault::Lasting(*id, *fault)));
+        victims.iter().for_each(|(id, fault)| self.inject(Fault::Lasting(*id, *fault)));
         if scenario.clock_excursion {
-            self.inflict(Fault::Clock(leader, YEAR_MS));
+            self.inject(Fault::Clock(leader, YEAR_MS));
             self.later.push((self.sim.elapsed() + EXCURSION, Fault::Clock(leader, 0)));
         }
         victims
@@ -606,21 +606,21 @@ impl World<'_> {
     }
 
     /// Ends the processes of nodes that have stopped by themselves, and restarts those that ask for it.
-    fn see_to_ended(&mut self) {
+    fn reap_stopped_nodes(&mut self) {
         for id in 1..=self.hosts.len() as u64 {
             let Some(then) = self.host(id).ended.take() else { continue };
             self.crash(id, Loss::Nothing);
-            self.host(id).gone.set(matches!(then, Then::Nothing));
+            self.host(id).gone.set(matches!(then, AfterStop::Nothing));
             self.restart(id);
         }
     }
 
     /// Causes the later steps of earlier faults that are due.
-    fn go_on(&mut self, now: Duration) {
+    fn run_due_steps(&mut self, now: Duration) {
         let (due, later) = std::mem::take(&mut self.later).into_iter().partition(|(at, _)| *at <= now);
         self.later = later;
         let due: Vec<(Duration, Fault)> = due;
-        due.into_iter().for_each(|(_, fault)| self.inflict(fault));
+        due.into_iter().for_each(|(_, fault)| self.inject(fault));
         if let Some(before) = self.coup
             && self.ledger.elections() > before
             && let Some(leader) = self.ledger.leader()
@@ -628,10 +628,10 @@ impl World<'_> {
             self.coup = None;
             self.cut_off(leader);
             for other in (1..=self.hosts.len() as u64).filter(|id| *id != leader) {
-                self.inflict(Fault::Crash(other, Loss::Everything));
-                self.later.push((now + COUP_BACK, Fault::Restart(other)));
+                self.inject(Fault::Crash(other, Loss::Everything));
+                self.later.push((now + COUP_DOWNTIME, Fault::Restart(other)));
             }
-            self.later.push((now + COUP, Fault::Mend));
+            self.later.push((now + COUP, Fault::HealNetwork));
         }
     }
 
@@ -646,7 +646,7 @@ impl World<'_> {
         }
     }
 
-    fn excuse(&mut self, id: u64) {
+    fn allow_stop(&mut self, id: u64) {
         *self.host(id).excused.borrow_mut() = true;
     }
 
@@ -680,19 +680,19 @@ impl World<'_> {
     fn heal_all(&mut self) {
         self.coup = None;
         self.later.clear();
-        self.inflict(Fault::Mend);
-        self.inflict(Fault::Delay(faults::DELAY));
-        self.inflict(Fault::Lose(0));
-        self.inflict(Fault::LagEnds);
+        self.inject(Fault::HealNetwork);
+        self.inject(Fault::Delay(faults::DELAY));
+        self.inject(Fault::Lose(0));
+        self.inject(Fault::LagEnds);
         if self.distant {
-            self.inflict(Fault::Distance(faults::DELAY));
+            self.inject(Fault::Distance(faults::DELAY));
         }
         for id in 1..=self.hosts.len() as u64 {
-            self.inflict(Fault::SlowDisk(id, faults::DISK_STEP));
+            self.inject(Fault::SlowDisk(id, faults::DISK_STEP));
             if self.host(id).gone.replace(false) {
                 self.crash(id, Loss::Nothing);
             }
-            self.inflict(Fault::Restart(id));
+            self.inject(Fault::Restart(id));
         }
     }
 
@@ -701,10 +701,10 @@ impl World<'_> {
     }
 
     fn report(self, plan: &Plan, faults: usize) -> Report {
-        let of = |workload: &Arc<dyn Workload>| (workload.name(), workload.verdict());
+        let verdict_of = |workload: &Arc<dyn Workload>| (workload.name(), workload.verdict());
         Report {
             faults,
-            verdicts: plan.workloads.iter().map(of).collect(),
+            verdicts: plan.workloads.iter().map(verdict_of).collect(),
             answered: plan.workloads.iter().map(|workload| workload.answered()).sum(),
             lines: plan.workloads.iter().map(|workload| (workload.name(), workload.lines())).collect(),
             logs: (1..)
@@ -734,7 +734,7 @@ fn stored_log(host: &Host) -> StoredLog {
 }
 
 /// A node from one start to its end.
-struct Life {
+struct Incarnation {
     id: u64,
     settings: Settings,
     disk: SimDisk,
@@ -744,8 +744,13 @@ struct Life {
     seed: u64,
 }
 
-impl Life {
-    async fn run(self, ledger: Ledger, excused: Rc<RefCell<bool>>, then: Rc<Cell<Option<Then>>>) -> turmoil::Result {
+impl Incarnation {
+    async fn run(
+        self,
+        ledger: Ledger,
+        excused: Rc<RefCell<bool>>,
+        then: Rc<Cell<Option<AfterStop>>>,
+    ) -> turmoil::Result {
         let id = self.id;
         ledger.record(Event::Started { node: id });
         let config = Config { encryption: self.keys.as_ref().map(KeyFile::config), ..config(id, self.settings) };
@@ -762,7 +767,7 @@ impl Life {
         let reason = ended.err().map_or_else(|| "it was told to".to_string(), |fault| fault.to_string());
         // A broken disk is part of the plan, and a removed node stops with a message; anything else is a bug.
         let removed = reason.contains("its id is retired");
-        then.set(if asks { Some(Then::Again) } else { removed.then_some(Then::Nothing) });
+        then.set(if asks { Some(AfterStop::Again) } else { removed.then_some(AfterStop::Nothing) });
         if !asks && !removed && !*excused.borrow() {
             return Err(format!("node {id} stopped: {reason}").into());
         }

@@ -115,7 +115,7 @@ impl Scenario {
         self.minority.iter().filter_map(rate).chain(self.bits_per_second).min()
     }
 
-    /// Whether the disks have a size. A leader may keep its log for a member that answers but lags, as long as it has room. So only
+    /// Whether the disks have a size. A leader may keep its log for a member that answers but lags, while it has free space. So only
     /// without such a member must the use of an endless disk level off.
     pub fn limits_disks(&self) -> bool {
         self.small_disks || self.minority.iter().any(|fault| !matches!(fault, Lasting::Down | Lasting::Isolated))

@@ -34,7 +34,7 @@ pub struct Nodes {
     configuration: String,
 }
 
-/// The authority's certificate, the token of an administrator, and the tokens of other principals by name.
+/// The CA certificate, the token of an administrator, and the tokens of other principals by name.
 #[derive(Clone)]
 pub struct Access {
     pub ca: String,
@@ -178,7 +178,7 @@ impl Nodes {
     }
 }
 
-/// Creates an authority, and writes the certificates, keys and tokens for `count` nodes.
+/// Creates a CA, and writes the certificates, keys and tokens for `count` nodes.
 fn issue(directory: &Path, count: usize) -> Access {
     let now_ms = Environment::real().clock.wall_ms();
     let write = |name: &str, content: &str| fs::write(directory.join(name), content).unwrap();
@@ -190,8 +190,8 @@ fn issue(directory: &Path, count: usize) -> Access {
     }
     let mut tokens = Tokens::default();
     let token = tokens.add(Principal::Person("admin".into()), now_ms, None).unwrap();
-    let mut of = |name: &str| tokens.add(name.parse().unwrap(), now_ms, None).unwrap();
-    let others = OTHERS.iter().map(|name| ((*name).to_owned(), of(name))).collect();
+    let mut token_of = |name: &str| tokens.add(name.parse().unwrap(), now_ms, None).unwrap();
+    let others = OTHERS.iter().map(|name| ((*name).to_owned(), token_of(name))).collect();
     write("ca.crt", &ca.cert);
     write("tokens.toml", &tokens.text());
     Access { ca: ca.cert, token, others }

@@ -27,21 +27,21 @@ use tokio::{
 
 use crate::ports::{addresses, listed};
 
-/// Includes openraft's warnings, which contain the answers of peers.
+/// Includes openraft's warnings, which contain the responses of peers.
 const LOG_LEVEL: &str = "info,openraft=warn";
 /// Timeout of [`until`].
 const LIMIT: Duration = Duration::from_secs(60);
 /// Number of bytes of each log that are printed when a test fails.
-const SHOWN: usize = 6_000;
+const LOG_TAIL_BYTES: usize = 6_000;
 
-/// Polls until `ask` returns a value. Fails the test after [`LIMIT`], and says what it waited for.
-pub async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+/// Polls until `poll` returns a value. Fails the test after [`LIMIT`], and says what it waited for.
+pub async fn until<T>(description: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let limit = Instant::now() + LIMIT;
     loop {
-        if let Some(answer) = ask().await {
-            return answer;
+        if let Some(value) = poll().await {
+            return value;
         }
-        assert!(Instant::now() < limit, "waited {LIMIT:?} in vain for: {what}");
+        assert!(Instant::now() < limit, "waited {LIMIT:?} in vain for: {description}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -162,7 +162,7 @@ impl Cluster {
 
     /// Prepares another node, which is not in `cluster.toml`. When it is started, it joins the cluster by the current addresses
     /// of the others.
-    pub fn lay_out(&mut self, id: u64) -> &mut Node {
+    pub fn prepare_node(&mut self, id: u64) -> &mut Node {
         let join = self.nodes.iter().map(|node| node.peer.clone()).collect();
         self.nodes.push(Node { join, ..Node::new(id, self._directory.path()) });
         self.node(id)
@@ -186,8 +186,8 @@ impl Cluster {
         if node.process.is_some() {
             assert_eq!(node.exit().await.code(), Some(1), "{}", node.log());
         }
-        let said = node.refusal(1).await;
-        assert!(said.contains(&format!("node {id} was removed from cluster ")), "{said}");
+        let message = node.refusal(1).await;
+        assert!(message.contains(&format!("node {id} was removed from cluster ")), "{message}");
         node
     }
 
@@ -237,7 +237,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             for node in &self.nodes {
                 let text = node.whole_log();
-                let from = text.len().saturating_sub(SHOWN);
+                let from = text.len().saturating_sub(LOG_TAIL_BYTES);
                 let from = (from..).find(|at| text.is_char_boundary(*at)).unwrap_or(0);
                 eprintln!("== the end of the log of node {} ==\n{}", node.id, &text[from..]);
             }
@@ -362,8 +362,8 @@ impl Node {
         let status = self.exit().await;
         let log = self.log();
         assert_eq!(status.code(), Some(code), "{log}");
-        let said = log.lines().rev().find_map(|line| line.strip_prefix("error: "));
-        said.unwrap_or_else(|| panic!("no error was said: {log}")).to_owned()
+        let message = log.lines().rev().find_map(|line| line.strip_prefix("error: "));
+        message.unwrap_or_else(|| panic!("no error was said: {log}")).to_owned()
     }
 
     fn whole_log(&self) -> String {
@@ -413,7 +413,7 @@ impl Node {
     }
 }
 
-/// Makes an HTTP request. Returns the status code and the body, or `None` without an answer in time.
+/// Makes an HTTP request. Returns the status code and the body, or `None` without a response in time.
 pub async fn http_get(address: &str, path: &str) -> Option<(u16, String)> {
     http(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")).await
 }
@@ -427,9 +427,9 @@ async fn http(address: &str, request: &str) -> Option<(u16, String)> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await.ok()?;
         stream.write_all(request.as_bytes()).await.ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.ok()?;
-        let (head, body) = answer.split_once("\r\n\r\n")?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.ok()?;
+        let (head, body) = response.split_once("\r\n\r\n")?;
         Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
     };
     timeout(Duration::from_secs(2), exchange).await.ok().flatten()

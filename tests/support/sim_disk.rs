@@ -297,10 +297,10 @@ impl Inner {
     }
 
     /// Counts a change of the disk. `Ok(true)`: make it. `Ok(false)`: make it, then return [`dead`]. `Err`: do not make it.
-    fn change(&mut self, what: impl FnOnce() -> String) -> io::Result<bool> {
+    fn change(&mut self, description: impl FnOnce() -> String) -> io::Result<bool> {
         self.alive()?;
         self.operations += 1;
-        self.trace.push(what());
+        self.trace.push(description());
         if self.fail_at.is_none_or(|at| self.operations < at) {
             return Ok(true);
         }
@@ -372,7 +372,7 @@ impl Inner {
     }
 
     /// The length up to which a file of `from` bytes can grow towards `to` before the disk is full.
-    fn room(&self, from: usize, to: usize) -> usize {
+    fn growth_limit(&self, from: usize, to: usize) -> usize {
         let Some(capacity) = self.capacity else { return to };
         let free = capacity.saturating_sub(self.used());
         to.min(from.saturating_add(usize::try_from(free).unwrap_or(usize::MAX)))
@@ -417,12 +417,12 @@ impl Directory {
 
     fn crash(&mut self, loss: Loss, rng: &mut StdRng) {
         for changes in std::mem::take(&mut self.pending) {
-            let kept = match loss {
+            let retained = match loss {
                 Loss::Everything => false,
                 Loss::Nothing => true,
                 Loss::Torn => rng.random(),
             };
-            if kept {
+            if retained {
                 apply(&mut self.durable, &changes);
             }
         }
@@ -467,17 +467,17 @@ impl Contents {
 
     fn crash(&mut self, loss: Loss, rng: &mut StdRng) {
         self.locked = None;
-        let fate = match loss {
+        let outcome = match loss {
             Loss::Everything => 0,
             Loss::Nothing => 1,
             Loss::Torn => rng.random_range(0..4),
         };
-        match fate {
+        match outcome {
             0 => {}
             1 => self.sync(),
             choice => {
                 let cut = rng.random_range(0..=self.dirty.last().copied().unwrap_or(0) + 1);
-                let kept: Vec<usize> = self
+                let retained: Vec<usize> = self
                     .dirty
                     .iter()
                     .copied()
@@ -487,7 +487,7 @@ impl Contents {
                 if self.live.len() != self.durable.len() && rng.random() {
                     self.durable.resize(self.live.len(), 0);
                 }
-                for page in kept {
+                for page in retained {
                     self.persist(page);
                 }
             }
@@ -684,7 +684,7 @@ impl File for SimFile {
         let at = offset as usize;
         let whole = inner.change(|| format!("write {} bytes at {at} of file {ino}", bytes.len()))?;
         let length = inner.file(ino)?.live.len();
-        let fits = inner.room(length, (at + bytes.len()).max(length)).saturating_sub(at).min(bytes.len());
+        let fits = inner.growth_limit(length, (at + bytes.len()).max(length)).saturating_sub(at).min(bytes.len());
         inner.file(ino)?.write(&bytes[..fits], at);
         inner.written += fits as u64;
         match whole {
@@ -704,7 +704,7 @@ impl File for SimFile {
         let whole = inner.change(|| format!("set the length of file {ino} to {len}"))?;
         let old = inner.file(ino)?.live.len();
         let new = len as usize;
-        if inner.room(old, new.max(old)) < new {
+        if inner.growth_limit(old, new.max(old)) < new {
             return Err(ErrorKind::StorageFull.into());
         }
         inner.file(ino)?.set_len(new);

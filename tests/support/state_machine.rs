@@ -97,8 +97,8 @@ impl Source for Readable {
 
 /// Encodes and decodes a batch, as the log does. The hashes of requests are stored after the proposals.
 pub fn logged(batch: &Batch) -> Batch {
-    let asked = |(place, proposal): (u32, &Proposal)| Some((place, proposal.call?.request?));
-    let requests: Requests = (0..).zip(&batch.proposals).filter_map(asked).collect();
+    let request_of = |(position, proposal): (u32, &Proposal)| Some((position, proposal.call?.request?));
+    let requests: Requests = (0..).zip(&batch.proposals).filter_map(request_of).collect();
     let mut payload = codec::encode_payload(batch);
     if !requests.is_empty() {
         payload.extend(codec::encode_payload(&requests));
@@ -384,9 +384,9 @@ pub fn restrict(key: &Key) -> Reference {
 /// The keys of deleted records in these commits, in order.
 pub fn deleted(commits: &[Commit]) -> Vec<Key> {
     let changes = commits.iter().flat_map(|commit| &commit.changes);
-    let gone = changes.filter_map(|change| match change {
+    let deleted = changes.filter_map(|change| match change {
         Change::Record { key, new: None, .. } => Some(key.clone()),
         _ => None,
     });
-    gone.collect()
+    deleted.collect()
 }

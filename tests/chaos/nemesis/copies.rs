@@ -24,16 +24,16 @@ pub async fn inject(world: &mut World) -> String {
     let mut copy = world.cluster.copy_of(id);
     let node = world.cluster.node(id);
     node.start();
-    let answers = within(LIMIT, async || node.status(false).await).await.is_some();
-    if answers {
+    let responds = within(LIMIT, async || node.status(false).await).await.is_some();
+    if responds {
         copy.start();
         if copy.exit(LIMIT).await.is_none() {
             copy.kill();
             world.violations.push(format!("a copy of node {id} runs beside it"));
-        } else if !copy.last_words().contains("is a copy: node") {
-            world.violations.push(format!("a copy of node {id} stopped, but said: {}", copy.last_words()));
+        } else if !copy.last_error().contains("is a copy: node") {
+            world.violations.push(format!("a copy of node {id} stopped, but said: {}", copy.last_error()));
         }
     }
     fs::remove_dir_all(&copy.data).unwrap();
-    format!("node {id} is copied{}", if answers { ", the copy refused" } else { ", the copy is not started" })
+    format!("node {id} is copied{}", if responds { ", the copy refused" } else { ", the copy is not started" })
 }

@@ -82,10 +82,10 @@ fn cut(world: &mut World, ids: &[u64]) -> String {
     }
 }
 
-fn trace(world: &mut World, id: u64, what: &str, may_end: bool) {
+fn trace(world: &mut World, id: u64, description: &str, may_end: bool) {
     let node = world.cluster.node(id);
     node.may_end = may_end;
-    node.inject("fsync,fdatasync", what);
+    node.inject("fsync,fdatasync", description);
 }
 
 /// Whether a stopped node has a directory. A new node may not have created it yet.
@@ -94,7 +94,7 @@ fn has_files(world: &mut World, id: u64) -> bool {
 }
 
 /// Moves the directory of a stopped node aside; `heal` puts it back.
-fn put_aside(world: &mut World, id: u64, keep_copy: bool) {
+fn set_aside(world: &mut World, id: u64, keep_copy: bool) {
     let data = world.cluster.node(id).data.clone();
     let aside = data.with_extension("aside");
     fs::rename(&data, &aside).unwrap();
@@ -115,31 +115,31 @@ async fn damaged(world: &mut World, id: u64, kind: Kind) -> String {
     world.cluster.kill(&[id]);
     // After a kill, a truncated log can look like one whose last entries were never written. So at most one node may lack the end
     // of its log, and all others must be complete first.
-    if !others_are_whole(world, id).await {
+    if !others_are_caught_up(world, id).await {
         return format!("kill node {id}; its files are spared, since others lack something");
     }
     if !has_files(world, id) {
         return format!("kill node {id} before it has files");
     }
-    put_aside(world, id, true);
+    set_aside(world, id, true);
     let data = world.cluster.node(id).data.clone();
     let done = damage::damage(&data, kind, &mut world.rng);
     match start_damaged(world, id).await {
-        Some(said) if damage::is_clear(&said) => format!("{done} of node {id}: refused"),
-        Some(said) => {
-            world.violations.push(format!("{done} of node {id}: it stopped without saying what is wrong: {said}"));
+        Some(message) if damage::names_the_damage(&message) => format!("{done} of node {id}: refused"),
+        Some(message) => {
+            world.violations.push(format!("{done} of node {id}: it stopped without saying what is wrong: {message}"));
             format!("{done} of node {id}: stopped")
         }
         None => {
             // The node runs with the damaged copy, so that one is complete enough, and the original is not needed.
-            world.aside.retain(|(of, aside, _)| *of != id || fs::remove_dir_all(aside).is_err());
+            world.aside.retain(|(node_id, aside, _)| *node_id != id || fs::remove_dir_all(aside).is_err());
             format!("{done} of node {id}: it starts")
         }
     }
 }
 
 /// Waits until all other nodes have applied everything that their leader has.
-async fn others_are_whole(world: &World, id: u64) -> bool {
+async fn others_are_caught_up(world: &World, id: u64) -> bool {
     let others: Vec<_> = world.cluster.nodes.iter().filter(|node| node.id != id).collect();
     if others.iter().any(|node| !node.serves()) {
         return false;
@@ -168,10 +168,10 @@ async fn start_damaged(world: &mut World, id: u64) -> Option<String> {
     node.may_end = true;
     let ended = within(Duration::from_secs(20), async || match node.has_ended() {
         true => Some(true),
-        false => node.is_whole().await.then_some(false),
+        false => node.is_verified().await.then_some(false),
     })
     .await;
-    (ended == Some(true)).then(|| world.cluster.node(id).last_words())
+    (ended == Some(true)).then(|| world.cluster.node(id).last_error())
 }
 
 async fn wiped(world: &mut World, id: u64) -> String {
@@ -179,12 +179,13 @@ async fn wiped(world: &mut World, id: u64) -> String {
     if !has_files(world, id) {
         return format!("kill node {id} before it has files");
     }
-    put_aside(world, id, false);
+    set_aside(world, id, false);
     // A founder asks the nodes of its configuration. If one of them was replaced, another node answers at its address.
-    let is_clear = |said: &str| said.contains("was wiped or replaced") || said.contains("correct the addresses in");
+    let is_explained =
+        |message: &str| message.contains("was wiped or replaced") || message.contains("correct the addresses in");
     match start_damaged(world, id).await {
-        Some(said) if is_clear(&said) => {}
-        Some(said) => world.violations.push(format!("wiped node {id} stopped, but said: {said}")),
+        Some(message) if is_explained(&message) => {}
+        Some(message) => world.violations.push(format!("wiped node {id} stopped, but said: {message}")),
         None => {
             // Without a quorum nobody can tell the node that it was wiped; with one, it must not serve under its old id.
             let alone = world.cluster.nodes.iter().filter(|node| node.id != id && node.serves()).count();

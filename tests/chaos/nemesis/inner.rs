@@ -1,4 +1,4 @@
-//! The faults that `meshstore dev` makes inside a node: slow, hung and small disks, late apply, wrong clocks, lost answers.
+//! The faults that `meshstore dev` makes inside a node: slow, hung and small disks, late apply, wrong clocks, lost responses.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
             node.shrink_disk(free_mib << 20);
             format!("the disk of node {id} has {free_mib} MiB free")
         }
-        Nemesis::DropAnswers => {
+        Nemesis::DropResponses => {
             for node in &mut world.cluster.nodes {
                 node.change_faults(|faults| faults.dropped_answers_percent = 50);
             }

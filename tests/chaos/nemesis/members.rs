@@ -12,7 +12,7 @@ use crate::chaos::cluster::{LIMIT, within};
 /// Time limit of a change while other faults last.
 const DEADLINE: Duration = Duration::from_secs(5);
 /// How long a removed node has to notice it and stop.
-const GONE: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
     let id = match nemesis {
@@ -45,7 +45,7 @@ async fn transfer(world: &World) -> String {
 async fn replace(world: &mut World, id: u64) -> u64 {
     let node = world.cluster.node(id);
     // The node stops by itself, unless it is cut off from all nodes that could tell it.
-    if node.runs() && node.exit(GONE).await.is_none() {
+    if node.runs() && node.exit(STOP_TIMEOUT).await.is_none() {
         node.kill();
     }
     world.leaving.remove(&id);

@@ -62,12 +62,12 @@ pub enum Nemesis {
     Copied,
     ClockJump,
     ClockRate,
-    StarvedProcessor,
+    StarvedCpu,
     Replace,
     ReplaceLeader,
     Transfer,
     Upgrade,
-    DropAnswers,
+    DropResponses,
     Throttle,
     LargePackets,
     HungDisk,
@@ -131,12 +131,12 @@ pub const ALL: &[(Nemesis, &str, Needs, &str)] = &[
     (Copied, "copy", Needs::Nothing, "a copy of a node's directory is started beside it"),
     (ClockJump, "clock-jump", Needs::Inner, "the clock of one node jumps by up to a day"),
     (ClockRate, "clock-rate", Needs::Inner, "the clock of one node runs up to 5 times as fast, or slower"),
-    (StarvedProcessor, "starve", Needs::Groups, "one node gets a twentieth of a processor"),
+    (StarvedCpu, "starve", Needs::Groups, "one node gets a twentieth of a processor"),
     (Replace, "replace", Needs::Nothing, "one node is taken out for good, and a new one joins in its place"),
     (ReplaceLeader, "replace-leader", Needs::Nothing, "the same for the leader"),
     (Transfer, "transfer", Needs::Nothing, "another node is to lead"),
     (Upgrade, "upgrade", Needs::Binary, "one node after the other is started with the other build"),
-    (DropAnswers, "drop-answers", Needs::Inner, "half of all writes are executed without an answer"),
+    (DropResponses, "drop-answers", Needs::Inner, "half of all writes are executed without an answer"),
     (Throttle, "throttle", Needs::Links, "each link carries 1 to 20 Mbit/s"),
     (LargePackets, "large-packets", Needs::Links, "the leader's links lose packets over 1,200 bytes"),
     (HungDisk, "hung-disk", Needs::Inner, "every write and sync of the leader blocks"),
@@ -183,7 +183,7 @@ impl World {
 
     /// Whether the directory of a node was moved aside. Its place may be empty, or hold a damaged copy.
     fn is_aside(&self, id: u64) -> bool {
-        self.aside.iter().any(|(of, ..)| *of == id)
+        self.aside.iter().any(|(node_id, ..)| *node_id == id)
     }
 
     /// A random node.
@@ -222,7 +222,7 @@ impl World {
     pub fn watch(&mut self) {
         for node in &mut self.cluster.nodes {
             if node.has_ended() && !node.may_end && !self.leaving.contains(&node.id) {
-                self.violations.push(format!("node {} ended by itself: {}", node.id, node.last_words()));
+                self.violations.push(format!("node {} ended by itself: {}", node.id, node.last_error()));
             }
         }
     }
@@ -278,8 +278,8 @@ impl Nemesis {
             Needs::Inner => other_binary.then(|| "the other build may not take the faults of `meshstore dev`".into()),
             Needs::Links => Network::missing().filter(|_| other_binary),
             Needs::Groups => {
-                let there = std::path::Path::new("/sys/fs/cgroup/cpu/cpu.cfs_quota_us").exists();
-                missing(true, &[]).or((!there).then(|| "needs the cpu controller of cgroups v1".into()))
+                let exists = std::path::Path::new("/sys/fs/cgroup/cpu/cpu.cfs_quota_us").exists();
+                missing(true, &[]).or((!exists).then(|| "needs the cpu controller of cgroups v1".into()))
             }
             Needs::Binary => (!other_binary).then(|| "needs another build: MESHSTORE_OTHER_BINARY".into()),
         }
@@ -307,11 +307,11 @@ impl Nemesis {
             | Duplicates | Reorder | Damage | Throttle | LargePackets => network::inject(self, world).await,
             PowerCutOne | PowerCutAll | FailingSync | LyingSync | DiskFull | ReadOnly | FlippedBit | Truncated
             | Wiped => disk::inject(self, world).await,
-            SlowSync | LeaderLags | ClockJump | ClockRate | DropAnswers | HungDisk | SmallDisk | ClockYear => {
+            SlowSync | LeaderLags | ClockJump | ClockRate | DropResponses | HungDisk | SmallDisk | ClockYear => {
                 inner::inject(self, world).await
             }
             Copied => copies::inject(world).await,
-            StarvedProcessor => machine::starve(world),
+            StarvedCpu => machine::starve(world),
             Replace | ReplaceLeader | Transfer => members::inject(self, world).await,
         }
     }
@@ -319,5 +319,5 @@ impl Nemesis {
 
 /// The names of all faults with their descriptions.
 pub fn list() -> String {
-    ALL.iter().map(|(_, name, needs, what)| format!("  {name:<16} {what} [{needs:?}]\n")).collect()
+    ALL.iter().map(|(_, name, needs, description)| format!("  {name:<16} {description} [{needs:?}]\n")).collect()
 }

@@ -21,7 +21,7 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
     let one = parties(&[id]);
     let all = parties(&ids);
     let links = &mut world.links;
-    let what = match (nemesis, &world.cluster.network) {
+    let description = match (nemesis, &world.cluster.network) {
         (Nemesis::IsolateOne | Nemesis::IsolateLeader, _) => {
             links.cut(&one, &all);
             format!("isolate node {id}")
@@ -64,10 +64,10 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
             ids.iter().for_each(|id| links.delay(*id, Duration::from_millis(50)));
             "delay of 50 ms".into()
         }
-        (_, network) => return spoil_packets(nemesis, network.as_ref().expect("this fault has asked for it")),
+        (_, network) => return impair_links(nemesis, network.as_ref().expect("this fault has asked for it")),
     };
-    enact(world);
-    what
+    apply_link_faults(world);
+    description
 }
 
 fn parties(ids: &[u64]) -> Vec<Party> {
@@ -75,7 +75,7 @@ fn parties(ids: &[u64]) -> Vec<Party> {
 }
 
 /// Gives the links their faults in the switch, or without one inside the nodes.
-pub fn enact(world: &mut World) {
+pub fn apply_link_faults(world: &mut World) {
     let nodes = &mut world.cluster.nodes;
     let Some(network) = &world.cluster.network else {
         let peers = nodes.iter().map(|node| (node.id, node.peer.clone())).collect();
@@ -85,7 +85,7 @@ pub fn enact(world: &mut World) {
         }
         return;
     };
-    let others = nodes.iter().map(|node| (Party::Node(node.id), node.place as usize)).chain([(Party::Clients, 0)]);
+    let others = nodes.iter().map(|node| (Party::Node(node.id), node.slot as usize)).chain([(Party::Clients, 0)]);
     for node in nodes.iter() {
         for (other, port) in others.clone() {
             let link = world.links.link(node.id, other);
@@ -93,14 +93,14 @@ pub fn enact(world: &mut World) {
             if link != meshstore_dev::Link::default() {
                 let meshstore_dev::Link { delay, bits_per_second, max_packet_bytes, .. } = link;
                 let rules = Link { delay, bits_per_second, max_packet_bytes, ..Link::default() };
-                network.set(node.place as usize, port, Link { cut: link.cannot_send, ..rules });
-                network.set(port, node.place as usize, Link { cut: link.cannot_receive, ..rules });
+                network.set(node.slot as usize, port, Link { cut: link.cannot_send, ..rules });
+                network.set(port, node.slot as usize, Link { cut: link.cannot_receive, ..rules });
             }
         }
     }
 }
 
-fn spoil_packets(nemesis: Nemesis, network: &Network) -> String {
+fn impair_links(nemesis: Nemesis, network: &Network) -> String {
     let whole = Link::default();
     match nemesis {
         Nemesis::Delay => {

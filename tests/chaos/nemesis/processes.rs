@@ -8,7 +8,7 @@ use super::{Nemesis, World};
 use crate::chaos::cluster::within;
 
 /// How long each node has to become ready before the next one is stopped.
-const READY: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
     match nemesis {
@@ -74,7 +74,7 @@ fn pause(world: &mut World, ids: &[u64]) -> String {
 }
 
 /// Shuts down and restarts one node after the other, with the same build or the other one.
-async fn roll(world: &mut World, other: bool) -> String {
+async fn roll(world: &mut World, upgrade: bool) -> String {
     let other_binary = world.other_binary.clone();
     for id in world.cluster.ids() {
         // A node that is being removed stops by itself, and with an error.
@@ -88,7 +88,7 @@ async fn roll(world: &mut World, other: bool) -> String {
             world.violations.push(error);
         }
         let node = world.cluster.node(id);
-        if let (true, Some(binary)) = (other, &other_binary) {
+        if let (true, Some(binary)) = (upgrade, &other_binary) {
             // The next upgrade changes back.
             node.binary =
                 if node.binary == *binary { meshstore_test_support::processes::binary() } else { binary.clone() };
@@ -96,9 +96,9 @@ async fn roll(world: &mut World, other: bool) -> String {
         node.start();
         // During another fault the node may not find the others. Then `heal` waits for it.
         let node = world.cluster.node(id);
-        within(READY, async || (node.has_ended() || node.is_ready().await).then_some(())).await;
+        within(READY_TIMEOUT, async || (node.has_ended() || node.is_ready().await).then_some(())).await;
     }
-    if other { "start all with the other build".into() } else { "stop and start all in turn".into() }
+    if upgrade { "start all with the other build".into() } else { "stop and start all in turn".into() }
 }
 
 pub fn heal(world: &mut World) {

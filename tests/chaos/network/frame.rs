@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checksum_holds_after_damage() {
+    fn the_checksum_stays_valid_after_corruption() {
         let mut rng = StdRng::seed_from_u64(1);
         for length in 1..200 {
             let payload: Vec<u8> = (0..length).map(|at| at as u8).collect();

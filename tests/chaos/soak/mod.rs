@@ -108,7 +108,7 @@ async fn run_episodes(world: &mut World, length: Duration, timeline: &Timeline<'
 async fn run_episode(world: &mut World, scenario: &Scenario, ages: &AgeLimits, end: Instant) -> Result<(), String> {
     let leader = world.leader().await;
     let victims = scenario.victims(&world.cluster.ids(), leader);
-    liveness::inflict(world, scenario, &victims);
+    liveness::inject_scenario(world, scenario, &victims);
     let phase = liveness::phase(&world.cluster, scenario, &victims, PHASE_LOAD);
     loop {
         phase.run(ages, async || Vec::new()).await?;

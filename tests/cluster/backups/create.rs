@@ -19,7 +19,7 @@ fn store_files(data: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_made_under_load_holds_what_was_acknowledged_before() {
+async fn a_backup_under_load_contains_all_earlier_acknowledged_writes() {
     let cluster = Cluster::start(3, EAGER).await;
     let directory = tempfile::tempdir().unwrap();
     let mut load = Load::start(&cluster, BYTES);
@@ -27,28 +27,28 @@ async fn a_backup_made_under_load_holds_what_was_acknowledged_before() {
     let written = cluster.client().state().put("before", "the backup").await.unwrap();
     let file = directory.path().join("under-load");
     for endpoint in cluster.endpoints() {
-        let made = json(&["--endpoints", &endpoint, "backup", "create", text(&file)]);
-        assert!(made["revision"].as_u64().unwrap() >= written.revision, "{made}");
-        assert_eq!(made["members"].as_array().unwrap().len(), 3, "{made}");
-        assert_eq!(made, json(&["backup", "inspect", text(&file)]));
+        let created = json(&["--endpoints", &endpoint, "backup", "create", text(&file)]);
+        assert!(created["revision"].as_u64().unwrap() >= written.revision, "{created}");
+        assert_eq!(created["members"].as_array().unwrap().len(), 3, "{created}");
+        assert_eq!(created, json(&["backup", "inspect", text(&file)]));
         fs::remove_file(&file).unwrap();
     }
     load.finish().await;
 
     let endpoints = cluster.endpoints().join(",");
-    let (made, status) = until("a backup and a status of one log entry", async || {
+    let (created, status) = until("a backup and a status of one log entry", async || {
         let _ = fs::remove_file(&file);
-        let made = json(&["--endpoints", &endpoints, "backup", "create", text(&file)]);
+        let created = json(&["--endpoints", &endpoints, "backup", "create", text(&file)]);
         let status = cluster.client().cluster().status(true).await.ok()?;
-        (made["position"]["index"] == status.applied_index).then_some((made, status))
+        (created["position"]["index"] == status.applied_index).then_some((created, status))
     })
     .await;
-    assert_eq!(made["state_hash"], status.state_hash.as_str());
-    assert_eq!(made["revision"], status.revision);
+    assert_eq!(created["state_hash"], status.state_hash.as_str());
+    assert_eq!(created["revision"], status.revision);
     let kept = status.keyspaces.iter().map(|keyspace| (keyspace.name.as_str(), keyspace.records));
-    let held = made["keyspaces"].as_array().unwrap();
+    let held = created["keyspaces"].as_array().unwrap();
     let held = held.iter().map(|keyspace| (keyspace["name"].as_str().unwrap(), keyspace["records"].as_u64().unwrap()));
-    assert!(kept.eq(held), "{made} {status:?}");
+    assert!(kept.eq(held), "{created} {status:?}");
 
     let before = fs::read(&file).unwrap();
     let (code, _, error) = run(&["--endpoints", &endpoints, "backup", "create", text(&file)]);
@@ -68,10 +68,10 @@ async fn any_damage_to_a_backup_is_found() {
     let damaged = directory.path().join("damaged");
     json(&["--endpoints", &cluster.endpoints().join(","), "backup", "create", text(&file)]);
     let whole = fs::read(&file).unwrap();
-    let refused = |bytes: &[u8], what: &str| {
+    let refused = |bytes: &[u8], description: &str| {
         fs::write(&damaged, bytes).unwrap();
         let (code, out, error) = run(&["backup", "inspect", text(&damaged)]);
-        assert!(code == 1 && error.contains(text(&damaged)), "{what}: {code} {out}{error}");
+        assert!(code == 1 && error.contains(text(&damaged)), "{description}: {code} {out}{error}");
     };
     for part in 0..24 {
         let mut bytes = whole.clone();

@@ -14,7 +14,7 @@ fn target(namespace: &str) -> Target {
 
 /// Reads a watch until it has shown the current content. Returns whether it was reset, and for each reported key whether it
 /// exists.
-async fn shown(watch: &mut Watch) -> (bool, BTreeMap<String, bool>) {
+async fn read_initial_state(watch: &mut Watch) -> (bool, BTreeMap<String, bool>) {
     let mut reset = false;
     let mut found = BTreeMap::new();
     loop {
@@ -33,7 +33,7 @@ async fn shown(watch: &mut Watch) -> (bool, BTreeMap<String, bool>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_comes_back_beside_the_live_one_and_takes_its_place() {
+async fn a_namespace_is_extracted_next_to_the_live_one_and_swapped_in() {
     let cluster = fixture::start(3, fixture::EAGER);
     let client = cluster.client();
     let home = tempfile::tempdir().unwrap();
@@ -50,8 +50,8 @@ async fn a_namespace_comes_back_beside_the_live_one_and_takes_its_place() {
     users.set_json("user-0008", &json!("spoilt")).await.unwrap();
     users.set_json("user-9999", &json!("new")).await.unwrap();
 
-    let place = ["--endpoints", &endpoints, "backup", "extract", text(&file), "--room", text(home.path())];
-    let command = [&place[..], &["--namespace", "users"]].concat();
+    let arguments = ["--endpoints", &endpoints, "backup", "extract", text(&file), "--room", text(home.path())];
+    let command = [&arguments[..], &["--namespace", "users"]].concat();
     let differs = json(&[&command[..], &["--diff"]].concat());
     let one = |key: &str| json!({ "count": 1, "first": [key] });
     assert_eq!([&differs["added"], &differs["changed"]], [&one("user-0007"), &one("user-0008")], "{differs}");
@@ -64,10 +64,10 @@ async fn a_namespace_comes_back_beside_the_live_one_and_takes_its_place() {
 
     // The swap of the two namespaces happens at one revision, and watchers are shown only the difference.
     let mut watch = client.watch(target("users")).current().start().await.unwrap();
-    assert_eq!(shown(&mut watch).await.1.len(), 600);
+    assert_eq!(read_initial_state(&mut watch).await.1.len(), 600);
     json(&["--endpoints", &endpoints, "kv", "namespace", "swap", "users", "users-before"]);
     let expected = [("user-0007", true), ("user-0008", true), ("user-9999", false)];
-    let (reset, changed) = shown(&mut watch).await;
+    let (reset, changed) = read_initial_state(&mut watch).await;
     for (key, is_there) in expected {
         assert_eq!(changed.get(key), Some(&is_there), "{changed:?}");
         assert_eq!(users.has(key).await.unwrap(), is_there);
@@ -90,7 +90,7 @@ async fn a_namespace_comes_back_beside_the_live_one_and_takes_its_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_collection_comes_back_under_another_name() {
+async fn a_collection_is_extracted_under_another_name() {
     let cluster = fixture::start(1, fixture::EAGER);
     let client = cluster.client();
     let home = tempfile::tempdir().unwrap();

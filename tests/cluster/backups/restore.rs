@@ -52,12 +52,12 @@ pub fn key(path: &Path) -> String {
 }
 
 /// Adds an unreadable backup: `backup list` must report it, and still list the others.
-fn listed_beside_another(place: &Path, name: &str) {
-    let other = ["backup", "json"].map(|end| place.join(format!("20200101T000000.000Z-r1-00000000.{end}")));
+fn assert_listed_despite_an_unreadable_backup(location: &Path, name: &str) {
+    let other = ["backup", "json"].map(|end| location.join(format!("20200101T000000.000Z-r1-00000000.{end}")));
     for file in &other {
         fs::write(file, "nothing").unwrap();
     }
-    let (code, out, error) = run(&["backup", "list", text(place)]);
+    let (code, out, error) = run(&["backup", "list", text(location)]);
     assert!(code == 1 && out.contains(name) && error.contains("r1-00000000"), "{out} {error}");
     for file in &other {
         fs::remove_file(file).unwrap();
@@ -77,35 +77,35 @@ async fn serve(cluster: &mut Cluster, id: u64, data: PathBuf) -> &mut Node {
 async fn a_backup_made_under_load_becomes_a_new_cluster_that_others_join() {
     let mut cluster = Cluster::start(3, EAGER).await;
     let home = tempfile::tempdir().unwrap();
-    let place = home.path().join("kept");
-    fs::create_dir(&place).unwrap();
+    let location = home.path().join("kept");
+    fs::create_dir(&location).unwrap();
     let mut load = Load::start(&cluster, BYTES);
     let client = cluster.client();
     load.more(300).await;
     let before = client.state().put("before", "the backup").await.unwrap().revision;
-    let made = json(&["--endpoints", &cluster.endpoints()[1], "backup", "create", text(&place)]);
+    let created = json(&["--endpoints", &cluster.endpoints()[1], "backup", "create", text(&location)]);
     client.state().put("behind", "the backup").await.unwrap();
     let ledger = load.finish().await;
     let old = cluster.nodes[0].status(false).await.unwrap().cluster_id;
     cluster.kill_all();
 
-    assert_eq!(json(&["backup", "list", text(&place)]), Value::from(vec![made.clone()]));
-    listed_beside_another(&place, made["name"].as_str().unwrap());
-    let tried = json(&["backup", "verify", text(&place), "--restore", "--temp-dir", text(home.path())]);
-    assert_eq!((&tried["restored"], &tried["state_hash"]), (&Value::Bool(true), &made["state_hash"]), "{tried}");
+    assert_eq!(json(&["backup", "list", text(&location)]), Value::from(vec![created.clone()]));
+    assert_listed_despite_an_unreadable_backup(&location, created["name"].as_str().unwrap());
+    let tried = json(&["backup", "verify", text(&location), "--restore", "--temp-dir", text(home.path())]);
+    assert_eq!((&tried["restored"], &tried["state_hash"]), (&Value::Bool(true), &created["state_hash"]), "{tried}");
     assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1, "nothing is left of the trial");
 
     let data = home.path().join("node-2");
     let toml = cluster.nodes[0].toml.clone();
-    let restored = json(&restore(&place, &toml, "2", &data));
+    let restored = json(&restore(&location, &toml, "2", &data));
     assert_ne!(restored["cluster_id"], old.as_str());
     assert_eq!((&restored["old_cluster_id"], &restored["before"]), (&Value::from(old), &Value::Null), "{restored}");
-    let revision = made["revision"].as_u64().unwrap();
+    let revision = created["revision"].as_u64().unwrap();
     let first = restored["revision"].as_u64().unwrap();
     assert!(first > revision + (1 << 32) && first < 1 << 52, "{first}");
 
     // The restored cluster has the data of the backup's revision, and nothing newer.
-    let held = json(&["backup", "inspect", text(&place)]);
+    let held = json(&["backup", "inspect", text(&location)]);
     let node = serve(&mut cluster, 2, data).await;
     let client = Client::builder().endpoints([&node.client]).connect_lazy().unwrap();
     assert_eq!(client.state().get("before").await.unwrap().mod_revision, before);
@@ -146,7 +146,7 @@ async fn a_backup_made_under_load_becomes_a_new_cluster_that_others_join() {
     // Restoring never overwrites or deletes existing data.
     let full = cluster.node(3).data.clone();
     let before = contents(&full);
-    let again = restore(&place, &toml, "3", &full);
+    let again = restore(&location, &toml, "3", &full);
     let (code, _, error) = run(&again);
     assert!(
         code == 1 && error.contains("already contains the data of a node") && error.contains("--set-aside"),
@@ -163,31 +163,31 @@ fn restore<'a>(backup: &'a Path, toml: &'a Path, node: &'a str, data: &'a Path) 
 }
 
 /// Checks that invalid backups are refused with an error, and that the data directory stays empty.
-struct Refusing<'a> {
+struct RefusalCheck<'a> {
     toml: &'a Path,
     data: &'a Path,
 }
 
-impl Refusing<'_> {
-    fn refuses(&self, backup: &Path, more: &[&str], why: &str) {
+impl RefusalCheck<'_> {
+    fn refuses(&self, backup: &Path, more: &[&str], reason: &str) {
         let restore = restore(backup, self.toml, "1", self.data);
         for command in [&["backup", "inspect", text(backup)][..], &["backup", "verify", text(backup)], &restore] {
             let (code, out, error) = run(&[command, more].concat());
-            assert!(code == 1 && error.contains(why), "{command:?}: {code} {out}{error}");
+            assert!(code == 1 && error.contains(reason), "{command:?}: {code} {out}{error}");
         }
         let left = fs::read_dir(self.data).into_iter().flatten().map(|entry| entry.unwrap().file_name());
-        assert_eq!(left.filter(|name| name != "LOCK").count(), 0, "{why}");
+        assert_eq!(left.filter(|name| name != "LOCK").count(), 0, "{reason}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_restored_says_why_and_changes_nothing() {
+async fn an_impossible_restore_reports_the_reason_and_changes_nothing() {
     let cluster = Cluster::start(1, EAGER).await;
     let mut load = Load::start(&cluster, BYTES);
     load.more(200).await;
     load.finish().await;
     let home = tempfile::tempdir().unwrap();
-    let [place, file, sealed, own, other] =
+    let [location, file, sealed, own, other] =
         ["place", "file", "sealed", "own", "other"].map(|name| home.path().join(name));
     let recipient = key(&own);
     key(&other);
@@ -195,19 +195,19 @@ async fn what_cannot_be_restored_says_why_and_changes_nothing() {
     let create = |to: &str, more: &[&str]| json(&[&["--endpoints", &endpoints, "backup", "create", to], more].concat());
     create(text(&file), &[]);
     create(text(&sealed), &["--recipient", &recipient]);
-    let made = create(&format!("{}/", text(&place)), &["--recipient", &recipient]);
-    let refusing = Refusing { toml: &cluster.nodes[0].toml, data: &home.path().join("data") };
+    let created = create(&format!("{}/", text(&location)), &["--recipient", &recipient]);
+    let refusing = RefusalCheck { toml: &cluster.nodes[0].toml, data: &home.path().join("data") };
 
-    // Encrypted backups, as a single file and in a place for backups.
+    // Encrypted backups, as a single file and in a backup location.
     let held = json(&["backup", "inspect", text(&sealed), "--identity", text(&own)]);
     assert_eq!(held["state_hash"], json(&["backup", "inspect", text(&file)])["state_hash"]);
-    let held = json(&["backup", "inspect", text(&place), "--identity", text(&own)]);
-    assert_eq!(held["state_hash"], made["state_hash"]);
+    let held = json(&["backup", "inspect", text(&location), "--identity", text(&own)]);
+    assert_eq!(held["state_hash"], created["state_hash"]);
     refusing.refuses(&sealed, &[], "is encrypted: name the file that holds its private key with --identity");
-    for backup in [&sealed, &place] {
+    for backup in [&sealed, &location] {
         refusing.refuses(backup, &["--identity", text(&other)], "is encrypted for another key");
     }
-    let known = json(&["backup", "verify", text(&place)]);
+    let known = json(&["backup", "verify", text(&location)]);
     assert_eq!((&known["whole"], &known["opened"]), (&Value::Bool(true), &Value::Bool(false)), "{known}");
 
     // Truncated and modified backups, and one of a newer version.
@@ -229,20 +229,20 @@ async fn what_cannot_be_restored_says_why_and_changes_nothing() {
     fs::write(&damaged, &bytes[..middle]).unwrap();
     refusing.refuses(&damaged, &["--identity", text(&own)], "damaged, or cut short");
 
-    // A place for backups also has a description with checksums, so damage is found without the key.
-    let name = made["name"].as_str().unwrap();
-    let kept = place.join(name);
-    let described = place.join(name.replace(".backup", ".json"));
+    // A backup location also has a description with checksums, so damage is found without the key.
+    let name = created["name"].as_str().unwrap();
+    let kept = location.join(name);
+    let described = location.join(name.replace(".backup", ".json"));
     let mut bytes = fs::read(&kept).unwrap();
     bytes[200] ^= 1;
     fs::write(&kept, &bytes).unwrap();
-    let (code, _, error) = run(&["backup", "verify", text(&place)]);
+    let (code, _, error) = run(&["backup", "verify", text(&location)]);
     assert!(code == 1 && error.contains("its content is not what was written"), "{error}");
     let description = fs::read_to_string(&described).unwrap();
     fs::write(&described, description.replace("\"format\": 1", "\"format\": 2")).unwrap();
-    refusing.refuses(&place, &["--identity", text(&own)], "has a newer format than this program knows");
+    refusing.refuses(&location, &["--identity", text(&own)], "has a newer format than this program knows");
     fs::remove_file(&described).unwrap();
-    refusing.refuses(&place, &["--identity", text(&own)], "has no backup");
+    refusing.refuses(&location, &["--identity", text(&own)], "has no backup");
 }
 
 /// A copy of the backup whose header names the next format version.
@@ -256,7 +256,7 @@ fn newer(backup: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_object_store_is_a_place_like_any_other() {
+async fn an_object_store_works_as_a_backup_location() {
     let bucket = Bucket::start().await;
     let cluster = Cluster::start(1, EAGER).await;
     let client = cluster.client();
@@ -272,17 +272,17 @@ async fn an_object_store_is_a_place_like_any_other() {
     let home = tempfile::tempdir().unwrap();
     let own = home.path().join("own");
     let recipient = key(&own);
-    let place = bucket.place("of/the/mesh");
+    let location = bucket.location("of/the/mesh");
     let endpoints = cluster.endpoints().join(",");
-    let create = ["--endpoints", &endpoints, "backup", "create", &place];
+    let create = ["--endpoints", &endpoints, "backup", "create", &location];
     let plain = allowed_json(&create).await;
     let sealed = allowed_json(&[&create[..], &["--recipient", &recipient]].concat()).await;
     assert!(plain["bytes"].as_u64().unwrap() > 12 << 20, "{plain}");
-    assert_eq!(allowed_json(&["backup", "list", &place]).await, Value::from(vec![plain.clone(), sealed.clone()]));
+    assert_eq!(allowed_json(&["backup", "list", &location]).await, Value::from(vec![plain.clone(), sealed.clone()]));
 
-    let named = place.replace('?', &format!("/{}?", plain["name"].as_str().unwrap()));
+    let named = location.replace('?', &format!("/{}?", plain["name"].as_str().unwrap()));
     assert_eq!(allowed_json(&["backup", "inspect", &named]).await["state_hash"], plain["state_hash"]);
-    let tried = allowed_json(&["backup", "verify", &place, "--identity", text(&own), "--restore"]).await;
+    let tried = allowed_json(&["backup", "verify", &location, "--identity", text(&own), "--restore"]).await;
     assert_eq!((&tried["restored"], &tried["state_hash"]), (&Value::Bool(true), &sealed["state_hash"]), "{tried}");
     let data = home.path().join("data");
     let toml = &cluster.nodes[0].toml;
@@ -292,9 +292,9 @@ async fn an_object_store_is_a_place_like_any_other() {
 
     // Invalid credentials, and a path that leaves the bucket.
     let stranger = [("AWS_ACCESS_KEY_ID", "stranger"), ("AWS_SECRET_ACCESS_KEY", "none")];
-    let (code, _, error) = run_with(&["backup", "list", &format!("{place}&region=x")], &stranger).await;
+    let (code, _, error) = run_with(&["backup", "list", &format!("{location}&region=x")], &stranger).await;
     assert!(code == 1 && error.contains("cannot list s3://backups/of/the/mesh"), "{error}");
-    let (code, _, error) = allowed(&["backup", "list", &bucket.place("of/../..")]).await;
+    let (code, _, error) = allowed(&["backup", "list", &bucket.location("of/../..")]).await;
     assert!(code == 1 && error.contains("is not a backup location"), "{error}");
     let object = bucket.object(&format!("of/the/mesh/{}", plain["name"].as_str().unwrap()));
     let bytes = fs::read(&object).unwrap();
@@ -304,17 +304,17 @@ async fn an_object_store_is_a_place_like_any_other() {
     let (code, _, error) = allowed(&command).await;
     assert!(code == 1 && !elsewhere.join("IDENTITY").exists(), "{error}");
 
-    let pruned = allowed_json(&["backup", "prune", &place, "--keep-daily", "0", "--keep-monthly", "0"]).await;
+    let pruned = allowed_json(&["backup", "prune", &location, "--keep-daily", "0", "--keep-monthly", "0"]).await;
     assert_eq!(pruned["kept"], 2, "both are of the last day");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_place_with_backups_of_several_clusters_needs_a_choice() {
+async fn a_location_with_backups_of_several_clusters_needs_a_choice() {
     let mut cluster = Cluster::start(1, EAGER).await;
     let home = tempfile::tempdir().unwrap();
-    let place = format!("{}/place/", text(home.path()));
+    let location = format!("{}/place/", text(home.path()));
     let endpoints = cluster.endpoints().join(",");
-    let create = || json(&["backup", "create", &place, "--endpoints", &endpoints]);
+    let create = || json(&["backup", "create", &location, "--endpoints", &endpoints]);
     cluster.client().state().put("precious", "yes").await.unwrap();
     let precious = create();
     let id = precious["cluster_id"].as_str().unwrap();
@@ -323,21 +323,21 @@ async fn a_place_with_backups_of_several_clusters_needs_a_choice() {
     let empty = create();
     cluster.kill_all();
 
-    let (_, listed, _) = run(&["backup", "list", &place]);
+    let (_, listed, _) = run(&["backup", "list", &location]);
     assert!(listed.contains("CLUSTER") && listed.contains(&format!(".backup  {}  ", &id[..8])), "{listed}");
     let data = home.path().join("restored");
     let toml = cluster.nodes[0].toml.clone();
-    let restore = ["backup", "restore", &place, "--config", text(&toml), "--data", text(&data)];
-    let (code, _, said) = run(&restore);
+    let restore = ["backup", "restore", &location, "--config", text(&toml), "--data", text(&data)];
+    let (code, _, stderr) = run(&restore);
     assert!(
-        code == 1 && said.contains("several clusters") && said.contains(&format!("--cluster {}", &id[..8])),
-        "{said}"
+        code == 1 && stderr.contains("several clusters") && stderr.contains(&format!("--cluster {}", &id[..8])),
+        "{stderr}"
     );
     assert!(!data.exists());
-    let one = format!("{place}{}", empty["name"].as_str().unwrap());
+    let one = format!("{location}{}", empty["name"].as_str().unwrap());
     assert!(run(&["backup", "verify", &one, "--cluster", id]).2.contains("is not a location"));
 
-    let pruned = json(&["backup", "prune", &place, "--keep-daily", "0", "--keep-monthly", "0"]);
+    let pruned = json(&["backup", "prune", &location, "--keep-daily", "0", "--keep-monthly", "0"]);
     assert_eq!(pruned["kept"], 2);
     json(&[&restore[..], &["--cluster", id]].concat());
     serve(&mut cluster, 1, data).await;
@@ -345,7 +345,7 @@ async fn a_place_with_backups_of_several_clusters_needs_a_choice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_root_restores_belongs_to_the_owner_of_the_directory() {
+async fn files_restored_by_root_belong_to_the_owner_of_the_directory() {
     const SERVICE: u32 = 65_532;
     let cluster = Cluster::start(1, EAGER).await;
     let home = tempfile::tempdir().unwrap();

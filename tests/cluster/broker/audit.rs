@@ -100,8 +100,8 @@ async fn the_trail_is_complete_and_its_seals_hold_after_nodes_were_killed() {
     let found = sealed(&cluster, &before).await;
     assert!(found.known && found.seals > 3, "{found:?}");
     let documents = orders(&cluster).find(&json!({})).unwrap().all().await.unwrap();
-    let there: BTreeSet<&str> = documents.iter().map(|document| document.id.as_str()).collect();
-    assert!(acknowledged.iter().all(|id| there.contains(id.as_str())));
+    let stored: BTreeSet<&str> = documents.iter().map(|document| document.id.as_str()).collect();
+    assert!(acknowledged.iter().all(|id| stored.contains(id.as_str())));
     // The trail has exactly one insert for each document, at the revision of the document.
     let inserts = AuditFilter {
         collection: "shop.orders".into(),

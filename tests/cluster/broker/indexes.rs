@@ -24,14 +24,14 @@ async fn indexes(things: &Documents) -> Option<Vec<CollectionIndex>> {
 
 /// The ids of the documents that match a filter, and how the query found them (its access path).
 async fn found(things: &Documents, filter: Json) -> (Vec<String>, String) {
-    let how = things.find(&filter).unwrap().explain().await.unwrap().explanation;
+    let explanation = things.find(&filter).unwrap().explain().await.unwrap().explanation;
     let all = things.find(&filter).unwrap().all().await.unwrap();
-    (all.into_iter().map(|document| document.id).collect(), format!("{:?}", how.access))
+    (all.into_iter().map(|document| document.id).collect(), format!("{:?}", explanation.access))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn an_index_is_whole_though_leaders_are_killed_while_it_is_built() {
+async fn an_index_is_complete_despite_leader_kills_during_its_build() {
     let cluster = fixture::start(3, &[]);
     let things = cluster.client().broker("shop").collection("things");
     things.declare(Declaration::new()).await.unwrap();
@@ -50,12 +50,12 @@ async fn an_index_is_whole_though_leaders_are_killed_while_it_is_built() {
     let ready = |index: &CollectionIndex| index.state == IndexState::Ready;
     until("the indexes to be built", async || indexes(&things).await?.iter().all(ready).then_some(())).await;
     for n in [0, VALUES - 1] {
-        let (by_index, how) = found(&things, json!({ "n": n })).await;
+        let (by_index, explanation) = found(&things, json!({ "n": n })).await;
         // With `$or`, the query does not use an index.
         let (by_reading, _) = found(&things, json!({ "$or": [{ "n": n }] })).await;
         assert_eq!(by_index.len(), (DOCUMENTS + 1_000) / VALUES);
         assert_eq!(by_index, by_reading);
-        assert!(how.contains("n_1"), "{how}");
+        assert!(explanation.contains("n_1"), "{explanation}");
     }
     assert!(things.insert(&json!({ "number": 7 })).await.is_err(), "another has that number");
     compare_replicas(&cluster.endpoints()).await.unwrap();

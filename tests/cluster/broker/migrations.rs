@@ -25,7 +25,8 @@ async fn insert(users: &Documents, from: usize, to: usize) {
         if let Err(error) = users.insert_many(&documents).await {
             // The migration has taken effect meanwhile, so the documents need the new layout. If the first attempt went to the
             // killed leader, the client cannot know that it had no effect, and reports the refusal as an unknown outcome.
-            let after_a_loss = matches!(&error, Error::Unknown(why) if why.contains("was refused: invalid document"));
+            let after_a_loss =
+                matches!(&error, Error::Unknown(reason) if reason.contains("was refused: invalid document"));
             assert!(after_a_loss || matches!(error, Error::InvalidArgument { .. }), "{error}");
             let numbers = part.iter().map(|n| json!({ "_id": format!("{n:06}"), "email": format!("{n}@x"), "n": n }));
             users.insert_many(numbers).await.unwrap();
@@ -44,7 +45,7 @@ async fn kinds(users: &Documents) -> (usize, usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn a_migration_takes_effect_as_a_whole_though_leaders_are_killed_in_it() {
+async fn a_migration_is_atomic_despite_leader_kills() {
     let cluster = fixture::start(3, &[]);
     let client = cluster.client();
     let users = client.broker("shop").collection("users");
@@ -92,7 +93,7 @@ async fn a_migration_takes_effect_as_a_whole_though_leaders_are_killed_in_it() {
 
 /// `examples/accounts/types.rs` must be what `meshstore data rust` prints after the migrations of the example.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_types_of_the_example_are_those_that_the_command_prints() {
+async fn the_types_of_the_example_match_the_cli_output() {
     let cluster = fixture::start(1, &[]);
     let endpoints = cluster.endpoints().join(",");
     let home = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/accounts");

@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json, value::RawValue};
 
 use crate::cluster::{backups::restore::key, support::bucket::Bucket};
 
-/// A place for backups next to `cluster.toml`, shared by all nodes.
+/// A backup location next to `cluster.toml`, shared by all nodes.
 const KEPT: Settings = Settings { storage: "", raft: "[backup]\nplace = \"kept\"\ntrial_every = 0\n" };
 const DOCUMENTS: usize = 4_000;
 const YEAR_MS: u64 = 365 * 86_400_000;
@@ -85,11 +85,11 @@ async fn an_archived_document_is_never_lost_though_leaders_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_refers_to_a_document_is_archived_with_it_and_a_place_in_the_way_is_told() {
+async fn referrers_are_archived_too_and_a_blocked_location_is_reported() {
     let mut cluster = Cluster::new(1, KEPT);
     // A file with this name prevents the node from creating the directory.
-    let place = cluster.nodes[0].toml.with_file_name("kept");
-    fs::write(&place, "in the way").unwrap();
+    let location = cluster.nodes[0].toml.with_file_name("kept");
+    fs::write(&location, "in the way").unwrap();
     cluster.start_all().await;
     let broker = cluster.client().broker("shop");
     let orders = broker.collection("orders");
@@ -108,7 +108,7 @@ async fn what_refers_to_a_document_is_archived_with_it_and_a_place_in_the_way_is
     assert!(problem.contains("cannot archive them") && problem.contains("kept"), "{problem}");
     assert_eq!((orders.count(&json!({})).await.unwrap(), items.count(&json!({})).await.unwrap()), (1, 2));
 
-    fs::remove_file(&place).unwrap();
+    fs::remove_file(&location).unwrap();
     until("both to be deleted", async || {
         orders.retention().await.ok().filter(|after| after.deleted == 2 && after.problem.is_empty())
     })
@@ -135,13 +135,13 @@ async fn what_refers_to_a_document_is_archived_with_it_and_a_place_in_the_way_is
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn archives_stand_sealed_in_an_object_store() {
+async fn archives_are_encrypted_in_an_object_store() {
     let bucket = Bucket::start().await;
     let home = tempfile::tempdir().unwrap();
     let own = home.path().join("own");
-    let place = bucket.place("of/the/mesh");
+    let location = bucket.location("of/the/mesh");
     let recipient = key(&own);
-    let backup = format!("[backup]\nplace = \"{place}\"\ntrial_every = 0\nrecipients = [\"{recipient}\"]\n");
+    let backup = format!("[backup]\nplace = \"{location}\"\ntrial_every = 0\nrecipients = [\"{recipient}\"]\n");
     let mut cluster = Cluster::new(1, Settings { storage: "", raft: backup.leak() });
     cluster.nodes[0].environment = Bucket::credentials().into();
     cluster.start_all().await;
@@ -174,7 +174,7 @@ async fn archives_stand_sealed_in_an_object_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn documents_go_though_somebody_writes_to_what_would_go_along() {
+async fn retention_deletes_documents_despite_writes_to_their_referrers() {
     let cluster = Cluster::start(1, KEPT).await;
     let broker = cluster.client().broker("shop");
     let orders = broker.collection("orders");

@@ -7,13 +7,13 @@ use meshstore_test_support::processes::{Cluster, Settings, http_get, run, text, 
 use crate::cluster::security::tls::Secured;
 
 #[track_caller]
-fn assert_says(arguments: &[&str], part: &str) {
-    let (code, _, said) = run(arguments);
-    assert!(code != 0 && said.contains(part), "{arguments:?}: {said}");
+fn assert_fails_with(arguments: &[&str], part: &str) {
+    let (code, _, stderr) = run(arguments);
+    assert!(code != 0 && stderr.contains(part), "{arguments:?}: {stderr}");
 }
 
 /// Checks what a new node logs whose `--join` names this address.
-async fn assert_join_says(cluster: &mut Cluster, address: &str, part: &str) {
+async fn assert_join_fails_with(cluster: &mut Cluster, address: &str, part: &str) {
     let node = cluster.node(2);
     node.join = vec![address.into()];
     node.start();
@@ -22,7 +22,7 @@ async fn assert_join_says(cluster: &mut Cluster, address: &str, part: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_wrong_port_of_a_node_is_named() {
+async fn the_wrong_port_of_a_node_is_diagnosed() {
     let mut cluster = Cluster::start(1, Settings::default()).await;
     let node = &cluster.nodes[0];
     let client = node.client.clone();
@@ -31,29 +31,29 @@ async fn the_wrong_port_of_a_node_is_named() {
     for (address, part) in [(&peer, "this is a node's peer address"), (&http, "this is a node's HTTP address")] {
         for command in [&["state", "get", "a"][..], &["state", "put", "a", "b"], &["watch", "state", "a"], &["doctor"]]
         {
-            assert_says(&[&["--endpoints", address], command].concat(), part);
+            assert_fails_with(&[&["--endpoints", address], command].concat(), part);
         }
     }
-    let (code, _, said) = run(&["--endpoints", &format!("{http},{peer},{client}"), "state", "put", "a", "b"]);
-    assert_eq!(code, 0, "one right address is enough: {said}");
+    let (code, _, stderr) = run(&["--endpoints", &format!("{http},{peer},{client}"), "state", "put", "a", "b"]);
+    assert_eq!(code, 0, "one right address is enough: {stderr}");
     assert!(http_get(&client, "/").await.unwrap().1.contains("are at the node's HTTP address"));
 
-    cluster.lay_out(2);
+    cluster.prepare_node(2);
     for (address, part) in [(&client, "is a node's client address"), (&http, "is a node's HTTP address")] {
-        assert_says(&["--endpoints", &client, "member", "add", "2", address], part);
-        assert_join_says(&mut cluster, address, part).await;
+        assert_fails_with(&["--endpoints", &client, "member", "add", "2", address], part);
+        assert_join_fails_with(&mut cluster, address, part).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_tells_missing_credentials_from_an_outage() {
+async fn status_distinguishes_missing_credentials_from_an_outage() {
     let secured = Secured::start(1).await;
     let endpoint = &secured.cluster.nodes[0].client;
-    assert_says(&["status", "--endpoints", endpoint, "--ca", &secured.ca()], "check your credentials");
+    assert_fails_with(&["status", "--endpoints", endpoint, "--ca", &secured.ca()], "check your credentials");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_wrong_port_of_a_node_with_tls_is_named() {
+async fn the_wrong_port_of_a_node_with_tls_is_diagnosed() {
     let mut secured = Secured::start(1).await;
     let tls = secured.tls.clone();
     let ca = secured.ca();
@@ -67,15 +67,15 @@ async fn the_wrong_port_of_a_node_with_tls_is_named() {
     let cert = tls.join("admin.crt");
     let key = tls.join("admin.key");
     let get = |address: &str, flags: &[&str], part| {
-        assert_says(&[&["state", "get", "a", "--endpoints", address], flags].concat(), part)
+        assert_fails_with(&[&["state", "get", "a", "--endpoints", address], flags].concat(), part)
     };
     let with_token = ["--ca", &ca, "--token-file", text(&token)];
     get(&peer, &with_token, "as a node's peer address does");
     get(&peer, &["--ca", &ca, "--cert", text(&cert), "--key", text(&key)], "this is a node's peer address");
     get(&http, &with_token, "this is its HTTP address");
-    secured.cluster.lay_out(2);
-    assert_join_says(&mut secured.cluster, &client, "is a node's client address").await;
-    assert_join_says(&mut secured.cluster, &http, "this is its HTTP address").await;
+    secured.cluster.prepare_node(2);
+    assert_join_fails_with(&mut secured.cluster, &client, "is a node's client address").await;
+    assert_join_fails_with(&mut secured.cluster, &http, "this is its HTTP address").await;
 
     secured.cluster.node(1).kill();
     fs::write(&toml, fs::read_to_string(&toml).unwrap().replace("[tls]\n", "[tls]\nhttp = true\n")).unwrap();
@@ -84,11 +84,11 @@ async fn the_wrong_port_of_a_node_with_tls_is_named() {
         .await;
     get(&http, &with_token, "this is a node's HTTP address");
     get(&http, &["--timeout", "3s"], "if this is a node's HTTP address");
-    assert_join_says(&mut secured.cluster, &http, "is a node's HTTP address").await;
+    assert_join_fails_with(&mut secured.cluster, &http, "is a node's HTTP address").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_with_a_passphrase_is_named() {
+async fn a_key_with_a_passphrase_is_diagnosed() {
     let mut secured = Secured::new(1);
     let tls = secured.tls.clone();
     let ca = secured.ca();
@@ -103,14 +103,14 @@ async fn a_key_with_a_passphrase_is_named() {
             fs::write(tls.join(name), locked).unwrap();
         }
         let node = secured.cluster.node(1);
-        assert_says(
+        assert_fails_with(
             &["state", "list", "--endpoints", &node.client, "--ca", &ca, "--cert", text(&cert), "--key", text(&key)],
             cause,
         );
-        assert_says(&["security", "cert", text(&tls), "--person", "ada"], cause);
+        assert_fails_with(&["security", "cert", text(&tls), "--person", "ada"], cause);
         assert!(node.refusal(1).await.contains(cause));
     }
     let mut identity = tempfile::NamedTempFile::new().unwrap();
     identity.write_all(b"age-encryption.org/v1\n-> scrypt AAAA 18\n").unwrap();
-    assert_says(&["backup", "inspect", &ca, "--identity", text(identity.path())], cause);
+    assert_fails_with(&["backup", "inspect", &ca, "--identity", text(identity.path())], cause);
 }

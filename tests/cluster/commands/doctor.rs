@@ -16,20 +16,20 @@ use crate::cluster::security::tls::Secured;
 /// Runs the doctor. Returns its exit code, and each finding as `level topic: seen`.
 pub fn doctor(arguments: &[&str]) -> (i32, String) {
     let (code, out, error) = run(&[&["doctor", "--json"], arguments].concat());
-    let answer: Value = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{out}{error}"));
+    let output: Value = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{out}{error}"));
     let line = |one: &Value| format!("{} {}: {}\n", one["level"], one["topic"], one["seen"]).replace('"', "");
-    (code, answer["findings"].as_array().unwrap().iter().map(line).collect())
+    (code, output["findings"].as_array().unwrap().iter().map(line).collect())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_doctor_tells_two_clusters_apart_whose_nodes_have_the_same_id() {
+async fn the_doctor_distinguishes_two_clusters_with_the_same_node_id() {
     let (one, other) = tokio::join!(Cluster::start(1, Settings::default()), Cluster::start(1, Settings::default()));
     let (code, found) = doctor(&["--endpoints", &[one.endpoints(), other.endpoints()].concat().join(",")]);
     assert!(code == 5 && found.contains("belong to different clusters"), "{found}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_doctor_finds_what_is_wrong_in_a_cluster() {
+async fn the_doctor_finds_problems_in_a_cluster() {
     let mut cluster = Cluster::new(3, Settings::default());
     let node = cluster.node(2);
     let other = node.toml.with_file_name("other.toml");
@@ -53,7 +53,7 @@ async fn the_doctor_finds_what_is_wrong_in_a_cluster() {
 }
 
 #[test]
-fn the_doctor_finds_what_would_keep_a_node_from_starting() {
+fn the_doctor_finds_problems_that_prevent_startup() {
     let cluster = Cluster::new(2, Settings::default());
     let node = &cluster.nodes[0];
     let machine = |data: &Path| doctor(&["machine", "--config", text(&node.toml), "--node", "1", "--data", text(data)]);
@@ -78,7 +78,7 @@ fn the_doctor_finds_what_would_keep_a_node_from_starting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_doctor_leads_with_the_quorum_and_advises_only_what_can_work() {
+async fn the_doctor_reports_a_lost_quorum_first_and_gives_only_feasible_advice() {
     let mut cluster = Cluster::new(3, Settings::default());
     cluster.node(1).open_files = Some(1_024);
     cluster.start_all().await;
@@ -91,21 +91,24 @@ async fn the_doctor_leads_with_the_quorum_and_advises_only_what_can_work() {
         .await
     };
     cluster.node(3).kill();
-    let said =
+    let message =
         beginning_with("problem  members      voters: 3, of which 2 can be reached: one more failure loses").await;
-    assert!(said.contains("`meshstore member remove 3`"), "{said}");
-    assert!(said.contains("node 1: 1024 open files") && !said.contains("raise the hard limit"), "a restart: {said}");
+    assert!(message.contains("`meshstore member remove 3`"), "{message}");
+    assert!(
+        message.contains("node 1: 1024 open files") && !message.contains("raise the hard limit"),
+        "a restart: {message}"
+    );
 
     cluster.node(2).kill();
-    let said = beginning_with("problem  members      the quorum is lost: 1 of 3 voters").await;
+    let message = beginning_with("problem  members      the quorum is lost: 1 of 3 voters").await;
     assert!(
-        said.contains("start node 2, 3") && !said.contains("member remove") && !said.contains("may fail"),
-        "{said}"
+        message.contains("start node 2, 3") && !message.contains("member remove") && !message.contains("may fail"),
+        "{message}"
     );
-    let mut levels: Vec<_> = said.lines().filter_map(|line| line.split(' ').next()).collect();
+    let mut levels: Vec<_> = message.lines().filter_map(|line| line.split(' ').next()).collect();
     levels.retain(|level| ["problem", "warning", "ok"].contains(level));
     levels.dedup();
-    assert_eq!(levels, ["problem", "warning", "ok"], "{said}");
+    assert_eq!(levels, ["problem", "warning", "ok"], "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,7 +129,7 @@ async fn the_doctor_checks_what_new_connections_depend_on() {
     json(&["security", "token", "add", text(tls), "--service", "billing", "--days", "20"]);
     json(&["security", "cert", text(tls), "--node", "3=elsewhere.example", "--replace"]);
     fs::write(tls.join("node-2.key"), "broken").unwrap();
-    // An authority lasts ten years, of which ten days are left.
+    // A CA lasts ten years, of which ten days are left.
     let founded = UNIX_EPOCH.elapsed().unwrap() - Duration::from_secs(3_640 * 86_400);
     let (_, old) = Authority::found("old", founded.as_millis().try_into().unwrap()).unwrap();
     fs::write(tls.join("ca.crt"), fs::read_to_string(tls.join("ca.crt")).unwrap() + &old.cert).unwrap();

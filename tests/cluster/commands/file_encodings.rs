@@ -80,10 +80,10 @@ const READERS: [(&str, &str, &str); 10] = [
 ];
 
 /// The text in various encodings and with various line ends, each with its description.
-fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
+fn encodings(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     let windows = text.replace('\n', "\r\n");
     let marked = format!("\u{feff}{text}");
-    let utf16 = |text: &str, of: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(of).collect::<Vec<u8>>();
+    let utf16 = |text: &str, to_bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>();
     vec![
         ("as it is", text.into()),
         ("with a byte order mark", marked.clone().into()),
@@ -97,41 +97,41 @@ fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// Runs a command in a shell. Returns its exit code and output.
-fn say(cluster: &Cluster, home: &Path, command: &str) -> (Option<i32>, String) {
+fn run_shell(cluster: &Cluster, home: &Path, command: &str) -> (Option<i32>, String) {
     let path = format!("{}:{}", text(binary().parent().unwrap()), std::env::var("PATH").unwrap_or_default());
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).current_dir(home).env("PATH", path);
     let output = shell.env("MESHSTORE_ENDPOINTS", cluster.endpoints().join(",")).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-    (output.status.code(), said)
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+    (output.status.code(), printed)
 }
 
 #[test]
-fn a_file_says_the_same_however_it_is_saved() {
+fn a_file_is_read_the_same_in_every_encoding() {
     let cluster = fixture::start(1, &[]);
     let home = tempfile::tempdir().unwrap();
     for (command, content, look) in READERS {
         let mut first = None;
-        for (how, bytes) in saved(content) {
+        for (encoding, bytes) in encodings(content) {
             if command.contains("shop.people") {
-                say(&cluster, home.path(), "meshstore broker declare shop.people");
+                run_shell(&cluster, home.path(), "meshstore broker declare shop.people");
             }
             let file = home.path().join("file");
             fs::write(&file, bytes).unwrap();
-            let (code, said) = say(&cluster, home.path(), &command.replace("FILE", "file"));
-            assert_eq!(code, Some(0), "{command} {how}: {said}");
-            let looked = say(&cluster, home.path(), look);
-            assert!(!looked.1.is_empty(), "{command} {how}");
-            assert_eq!(*first.get_or_insert_with(|| looked.clone()), looked, "{command} {how}");
+            let (code, printed) = run_shell(&cluster, home.path(), &command.replace("FILE", "file"));
+            assert_eq!(code, Some(0), "{command} {encoding}: {printed}");
+            let looked = run_shell(&cluster, home.path(), look);
+            assert!(!looked.1.is_empty(), "{command} {encoding}");
+            assert_eq!(*first.get_or_insert_with(|| looked.clone()), looked, "{command} {encoding}");
         }
     }
 }
 
 #[test]
-fn what_is_wrong_in_a_file_is_named_with_file_and_line() {
+fn an_error_in_a_file_is_reported_with_file_and_line() {
     let cluster = fixture::start(1, &[]);
     let home = tempfile::tempdir().unwrap();
-    say(
+    run_shell(
         &cluster,
         home.path(),
         "meshstore broker declare shop.orders --schema '{\"level\":\"strict\",\"fields\":{\"n\":{\"type\":\"number\"}}}'",
@@ -166,20 +166,20 @@ fn what_is_wrong_in_a_file_is_named_with_file_and_line() {
         ),
     ] {
         fs::write(home.path().join("file"), content).unwrap();
-        let (code, said) = say(&cluster, home.path(), &command.replace("FILE", "file"));
+        let (code, printed) = run_shell(&cluster, home.path(), &command.replace("FILE", "file"));
         assert_ne!(code, Some(0), "{command}");
-        assert!(parts.iter().all(|part| said.contains(part)), "{command}: {said}");
+        assert!(parts.iter().all(|part| printed.contains(part)), "{command}: {printed}");
     }
     fs::write(home.path().join("file"), b"key: M\xfcller\n").unwrap();
-    let (_, said) = say(&cluster, home.path(), "meshstore txn file");
-    assert!(said.contains("file: line 1 is not UTF-8: save the file as UTF-8"), "{said}");
+    let (_, printed) = run_shell(&cluster, home.path(), "meshstore txn file");
+    assert!(printed.contains("file: line 1 is not UTF-8: save the file as UTF-8"), "{printed}");
 }
 
 #[test]
-fn every_reader_says_what_is_the_matter_with_a_file() {
+fn every_command_that_reads_a_file_explains_why_it_is_unusable() {
     let cluster = fixture::start(1, &[]);
     let home = tempfile::tempdir().unwrap();
-    say(&cluster, home.path(), "meshstore broker declare shop.orders");
+    run_shell(&cluster, home.path(), "meshstore broker declare shop.orders");
     for command in [
         "meshstore txn file",
         "meshstore mesh apply file",
@@ -202,16 +202,16 @@ fn every_reader_says_what_is_the_matter_with_a_file() {
             ("[cluster]\nname = \"a\"\n[[node]]\n", "`meshstore serve --config` reads it"),
         ] {
             fs::write(home.path().join("file"), content).unwrap();
-            let (code, said) = say(&cluster, home.path(), command);
+            let (code, printed) = run_shell(&cluster, home.path(), command);
             // An import of nothing succeeds, with a note.
-            let wanted = if content.is_empty() && command.contains("kv import") { 0 } else { 2 };
-            assert!(code == Some(wanted) && said.contains(part), "{command} of {content:?}: {code:?}, {said}");
+            let expected = if content.is_empty() && command.contains("kv import") { 0 } else { 2 };
+            assert!(code == Some(expected) && printed.contains(part), "{command} of {content:?}: {code:?}, {printed}");
         }
     }
 }
 
 #[test]
-fn what_people_type_is_kept_or_refused_in_their_own_terms() {
+fn user_input_is_preserved_or_refused_in_the_terms_of_the_cli() {
     let cluster = fixture::start(1, &[]);
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("manifest"), MANIFEST.replace("1.0.0", "1.10")).unwrap();
@@ -234,7 +234,7 @@ fn what_people_type_is_kept_or_refused_in_their_own_terms() {
         ("echo 'mesh: {name: lab}' | meshstore mesh apply -", "set allow_join to OPEN"),
         ("meshstore state list --limit\u{a0}5", "the command line has a no-break space"),
     ] {
-        let (_, said) = say(&cluster, home.path(), command);
-        assert!(said.contains(part), "{command}: {said}");
+        let (_, printed) = run_shell(&cluster, home.path(), command);
+        assert!(printed.contains(part), "{command}: {printed}");
     }
 }

@@ -59,7 +59,7 @@ async fn an_import_from_an_etcd_that_hangs_ends_at_its_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_for_a_lock_is_told_who_has_it() {
+async fn a_lock_waiter_prints_the_current_holder() {
     let cluster = fixture::start(1, &[]);
     let guard = cluster.client().lock("deploy").acquire(Duration::from_secs(30)).await.unwrap();
     let mut waiting = start(&cluster, &["lock", "deploy", "--wait", "2m", "--", "true"]);
@@ -70,7 +70,7 @@ async fn who_waits_for_a_lock_is_told_who_has_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_gives_changes_to_its_command_as_data() {
+async fn a_watch_passes_changes_to_its_command_as_data() {
     let cluster = fixture::start(1, &[]);
     let home = tempfile::tempdir().unwrap();
     let state = cluster.client().state();
@@ -87,10 +87,10 @@ async fn a_watch_gives_changes_to_its_command_as_data() {
     // The command holds the pipe open for as long as it lives.
     let mut watching =
         start(&cluster, &["watch", "state", "c nul", "--current", "--", "sh", "-c", "echo runs >&2; exec sleep 600"]);
-    let mut said = BufReader::new(watching.stderr.take().unwrap());
-    assert_eq!(line(&mut said).await, "runs\n");
+    let mut stderr = BufReader::new(watching.stderr.take().unwrap());
+    assert_eq!(line(&mut stderr).await, "runs\n");
     watching.kill().await.unwrap();
-    assert_eq!(line(&mut said).await, "");
+    assert_eq!(line(&mut stderr).await, "");
 
     // Scripts write `--` before a key that may begin with a minus.
     let endpoints = ["--endpoints", &cluster.endpoints()[0]];
@@ -101,7 +101,7 @@ async fn a_watch_gives_changes_to_its_command_as_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_benchmark_deletes_its_keys_unless_it_is_to_keep_them() {
+async fn a_benchmark_deletes_its_keys_unless_asked_to_keep_them() {
     let cluster = fixture::start(1, &[]);
     let state = cluster.client().state();
     state.put("bench/notes", "of a user").await.unwrap();

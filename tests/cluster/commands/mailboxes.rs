@@ -21,7 +21,7 @@ async fn claimed(mailbox: &Mailbox) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_receive_that_cannot_print_gives_its_messages_back() {
+async fn a_receive_that_cannot_print_releases_its_messages() {
     let cluster = Cluster::start(1, Settings::default()).await;
     let client = cluster.client();
     let mailbox = client.mailbox("inbox");
@@ -67,7 +67,7 @@ async fn options_reach_the_message_or_are_refused() {
         ("m mailbox purge ''", 2, "must not be empty"),
         ("m mailbox unsubscribe s other", 3, "subscription not found"),
     ] {
-        let (actual_code, said) = shell(&cluster, home.path(), script);
-        assert!(actual_code == code && said.contains(part), "{script}: {actual_code}: {said}");
+        let (actual_code, output) = shell(&cluster, home.path(), script);
+        assert!(actual_code == code && output.contains(part), "{script}: {actual_code}: {output}");
     }
 }

@@ -16,9 +16,9 @@ pub fn shell(cluster: &Cluster, home: &Path, script: &str) -> (i32, String) {
     command.args(["-ec", &format!("exec 2>&1; m() {{ \"$0\" \"$@\"; }}; {script}")]).arg(binary());
     command.env("MESHSTORE_ENDPOINTS", cluster.endpoints().join(",")).env("TOML", &cluster.nodes[0].toml);
     let output = command.current_dir(home).stdin(Stdio::null()).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(!home.join("-").exists(), "{script}: {said}");
-    (output.status.code().unwrap(), said)
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(!home.join("-").exists(), "{script}: {printed}");
+    (output.status.code().unwrap(), printed)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,13 +55,13 @@ async fn a_dash_is_a_pipe_or_is_refused() {
         ("m backup restore sealed --data -", 2, "--data cannot be a pipe"),
         ("echo dash | m state put - -; m state get - --raw", 0, "dash"),
     ] {
-        let answer = shell(&cluster, home.path(), script);
-        assert!(answer.0 == code && answer.1.contains(part), "{script}: {answer:?}");
+        let output = shell(&cluster, home.path(), script);
+        assert!(output.0 == code && output.1.contains(part), "{script}: {output:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_nobody_reads_to_its_end_fails() {
+async fn a_backup_into_a_pipe_that_is_closed_early_fails() {
     let cluster = Cluster::start(1, Settings::default()).await;
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
@@ -85,7 +85,7 @@ async fn credentials_may_come_from_a_pipe() {
         "cat ca.crt | m bench fill --records 1 --ca - --token-file admin.token",
         "cat admin.token | m bench fill --records 1 --ca ca.crt --token-file /dev/stdin",
     ] {
-        let answer = shell(&secured.cluster, &secured.tls, script);
-        assert_eq!(answer.0, 0, "{script}: {answer:?}");
+        let output = shell(&secured.cluster, &secured.tls, script);
+        assert_eq!(output.0, 0, "{script}: {output:?}");
     }
 }

@@ -81,8 +81,8 @@ async fn slow_queries() {
         indexes.iter().all(|index| index.state == IndexState::Ready).then_some(())
     })
     .await;
-    let how = orders.find(&filter).unwrap().explain().await.unwrap().explanation;
-    assert_eq!(how.values_examined, 3, "{how:?}");
+    let explanation = orders.find(&filter).unwrap().explain().await.unwrap().explanation;
+    assert_eq!(explanation.values_examined, 3, "{explanation:?}");
     let analysis = analyze();
     assert_eq!(analysis["suggestions"], json!([]), "{analysis}");
     assert_eq!(analysis["unused_indexes"], json!([]), "{analysis}");
@@ -107,8 +107,8 @@ async fn out_of_space() {
     let Err(Error::ResourceExhausted { reason, .. }) = events.insert(&json!({})).await else { panic!("there is room") };
     assert!(reason.contains("MiB free") && reason.contains("deletes are accepted"), "{reason}");
     assert_eq!(node.metric("disk_alarm").await, Some(1));
-    let (code, said) = http_get(&node.http, "/readyz").await.unwrap();
-    assert!(code == 200 && said.contains("refused"), "{said}");
+    let (code, body) = http_get(&node.http, "/readyz").await.unwrap();
+    assert!(code == 200 && body.contains("refused"), "{body}");
     let endpoints = cluster.endpoints().join(",");
     let (_, out, _) = run(&["--endpoints", &endpoints, "status"]);
     assert!(out.contains("ALARM node 1: short of disk space"), "{out}");
@@ -141,7 +141,7 @@ async fn connection_lost() {
     let last = cluster.nodes.iter().map(|node| node.id).find(|id| ![leader, other].contains(id)).unwrap();
     let http = cluster.node(last).http.clone();
     let not_ready =
-        async || http_get(&http, "/readyz").await.filter(|(code, said)| *code == 503 && said.contains("not ready"));
+        async || http_get(&http, "/readyz").await.filter(|(code, body)| *code == 503 && body.contains("not ready"));
     until("the node to say that it is not ready", not_ready).await;
     assert_eq!(http_get(&http, "/livez").await.unwrap().0, 200);
     let (code, _, err) = run(&["--endpoints", &endpoints, "--timeout", "1s", "state", "put", "waits", "1"]);

@@ -9,12 +9,12 @@ use super::Shell;
 #[test]
 fn a_correct_cluster_is_valid() {
     let shell = Shell::new();
-    let answer: Value =
+    let output: Value =
         serde_json::from_str(&shell.run("meshstore dev check --seed 1 --duration 10s --json", 0)).unwrap();
-    assert_eq!(answer["verdict"], "valid");
-    assert_ne!(answer["faults"], 0);
-    assert!(answer["progress"]["writes"].as_u64().unwrap() > 0);
-    let names: Vec<_> = answer["workloads"].as_array().unwrap().iter().map(|workload| &workload["name"]).collect();
+    assert_eq!(output["verdict"], "valid");
+    assert_ne!(output["faults"], 0);
+    assert!(output["progress"]["writes"].as_u64().unwrap() > 0);
+    let names: Vec<_> = output["workloads"].as_array().unwrap().iter().map(|workload| &workload["name"]).collect();
     assert_eq!(names, ["register", "append", "held", "lock", "mailbox"]);
     for (file, content) in [
         ("report.html", "<svg"),

@@ -96,7 +96,7 @@ async fn a_leader_with_a_wrong_clock_stamps_the_time_of_the_majority() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn only_a_majority_of_clocks_makes_data_old() {
+async fn only_a_majority_of_clocks_ages_data() {
     let cluster = start(&[]);
     let client = set_limits(&cluster).await;
     write_and_sweep(&client, "before").await;

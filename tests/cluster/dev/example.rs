@@ -13,7 +13,7 @@ async fn bill_once(client: &Client, order: &str) -> Result<()> {
     client.mailboxes().send(vec![bill]).await.map(drop)
 }
 
-async fn bills_after_a_lost_answer(bill: impl AsyncFn(&Client, &str) -> Result<()>) -> usize {
+async fn bills_after_a_lost_response(bill: impl AsyncFn(&Client, &str) -> Result<()>) -> usize {
     // In your tests: meshstore::testing::Cluster::start(3)
     let cluster = super::start(&[]);
     let client = cluster.client();
@@ -29,10 +29,10 @@ async fn bills_after_a_lost_answer(bill: impl AsyncFn(&Client, &str) -> Result<(
 
 #[tokio::test]
 async fn the_naive_program_bills_twice() {
-    assert_eq!(bills_after_a_lost_answer(bill_naively).await, 2);
+    assert_eq!(bills_after_a_lost_response(bill_naively).await, 2);
 }
 
 #[tokio::test]
-async fn the_right_program_bills_once() {
-    assert_eq!(bills_after_a_lost_answer(bill_once).await, 1);
+async fn the_correct_program_bills_once() {
+    assert_eq!(bills_after_a_lost_response(bill_once).await, 1);
 }

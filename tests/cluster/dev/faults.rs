@@ -42,9 +42,9 @@ pub fn post(address: &str, path: &str, body: &str) -> String {
         body.len()
     );
     stream.write_all(format!("POST {path} HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,7 +78,7 @@ async fn a_partition_outlasts_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_clients_do_not_hear_executes_their_writes() {
+async fn a_node_whose_responses_are_lost_still_executes_writes() {
     let cluster = start(&[]);
     let state = at(&cluster, 1).state();
     state.put("session", "is open").await.unwrap();
@@ -93,7 +93,7 @@ async fn a_node_that_clients_do_not_hear_executes_their_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_links_disks_and_apply_hold_up_writes_until_they_are_healed() {
+async fn slow_links_disks_and_apply_delay_writes_until_healed() {
     let cluster = start(&["--nodes", "1"]);
     let client = patient(&cluster);
     let faults: [fn(&Cluster, u64, Duration); 3] = [Cluster::delay, Cluster::slow_disk, Cluster::lag];
@@ -107,7 +107,7 @@ async fn slow_links_disks_and_apply_hold_up_writes_until_they_are_healed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn thin_and_lossy_links_and_a_hung_disk_hold_up_a_large_write_until_they_are_healed() {
+async fn thin_or_lossy_links_and_a_hung_disk_delay_a_large_write_until_healed() {
     let cluster = start(&["--nodes", "1"]);
     for (command, shown) in [
         ("throttle clients 64kbit", "bandwidth 64kbit to clients"),
@@ -204,7 +204,7 @@ async fn a_small_disk_is_filled_by_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_cut_off_gives_stale_reads() {
+async fn an_isolated_node_serves_stale_reads() {
     let cluster = start(&[]);
     let alone = at(&cluster, 3);
     alone.state().put("key", "old").await.unwrap();
@@ -255,7 +255,7 @@ async fn a_skewed_leader_stamps_its_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_are_dropped_at_every_edge() {
+async fn responses_are_dropped_at_every_edge() {
     let cluster = start(&["--nodes", "1"]);
     let node = &cluster.endpoints()[0];
     cluster.drop_answers("all", 100);
@@ -330,7 +330,7 @@ async fn large_results_survive_lost_responses_and_are_deleted_once_confirmed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_come_and_go_under_tls() {
+async fn members_are_added_and_removed_under_tls() {
     let cluster = start(&["--tls"]);
     patient(&cluster).state().put("key", "value").await.unwrap();
     let plain = Client::builder().endpoints(cluster.endpoints()).connect_lazy().unwrap();
@@ -344,7 +344,7 @@ async fn members_come_and_go_under_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_write_gets_through_chaos_once() {
+async fn every_write_is_applied_once_under_chaos() {
     let cluster = start(&[]);
     let state = patient(&cluster).state();
     let chaos = cluster.chaos(7);
@@ -369,7 +369,7 @@ async fn a_majority_is_enough_for_the_first_use_of_a_feature() {
 }
 
 #[test]
-fn a_new_node_is_on_the_side_of_the_leader() {
+fn a_new_node_joins_the_partition_of_the_leader() {
     let cluster = start(&["--nodes", "1"]);
     cluster.partition("clients");
     cluster.add();

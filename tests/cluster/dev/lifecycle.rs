@@ -21,7 +21,7 @@ fn has_ended(status: &Value) -> bool {
 }
 
 #[tokio::test]
-async fn however_the_supervisor_ends_no_node_and_no_file_stays() {
+async fn no_node_or_file_outlives_the_supervisor_however_it_ends() {
     let shell = Shell::new();
     for signal in ["INT", "TERM", "HUP", "KILL"] {
         let cluster = detached(&shell, "");
@@ -36,7 +36,7 @@ async fn however_the_supervisor_ends_no_node_and_no_file_stays() {
 }
 
 #[test]
-fn a_program_gets_the_cluster_and_gives_its_exit_code() {
+fn a_wrapped_program_gets_the_cluster_and_sets_the_exit_code() {
     let shell = Shell::new();
     let program =
         "meshstore state put a b >&2; meshstore dev kill leader >&2; meshstore state get a --raw --timeout 1m; exit 7";
@@ -52,7 +52,7 @@ fn a_program_gets_the_cluster_and_gives_its_exit_code() {
 }
 
 #[test]
-fn a_kept_cluster_starts_again_with_its_members_and_ports() {
+fn a_persistent_cluster_restarts_with_its_members_and_ports() {
     let shell = Shell::new();
     // A directory with the name of a temporary one must not be swept.
     let data = r#"--data "$TMPDIR/meshstore-dev-it's mine""#;
@@ -76,7 +76,7 @@ fn a_kept_cluster_starts_again_with_its_members_and_ports() {
 }
 
 #[test]
-fn a_kept_cluster_starts_without_a_broken_node() {
+fn a_persistent_cluster_starts_without_a_broken_node() {
     let shell = Shell::new();
     shell.run("meshstore dev --data kept -- true; echo garbage > kept/node-2/IDENTITY", 0);
     shell.expect("meshstore dev --data kept --detach", 0, "warning: node 2 has ended");
@@ -123,11 +123,11 @@ fn only_the_user_of_the_supervisor_injects_faults() {
 }
 
 #[test]
-fn wrong_input_is_refused_and_changes_nothing() {
+fn invalid_input_is_refused_and_changes_nothing() {
     let shell = Shell::new();
     detached(&shell, "");
     shell.run("echo mine > dev.json", 0);
-    for (line, why) in [
+    for (line, reason) in [
         ("kill 1,4", r#""4" names no node"#),
         ("kill ''", "names no node"),
         ("resume leader", "not paused"),
@@ -159,7 +159,7 @@ fn wrong_input_is_refused_and_changes_nothing() {
         ("check --duration 0", "from 1s to 30m"),
         (r#"check --out "$TMPDIR""#, "not empty"),
     ] {
-        shell.expect(&format!("meshstore dev {line}"), 2, why);
+        shell.expect(&format!("meshstore dev {line}"), 2, reason);
     }
     shell.expect("cat dev.json", 0, "mine");
     shell.expect("meshstore dev --detach --binary false", 1, "has ended");

@@ -53,15 +53,15 @@ impl Shell {
     #[track_caller]
     fn run(&self, line: &str, code: i32) -> String {
         let Output { status, stdout, stderr } = self.command(line).output().unwrap();
-        let said = String::from_utf8([stdout, stderr].concat()).unwrap();
-        assert_eq!(status.code(), Some(code), "{line}\n{said}");
-        said
+        let output = String::from_utf8([stdout, stderr].concat()).unwrap();
+        assert_eq!(status.code(), Some(code), "{line}\n{output}");
+        output
     }
 
     #[track_caller]
     fn expect(&self, line: &str, code: i32, text: &str) {
-        let said = self.run(line, code);
-        assert!(said.contains(text), "{line}\n{said}");
+        let output = self.run(line, code);
+        assert!(output.contains(text), "{line}\n{output}");
     }
 
     fn temporary_files(&self) -> usize {

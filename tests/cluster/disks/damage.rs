@@ -10,7 +10,7 @@ use meshstore_test_support::processes::{Cluster, EAGER, contents, until};
 
 use crate::cluster::support::{
     load::{Ledger, Load},
-    verify::prove,
+    verify::verify_data,
 };
 
 const BYTES: usize = 500;
@@ -48,40 +48,40 @@ async fn refusal_with(cluster: &mut Cluster, path: &Path, change: impl FnOnce(&m
     let mut changed = whole.clone();
     change(&mut changed);
     fs::write(path, &changed).unwrap();
-    let said = cluster.nodes[0].refusal(1).await;
+    let message = cluster.nodes[0].refusal(1).await;
     assert!(fs::read(path).unwrap() == changed, "the damaged {} was changed", path.display());
     fs::write(path, &whole).unwrap();
-    said
+    message
 }
 
 /// The offset in `PATH is damaged at offset N: ...`.
-fn offset(said: &str, path: &Path) -> usize {
-    let rest = said.strip_prefix(&format!("{} is damaged at offset ", path.display()));
-    let number = rest.and_then(|rest| rest.split_once(": ")).unwrap_or_else(|| panic!("{said}")).0;
+fn offset(message: &str, path: &Path) -> usize {
+    let rest = message.strip_prefix(&format!("{} is damaged at offset ", path.display()));
+    let number = rest.and_then(|rest| rest.split_once(": ")).unwrap_or_else(|| panic!("{message}")).0;
     number.parse().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_log_is_named_with_the_offset() {
+async fn a_damaged_log_is_reported_with_the_offset() {
     let (mut cluster, ledger) = stopped().await;
     let path = file(&cluster.nodes[0].data.join("mesh_consensus_log"), ".log");
     let at = middle(&fs::read(&path).unwrap());
-    let said = refusal_with(&mut cluster, &path, |bytes| bytes[at] ^= 4).await;
-    let named = offset(&said, &path);
-    assert!(named <= at && at < named + (64 << 10), "{at} was damaged: {said}");
+    let message = refusal_with(&mut cluster, &path, |bytes| bytes[at] ^= 4).await;
+    let named = offset(&message, &path);
+    assert!(named <= at && at < named + (64 << 10), "{at} was damaged: {message}");
     cluster.start_all().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_run_is_named_with_the_offset() {
+async fn a_damaged_run_is_reported_with_the_offset() {
     let (mut cluster, ledger) = stopped().await;
     let storage = cluster.nodes[0].data.join("storage");
     let path = file(&storage, ".run");
-    let said = refusal_with(&mut cluster, &path, |bytes| bytes[20] ^= 4).await;
-    assert_eq!(offset(&said, &path), 0, "{said}");
-    let said = refusal_with(&mut cluster, &path, |bytes| bytes.truncate(bytes.len() - 1)).await;
-    assert!(offset(&said, &path) < fs::read(&path).unwrap().len(), "{said}");
+    let message = refusal_with(&mut cluster, &path, |bytes| bytes[20] ^= 4).await;
+    assert_eq!(offset(&message, &path), 0, "{message}");
+    let message = refusal_with(&mut cluster, &path, |bytes| bytes.truncate(bytes.len() - 1)).await;
+    assert!(offset(&message, &path) < fs::read(&path).unwrap().len(), "{message}");
     // The middle of a run is only read if needed, so this deletes the index: the node must read all runs to rebuild it.
     for entry in fs::read_dir(&storage).unwrap() {
         let path = entry.unwrap().path();
@@ -90,15 +90,15 @@ async fn a_damaged_run_is_named_with_the_offset() {
         }
     }
     let at = middle(&fs::read(&path).unwrap());
-    let said = refusal_with(&mut cluster, &path, |bytes| bytes[at] ^= 4).await;
-    let named = offset(&said, &path);
-    assert!(named <= at && at < named + (128 << 10), "{at} was damaged: {said}");
+    let message = refusal_with(&mut cluster, &path, |bytes| bytes[at] ^= 4).await;
+    let named = offset(&message, &path);
+    assert!(named <= at && at < named + (128 << 10), "{at} was damaged: {message}");
     // With the restored file, the node rebuilds the index, and no data is missing.
     cluster.start_all().await;
     cluster.nodes[0].verified().await;
     let log = cluster.nodes[0].log();
     assert!(log.contains("built the index") || log.contains("scanned the index"), "{log}");
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -112,25 +112,25 @@ async fn a_node_whose_index_is_damaged_while_it_runs_rebuilds_it() {
     for (path, bytes) in contents(&index) {
         fs::write(path, vec![0xA5; bytes.len()]).unwrap();
     }
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
     until("the damaged index to be replaced", async || (!index.exists()).then_some(())).await;
     assert!(node.log().contains("the index is damaged"), "{}", node.log());
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
     cluster.terminate_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_pointers_are_named() {
+async fn damaged_pointers_are_reported() {
     let (mut cluster, ledger) = stopped().await;
     let data = cluster.nodes[0].data.clone();
     for path in [data.join("IDENTITY"), data.join("storage/manifest")] {
-        let said = refusal_with(&mut cluster, &path, |bytes| *bytes.last_mut().unwrap() ^= 4).await;
-        assert_eq!(offset(&said, &path), 0);
-        let said = refusal_with(&mut cluster, &path, Vec::clear).await;
-        assert_eq!(offset(&said, &path), 0);
+        let message = refusal_with(&mut cluster, &path, |bytes| *bytes.last_mut().unwrap() ^= 4).await;
+        assert_eq!(offset(&message, &path), 0);
+        let message = refusal_with(&mut cluster, &path, Vec::clear).await;
+        assert_eq!(offset(&message, &path), 0);
     }
     cluster.start_all().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 /// Increments the format version in the envelope at the beginning of a file, and corrects the checksum.
@@ -142,21 +142,21 @@ fn next_version(bytes: &mut [u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_newer_program_wrote_is_refused_as_such() {
+async fn files_of_a_newer_format_version_are_refused_as_too_new() {
     let (mut cluster, ledger) = stopped().await;
     let data = cluster.nodes[0].data.clone();
     let log = data.join("mesh_consensus_log");
     let storage = data.join("storage");
     let files = [data.join("IDENTITY"), file(&log, ".log"), storage.join("manifest"), file(&storage, ".run")];
     for path in files {
-        let said = refusal_with(&mut cluster, &path, |bytes| next_version(bytes)).await;
-        assert!(said.starts_with(path.to_str().unwrap()), "{said}");
+        let message = refusal_with(&mut cluster, &path, |bytes| next_version(bytes)).await;
+        assert!(message.starts_with(path.to_str().unwrap()), "{message}");
         assert!(
-            said.contains("format version 2 is newer than this program knows (1); use a newer meshstore"),
-            "{said}"
+            message.contains("format version 2 is newer than this program knows (1); use a newer meshstore"),
+            "{message}"
         );
-        assert!(!said.contains("damaged"), "{said}");
+        assert!(!message.contains("damaged"), "{message}");
     }
     cluster.start_all().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }

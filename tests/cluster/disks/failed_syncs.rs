@@ -41,7 +41,7 @@ async fn run(disk: &FailingDisk, home: &Path) -> Fault {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whatever_cannot_be_synced_stops_the_node_at_once() {
+async fn any_failed_sync_stops_the_node_at_once() {
     // The end of the path, and how many syncs of it succeed first.
     let files = [
         (".log", 0),

@@ -22,10 +22,10 @@ use tempfile::TempDir;
 
 use crate::cluster::support::{
     load::{Load, content},
-    verify::prove,
+    verify::verify_data,
 };
 
-/// Settings for a small disk: it needs room for two log segments (128 MiB) and the reserve. A node counts as full when half of
+/// Settings for a small disk: it needs space for two log segments (128 MiB) and the reserve. A node counts as full when half of
 /// the reserve is used.
 const SMALL: Settings = Settings { storage: "flush_mib = 1\nflush_after_s = 1\nreserve_mib = 64\n", raft: "" };
 const BYTES: usize = 500;
@@ -119,9 +119,9 @@ pub async fn cluster_on(mib: u64, count: u64, settings: Settings) -> Option<(Vec
     Some((mounts, cluster))
 }
 
-pub async fn status_where(cluster: &Cluster, id: u64, what: &str, is: impl Fn(&Status) -> bool) -> Status {
+pub async fn status_where(cluster: &Cluster, id: u64, description: &str, is: impl Fn(&Status) -> bool) -> Status {
     let node = cluster.nodes.iter().find(|node| node.id == id).unwrap();
-    until(what, async || node.status(false).await.filter(&is)).await
+    until(description, async || node.status(false).await.filter(&is)).await
 }
 
 pub fn short(status: &Status) -> bool {
@@ -137,7 +137,7 @@ async fn is_ready(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn a_leader_without_room_hands_over_and_writes_go_on() {
+async fn a_leader_without_free_space_hands_over_and_writes_continue() {
     let Some((mounts, cluster)) = cluster(3).await else { return };
     let mut load = Load::start(&cluster, BYTES);
     load.more(100).await;
@@ -151,11 +151,11 @@ async fn a_leader_without_room_hands_over_and_writes_go_on() {
     let leader = cluster.leader().await;
     assert_ne!(leader, first);
     // The new leader knows that the old one is short of disk space, but accepts writes.
-    let told = status_where(&cluster, leader, "the report of a follower", |status| {
+    let reported = status_where(&cluster, leader, "the report of a follower", |status| {
         status.members.iter().any(|member| member.node_id == first && member.disk.is_some_and(|disk| disk.short))
     })
     .await;
-    assert_eq!((told.writes_refused.as_str(), short(&told)), ("", false));
+    assert_eq!((reported.writes_refused.as_str(), short(&reported)), ("", false));
     let node = &cluster.nodes[first as usize - 1];
     assert_eq!(node.metric("disk_alarm").await, Some(1));
     assert!(node.metric("disk_free_bytes").await < node.metric("disk_needed_bytes").await);
@@ -167,11 +167,11 @@ async fn a_leader_without_room_hands_over_and_writes_go_on() {
     assert!(node.log().contains("the disk has free space again"), "{}", node.log());
     assert_eq!(node.metric("disk_alarm").await, Some(0));
     let ledger = load.finish().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_room_for_a_quorum_only_deletes_and_reads_go_on_until_there_is_room() {
+async fn while_a_quorum_lacks_free_space_only_deletes_and_reads_succeed() {
     let Some((mounts, cluster)) = cluster(3).await else { return };
     let client = cluster.client();
     for number in 0..20 {
@@ -186,8 +186,8 @@ async fn without_room_for_a_quorum_only_deletes_and_reads_go_on_until_there_is_r
     }
     let stopped = status_where(&cluster, leader, "the refusal", |status| !status.writes_refused.is_empty()).await;
     assert!(stopped.writes_refused.contains("only 1 of 3 voters"), "{}", stopped.writes_refused);
-    let said = http_get(&cluster.nodes[leader as usize - 1].http, "/readyz").await.unwrap();
-    assert!(said.0 == 200 && said.1.contains("but writes that grow the data are refused: "), "{said:?}");
+    let body = http_get(&cluster.nodes[leader as usize - 1].http, "/readyz").await.unwrap();
+    assert!(body.0 == 200 && body.1.contains("but writes that grow the data are refused: "), "{body:?}");
     let error = client.state().put("more", content("more", BYTES)).await.unwrap_err();
     let Error::ResourceExhausted { reason, .. } = &error else { panic!("{error}") };
     assert!(reason.contains("MiB free") && reason.contains("deletes are accepted"), "{reason}");
@@ -239,11 +239,11 @@ async fn a_follower_whose_disk_is_full_lags_and_catches_up() {
     assert!(node.log().contains("the disk is full"), "{}", node.log());
     mount.relieve();
     let ledger = load.finish().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_node_refuses_all_writes_when_even_the_reserve_goes_and_survives_it() {
+async fn a_single_node_without_its_reserve_refuses_all_writes_and_survives() {
     let Some((mounts, mut cluster)) = cluster(1).await else { return };
     let client = cluster.client();
     client.state().put("key", content("key", BYTES)).await.unwrap();
@@ -259,10 +259,10 @@ async fn a_single_node_refuses_all_writes_when_even_the_reserve_goes_and_survive
     }
     assert!(client.state().get("key").await.is_ok());
     assert_eq!(cluster.nodes[0].metric("disk_alarm").await, Some(2));
-    let (code, said) = http_get(&cluster.nodes[0].http, "/readyz").await.unwrap();
+    let (code, body) = http_get(&cluster.nodes[0].http, "/readyz").await.unwrap();
     assert!(
-        code == 200 && said.contains("but the disk of this node is full, so the node accepts no more entries"),
-        "{said}"
+        code == 200 && body.contains("but the disk of this node is full, so the node accepts no more entries"),
+        "{body}"
     );
     // The node can be stopped gracefully and restarted although its disk is full.
     drop(client);
@@ -279,15 +279,16 @@ async fn a_single_node_refuses_all_writes_when_even_the_reserve_goes_and_survive
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_etcd_is_told_that_space_is_short_and_can_compact() {
+async fn an_etcd_client_gets_a_no_space_error_and_can_compact() {
     let Some((mounts, cluster)) = cluster(2).await else { return };
     let expect = async |call: &str, body: &str, text: &str| {
         let post = async || http_post(&cluster.nodes[0].client, &format!("/v3/kv/{call}"), body).await;
-        until(&format!("{call} to say {text}"), async || post().await.filter(|(_, said)| said.contains(text))).await;
+        until(&format!("{call} to say {text}"), async || post().await.filter(|(_, message)| message.contains(text)))
+            .await;
     };
     let key = r#"{"key": "aw=="}"#;
     expect("put", key, "header").await;
-    // First the leader lacks a quorum with room, and then room of its own.
+    // First the leader lacks a quorum with free space, and then free space of its own.
     for id in [cluster.follower().await, cluster.leader().await] {
         mounts[id as usize - 1].leave(100);
         status_where(&cluster, id, "the alarm", short).await;

@@ -6,7 +6,7 @@ use meshstore_test_support::processes::{Cluster, Settings, until};
 use super::full_disk::{cluster_on, short, status_where};
 use crate::cluster::support::{
     load::{Load, content},
-    verify::prove,
+    verify::verify_data,
 };
 
 /// The smallest allowed reserve, with small log segments.
@@ -68,7 +68,7 @@ async fn a_node_runs_and_starts_on_a_disk_that_is_full_to_the_last_byte() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn a_disk_that_is_filled_while_a_node_writes_costs_nothing() {
+async fn filling_the_disk_while_a_node_writes_loses_nothing() {
     let Some((mounts, cluster)) = cluster_on(DISK_MIB, 1, SMALLEST).await else { return };
     let mut load = Load::start(&cluster, BYTES);
     for _ in 0..3 {
@@ -79,5 +79,5 @@ async fn a_disk_that_is_filled_while_a_node_writes_costs_nothing() {
         status_where(&cluster, 1, "the end of the alarm", |status| !short(status)).await;
     }
     load.more(500).await;
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }

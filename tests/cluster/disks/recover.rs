@@ -49,7 +49,7 @@ fn alone(home: &Path, id: u64) -> (PathBuf, String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quorum_that_survives_needs_nothing() {
+async fn a_surviving_quorum_needs_no_recovery() {
     let (cluster, _) = killed(EAGER).await;
     let data: Vec<_> = cluster.nodes.iter().map(|node| node.data.clone()).collect();
     let before: Vec<_> = data.iter().map(|data| contents(data)).collect();
@@ -71,7 +71,7 @@ async fn a_quorum_that_survives_needs_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_furthest_survivor_becomes_a_new_cluster_that_the_old_members_cannot_join() {
+async fn the_most_advanced_survivor_forms_a_cluster_that_old_members_cannot_join() {
     let mut cluster = Cluster::start(5, EAGER).await;
     let mut load = Load::start(&cluster, BYTES);
     load.more(300).await;
@@ -118,9 +118,9 @@ async fn the_furthest_survivor_becomes_a_new_cluster_that_the_old_members_cannot
     node.start();
     node.ready().await;
     let client = Client::builder().endpoints([client]).connect_lazy().unwrap();
-    for (key, told) in &ledger.states {
+    for (key, outcome) in &ledger.states {
         let found = client.state().get(key).await;
-        match told {
+        match outcome {
             WriteOutcome::Acknowledged => assert!(found.unwrap().value == content(key, BYTES), "{key}"),
             WriteOutcome::Refused(_) => assert!(found.is_err(), "{key}"),
             WriteOutcome::Unknown(_) => {}
@@ -146,7 +146,7 @@ async fn the_furthest_survivor_becomes_a_new_cluster_that_the_old_members_cannot
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_apply_that_is_cut_off_leaves_the_old_or_the_new() {
+async fn an_interrupted_recovery_leaves_the_old_or_the_new_state() {
     let (mut cluster, _) = killed(EAGER).await;
     let node = &cluster.nodes[0];
     let id = json(&["plan", "--data", text(&node.data)])["survivors"][0]["cluster_id"].as_str().unwrap().to_owned();
@@ -154,8 +154,8 @@ async fn an_apply_that_is_cut_off_leaves_the_old_or_the_new() {
     let (toml, client, http) = alone(&home, 1);
     let old_identity = fs::read(node.data.join("IDENTITY")).unwrap();
     let mut seen = [0, 0];
-    if let Some(why) = strace_unavailable() {
-        return skip(&why);
+    if let Some(reason) = strace_unavailable() {
+        return skip(&reason);
     }
     // strace kills the command at its n-th rename, until it has fewer renames than that.
     for at in (1..).step_by(1) {
@@ -236,7 +236,7 @@ async fn bad_input_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_log_is_damaged_frees_its_directory() {
+async fn recovering_a_node_with_a_damaged_log_sets_its_data_aside() {
     let (mut cluster, _) = killed(EAGER).await;
     let data = cluster.nodes[2].data.clone();
     let log = data.join("mesh_consensus_log");
@@ -245,9 +245,9 @@ async fn a_node_whose_log_is_damaged_frees_its_directory() {
     let mut bytes = fs::read(&segment).unwrap();
     bytes[14] ^= 4;
     fs::write(&segment, &bytes).unwrap();
-    let said = cluster.nodes[2].refusal(1).await;
-    assert!(said.starts_with(&format!("{} is damaged at offset 0", segment.display())), "{said}");
-    assert!(said.contains("meshstore recover node"), "{said}");
+    let message = cluster.nodes[2].refusal(1).await;
+    assert!(message.starts_with(&format!("{} is damaged at offset 0", segment.display())), "{message}");
+    assert!(message.contains("meshstore recover node"), "{message}");
     let plan = json_of_failure(&["plan", "--data", text(&data)]);
     assert!(plan["survivors"][0]["damage"].as_str().unwrap().contains("is damaged at offset 0"), "{plan}");
     let before = contents(&data);
@@ -261,8 +261,8 @@ async fn a_node_whose_log_is_damaged_frees_its_directory() {
     cluster.nodes[0].start();
     cluster.nodes[1].start();
     cluster.nodes[0].ready().await;
-    let said = cluster.nodes[2].refusal(1).await;
-    assert!(said.contains("data directory was wiped or replaced"), "{said}");
+    let message = cluster.nodes[2].refusal(1).await;
+    assert!(message.contains("data directory was wiped or replaced"), "{message}");
 }
 
 /// Runs a command that must fail, and returns its JSON output.

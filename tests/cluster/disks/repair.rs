@@ -13,7 +13,7 @@ use meshstore_test_support::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cluster::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::verify_data};
 
 const BYTES: usize = 500;
 /// Flushes often, and purges the log after each flush, so that the storage cannot be rebuilt from the log.
@@ -52,7 +52,7 @@ fn flip(path: &Path, at: impl FnOnce(usize) -> usize) {
     fs::write(path, bytes).unwrap();
 }
 
-/// A node verifies its files in the background. The others stand still meanwhile, since a snapshot of theirs would replace the
+/// A node verifies its files in the background. The others are paused meanwhile, since a snapshot of theirs would replace the
 /// damaged files before they are read.
 async fn start_until_damage_is_found(cluster: &mut Cluster, id: u64) {
     cluster.nodes.iter_mut().filter(|node| node.id != id).for_each(Node::pause);
@@ -64,7 +64,7 @@ async fn start_until_damage_is_found(cluster: &mut Cluster, id: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn damaged_storage_is_had_from_a_peer_and_the_node_keeps_its_id() {
+async fn damaged_storage_is_repaired_from_a_peer_and_the_node_keeps_its_id() {
     let (mut cluster, mut load) = purged().await;
     type Damage = fn(&Path) -> Vec<PathBuf>;
     let damages: [(&str, bool, Damage); 6] = [
@@ -100,7 +100,7 @@ async fn damaged_storage_is_had_from_a_peer_and_the_node_keeps_its_id() {
             vec![storage.join("manifest")]
         }),
     ];
-    for (count, (what, clean, damage)) in (1..).zip(damages) {
+    for (count, (description, clean, damage)) in (1..).zip(damages) {
         // Works for leaders and followers: if the leader stops, another node takes over.
         let id = count % 3 + 1;
         let node = cluster.node(id);
@@ -114,27 +114,27 @@ async fn damaged_storage_is_had_from_a_peer_and_the_node_keeps_its_id() {
         load.more(100).await;
         start_until_damage_is_found(&mut cluster, id).await;
         let node = cluster.node(id);
-        until(what, async || node.log().contains("the damaged files are set aside").then_some(())).await;
+        until(description, async || node.log().contains("the damaged files are set aside").then_some(())).await;
         node.verified().await;
         node.ready().await;
         let log = node.log();
         let is_named = paths.iter().any(|path| log.contains(&format!("{} is damaged at offset ", path.display())));
-        assert!(is_named, "{what}: {log}");
-        assert_eq!(fs::read(node.data.join("IDENTITY")).unwrap(), identity, "{what}");
+        assert!(is_named, "{description}: {log}");
+        assert_eq!(fs::read(node.data.join("IDENTITY")).unwrap(), identity, "{description}");
         let aside = (count - 1) / 3 + 1;
-        assert!(node.data.join(format!("storage.damaged-{aside}")).is_dir(), "{what}");
-        assert!(!node.data.join("storage.new").exists(), "{what}");
+        assert!(node.data.join(format!("storage.damaged-{aside}")).is_dir(), "{description}");
+        assert!(!node.data.join("storage.new").exists(), "{description}");
     }
     let ledger = load.finish().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_are_in_no_file_help_as_well() {
+async fn repair_also_uses_members_that_are_not_in_the_config_file() {
     let mut cluster = Cluster::start(1, EAGER).await;
     let mut load = Load::start(&cluster, BYTES);
     for id in [2, 3] {
-        cluster.lay_out(id).start();
+        cluster.prepare_node(id).start();
         cluster.voter(id).await;
     }
     load.more(300).await;
@@ -145,11 +145,11 @@ async fn members_that_are_in_no_file_help_as_well() {
     node.start();
     node.ready().await;
     assert!(node.log().contains("the damaged files are set aside"), "{}", node.log());
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_peer_it_waits_and_touches_nothing() {
+async fn repair_without_a_peer_waits_and_changes_nothing() {
     let (mut cluster, load) = purged().await;
     let ledger = load.finish().await;
     cluster.terminate_all().await;
@@ -165,13 +165,13 @@ async fn without_a_peer_it_waits_and_touches_nothing() {
     cluster.nodes[2].start();
     until("the node to wait", async || cluster.nodes[2].log().contains("waiting for a peer").then_some(())).await;
     cluster.start_all().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
     let log = cluster.nodes[2].log();
     assert!(log.contains("is damaged at offset 0") && log.contains("set aside"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn storage_that_is_gone_is_had_from_a_peer() {
+async fn missing_storage_is_fetched_from_a_peer() {
     let (mut cluster, load) = purged().await;
     let ledger = load.finish().await;
     let node = cluster.node(2);
@@ -184,11 +184,11 @@ async fn storage_that_is_gone_is_had_from_a_peer() {
     node.start();
     node.ready().await;
     assert!(node.log().contains("where the log begins"), "{}", node.log());
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn if_nobody_has_the_data_the_fault_says_so() {
+async fn the_error_explains_that_no_peer_has_the_data() {
     let (mut cluster, load) = purged().await;
     load.finish().await;
     cluster.terminate_all().await;
@@ -200,13 +200,13 @@ async fn if_nobody_has_the_data_the_fault_says_so() {
     // The two nodes without data wait for each other, and for the third.
     cluster.nodes[0].start();
     cluster.nodes[1].start();
-    let said = cluster.nodes[2].refusal(1).await;
-    assert!(said.starts_with(&format!("{} is damaged at offset 0: ", path.display())), "{said}");
+    let message = cluster.nodes[2].refusal(1).await;
+    assert!(message.starts_with(&format!("{} is damaged at offset 0: ", path.display())), "{message}");
     let [one, two] = [0, 1].map(|at| &cluster.nodes[at].peer);
-    let why =
+    let reason =
         format!("no peer can provide the data (node 1 at {one} is empty itself; node 2 at {two} is empty itself)");
-    assert!(said.contains(&why), "{said}");
-    assert!(said.contains("meshstore recover node"), "{said}");
+    assert!(message.contains(&reason), "{message}");
+    assert!(message.contains("meshstore recover node"), "{message}");
 }
 
 /// strace, attached to a running process, and stopped when this is dropped.
@@ -231,9 +231,9 @@ impl Drop for Strace {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_sync_that_fails_ends_the_process_and_the_others_go_on() {
-    if let Some(why) = strace_unavailable() {
-        return skip(&why);
+async fn a_real_sync_failure_ends_the_process_and_the_other_nodes_continue() {
+    if let Some(reason) = strace_unavailable() {
+        return skip(&reason);
     }
     let mut cluster = Cluster::start(3, EAGER).await;
     let mut load = Load::start(&cluster, BYTES);
@@ -254,13 +254,14 @@ async fn a_real_sync_that_fails_ends_the_process_and_the_others_go_on() {
         assert_eq!(node.exit().await.code(), Some(1));
         drop(strace);
         let log = node.log();
-        let said = log.lines().rev().find_map(|line| line.strip_prefix("error: ")).unwrap_or_else(|| panic!("{log}"));
-        assert!(said.contains(path.to_str().unwrap()) && said.contains("sync"), "{said}");
+        let message =
+            log.lines().rev().find_map(|line| line.strip_prefix("error: ")).unwrap_or_else(|| panic!("{log}"));
+        assert!(message.contains(path.to_str().unwrap()) && message.contains("sync"), "{message}");
         load.more(100).await;
         let node = cluster.node(id);
         node.start();
         node.ready().await;
     }
     let ledger = load.finish().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }

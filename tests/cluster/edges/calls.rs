@@ -32,7 +32,7 @@ pub fn list(edge: Edge, letter: u8) -> Call {
     Call::new(path::RANGE, &range).at_gateway("/v3/kv/range", json)
 }
 
-/// Like [`list`] at etcd's edges, from the last key to the first. Such an answer is built whole.
+/// Like [`list`] at etcd's edges, from the last key to the first. Such a response is built in one piece.
 pub fn list_descending(letter: u8) -> Call {
     let json = json!({ "key": base64([letter]), "range_end": base64([letter + 1]), "sort_order": "DESCEND" });
     let range = wire::RangeRequest {
@@ -45,7 +45,7 @@ pub fn list_descending(letter: u8) -> Call {
 }
 
 /// Waits for a revision that never comes.
-pub fn read_of_the_future() -> Call {
+pub fn read_at_future_revision() -> Call {
     let mode = Some(v1::read_options::Mode::AtLeastRevision(1 << 40));
     let read = Some(v1::ReadOptions { mode, ..Default::default() });
     Call::new("/meshstore.v1.Mesh/GetState", &v1::GetStateRequest { read, key: "key".into() })
@@ -54,10 +54,10 @@ pub fn read_of_the_future() -> Call {
 /// A request within all limits of size that would take over 128 MiB when decoded.
 pub fn many_empty_parts(edge: Edge) -> Call {
     if !edge.is_etcd() {
-        let of = |filter| v1::Filter { filter: Some(filter) };
-        let deep = (0..30).fold(v1::Filter::default(), |inner, _| of(v1::filter::Filter::Not(Box::new(inner))));
+        let wrap = |filter| v1::Filter { filter: Some(filter) };
+        let deep = (0..30).fold(v1::Filter::default(), |inner, _| wrap(v1::filter::Filter::Not(Box::new(inner))));
         let filters = vec![deep; if matches!(edge, Edge::Connect | Edge::Console) { 6_000 } else { 20_000 }];
-        let filter = Some(of(v1::filter::Filter::All(v1::FilterList { filters })));
+        let filter = Some(wrap(v1::filter::Filter::All(v1::FilterList { filters })));
         return Call::new("/meshstore.v1.Storage/Count", &v1::StorageCountRequest { filter, ..Default::default() });
     }
     let json = json!({ "success": vec![json!({ "request_txn": {} }); 49_000] });
@@ -89,7 +89,7 @@ pub fn grant_lease(edge: Edge) -> Call {
 }
 
 /// A large request of the kind that a caller without credentials gets furthest with.
-pub fn of_a_stranger(edge: Edge, bytes: usize) -> Call {
+pub fn unauthenticated_request(edge: Edge, bytes: usize) -> Call {
     let name = "x".repeat(bytes);
     match edge {
         Edge::Grpc | Edge::GrpcWeb => {

@@ -37,7 +37,7 @@ async fn conversions_need_a_login_and_refuse_bad_input() {
         convert(&caller, export(";", b"{\"a\":1.10}\n{\"b\":\"=1\"}\n")).await,
         "\u{feff}a;b\r\n1,10;\r\n;'=1\r\n"
     );
-    for (request, why) in [
+    for (request, reason) in [
         (mongosh(b"{a: b}"), "invalid filter: line 1, column 5: b is not a value"),
         (mongosh(b"\xff"), "must be UTF-8"),
         (mongosh(&vec![b' '; 2 << 20]), "must be at most 2 MiB long"),
@@ -47,13 +47,13 @@ async fn conversions_need_a_login_and_refuse_bad_input() {
         (export(",", b"[]"), "not a JSON object"),
     ] {
         let status = caller.connect().await.send(request).await.end().await;
-        assert!(status.code() == Code::InvalidArgument && status.message().contains(why), "{why}: {status}");
+        assert!(status.code() == Code::InvalidArgument && status.message().contains(reason), "{reason}: {status}");
     }
-    for (file, why) in
+    for (file, reason) in
         [("a,b\n1\n", "line 2 ends after"), ("{a: 1}\n2", "line 2 must have an object"), ("", "is empty")]
     {
         let summary = summary_of(&caller, file).await;
-        assert!(summary["error"].as_str().unwrap().starts_with(why), "{summary}");
+        assert!(summary["error"].as_str().unwrap().starts_with(reason), "{summary}");
     }
     bench.until_nothing_is_reserved().await;
 }
@@ -63,11 +63,11 @@ async fn conversions_need_a_login_and_refuse_bad_input() {
 async fn conversions_stay_within_the_memory_budget() {
     let bench = Bench::start().await;
     let greedy = bench.caller(Edge::Console, "greedy").await;
-    let mut answers = flood(&greedy, greedy.conversion("import", &json!({}), &vec![b'a'; BYTES]).unfinished()).await;
+    let mut responses = flood(&greedy, greedy.conversion("import", &json!({}), &vec![b'a'; BYTES]).unfinished()).await;
     for _ in SHARE..FLOOD {
-        assert_eq!(next(&mut answers).await.0.unwrap().code(), Code::ResourceExhausted);
+        assert_eq!(next(&mut responses).await.0.unwrap().code(), Code::ResourceExhausted);
     }
-    answers.shutdown().await;
+    responses.shutdown().await;
     bench.until_nothing_is_reserved().await;
 
     let largest = format!("text\n{}", format!("{}\n", "x".repeat((1 << 16) - 2)).repeat(512));
@@ -80,6 +80,6 @@ async fn conversions_stay_within_the_memory_budget() {
     let object = format!(r#"{{"{}":{{{}}}}}"#, "n".repeat(100_000), inner.join(","));
     let request = greedy.conversion("export", &json!({"separator": ","}), object.as_bytes());
     assert!(convert(&greedy, request).await.contains("one call may have 112 MiB"));
-    bench.check_it_goes_on(Edge::Console, "conversions").await;
+    bench.assert_still_serving(Edge::Console, "conversions").await;
     bench.until_nothing_is_reserved().await;
 }

@@ -22,7 +22,7 @@ use tokio::{net::TcpStream, sync::oneshot};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::{Code, Status, body::Body};
 
-/// A node may send this much of an answer that is not read.
+/// A node may send this much of a response that is not read.
 const WINDOW: u32 = 8 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,8 +155,8 @@ impl Caller {
             let body = json!({ "token": token }).to_string().into();
             let headers = caller.credentials.clone();
             let login = Written { path: "/console/login".into(), headers, body, ends: true };
-            let answer = caller.connect().await.send(login).await;
-            let cookie = answer.response.headers()["set-cookie"].to_str().unwrap().split(';').next().unwrap();
+            let response = caller.connect().await.send(login).await;
+            let cookie = response.response.headers()["set-cookie"].to_str().unwrap().split(';').next().unwrap();
             caller.credentials.push(("cookie", cookie.into()));
         }
         caller
@@ -249,15 +249,15 @@ impl Connection {
         self.sender.is_closed()
     }
 
-    /// Sends a call, and waits for the head of its answer.
-    pub async fn send(self, call: Written) -> Answer {
+    /// Sends a call, and waits for the head of its response.
+    pub async fn send(self, call: Written) -> CallResponse {
         let data = stream::iter([call.body.clone()]);
         let body = if call.ends { data.boxed() } else { data.chain(stream::pending()).boxed() };
         self.send_body(call, body).await
     }
 
     /// Like [`Connection::send`], but holds back the last byte until `pause` is over.
-    pub async fn send_with_pause(self, call: Written, pause: impl Future<Output = ()>) -> Answer {
+    pub async fn send_with_pause(self, call: Written, pause: impl Future<Output = ()>) -> CallResponse {
         let mut first = call.body.clone();
         let last = first.split_off(first.len() - 1);
         let (resume, resumed) = oneshot::channel();
@@ -269,25 +269,25 @@ impl Connection {
         tokio::join!(self.send_body(call, body.boxed()), finish).0
     }
 
-    async fn send_body(mut self, call: Written, body: BoxStream<'static, Bytes>) -> Answer {
+    async fn send_body(mut self, call: Written, body: BoxStream<'static, Bytes>) -> CallResponse {
         let mut request = Request::post(format!("http://{}{}", self.address, call.path)).header("host", &self.address);
         for (name, value) in call.headers {
             request = request.header(name, value);
         }
         let frames = body.map(|data| Ok::<_, Infallible>(Frame::data(data)));
         let response = self.sender.send_request(request.body(Body::new(StreamBody::new(frames))).unwrap()).await;
-        Answer { edge: self.edge, response: response.unwrap(), read: Vec::new(), trailers: HeaderMap::new() }
+        CallResponse { edge: self.edge, response: response.unwrap(), read: Vec::new(), trailers: HeaderMap::new() }
     }
 }
 
-pub struct Answer {
+pub struct CallResponse {
     edge: Edge,
     response: Response<Incoming>,
     read: Vec<u8>,
     trailers: HeaderMap,
 }
 
-impl Answer {
+impl CallResponse {
     /// Reads until so many bytes have come. Returns the end of the call, if that comes first.
     pub async fn read(&mut self, bytes: usize) -> Option<Status> {
         while self.read.len() < bytes {
@@ -314,12 +314,12 @@ impl Answer {
 
     /// The messages of a gRPC stream that does not end.
     pub fn messages(self) -> impl Stream<Item = Vec<u8>> {
-        stream::unfold(self, async |mut answer| {
-            assert!(answer.read(5).await.is_none());
-            let end = frame_end(&answer.read);
-            assert!(answer.read(end).await.is_none());
-            let message = answer.read.drain(..end).skip(5).collect();
-            Some((message, answer))
+        stream::unfold(self, async |mut response| {
+            assert!(response.read(5).await.is_none());
+            let end = frame_end(&response.read);
+            assert!(response.read(end).await.is_none());
+            let message = response.read.drain(..end).skip(5).collect();
+            Some((message, response))
         })
     }
 
@@ -331,7 +331,7 @@ impl Answer {
         String::from_utf8_lossy(&self.read).into()
     }
 
-    /// How the call ended. Fails the test if that is not told as the edge's protocol specifies.
+    /// How the call ended. Fails the test if that is not reported as the edge's protocol specifies.
     fn status(&self) -> Status {
         let http = self.response.status();
         let headers = self.response.headers();
@@ -344,8 +344,8 @@ impl Answer {
                 if self.edge != Edge::StreamOfCalls || status.code() != Code::Ok {
                     return status;
                 }
-                let told = v1::MultiplexResponse::decode(self.last_frame().1).unwrap().answers.remove(0).status;
-                told.map_or(status, |told| Status::new(told.code.into(), told.message))
+                let reported = v1::MultiplexResponse::decode(self.last_frame().1).unwrap().answers.remove(0).status;
+                reported.map_or(status, |reported| Status::new(reported.code.into(), reported.message))
             }
             Edge::GrpcWeb | Edge::EtcdGrpcWeb => {
                 assert_eq!((http, content_type), (StatusCode::OK, "application/grpc-web+proto"));
@@ -358,15 +358,17 @@ impl Answer {
             }
             Edge::Connect | Edge::Console => {
                 assert_eq!(content_type, "application/json");
-                let said: Value = serde_json::from_slice(&self.read).unwrap();
-                connect_status(if http == StatusCode::OK { &Value::Null } else { &said })
+                let response: Value = serde_json::from_slice(&self.read).unwrap();
+                connect_status(if http == StatusCode::OK { &Value::Null } else { &response })
             }
             Edge::EtcdGateway => {
                 assert_eq!(content_type, "application/json");
-                let said: Value = serde_json::from_str(self.text().lines().last().unwrap()).unwrap();
+                let response: Value = serde_json::from_str(self.text().lines().last().unwrap()).unwrap();
                 let (code, message) = match http {
-                    StatusCode::OK => (said["error"]["grpc_code"].as_i64().unwrap_or(0), &said["error"]["message"]),
-                    _ => (said["code"].as_i64().unwrap(), &said["message"]),
+                    StatusCode::OK => {
+                        (response["error"]["grpc_code"].as_i64().unwrap_or(0), &response["error"]["message"])
+                    }
+                    _ => (response["code"].as_i64().unwrap(), &response["message"]),
                 };
                 Status::new(i32::try_from(code).unwrap().into(), message.as_str().unwrap_or_default())
             }

@@ -1,6 +1,6 @@
 //! Every edge of a node goes through the same table of limits, under a cap on the node's memory.
 //!
-//! A new edge is a new [`Edge`], and a new limit a new row in [`keeps_the_limits`]. Each flood offers the node several times the
+//! A new edge is a new [`Edge`], and a new limit a new row in [`assert_limits_enforced`]. Each flood offers the node several times the
 //! memory that it may take.
 
 pub mod calls;
@@ -27,7 +27,7 @@ use tokio::{
 };
 use tonic::Code;
 
-use self::edge::{Answer, Call, Caller, Edge, Written, connect_tls, tls};
+use self::edge::{Call, CallResponse, Caller, Edge, Written, connect_tls, tls};
 use crate::cluster::security::tls::{Secured, done, file};
 
 const SETTINGS: Settings = Settings {
@@ -43,7 +43,7 @@ const BYTES: usize = 1_000_000;
 /// The most calls of that size that fit into a principal's share.
 const SHARE: usize = 70;
 /// How long the test waits for what must happen.
-const PATIENCE: Duration = Duration::from_secs(50);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// A node with TLS and three services that may write everything; `limited` has a quota.
 struct Bench {
@@ -105,7 +105,7 @@ impl Bench {
     }
 
     /// Checks that the node has stayed under the cap, and serves others.
-    async fn check_it_goes_on(&self, edge: Edge, during: &str) {
+    async fn assert_still_serving(&self, edge: Edge, during: &str) {
         // The kernel's counts are approximate, so the peak can be a little below an earlier reading.
         let grown = self.memory("VmHWM:").saturating_sub(self.resident);
         assert!(grown <= CAP, "{edge:?}: the node grew by {} MiB during {during}", grown >> 20);
@@ -123,79 +123,80 @@ impl Bench {
     }
 }
 
-/// Sends a call [`FLOOD`] times, over several connections. Each task ends with the answer's first bytes.
-async fn flood(caller: &Caller, call: Written) -> JoinSet<(Option<tonic::Status>, Answer)> {
-    let mut answers = JoinSet::new();
+/// Sends a call [`FLOOD`] times, over several connections. Each task ends with the response's first bytes.
+async fn flood(caller: &Caller, call: Written) -> JoinSet<(Option<tonic::Status>, CallResponse)> {
+    let mut responses = JoinSet::new();
     for _ in 0..FLOOD / 10 {
         let connection = caller.connect().await;
         for _ in 0..10 {
             let connection = connection.clone();
             let call = call.clone();
-            answers.spawn(async move {
-                let mut answer = connection.send(call).await;
-                (answer.read(4_096).await, answer)
+            responses.spawn(async move {
+                let mut response = connection.send(call).await;
+                (response.read(4_096).await, response)
             });
         }
     }
-    answers
+    responses
 }
 
 async fn next<T: 'static>(tasks: &mut JoinSet<T>) -> T {
-    timeout(PATIENCE, tasks.join_next()).await.expect("an answer").unwrap().unwrap()
+    timeout(WAIT_TIMEOUT, tasks.join_next()).await.expect("an answer").unwrap().unwrap()
 }
 
-async fn keeps_the_limits(edge: Edge) {
+async fn assert_limits_enforced(edge: Edge) {
     let bench = Bench::start().await;
-    strangers_hold_next_to_nothing(&bench, edge).await;
+    unauthenticated_callers_use_almost_no_memory(&bench, edge).await;
     unfinished_requests_fill_one_share(&bench, edge).await;
-    unread_answers_fill_one_share(&bench, edge).await;
-    a_request_is_weighed_before_it_is_decoded(&bench, edge).await;
+    unread_responses_fill_one_share(&bench, edge).await;
+    a_request_is_charged_before_it_is_decoded(&bench, edge).await;
     a_long_request_is_refused(&bench, edge).await;
     a_deadline_is_an_error(&bench, edge).await;
     a_quota_counts_leases(&bench, edge).await;
-    pages_may_not_call_etcd(&bench, edge).await;
+    web_pages_may_not_call_etcd(&bench, edge).await;
     a_revoked_token_ends_an_idle_stream(&bench, edge).await;
-    bench.check_it_goes_on(edge, "the whole table").await;
+    bench.assert_still_serving(edge, "the whole table").await;
     bench.until_nothing_is_reserved().await;
 }
 
-async fn strangers_hold_next_to_nothing(bench: &Bench, edge: Edge) {
+async fn unauthenticated_callers_use_almost_no_memory(bench: &Bench, edge: Edge) {
     let stranger = bench.caller(edge, "nobody").await;
-    let mut answers = flood(&stranger, stranger.write(&calls::of_a_stranger(edge, BYTES)).unfinished()).await;
+    let mut responses =
+        flood(&stranger, stranger.write(&calls::unauthenticated_request(edge, BYTES)).unfinished()).await;
     for _ in 0..FLOOD {
-        let status = next(&mut answers).await.0.unwrap();
+        let status = next(&mut responses).await.0.unwrap();
         let refusals = [Code::Unauthenticated, Code::FailedPrecondition, Code::ResourceExhausted];
         assert!(refusals.contains(&status.code()), "{edge:?}: {status}");
     }
-    bench.check_it_goes_on(edge, "requests without credentials").await;
+    bench.assert_still_serving(edge, "requests without credentials").await;
 }
 
 async fn unfinished_requests_fill_one_share(bench: &Bench, edge: Edge) {
     let greedy = bench.caller(edge, "greedy").await;
-    let mut answers = flood(&greedy, greedy.write(&calls::put(edge, "key", BYTES)).unfinished()).await;
+    let mut responses = flood(&greedy, greedy.write(&calls::put(edge, "key", BYTES)).unfinished()).await;
     for _ in SHARE..FLOOD {
-        let status = next(&mut answers).await.0.unwrap();
+        let status = next(&mut responses).await.0.unwrap();
         assert_eq!(status.code(), Code::ResourceExhausted, "{edge:?}: {status}");
     }
-    bench.check_it_goes_on(edge, "unfinished requests").await;
-    answers.shutdown().await;
+    bench.assert_still_serving(edge, "unfinished requests").await;
+    responses.shutdown().await;
     bench.until_nothing_is_reserved().await;
 }
 
-async fn unread_answers_fill_one_share(bench: &Bench, edge: Edge) {
+async fn unread_responses_fill_one_share(bench: &Bench, edge: Edge) {
     let greedy = bench.caller(edge, "greedy").await;
     for key in ["large/1", "large/2", "large/3"] {
         assert_eq!(greedy.ask(&calls::put(edge, key, BYTES)).await.code(), Code::Ok);
     }
     let list = calls::list(edge, b'l');
-    let mut answers = flood(&greedy, greedy.write(&calls::list(edge, b'l').within(Duration::from_secs(3)))).await;
+    let mut responses = flood(&greedy, greedy.write(&calls::list(edge, b'l').within(Duration::from_secs(3)))).await;
     let mut unread = Vec::new();
     let mut refused = 0;
     for _ in 0..FLOOD {
-        match next(&mut answers).await {
-            (None, answer) => unread.push(answer),
+        match next(&mut responses).await {
+            (None, response) => unread.push(response),
             (Some(status), _) => {
-                // On a busy machine the deadline may pass before the node has said why.
+                // On a busy machine the deadline may pass before the node has given the reason.
                 let codes = [Code::ResourceExhausted, Code::DeadlineExceeded, Code::Unavailable];
                 assert!(codes.contains(&status.code()), "{edge:?}: {status}");
                 refused += usize::from(status.code() == Code::ResourceExhausted);
@@ -203,23 +204,23 @@ async fn unread_answers_fill_one_share(bench: &Bench, edge: Edge) {
         }
     }
     assert!((1..=SHARE).contains(&unread.len()) && refused > 0, "{edge:?}: {} unread, {refused} refused", unread.len());
-    bench.check_it_goes_on(edge, "unread answers").await;
+    bench.assert_still_serving(edge, "unread answers").await;
     drop(unread);
     bench.until_nothing_is_reserved().await;
     assert_eq!(greedy.ask(&list).await.code(), Code::Ok);
 }
 
-async fn a_request_is_weighed_before_it_is_decoded(bench: &Bench, edge: Edge) {
+async fn a_request_is_charged_before_it_is_decoded(bench: &Bench, edge: Edge) {
     let status = bench.caller(edge, "greedy").await.ask(&calls::many_empty_parts(edge)).await;
     assert!(status.message().contains("one call may have 112 MiB"), "{edge:?}: {status}");
 }
 
 async fn a_long_request_is_refused(bench: &Bench, edge: Edge) {
-    let (most, words) = match edge.is_etcd() {
+    let (max, words) = match edge.is_etcd() {
         true => (limits::ETCD_REQUEST_BYTES, "etcdserver: request is too large"),
         false => (limits::CLIENT_DECODE_BYTES, "at most 4259840 are allowed"),
     };
-    let status = bench.caller(edge, "greedy").await.ask(&calls::put(edge, "key", most)).await;
+    let status = bench.caller(edge, "greedy").await.ask(&calls::put(edge, "key", max)).await;
     assert!(status.message().contains(words), "{edge:?}: {status}");
 }
 
@@ -229,7 +230,7 @@ async fn a_deadline_is_an_error(bench: &Bench, edge: Edge) {
     let late = if edge.is_etcd() { Code::Unavailable } else { Code::DeadlineExceeded };
     let mut calls = Vec::new();
     if !edge.is_etcd() {
-        calls.push(caller.write(&calls::read_of_the_future().within(soon)));
+        calls.push(caller.write(&calls::read_at_future_revision().within(soon)));
     }
     // In a stream of calls a call begins when it has arrived, and cannot be a stream.
     if edge != Edge::StreamOfCalls {
@@ -237,7 +238,7 @@ async fn a_deadline_is_an_error(bench: &Bench, edge: Edge) {
         calls.push(caller.write(&calls::watch(edge).within(soon)));
     }
     for call in calls {
-        let status = timeout(PATIENCE, caller.connect().await.send(call).await.end()).await.expect("an end");
+        let status = timeout(WAIT_TIMEOUT, caller.connect().await.send(call).await.end()).await.expect("an end");
         assert_eq!(status.code(), late, "{edge:?}: {status}");
     }
 }
@@ -249,7 +250,7 @@ async fn a_quota_counts_leases(bench: &Bench, edge: Edge) {
     assert!(codes.contains(&Code::Ok) && codes.contains(&Code::ResourceExhausted), "{edge:?}: {codes:?}");
 }
 
-async fn pages_may_not_call_etcd(bench: &Bench, edge: Edge) {
+async fn web_pages_may_not_call_etcd(bench: &Bench, edge: Edge) {
     if !edge.is_etcd() && edge != Edge::Console {
         return;
     }
@@ -273,7 +274,7 @@ async fn a_revoked_token_ends_an_idle_stream(bench: &Bench, edge: Edge) {
     let mut stream = greedy.connect().await.send(call).await;
     assert!(stream.read(1).await.is_none());
     bench.revoke("greedy");
-    let status = timeout(PATIENCE, stream.end()).await.expect("an end before the next report of progress");
+    let status = timeout(WAIT_TIMEOUT, stream.end()).await.expect("an end before the next report of progress");
     assert_eq!(status.code(), Code::Unauthenticated, "{edge:?}: {status}");
 }
 
@@ -282,7 +283,7 @@ macro_rules! edges {
         #[tokio::test(flavor = "multi_thread")]
         $(#[$attribute])*
         async fn $name() {
-            keeps_the_limits(Edge::$edge).await;
+            assert_limits_enforced(Edge::$edge).await;
         }
     )*
 
@@ -335,7 +336,7 @@ async fn a_compressed_body_is_decoded_whole_or_refused() {
     let sent = (0..50)
         .map(|_| async { connection.clone().send(call.clone().with_body(small_but_large.clone())).await.end().await });
     assert!(join_all(sent).await.iter().all(|status| status.code() != Code::Ok));
-    bench.check_it_goes_on(Edge::Connect, "compressed requests").await;
+    bench.assert_still_serving(Edge::Connect, "compressed requests").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -360,18 +361,18 @@ async fn many_read_large_values(keys: usize, range: Call) {
     bench.resident = bench.memory("VmHWM:");
     let range = caller.write(&range.within(Duration::from_secs(300)));
     let read = async |_| {
-        let mut answer = caller.connect_with_window(1 << 20).await.send(range.clone()).await;
-        assert!(answer.read(keys * BYTES).await.is_none(), "{}", answer.text());
-        answer.into_body().await
+        let mut reply = caller.connect_with_window(1 << 20).await.send(range.clone()).await;
+        assert!(reply.read(keys * BYTES).await.is_none(), "{}", reply.text());
+        reply.into_body().await
     };
-    let answers = join_all((0..12).map(read)).await;
-    assert!(answers.iter().all(|answer| answer.len() == answers[0].len()));
-    let said: Value = serde_json::from_slice(&answers[0]).unwrap();
-    assert_eq!(said["kvs"].as_array().unwrap().len(), keys);
-    assert_eq!(said["count"], keys.to_string());
-    assert!(said["header"]["revision"].is_string());
-    assert_eq!(said["kvs"][keys - 1]["value"], edge::base64(vec![b'x'; BYTES]));
-    bench.check_it_goes_on(caller.edge, "large ranges").await;
+    let responses = join_all((0..12).map(read)).await;
+    assert!(responses.iter().all(|reply| reply.len() == responses[0].len()));
+    let response: Value = serde_json::from_slice(&responses[0]).unwrap();
+    assert_eq!(response["kvs"].as_array().unwrap().len(), keys);
+    assert_eq!(response["count"], keys.to_string());
+    assert!(response["header"]["revision"].is_string());
+    assert_eq!(response["kvs"][keys - 1]["value"], edge::base64(vec![b'x'; BYTES]));
+    bench.assert_still_serving(caller.edge, "large ranges").await;
     bench.until_nothing_is_reserved().await;
 }
 
@@ -395,7 +396,7 @@ async fn changes_by_a_filter_that_are_too_large_together_are_decided_in_turn() {
     for status in join_all((0..limits::QUERIES_PER_PRINCIPAL).map(|_| caller.ask(&delete))).await {
         assert!(status.message().contains("33554432 bytes in one transaction"), "{status}");
     }
-    bench.check_it_goes_on(caller.edge, "changes by a filter").await;
+    bench.assert_still_serving(caller.edge, "changes by a filter").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -407,8 +408,8 @@ async fn watches_that_share_streams_fill_one_share() {
     let mut streams = Vec::new();
     let refusal = 'streams: loop {
         assert!(streams.len() < 3, "{} watches were taken", streams.len() * limits::WATCHES);
-        let answer = caller.connect_with_window(1 << 20).await.send(many.clone()).await;
-        let mut messages = Box::pin(answer.messages().map(|message| wire::WatchResponse::decode(&*message).unwrap()));
+        let response = caller.connect_with_window(1 << 20).await.send(many.clone()).await;
+        let mut messages = Box::pin(response.messages().map(|message| wire::WatchResponse::decode(&*message).unwrap()));
         for _ in 0..limits::WATCHES {
             let created = messages.next().await.unwrap();
             if created.canceled {
@@ -418,7 +419,7 @@ async fn watches_that_share_streams_fill_one_share() {
         streams.push(messages);
     };
     assert!(refusal.contains("service/greedy hold its share of the 128 MiB"), "{refusal}");
-    bench.check_it_goes_on(caller.edge, "many watches").await;
+    bench.assert_still_serving(caller.edge, "many watches").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -436,13 +437,13 @@ async fn etcd_refuses_a_token_that_is_revoked_while_the_request_arrives() {
         until("the revocation", async || (greedy.ask(&probe).await.code() == Code::Unauthenticated).then_some(()))
             .await;
     };
-    let put = greedy.write(&calls::put(edge, "key", BYTES).within(PATIENCE));
+    let put = greedy.write(&calls::put(edge, "key", BYTES).within(WAIT_TIMEOUT));
     let status = greedy.connect().await.send_with_pause(put, revoke).await.end().await;
     assert_eq!(status.code(), Code::Unauthenticated, "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_audit_of_etcd_s_keys_covers_our_own_calls() {
+async fn auditing_of_etcd_keys_covers_native_calls() {
     let bench = Bench::start().await;
     for namespace in ["etcd", "other"] {
         bench.administer(&["kv", "set", "leader", "1", "-n", namespace]);
@@ -472,28 +473,28 @@ async fn silent_connections_are_closed() {
         http.write_all(beginning).await.unwrap();
         let both =
             async { (client.read_to_end(&mut Vec::new()).await.ok(), http.read_to_end(&mut Vec::new()).await.ok()) };
-        assert!(timeout(PATIENCE, both).await.is_ok(), "still open after {:?}", String::from_utf8_lossy(beginning));
+        assert!(timeout(WAIT_TIMEOUT, both).await.is_ok(), "still open after {:?}", String::from_utf8_lossy(beginning));
     };
     join_all(beginnings.map(closed)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_too_many_connections_without_credentials_the_oldest_is_closed() {
+async fn the_oldest_of_too_many_unauthenticated_connections_is_closed() {
     net::raise_file_limit();
     if net::file_limit().is_some_and(|files| files < 8_192) {
         return skip("the hard limit of open files is below 8,192");
     }
-    the_oldest_stranger_is_closed(Bench::start().await, limits::STRANGERS).await;
+    the_oldest_unauthenticated_connection_is_closed(Bench::start().await, limits::STRANGERS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_cannot_fill_a_node_that_may_open_few_files() {
+async fn unauthenticated_callers_cannot_exhaust_a_low_open_file_limit() {
     let mut secured = Secured::with_settings(1, SETTINGS);
     secured.cluster.node(1).open_files = Some(1_024);
-    the_oldest_stranger_is_closed(Bench::on(secured).await, 192).await;
+    the_oldest_unauthenticated_connection_is_closed(Bench::on(secured).await, 192).await;
 }
 
-async fn the_oldest_stranger_is_closed(bench: Bench, max_strangers: usize) {
+async fn the_oldest_unauthenticated_connection_is_closed(bench: Bench, max_strangers: usize) {
     let known = bench.caller(Edge::Console, "modest").await;
     let stranger = bench.caller(Edge::Console, "nobody").await;
     let kept = known.connect().await;
@@ -511,7 +512,7 @@ async fn the_oldest_stranger_is_closed(bench: Bench, max_strangers: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unread_refusals_of_a_stranger_are_limited() {
+async fn unread_refusals_of_an_unauthenticated_caller_are_limited() {
     let bench = Bench::start().await;
     let stranger = bench.caller(Edge::EtcdGateway, "nobody").await;
     let echoed = format!("/v3/{}", "x".repeat(15_000)).leak();

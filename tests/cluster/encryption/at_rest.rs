@@ -65,7 +65,7 @@ async fn with_encryption_only_the_keys_find_a_mark() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_is_encrypted_or_asked_for_in_plain_text() {
+async fn a_backup_is_encrypted_unless_plaintext_is_requested() {
     let keys = KeyFile::generate();
     let mut cluster = start(1, Settings::default(), Some(&keys)).await;
     succeed(&cluster, &format!("m state put s {}", marks::mark("state")));

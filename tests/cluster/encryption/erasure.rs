@@ -15,7 +15,7 @@ use super::{
 };
 use crate::cluster::support::{
     load::Load,
-    verify::{prove, settle},
+    verify::{settle, verify_data},
 };
 
 async fn revision(cluster: &Cluster) -> u64 {
@@ -69,19 +69,19 @@ async fn wait_until_complete(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_file_has_what_was_deleted() {
+async fn no_file_contains_erased_data() {
     erase_every_surface(None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn the_keys_bring_nothing_back() {
+async fn erased_data_cannot_be_recovered_with_the_encryption_keys() {
     erase_every_surface(Some(&KeyFile::generate())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn it_goes_on_after_a_kill_and_loses_no_write() {
+async fn erasure_resumes_after_a_kill_and_loses_no_write() {
     let mut cluster = start(3, EAGER, None).await;
     let mut load = Load::start(&cluster, 200);
     succeed(&cluster, &format!("m config save c '\"{}\"'; m config delete c", mark("config")));
@@ -92,13 +92,13 @@ async fn it_goes_on_after_a_kill_and_loses_no_write() {
         cluster.start_all().await;
     }
     wait_until_complete(&cluster).await;
-    prove(&cluster, &load.finish().await, 200).await;
+    verify_data(&cluster, &load.finish().await, 200).await;
     cluster.kill_all();
     cluster.nodes.iter().for_each(|node| Found::within(&node.data, None).assert_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_of_the_erased_past_fail_and_those_of_a_kept_one_do_not() {
+async fn reads_of_erased_history_fail_and_reads_of_retained_history_succeed() {
     let cluster = start(1, Settings::default(), None).await;
     let prepare = "m history keep config --max-age 1d; m history keep route --max-age 1d
         m kv namespace create erased --history 5; m kv namespace create kept --history 5
@@ -116,12 +116,12 @@ async fn reads_of_the_erased_past_fail_and_those_of_a_kept_one_do_not() {
     expect(&cluster, "m erase --confirm --keep route --keep namespace:kept", 0, "the past of route, which was kept");
     let after = revision(&cluster).await;
     write(133);
-    for (read, why) in [
+    for (read, reason) in [
         ("config get c --at", "no longer readable"),
         ("kv get k -n erased --as-of", "was erased"),
         ("mesh diff", "was erased"),
     ] {
-        expect(&cluster, &format!("! m {read} {before}"), 0, why);
+        expect(&cluster, &format!("! m {read} {before}"), 0, reason);
         expect(&cluster, &format!("m {read} {after}"), 0, "122");
     }
     for read in ["route get r --at", "kv get k -n kept --as-of"] {
@@ -130,7 +130,7 @@ async fn reads_of_the_erased_past_fail_and_those_of_a_kept_one_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_names_the_backups_that_still_have_the_data() {
+async fn erasure_lists_the_backups_that_still_have_the_data() {
     let cluster =
         start(1, Settings { storage: "", raft: "[backup]\nplace = 'scheduled'\ntrial_every = 0\n" }, None).await;
     succeed(
@@ -149,7 +149,7 @@ async fn it_names_the_backups_that_still_have_the_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_is_not_complete_while_data_is_set_aside() {
+async fn erasure_is_incomplete_while_data_is_set_aside() {
     let cluster = start(1, Settings::default(), None).await;
     let set_aside = cluster.nodes[0].data.join("set-aside-1");
     fs::create_dir(&set_aside).unwrap();
@@ -170,7 +170,7 @@ async fn it_is_not_complete_while_data_is_set_aside() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_waits_for_a_transaction_that_can_still_read_the_data() {
+async fn erasure_waits_for_a_transaction_that_can_still_read_the_data() {
     let cluster = start(1, Settings::default(), None).await;
     succeed(&cluster, "m kv set k 1; m kv begin --open 2m >open; m kv get k --transaction $(cat open); m kv delete k");
     succeed(&cluster, "m erase --confirm --no-wait");
@@ -204,7 +204,7 @@ async fn a_mesh_still_has_to_converge_and_is_replayed_in_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn a_cursor_that_is_used_again_and_again_does_not_hold_it_up() {
+async fn a_cursor_in_continuous_use_does_not_block_erasure() {
     let cluster = start(1, Settings::default(), None).await;
     let first = succeed(&cluster, "m kv set a 1 >/dev/null; m kv set b 1 >/dev/null; m kv list --limit 1 --json");
     let next =
@@ -225,7 +225,7 @@ async fn a_cursor_that_is_used_again_and_again_does_not_hold_it_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn what_goes_wrong_is_logged_without_the_data() {
+async fn errors_are_logged_without_the_data() {
     let mut cluster = Cluster::new(1, Settings::default());
     cluster.node(1).log_level = "trace";
     cluster.start_all().await;

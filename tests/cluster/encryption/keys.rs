@@ -18,7 +18,7 @@ use super::{
     marks::{Found, mark},
     start, succeed,
 };
-use crate::cluster::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::verify_data};
 
 const BYTES: usize = 200;
 
@@ -31,7 +31,7 @@ async fn restart_one_by_one(cluster: &mut Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn it_is_turned_on_and_rotated_without_a_failed_write() {
+async fn encryption_is_enabled_and_rotated_without_a_failed_write() {
     let mut cluster = start(3, EAGER, None).await;
     succeed(&cluster, &format!("m config save c '\"{}\"'", mark("config")));
     expect(&cluster, "m encryption rotate", 5, "node 1 has no [encryption]");
@@ -56,7 +56,7 @@ async fn it_is_turned_on_and_rotated_without_a_failed_write() {
         Found::within(&node.data, Some(&keys)).assert_only(["config"]);
     }
     cluster.start_all().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -79,11 +79,11 @@ async fn kills_during_rotations_lose_nothing() {
     cluster.kill_all();
     keys.drop_old_keys();
     cluster.start_all().await;
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_or_wrong_key_is_told_and_changes_nothing() {
+async fn a_missing_or_wrong_key_is_reported_and_changes_nothing() {
     let keys = KeyFile::generate();
     // With others from which the node could repair itself.
     let mut cluster = start(3, EAGER, Some(&keys)).await;
@@ -101,8 +101,8 @@ async fn a_missing_or_wrong_key_is_told_and_changes_nothing() {
         (Some(failing), "the key command sh has failed"),
     ] {
         configure(&cluster, table.as_deref());
-        let said = cluster.node(1).refusal(1).await;
-        assert!(said.contains(part), "{said}");
+        let message = cluster.node(1).refusal(1).await;
+        assert!(message.contains(part), "{message}");
         let log = cluster.node(1).log();
         assert!(["damage", &keys.read(), &wrong.read()].iter().all(|text| !log.contains(text)), "{log}");
         assert_unchanged(&before, &cluster.nodes[0].data);
@@ -177,7 +177,7 @@ async fn a_command_that_creates_a_key_each_time_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_is_turned_off_again() {
+async fn encryption_can_be_disabled_again() {
     let keys = KeyFile::generate();
     let mut cluster = start(1, Settings::default(), Some(&keys)).await;
     succeed(&cluster, "m state put s value");

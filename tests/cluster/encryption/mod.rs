@@ -1,4 +1,4 @@
-//! Encryption at rest and erasure, judged by what the files of the nodes give away.
+//! Encryption at rest and erasure, checked by searching the files of the nodes for the data.
 
 mod at_rest;
 mod erasure;
@@ -37,12 +37,12 @@ fn home(cluster: &Cluster) -> &Path {
     cluster.nodes[0].toml.parent().unwrap()
 }
 
-/// Runs a script beside `cluster.toml`, with `m` as the command, and checks its exit code and a part of what it prints.
+/// Runs a script next to `cluster.toml`, with `m` as the command, and checks its exit code and a part of what it prints.
 #[track_caller]
 fn expect(cluster: &Cluster, script: &str, code: i32, part: &str) -> String {
-    let (found, said) = shell(cluster, home(cluster), script);
-    assert!(found == code && said.contains(part), "{script}: exit code {found}: {said}");
-    said
+    let (actual_code, output) = shell(cluster, home(cluster), script);
+    assert!(actual_code == code && output.contains(part), "{script}: exit code {actual_code}: {output}");
+    output
 }
 
 #[track_caller]

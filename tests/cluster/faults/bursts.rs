@@ -24,12 +24,12 @@ async fn each_put_of_a_single_caller_is_synced_by_two_of_three_nodes() {
         }
     }
     // A put begins after the one before it was acknowledged, so no sync can count towards the quorums of two.
-    let made = syncs(&cluster).await - before;
-    assert!(made >= 2 * PUTS, "{made} syncs for {PUTS} puts");
+    let created = syncs(&cluster).await - before;
+    assert!(created >= 2 * PUTS, "{created} syncs for {PUTS} puts");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn either_follower_may_stand_still_in_a_burst() {
+async fn either_follower_may_stall_during_a_burst() {
     let mut cluster = Cluster::start(3, Settings { storage: "", raft: "" }).await;
     let state = cluster.client().state();
     let leader = cluster.leader().await;

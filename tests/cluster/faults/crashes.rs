@@ -2,7 +2,7 @@
 
 use meshstore_test_support::processes::{Cluster, Settings, until};
 
-use crate::cluster::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::verify_data};
 
 /// Bytes of each value.
 const BYTES: usize = 200;
@@ -21,7 +21,7 @@ async fn the_leader_is_killed() {
         cluster.node(leader).ready().await;
     }
     load.more(300).await;
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 async fn term(cluster: &Cluster) -> u64 {
@@ -43,7 +43,7 @@ async fn all_nodes_are_killed_at_once() {
         assert!(term(&cluster).await > before, "a leader went on without having been elected again");
         load.more(300).await;
     }
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,13 +56,13 @@ async fn a_paused_follower_catches_up_from_the_log() {
     load.more(2_000).await;
     cluster.node(id).resume();
     load.more(300).await;
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
     assert!(!cluster.node(id).log().contains("receiving a snapshot"));
     assert_eq!(cluster.node(id).metric("log_purged_index").await, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_leader_is_replaced_and_follows_when_it_goes_on() {
+async fn a_paused_leader_is_replaced_and_follows_when_resumed() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let mut load = Load::start(&cluster, BYTES);
     load.more(300).await;
@@ -72,7 +72,7 @@ async fn a_paused_leader_is_replaced_and_follows_when_it_goes_on() {
     assert_ne!(cluster.leader().await, old);
     cluster.node(old).resume();
     load.more(300).await;
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,7 +106,7 @@ async fn a_follower_behind_the_purged_log_gets_a_snapshot() {
         assert!(has_purged >= purged);
         assert!(follower.log().contains("receiving a snapshot"), "{}", follower.log());
     }
-    prove(&cluster, &load.finish().await, LARGE).await;
+    verify_data(&cluster, &load.finish().await, LARGE).await;
     // The installed snapshot can be opened again after a kill.
     cluster.kill_all();
     cluster.start_all().await;

@@ -18,9 +18,9 @@ async fn begin(client: &Client) -> InteractiveTransaction {
     open
 }
 
-fn is_lost<T: Debug>(answer: Result<T>) {
-    let Err(Error::TransactionAborted(why)) = answer else { panic!("{answer:?}") };
-    assert!(why.contains("lost with its leader; nothing of it was written"), "{why}");
+fn is_lost<T: Debug>(result: Result<T>) {
+    let Err(Error::TransactionAborted(reason)) = result else { panic!("{result:?}") };
+    assert!(reason.contains("lost with its leader; nothing of it was written"), "{reason}");
 }
 
 /// Checks that a transaction is lost: all its calls say so, and it has written nothing.

@@ -19,14 +19,14 @@ use meshstore_test_support::{
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::stalls::Inside;
+use super::stalls::InProcess;
 
 /// Time limit of the calls that wait for the leader's apply meanwhile.
 const PATIENT: Duration = Duration::from_secs(60);
 /// Time limit of the read that must not be answered.
 const IMPATIENT: Duration = Duration::from_secs(1);
 
-async fn nothing_goes_back(lease_reads: bool) {
+async fn assert_monotonic_reads(lease_reads: bool) {
     // Long timeouts, so that a busy machine neither ends the lease nor causes an election.
     let raft = match lease_reads {
         true => "election_min_ms = 2000\nelection_max_ms = 3000\nlease_reads = true\n",
@@ -35,7 +35,7 @@ async fn nothing_goes_back(lease_reads: bool) {
     let mut cluster = Cluster::new(2, Settings { storage: "", raft });
     cluster.node(2).start();
     let lag = Arc::new(Lag::default());
-    let inside = Inside::start_in(cluster, Environment::real(), Some(lag.clone())).await;
+    let inside = InProcess::start_in(cluster, Environment::real(), Some(lag.clone())).await;
     let nodes = &inside.cluster.nodes;
     until("node 1 to lead", async || inside.cluster.client().cluster().transfer_leadership(1).await.ok()).await;
     let leader = nodes[0].pinned().with_deadline(PATIENT);
@@ -81,13 +81,13 @@ async fn nothing_goes_back(lease_reads: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_asks_a_quorum_waits_for_what_its_follower_has_shown() {
-    nothing_goes_back(false).await;
+async fn a_quorum_read_on_the_leader_is_never_older_than_a_follower_read() {
+    assert_monotonic_reads(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_reads_under_its_lease_waits_for_what_its_follower_has_shown() {
-    nothing_goes_back(true).await;
+async fn a_lease_read_on_the_leader_is_never_older_than_a_follower_read() {
+    assert_monotonic_reads(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

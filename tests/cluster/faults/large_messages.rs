@@ -26,10 +26,11 @@ fn message(n: usize) -> Message {
 }
 
 /// The numbers of uploads, open uploads and chunks in the store.
-async fn held(client: &Client) -> Option<[u64; 3]> {
+async fn upload_counts(client: &Client) -> Option<[u64; 3]> {
     let status = client.cluster().status(false).await.ok()?;
-    let of = |name| status.keyspaces.iter().find(|keyspace| keyspace.name == name).map_or(0, |found| found.records);
-    Some(["mesh_message_uploads", "mesh_message_open_uploads", "mesh_message_chunks"].map(of))
+    let count_of =
+        |name| status.keyspaces.iter().find(|keyspace| keyspace.name == name).map_or(0, |found| found.records);
+    Some(["mesh_message_uploads", "mesh_message_open_uploads", "mesh_message_chunks"].map(count_of))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -77,7 +78,7 @@ async fn the_leader_is_killed_while_large_messages_arrive() {
     assert!(chunks > 0, "none was stored: nothing was tested");
     // Uploads that the killed leader had begun expire later; all other chunks are deleted now.
     until("the chunks to go", async || {
-        let [uploads, open, _] = held(&reader).await?;
+        let [uploads, open, _] = upload_counts(&reader).await?;
         (uploads == open && uploads <= UPLOADS as u64).then_some(())
     })
     .await;

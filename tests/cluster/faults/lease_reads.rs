@@ -10,7 +10,7 @@ const ROUNDS: &str = "read_index_seconds_count";
 const READS: usize = 20;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_leader_reads_alone_while_a_quorum_follows_it() {
+async fn the_leader_reads_locally_while_a_quorum_follows_it() {
     let mut cluster = Cluster::start(3, Settings { raft: "lease_reads = true\n", storage: "" }).await;
     let leader = cluster.leader().await;
     let state = cluster.node(leader).pinned().state();

@@ -78,7 +78,7 @@ async fn a_node_that_is_cut_off_still_serves_paths() {
 
 /// The test has one thread, which it blocks to keep the copy from following.
 #[tokio::test]
-async fn paths_catch_up_with_changes_that_no_node_has_any_more() {
+async fn paths_catch_up_with_changes_that_no_node_retains() {
     let cluster = fixture::start(1, &["limits.watch_mib=1"]);
     let client = cluster.client();
     let presences = square(&client).await;

@@ -49,16 +49,16 @@ impl Gate {
 }
 
 /// Opens the gate when it is dropped. Otherwise the blocked threads would prevent a failed test from ending.
-struct Opens(Gate);
+struct OpenOnDrop(Gate);
 
-impl Drop for Opens {
+impl Drop for OpenOnDrop {
     fn drop(&mut self) {
         self.0.set(false);
     }
 }
 
 /// A disk that blocks syncs of the log while the gate is shut.
-struct Hanging {
+struct HangingDisk {
     inner: Arc<dyn Disk>,
     gate: Gate,
 }
@@ -68,7 +68,7 @@ struct HangingFile {
     gate: Option<Gate>,
 }
 
-impl Disk for Hanging {
+impl Disk for HangingDisk {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.inner.create_dir_all(path)
     }
@@ -138,16 +138,16 @@ impl File for HangingFile {
 }
 
 /// Blocks apply while the gate is shut.
-struct Standing(Gate);
+struct StalledApply(Gate);
 
-impl Observer for Standing {
+impl Observer for StalledApply {
     fn committed(&self, _: Position, _: &[Commit]) {
         self.0.pass();
     }
 }
 
 /// A cluster whose node 1 runs in this process.
-pub struct Inside {
+pub struct InProcess {
     pub cluster: Cluster,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
@@ -155,7 +155,7 @@ pub struct Inside {
     raft: Runtime,
 }
 
-impl Inside {
+impl InProcess {
     /// Starts a cluster of one node, and waits until it is ready.
     async fn start(environment: Environment, observer: Option<Arc<dyn Observer>>, settings: Settings) -> Self {
         Self::start_in(Cluster::new(1, settings), environment, observer).await
@@ -174,18 +174,18 @@ impl Inside {
             server::serve(environment, config, observer, handle, stopped).await.unwrap();
         });
         let inside = Self { cluster, stop, serving, raft };
-        inside.says(200, "ready").await;
+        inside.wait_for_readyz(200, "ready").await;
         inside
     }
 
     /// Waits until `/readyz` returns this status code and reason.
-    async fn says(&self, code: u16, reason: &str) {
+    async fn wait_for_readyz(&self, code: u16, reason: &str) {
         let node = &self.cluster.nodes[0];
-        let said = async || {
-            let answer = http_get(&node.http, "/readyz").await?;
-            (answer.0 == code && answer.1.contains(reason)).then_some(())
+        let has_reason = async || {
+            let reply = http_get(&node.http, "/readyz").await?;
+            (reply.0 == code && reply.1.contains(reason)).then_some(())
         };
-        until(&format!("/readyz to say {code}, {reason}"), said).await;
+        until(&format!("/readyz to say {code}, {reason}"), has_reason).await;
         let status = if code == 200 { ServingStatus::Serving } else { ServingStatus::NotServing };
         let agrees = async || health(&node.client, "").await.filter(|health| *health == status);
         until("gRPC's health service to say the same", agrees).await;
@@ -200,7 +200,7 @@ impl Inside {
 }
 
 /// Blocks a write with the gate: the node must report `reason`, and be ready again after the gate is opened.
-async fn stands_still(inside: Inside, gate: &Gate, reason: &str) {
+async fn assert_stall_reported(inside: InProcess, gate: &Gate, reason: &str) {
     let client = inside.cluster.client();
     client.state().put("before", "1").await.unwrap();
     gate.set(true);
@@ -208,31 +208,31 @@ async fn stands_still(inside: Inside, gate: &Gate, reason: &str) {
         let client = client.clone();
         async move { client.state().put("meanwhile", "2").await }
     });
-    inside.says(503, reason).await;
+    inside.wait_for_readyz(503, reason).await;
     // These wait for apply. They must not hold up the threads that answer health checks.
     let mut asking = JoinSet::new();
     for _ in 0..Handle::current().metrics().num_workers() {
         let cluster = inside.cluster.client().cluster();
         let http = inside.cluster.nodes[0].http.clone();
         asking.spawn(async move { drop(tokio::join!(cluster.status(false), http_get(&http, "/metrics"))) });
-        inside.says(503, reason).await;
+        inside.wait_for_readyz(503, reason).await;
     }
     gate.set(false);
     asking.join_all().await;
     write.await.unwrap().unwrap();
-    inside.says(200, "ready").await;
+    inside.wait_for_readyz(200, "ready").await;
     drop(client);
     inside.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_disk_does_not_sync_says_so() {
+async fn a_node_reports_a_stalled_disk_sync() {
     let gate = Gate::default();
-    let _opens = Opens(gate.clone());
+    let _opens = OpenOnDrop(gate.clone());
     let real = Environment::real();
-    let disk = Arc::new(Hanging { inner: real.disk.clone(), gate: gate.clone() });
-    let inside = Inside::start(Environment { disk, ..real }, None, Settings::default()).await;
-    stands_still(inside, &gate, "the disk does not respond").await;
+    let disk = Arc::new(HangingDisk { inner: real.disk.clone(), gate: gate.clone() });
+    let inside = InProcess::start(Environment { disk, ..real }, None, Settings::default()).await;
+    assert_stall_reported(inside, &gate, "the disk does not respond").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -274,12 +274,12 @@ fn put_once(address: &str, key: &str, seconds: u64) -> JoinHandle<Result<(), Err
 async fn a_leader_whose_disk_hangs_is_replaced() {
     let gate = Gate::default();
     let real = Environment::real();
-    let disk = Arc::new(Hanging { inner: real.disk.clone(), gate: gate.clone() });
-    let _opens = Opens(gate.clone());
+    let disk = Arc::new(HangingDisk { inner: real.disk.clone(), gate: gate.clone() });
+    let _opens = OpenOnDrop(gate.clone());
     let mut cluster = Cluster::new(3, Settings { storage: "", raft: "" });
     cluster.node(2).start();
     cluster.node(3).start();
-    let inside = Inside::start_in(cluster, Environment { disk, ..real }, None).await;
+    let inside = InProcess::start_in(cluster, Environment { disk, ..real }, None).await;
     let client = inside.cluster.client();
     client.state().put("before", "1").await.unwrap();
     until("node 1 to lead", async || client.cluster().transfer_leadership(1).await.ok()).await;
@@ -298,21 +298,21 @@ async fn a_leader_whose_disk_hangs_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_apply_stands_still_says_so() {
+async fn a_node_reports_a_stalled_apply() {
     let gate = Gate::default();
-    let _opens = Opens(gate.clone());
-    let observer = Arc::new(Standing(gate.clone()));
-    let inside = Inside::start(Environment::real(), Some(observer), Settings::default()).await;
-    stands_still(inside, &gate, "applying the log is stuck: nothing was applied for").await;
+    let _opens = OpenOnDrop(gate.clone());
+    let observer = Arc::new(StalledApply(gate.clone()));
+    let inside = InProcess::start(Environment::real(), Some(observer), Settings::default()).await;
+    assert_stall_reported(inside, &gate, "applying the log is stuck: nothing was applied for").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_caller_with_too_many_calls_under_way_is_told_when_to_come_again() {
+async fn a_caller_with_too_many_calls_in_flight_gets_a_retry_after() {
     let gate = Gate::default();
-    let _opens = Opens(gate.clone());
-    let observer = Arc::new(Standing(gate.clone()));
+    let _opens = OpenOnDrop(gate.clone());
+    let observer = Arc::new(StalledApply(gate.clone()));
     let settings = Settings { storage: "", raft: "[limits]\ncalls_per_principal = 1\n" };
-    let inside = Inside::start(Environment::real(), Some(observer), settings).await;
+    let inside = InProcess::start(Environment::real(), Some(observer), settings).await;
     let client = MeshClient::new(channel(&inside.cluster.nodes[0].client));
     let put = PutStateRequest { key: "key".into(), value: "value".into(), ..Default::default() };
     let get = async || {
@@ -323,7 +323,7 @@ async fn a_caller_with_too_many_calls_under_way_is_told_when_to_come_again() {
     let waits = tokio::spawn(until("the write", async move || {
         match writer.clone().put_state(put.clone()).await.map_err(Error::from) {
             Ok(_) => Some(()),
-            // A concurrent read has taken the only place.
+            // A concurrent read has taken the only slot.
             Err(Error::ResourceExhausted { .. }) => None,
             Err(error) => panic!("{error}"),
         }

@@ -31,7 +31,7 @@ fn lab(nodes: &[&str]) -> Spec {
 }
 
 /// The mesh, without the revision of its last change.
-async fn shown(client: &Client) -> Option<MeshTopology> {
+async fn lab_topology(client: &Client) -> Option<MeshTopology> {
     let mesh = client.topology().mesh_by_name("lab").await.ok()?;
     let shown = client.topology().show(&mesh.value.id).await.ok()?;
     Some(MeshTopology { changed: 0, ..shown })
@@ -42,14 +42,14 @@ async fn shown(client: &Client) -> Option<MeshTopology> {
 async fn waiting(cluster: &Cluster) -> (u64, u64, MeshTopology) {
     let client = cluster.client();
     client.topology().apply(lab(&["first"]), None).await.unwrap();
-    let before = shown(&client).await.unwrap();
+    let before = lab_topology(&client).await.unwrap();
     let leader = cluster.leader();
     let changed = client.topology().apply_to_confirm(lab(&["first", "second"]), None, WITHIN).await.unwrap();
     (leader, changed.revision, before)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_that_nobody_confirms_is_rolled_back_though_its_leader_died() {
+async fn an_unconfirmed_change_is_rolled_back_after_its_leader_died() {
     let cluster = fixture::start(3, fixture::EAGER);
     let (leader, revision, before) = waiting(&cluster).await;
     cluster.kill(leader);
@@ -60,7 +60,7 @@ async fn a_change_that_nobody_confirms_is_rolled_back_though_its_leader_died() {
     })
     .await;
     assert!(matches!(back.change.cause, Cause::Unconfirmed(_)), "{back:?}");
-    assert_eq!(shown(&client).await, Some(before), "exactly as it was");
+    assert_eq!(lab_topology(&client).await, Some(before), "exactly as it was");
     // The next change is accepted, since no change is waiting any more.
     client.topology().apply(lab(&["first", "third"]), None).await.unwrap();
     cluster.restart(leader);
@@ -74,7 +74,7 @@ async fn a_change_that_is_confirmed_by_the_next_leader_stays() {
     cluster.kill(leader);
     let client = cluster.client();
     client.topology().confirm(revision).await.unwrap();
-    let with_two = shown(&client).await.unwrap();
+    let with_two = lab_topology(&client).await.unwrap();
     assert_eq!(with_two.nodes.len(), 2);
     cluster.restart(leader);
     // The time for the confirmation passes without a rollback: the next entry of the history is the later change.

@@ -41,7 +41,7 @@ struct ReceivedEvents {
 
 impl ReceivedEvents {
     fn take(&mut self, event: Event) {
-        let told = match event {
+        let reported = match event {
             Event::Content { records, .. } => records,
             Event::Changes { revision, changes, resynced } => {
                 assert!(revision > self.last, "{revision} comes after {}", self.last);
@@ -68,7 +68,7 @@ impl ReceivedEvents {
                 return;
             }
         };
-        for change in told {
+        for change in reported {
             // The creation of the namespace is an event without a key.
             let Some(key) = change.key().map(str::to_owned) else { continue };
             assert!(change.mod_revision().is_some(), "{key} is gone");
@@ -88,17 +88,17 @@ impl Watcher {
     async fn start(client: &Client, target: Target) -> Self {
         let watching = client.watch(target).current().progress(Duration::from_millis(100));
         let mut watch: Watch = watching.start().await.unwrap();
-        let (until, mut told) = watch::channel(0);
+        let (until, mut reported) = watch::channel(0);
         let task = tokio::spawn(async move {
             let mut seen = ReceivedEvents::default();
             loop {
-                let until = *told.borrow_and_update();
+                let until = *reported.borrow_and_update();
                 if until > 0 && watch.revision() >= until {
                     return seen;
                 }
                 tokio::select! {
                     event = watch.next() => seen.take(event.unwrap()),
-                    _ = told.changed(), if until == 0 => {}
+                    _ = reported.changed(), if until == 0 => {}
                 }
             }
         });
@@ -123,12 +123,17 @@ async fn watchers(cluster: &Cluster) -> [Watcher; 3] {
 }
 
 /// Stops the watchers, and checks that they received all acknowledged writes.
-async fn prove(cluster: &Cluster, [messages, states, values]: [Watcher; 3], ledger: &Ledger) -> [ReceivedEvents; 3] {
+async fn verify_data(
+    cluster: &Cluster,
+    [messages, states, values]: [Watcher; 3],
+    ledger: &Ledger,
+) -> [ReceivedEvents; 3] {
     let until = cluster.client().state().put("last", "last").await.unwrap().revision;
     let seen = [messages.end(until).await, states.end(until).await, values.end(until).await];
-    for (seen, of) in seen.iter().zip([&ledger.messages, &ledger.states, &ledger.values]) {
-        let acknowledged =
-            of.iter().filter(|(_, told)| **told == crate::cluster::support::load::WriteOutcome::Acknowledged);
+    for (seen, writes) in seen.iter().zip([&ledger.messages, &ledger.states, &ledger.values]) {
+        let acknowledged = writes
+            .iter()
+            .filter(|(_, reported)| **reported == crate::cluster::support::load::WriteOutcome::Acknowledged);
         let lost: Vec<_> = acknowledged.filter(|(key, _)| !seen.keys.contains(*key)).collect();
         assert!(lost.is_empty(), "{} were not told: {lost:?}", lost.len());
     }
@@ -146,17 +151,17 @@ async fn a_rolling_restart_resets_no_watcher() {
     let mut quiet = cluster.client().watch(Target::Config(Keys::All)).progress(rarely).start().await.unwrap();
     let (end, mut ended) = watch::channel(());
     let quiet = tokio::spawn(async move {
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         loop {
             tokio::select! {
                 event = quiet.next() => match event.unwrap() {
                     Event::Progress { .. } => {}
-                    other => told.push(other),
+                    other => reported.push(other),
                 },
-                _ = ended.changed() => return told,
+                _ = ended.changed() => return reported,
             }
-            if !told.is_empty() {
-                return told;
+            if !reported.is_empty() {
+                return reported;
             }
         }
     });
@@ -172,13 +177,13 @@ async fn a_rolling_restart_resets_no_watcher() {
     }
     let ledger = load.finish().await;
     assert!(ledger.failures().is_empty(), "{:?}", ledger.failures());
-    for seen in prove(&cluster, watchers, &ledger).await {
+    for seen in verify_data(&cluster, watchers, &ledger).await {
         assert_eq!((seen.resets, seen.resynced), (0, 0));
     }
     // The first event of the quiet watch is the change that it waits for.
     cluster.client().config().save_json("last", "1").await.unwrap();
-    let told = tokio::time::timeout(LIMIT, quiet).await.expect("it is told in time").unwrap();
-    assert!(matches!(&told[..], [Event::Changes { resynced: false, .. }]), "{told:?}");
+    let reported = tokio::time::timeout(LIMIT, quiet).await.expect("it is told in time").unwrap();
+    assert!(matches!(&reported[..], [Event::Changes { resynced: false, .. }]), "{reported:?}");
     drop(end);
 }
 
@@ -193,7 +198,7 @@ async fn killing_all_nodes_resets_a_watcher_once_at_most() {
     cluster.start_all().await;
     load.more(300).await;
     let ledger = load.finish().await;
-    for seen in prove(&cluster, watchers, &ledger).await {
+    for seen in verify_data(&cluster, watchers, &ledger).await {
         assert!(seen.resets <= 1, "{} resets", seen.resets);
     }
 }
@@ -207,7 +212,7 @@ async fn content(client: &Client) -> BTreeMap<String, u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watcher_that_is_too_slow_is_told_so_and_shown_the_difference() {
+async fn a_slow_watcher_is_reset_and_resynchronised() {
     let cluster = Cluster::start(3, SMALL).await;
     let client = Arc::new(cluster.client());
     let value = |byte: u8| vec![byte; 256 << 10];
@@ -279,17 +284,17 @@ async fn a_watch_of_a_new_collection_begins_on_a_node_that_is_behind() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let client = cluster.client();
     let before = client.state().put("before", "1").await.unwrap().revision;
-    // The first collection needs answers of all members about their feature level, so it is created before the tests pause a node.
+    // The first collection needs all members to report their feature level, so it is created before the tests pause a node.
     client.broker("shop").collection("events").declare(Declaration::new()).await.unwrap();
     let behind = cluster.follower().await;
     for number in 0..8 {
-        let there = cluster.node(behind).pinned();
-        there.state().get("before").await.unwrap();
+        let pinned = cluster.node(behind).pinned();
+        pinned.state().get("before").await.unwrap();
         cluster.node(behind).pause();
         let name = format!("events-{number}");
         client.broker("shop").collection(&name).declare(Declaration::new()).await.unwrap();
         cluster.node(behind).resume();
-        let events = there.broker("shop").collection(&name);
+        let events = pinned.broker("shop").collection(&name);
         events.watch(&json!({})).unwrap().after(before).start().await.unwrap();
     }
 }

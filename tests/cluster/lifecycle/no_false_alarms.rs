@@ -26,7 +26,7 @@ async fn restart(node: &mut Node, while_stopped: impl FnOnce(&mut Node)) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn restarts_kills_snapshots_and_changes_of_members_raise_no_alarm() {
+async fn restarts_kills_snapshots_and_membership_changes_raise_no_alarm() {
     let mut cluster = Cluster::new(3, Settings { raft: "keep_entries = 100\nsegment_mib = 1\n", ..EAGER });
     cluster.nodes.iter_mut().for_each(|node| node.log_level = "info,openraft=error");
     cluster.start_all().await;
@@ -47,7 +47,7 @@ async fn restarts_kills_snapshots_and_changes_of_members_raise_no_alarm() {
     })
     .await;
 
-    let newcomer = cluster.lay_out(4);
+    let newcomer = cluster.prepare_node(4);
     newcomer.log_level = "info,openraft=error";
     newcomer.start();
     cluster.voter(4).await;

@@ -17,7 +17,7 @@ fn value(key: u64) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_that_is_found_while_a_node_serves_is_repaired_without_help() {
+async fn damage_found_while_a_node_serves_is_repaired_automatically() {
     let mut cluster = Cluster::start(3, Settings { raft: "keep_mib = 1\nsegment_mib = 1\n", ..EAGER }).await;
     let state = cluster.client().state();
     for key in 0..KEYS {

@@ -5,7 +5,7 @@ use std::{fs, net::TcpListener};
 
 use meshstore_test_support::processes::{Cluster, Settings, assert_unchanged, contents, copy};
 
-use crate::cluster::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::verify_data};
 
 const BYTES: usize = 100;
 
@@ -27,10 +27,10 @@ async fn a_directory_that_another_process_uses() {
     // On other ports, so that only the lock of the data directory can keep the second process out.
     let mut second = Cluster::new(1, Settings::default());
     second.nodes[0].data = cluster.nodes[0].data.clone();
-    let said = second.nodes[0].refusal(1).await;
-    assert_eq!(said, format!("data directory {} is in use by another process", cluster.nodes[0].data.display()));
+    let message = second.nodes[0].refusal(1).await;
+    assert_eq!(message, format!("data directory {} is in use by another process", cluster.nodes[0].data.display()));
     load.more(50).await;
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -54,7 +54,7 @@ async fn a_directory_of_another_node() {
     assert_unchanged(&before, &other);
     cluster.nodes[1].data = own;
     cluster.start_all().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 /// Also tests node 1, since the node with the lowest id forms new clusters: it must not form a second one.
@@ -69,13 +69,13 @@ async fn a_wiped_directory_under_an_old_id() {
         let away = data.with_extension("away");
         fs::rename(&data, &away).unwrap();
         for attempt in 0..2 {
-            let said = cluster.node(id).refusal(1).await;
+            let message = cluster.node(id).refusal(1).await;
             let begin = format!("node {id}'s data directory was wiped or replaced (the cluster knows directory ");
             let end = format!(
                 "start it as a new node, with an empty data directory and an id that the cluster has never had; add \
                  the new node to the cluster, and remove node {id} from it"
             );
-            assert!(said.starts_with(&begin) && said.ends_with(&end), "attempt {attempt}: {said}");
+            assert!(message.starts_with(&begin) && message.ends_with(&end), "attempt {attempt}: {message}");
             load.more(100).await;
         }
         fs::remove_dir_all(&data).unwrap();
@@ -83,7 +83,7 @@ async fn a_wiped_directory_under_an_old_id() {
         cluster.node(id).start();
         cluster.node(id).ready().await;
     }
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,53 +93,53 @@ async fn a_directory_without_its_log() {
     let log = data.join("mesh_consensus_log");
     let away = data.with_extension("away");
     fs::rename(&log, &away).unwrap();
-    let said = cluster.nodes[0].refusal(1).await;
-    assert!(said.starts_with(&format!("{} has lost its log, ", data.display())), "{said}");
+    let message = cluster.nodes[0].refusal(1).await;
+    assert!(message.starts_with(&format!("{} has lost its log, ", data.display())), "{message}");
     fs::remove_dir_all(&log).unwrap();
     fs::rename(&away, &log).unwrap();
     cluster.start_all().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_that_is_not_ours() {
+async fn a_directory_with_foreign_files() {
     let mut cluster = Cluster::new(1, Settings::default());
     let data = cluster.nodes[0].data.clone();
     fs::create_dir(&data).unwrap();
     fs::write(data.join("thesis.txt"), "dear to somebody").unwrap();
     let before = contents(&data);
-    let said = cluster.nodes[0].refusal(1).await;
+    let message = cluster.nodes[0].refusal(1).await;
     let begin = format!("{} is not empty (1 names, one is \"thesis.txt\") and has no IDENTITY file", data.display());
-    assert!(said.starts_with(&begin), "{said}");
+    assert!(message.starts_with(&begin), "{message}");
     assert_unchanged(&before, &data);
 }
 
 /// A node with the data of another cluster starts, but the members refuse it, and it stops with an error.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_another_cluster() {
-    let mut ours = Cluster::start(3, Settings::default()).await;
-    let mut load = Load::start(&ours, BYTES);
+    let mut cluster = Cluster::start(3, Settings::default()).await;
+    let mut load = Load::start(&cluster, BYTES);
     load.more(100).await;
     let mut others = Cluster::start(3, Settings::default()).await;
     others.terminate_all().await;
-    ours.node(2).kill();
-    let data = ours.node(2).data.clone();
+    cluster.node(2).kill();
+    let data = cluster.node(2).data.clone();
     let away = data.with_extension("away");
     fs::rename(&data, &away).unwrap();
     copy(&others.nodes[1].data, &data);
-    let said = ours.node(2).refusal(1).await;
+    let message = cluster.node(2).refusal(1).await;
     let begin = format!("{} belongs to cluster ", data.display());
     let end = "start node 2 with the data directory that it had in that cluster, or with the cluster.toml of its own";
     assert!(
-        said.starts_with(&begin) && said.contains("of the nodes in cluster.toml [1, 3] belong to cluster "),
-        "{said}"
+        message.starts_with(&begin) && message.contains("of the nodes in cluster.toml [1, 3] belong to cluster "),
+        "{message}"
     );
-    assert!(said.ends_with(end), "{said}");
+    assert!(message.ends_with(end), "{message}");
     load.more(100).await;
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&away, &data).unwrap();
-    ours.start_all().await;
-    prove(&ours, &load.finish().await, BYTES).await;
+    cluster.start_all().await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -159,12 +159,15 @@ async fn a_port_that_is_taken() {
     let node = &cluster.nodes[0];
     let ports =
         [("for HTTP", node.http.clone()), ("for peers", node.peer.clone()), ("for clients", node.client.clone())];
-    for (what, address) in ports {
+    for (description, address) in ports {
         let taken = TcpListener::bind(&address).unwrap();
-        let said = cluster.nodes[0].refusal(1).await;
-        assert!(said.starts_with(&format!("cannot listen {what} on {address}: Address already in use")), "{said}");
+        let message = cluster.nodes[0].refusal(1).await;
+        assert!(
+            message.starts_with(&format!("cannot listen {description} on {address}: Address already in use")),
+            "{message}"
+        );
         drop(taken);
     }
     cluster.start_all().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }

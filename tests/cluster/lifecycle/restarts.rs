@@ -3,7 +3,7 @@
 use meshstore::client::{NamespaceSettings, Set, Value};
 use meshstore_test_support::processes::{Cluster, EAGER, Settings, http_get, http_post, until};
 
-use crate::cluster::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::verify_data};
 
 /// Bytes of each value.
 const BYTES: usize = 200;
@@ -38,12 +38,12 @@ async fn a_rolling_restart_loses_and_refuses_nothing() {
     assert!(handed_over > 0);
     let ledger = load.finish().await;
     assert!(ledger.failures().is_empty(), "{:?}", ledger.failures());
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 /// A new leader does not yet know how far the logs of the others are, but must still hand over when it is stopped.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_stopped_as_soon_as_it_leads_hands_the_lead_on() {
+async fn a_leader_stopped_right_after_its_election_transfers_leadership() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let client = cluster.client();
     for _ in 0..4 {
@@ -58,7 +58,7 @@ async fn who_is_stopped_as_soon_as_it_leads_hands_the_lead_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_stop_in_order_and_after_a_kill_the_index_is_counted_and_kept() {
+async fn the_index_is_scanned_and_reused_after_a_clean_stop_and_after_a_kill() {
     let mut cluster = Cluster::start(3, EAGER).await;
     let client = cluster.client();
     client.namespaces().create("dropped", "{}", NamespaceSettings::default()).await.unwrap();
@@ -78,7 +78,7 @@ async fn after_a_stop_in_order_and_after_a_kill_the_index_is_counted_and_kept() 
         let log = node.log();
         assert!(log.contains(SCANNED) && !log.contains(KILLED) && !log.contains(BUILT), "node {}: {log}", node.id);
     }
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
     cluster.kill_all();
     cluster.start_all().await;
     for node in &cluster.nodes {
@@ -90,19 +90,19 @@ async fn after_a_stop_in_order_and_after_a_kill_the_index_is_counted_and_kept() 
             node.id
         );
     }
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_of_etcd_do_not_see_the_state_from_before_a_restart() {
+async fn etcd_clients_do_not_see_the_state_from_before_a_restart() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let id = cluster.leader().await;
     let others: Vec<u64> = (1..=3).filter(|other| *other != id).collect();
     let address = cluster.node(id).client.clone();
     let keys = cluster.client().kv("etcd");
     let read = async || {
-        let answer = http_post(&address, "/v3/kv/range", r#"{"key": "aw==", "serializable": true}"#).await;
-        answer.filter(|(code, _)| *code == 200).map(|(_, body)| body)
+        let response = http_post(&address, "/v3/kv/range", r#"{"key": "aw==", "serializable": true}"#).await;
+        response.filter(|(code, _)| *code == 200).map(|(_, body)| body)
     };
     keys.set_json("k", &1).await.unwrap();
     cluster.node(id).kill();

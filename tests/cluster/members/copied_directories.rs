@@ -6,7 +6,7 @@ use meshstore_test_support::processes::{Cluster, Node, Settings, copy, run, unti
 
 use crate::cluster::support::{
     load::{Ledger, Load},
-    verify::prove,
+    verify::verify_data,
 };
 
 const BYTES: usize = 100;
@@ -23,8 +23,8 @@ async fn filled(count: u64) -> (Cluster, Ledger) {
 /// Prepares a second cluster on other ports, with copies of the directories of the given nodes.
 fn copied(cluster: &Cluster, nodes: &[u64]) -> Cluster {
     let copies = Cluster::new(cluster.nodes.len() as u64, Settings::default());
-    for (original, made) in cluster.nodes.iter().zip(&copies.nodes).filter(|(node, _)| nodes.contains(&node.id)) {
-        copy(&original.data, &made.data);
+    for (original, created) in cluster.nodes.iter().zip(&copies.nodes).filter(|(node, _)| nodes.contains(&node.id)) {
+        copy(&original.data, &created.data);
     }
     copies
 }
@@ -38,9 +38,9 @@ async fn writes(cluster: &Cluster) {
 
 async fn is_a_copy(node: &mut Node, original: &str) {
     assert_eq!(node.exit().await.code(), Some(1), "{}", node.log());
-    let said = node.log();
+    let message = node.log();
     let expected = format!("is a copy: node {} runs at {original} with the same data directory", node.id);
-    assert!(said.contains(&expected) && said.contains("meshstore recover apply --data "), "{said}");
+    assert!(message.contains(&expected) && message.contains("meshstore recover apply --data "), "{message}");
 }
 
 /// The peer address of a node in the membership.
@@ -54,7 +54,7 @@ async fn recorded(cluster: &Cluster, id: u64) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_one_node_does_not_take_its_place() {
+async fn a_copy_of_one_node_does_not_displace_the_original() {
     let (mut cluster, ledger) = filled(3).await;
     let leader = cluster.leader().await;
     let id = cluster.follower().await;
@@ -67,12 +67,12 @@ async fn a_copy_of_one_node_does_not_take_its_place() {
     cluster.node(leader).kill();
     writes(&cluster).await;
     cluster.start_all().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 /// A container is moved to another machine with its volume. If the original is started again later, it is refused as a copy.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_moved_is_reached_there_and_keeps_its_place() {
+async fn a_moved_node_is_reached_at_its_new_address_and_stays_a_member() {
     let (mut cluster, ledger) = filled(3).await;
     let id = cluster.follower().await;
     assert!(cluster.node(id).terminate().await.success());
@@ -90,7 +90,7 @@ async fn a_node_that_moved_is_reached_there_and_keeps_its_place() {
     cluster.nodes[at] = moved.nodes.remove(at);
     writes(&cluster).await;
     cluster.start_all().await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -105,7 +105,7 @@ async fn copies_of_all_nodes_do_not_disturb_the_originals() {
     for (node, original) in copies.nodes.iter_mut().zip(&cluster.nodes) {
         is_a_copy(node, &original.peer).await;
     }
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -129,7 +129,7 @@ async fn a_whole_cluster_moves() {
         node.flags = &[];
     }
     moved.start_all().await;
-    prove(&moved, &ledger, BYTES).await;
+    verify_data(&moved, &ledger, BYTES).await;
 }
 
 /// One of two nodes moves while both are down, so there is no leader that could record the new address.
@@ -142,11 +142,11 @@ async fn one_of_two_nodes_moves() {
     cluster.start_all().await;
     let peer = cluster.node(2).peer.clone();
     until("the new address to be recorded", async || (recorded(&cluster, 2).await? == peer).then_some(())).await;
-    prove(&cluster, &ledger, BYTES).await;
+    verify_data(&cluster, &ledger, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_without_a_quorum_says_so() {
+async fn a_cluster_reports_a_missing_quorum() {
     let (mut cluster, _) = filled(3).await;
     let endpoints = cluster.endpoints().join(",");
     let status = ["--endpoints", &endpoints, "status"];
@@ -155,12 +155,12 @@ async fn a_cluster_without_a_quorum_says_so() {
     for id in (1..=3).filter(|id| *id != leader) {
         cluster.node(id).kill();
     }
-    let said = until("the leader to miss its quorum", async || {
+    let message = until("the leader to miss its quorum", async || {
         let (code, _, error) = run(&status);
         (code == 4).then_some(error)
     })
     .await;
-    assert!(said.contains("1 of 3 voters answer, 2 are needed"), "{said}");
+    assert!(message.contains("1 of 3 voters answer, 2 are needed"), "{message}");
     // After a restart, the stored vote still names this node as the leader, but it must not act as one without a quorum.
     cluster.node(leader).kill();
     cluster.node(leader).start();

@@ -23,7 +23,7 @@ use tonic::{Code, transport::Endpoint};
 
 use crate::cluster::support::{
     load::{Load, content},
-    verify::{prove, settle},
+    verify::{settle, verify_data},
 };
 
 const BYTES: usize = 200;
@@ -33,9 +33,9 @@ async fn member(client: &Client, id: u64) -> MemberStatus {
     members.into_iter().find(|status| status.member.as_ref().unwrap().node_id == id).unwrap()
 }
 
-fn refused<T: std::fmt::Debug>(answer: meshstore::Result<T>) -> String {
-    match answer {
-        Err(Error::Refused(why)) => why,
+fn refused<T: std::fmt::Debug>(result: meshstore::Result<T>) -> String {
+    match result {
+        Err(Error::Refused(reason)) => reason,
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -49,7 +49,7 @@ async fn a_cluster_grows_and_shrinks_and_loses_nothing() {
     let mut load = Load::start(&cluster, BYTES);
     for id in 2..=5 {
         load.more(100).await;
-        cluster.lay_out(id).start();
+        cluster.prepare_node(id).start();
         let killed = if id % 2 == 0 { id } else { cluster.leader().await };
         cluster.node(killed).kill();
         cluster.node(killed).start();
@@ -79,7 +79,7 @@ async fn a_cluster_grows_and_shrinks_and_loses_nothing() {
     let members = cluster.client().cluster().members().await.unwrap();
     let removed: Vec<u64> = members.removed.iter().map(|removed| removed.node_id).collect();
     assert_eq!((members.members.len(), removed), (3, vec![1, 2]));
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,37 +90,40 @@ async fn a_leader_that_is_removed_hands_over_and_stops() {
     let leader = cluster.leader().await;
     cluster.client().cluster().remove(leader).await.unwrap();
     load.more(100).await;
-    let mut gone = cluster.retired(leader).await;
+    let mut removed = cluster.retired(leader).await;
     let client = cluster.client();
     assert!(refused(client.cluster().remove(leader).await).contains("removed already"));
     // A new node with an empty directory cannot use the id of a removed one.
-    gone.data = gone.data.with_extension("new");
-    gone.join = cluster.nodes.iter().map(|node| node.peer.clone()).collect();
-    let said = gone.refusal(1).await;
-    assert!(said.contains("its id is retired"), "{said}");
-    prove(&cluster, &load.finish().await, BYTES).await;
+    removed.data = removed.data.with_extension("new");
+    removed.join = cluster.nodes.iter().map(|node| node.peer.clone()).collect();
+    let message = removed.refusal(1).await;
+    assert!(message.contains("its id is retired"), "{message}");
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wiped_node_comes_back_under_a_new_id_only() {
+async fn a_wiped_node_rejoins_only_under_a_new_id() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let mut load = Load::start(&cluster, BYTES);
-    cluster.lay_out(4).start();
+    cluster.prepare_node(4).start();
     cluster.voter(4).await;
     cluster.node(4).kill();
     fs::remove_dir_all(&cluster.node(4).data).unwrap();
-    let said = cluster.node(4).refusal(1).await;
-    assert!(said.starts_with("node 4's data directory was wiped or replaced (the cluster knows directory "), "{said}");
-    assert!(said.contains("an id that the cluster has never had"), "{said}");
+    let message = cluster.node(4).refusal(1).await;
+    assert!(
+        message.starts_with("node 4's data directory was wiped or replaced (the cluster knows directory "),
+        "{message}"
+    );
+    assert!(message.contains("an id that the cluster has never had"), "{message}");
     cluster.client().cluster().remove(4).await.unwrap();
     fs::remove_dir_all(&cluster.node(4).data).unwrap();
-    let said = cluster.node(4).refusal(1).await;
-    assert!(said.contains("node 4 was removed, and its id is retired"), "{said}");
+    let message = cluster.node(4).refusal(1).await;
+    assert!(message.contains("node 4 was removed, and its id is retired"), "{message}");
     cluster.nodes.retain(|node| node.id != 4);
-    cluster.lay_out(5).start();
+    cluster.prepare_node(5).start();
     cluster.voter(5).await;
     load.more(100).await;
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 /// A node that is started without `--join` waits until an operator adds it. If it is added as a learner, it stays one until it is
@@ -131,14 +134,14 @@ async fn a_node_is_invited_as_a_learner_and_promoted() {
     let client = cluster.client();
     let mut load = Load::start(&cluster, BYTES);
     load.more(200).await;
-    let node = cluster.lay_out(7);
+    let node = cluster.prepare_node(7);
     node.join.clear();
     let peer = node.peer.clone();
     assert!(refused(client.cluster().add(7, &peer, true).await).contains("start the node there first"));
     cluster.node(7).start();
     until("node 7 to wait", async || match client.cluster().add(7, &peer, true).await {
         Ok(_) => Some(()),
-        Err(Error::Refused(why)) if why.contains("start the node there first") => None,
+        Err(Error::Refused(reason)) if reason.contains("start the node there first") => None,
         Err(other) => panic!("{other}"),
     })
     .await;
@@ -156,20 +159,20 @@ async fn a_node_is_invited_as_a_learner_and_promoted() {
     client.cluster().promote(7).await.unwrap();
     assert_eq!(client.cluster().transfer_leadership(7).await.unwrap().leader_id, 7);
     assert_eq!(cluster.leader().await, 7);
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_would_lose_the_quorum_is_refused() {
+async fn a_change_that_would_lose_the_quorum_is_refused() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let client = cluster.client();
     let down = cluster.follower().await;
     cluster.node(down).kill();
     let leader = cluster.leader().await;
     let other = (1..=3).find(|id| *id != leader && *id != down).unwrap();
-    let said = refused(client.cluster().remove(other).await);
-    assert!(said.contains(&format!("removing node {other} would lose the quorum")), "{said}");
-    assert!(said.ends_with(&format!("bring back node {down} first")), "{said}");
+    let message = refused(client.cluster().remove(other).await);
+    assert!(message.contains(&format!("removing node {other} would lose the quorum")), "{message}");
+    assert!(message.ends_with(&format!("bring back node {down} first")), "{message}");
     assert!(refused(client.cluster().transfer_leadership(down).await).contains("does not answer"));
     // The node that is down can be removed, since the two others remain a quorum.
     client.cluster().remove(down).await.unwrap();
@@ -184,7 +187,7 @@ async fn what_would_lose_the_quorum_is_refused() {
 
 /// A new leader must first learn how far the logs of the others are before it can hand over the leadership.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_lead_goes_on_as_soon_as_it_has_come() {
+async fn a_new_leader_can_transfer_leadership_at_once() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let client = cluster.client();
     let mut leader = cluster.leader().await;
@@ -203,7 +206,7 @@ async fn the_lead_goes_on_as_soon_as_it_has_come() {
 async fn a_member_moves_to_another_address() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let mut load = Load::start(&cluster, BYTES);
-    cluster.lay_out(4).start();
+    cluster.prepare_node(4).start();
     cluster.voter(4).await;
     let client = cluster.client();
     assert!(cluster.node(4).terminate().await.success());
@@ -234,35 +237,35 @@ async fn a_member_moves_to_another_address() {
     client.cluster().transfer_leadership(4).await.unwrap();
     assert_eq!(cluster.leader().await, 4);
     load.more(100).await;
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 /// A node with the data directory of one cluster cannot join another.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_of_another_cluster_is_refused() {
-    let mut ours = Cluster::start(1, Settings::default()).await;
-    let theirs = Cluster::start(1, Settings::default()).await;
-    ours.lay_out(2).start();
-    ours.voter(2).await;
-    let peer = ours.node(2).peer.clone();
-    let said = refused(theirs.client().cluster().add(9, &peer, false).await);
-    assert!(said.contains("node 2 answers at"), "{said}");
-    let said = refused(theirs.client().cluster().add(2, &peer, false).await);
-    assert!(said.contains("it belongs to cluster "), "{said}");
-    assert!(ours.node(2).terminate().await.success());
-    let of_ours = std::mem::replace(&mut ours.node(2).join, vec![theirs.nodes[0].peer.clone()]);
-    let said = ours.node(2).refusal(1).await;
-    assert!(said.contains("given by --join, to cluster "), "{said}");
+    let mut cluster = Cluster::start(1, Settings::default()).await;
+    let other_cluster = Cluster::start(1, Settings::default()).await;
+    cluster.prepare_node(2).start();
+    cluster.voter(2).await;
+    let peer = cluster.node(2).peer.clone();
+    let message = refused(other_cluster.client().cluster().add(9, &peer, false).await);
+    assert!(message.contains("node 2 answers at"), "{message}");
+    let message = refused(other_cluster.client().cluster().add(2, &peer, false).await);
+    assert!(message.contains("it belongs to cluster "), "{message}");
+    assert!(cluster.node(2).terminate().await.success());
+    let of_ours = std::mem::replace(&mut cluster.node(2).join, vec![other_cluster.nodes[0].peer.clone()]);
+    let message = cluster.node(2).refusal(1).await;
+    assert!(message.contains("given by --join, to cluster "), "{message}");
     // With the right addresses, it is still a member of its own cluster.
-    ours.node(2).join = of_ours;
-    ours.start_all().await;
-    settle(&ours).await;
+    cluster.node(2).join = of_ours;
+    cluster.start_all().await;
+    settle(&cluster).await;
 }
 
 /// The leader connects to the address that a joining node reports. If nobody answers, that may be a network problem, so the node
 /// may retry. If another node answers, the configuration is wrong, and the join is refused for good.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newcomer_is_not_let_in_where_it_is_not_reached() {
+async fn a_join_is_refused_if_the_node_is_not_reachable_at_its_address() {
     let mut cluster = Cluster::start(1, Settings::default()).await;
     let peer = cluster.node(1).peer.clone();
     let channel = Endpoint::from_shared(format!("http://{peer}")).unwrap().connect().await.unwrap();
@@ -296,7 +299,7 @@ async fn a_newcomer_is_not_let_in_where_it_is_not_reached() {
 /// soon as it has this one, and would never catch up under load.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn a_newcomer_catches_up_with_what_is_written_meanwhile() {
+async fn a_joining_node_catches_up_with_concurrent_writes() {
     const WRITERS: usize = 16;
     let settings = Settings { raft: "keep_entries = 0\n", ..EAGER };
     let mut cluster = Cluster::start(1, settings).await;
@@ -320,7 +323,7 @@ async fn a_newcomer_catches_up_with_what_is_written_meanwhile() {
     }
     // About 80 MB, much more than the 1 MiB after which the memtable is flushed.
     until("enough to be sent", async || (written.load(SeqCst) >= 500 * WRITERS).then_some(())).await;
-    cluster.lay_out(2).start();
+    cluster.prepare_node(2).start();
     cluster.voter(2).await;
     stop.send_replace(true);
     writers.join_all().await;
@@ -329,7 +332,7 @@ async fn a_newcomer_catches_up_with_what_is_written_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_joins_and_needs_a_snapshot_warns_nobody() {
+async fn a_join_that_needs_a_snapshot_logs_no_warning() {
     let mut cluster = Cluster::new(3, Settings { storage: EAGER.storage, raft: "keep_entries = 0\n" });
     cluster.nodes.iter_mut().for_each(|node| node.log_level = "info,openraft=error");
     cluster.start_all().await;
@@ -338,12 +341,12 @@ async fn a_node_that_joins_and_needs_a_snapshot_warns_nobody() {
     for node in &cluster.nodes {
         until("a purge", async || node.metric("log_purged_index").await.filter(|purged| *purged > 100)).await;
     }
-    let newcomer = cluster.lay_out(4);
+    let newcomer = cluster.prepare_node(4);
     newcomer.log_level = "info,openraft=error";
     newcomer.start();
     cluster.voter(4).await;
     cluster.node(4).ready().await;
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
     assert!(cluster.node(4).log().contains("receiving a snapshot"), "{}", cluster.node(4).log());
     for node in &cluster.nodes {
         let log = node.log();

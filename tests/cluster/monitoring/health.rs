@@ -36,7 +36,7 @@ pub async fn health(address: &str, service: &str) -> Option<ServingStatus> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_a_quorum_says_so_and_why() {
+async fn a_node_reports_a_missing_quorum_with_the_reason() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let leader = cluster.leader().await;
     for node in &cluster.nodes {
@@ -69,14 +69,14 @@ async fn a_node_without_a_quorum_says_so_and_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_a_new_cluster_says_for_whom_it_waits() {
+async fn a_node_of_a_new_cluster_reports_which_nodes_it_waits_for() {
     let mut cluster = Cluster::new(2, Settings::default());
     let missing = format!("node 2 at {}", cluster.node(2).peer);
     let node = cluster.node(1);
     node.start();
     let call = async || http_post(&node.client, "/v3/kv/range", "{}").await;
-    let answers = [until("the node to refuse a call", call).await, http_get(&node.http, "/readyz").await.unwrap()];
-    for (code, text) in answers {
+    let responses = [until("the node to refuse a call", call).await, http_get(&node.http, "/readyz").await.unwrap()];
+    for (code, text) in responses {
         assert!(code == 503 && text.contains("node 1 is waiting for") && text.contains(&missing), "{code} {text}");
     }
     for (command, exit_code) in
@@ -85,7 +85,7 @@ async fn a_node_of_a_new_cluster_says_for_whom_it_waits() {
         let (code, out, error) = run(&[&["--endpoints", &node.client], command].concat());
         assert!(code == exit_code && format!("{out}{error}").contains(&missing), "{command:?}: {code} {out} {error}");
     }
-    // A client that was refused goes on by itself.
+    // A client that was refused recovers by itself.
     let client = node.pinned();
     assert!(client.cluster().status_of_all(false).await[0].1.is_err());
     cluster.node(2).start();
@@ -94,18 +94,19 @@ async fn a_node_of_a_new_cluster_says_for_whom_it_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_shows_its_services() {
+async fn a_node_lists_its_grpc_services() {
     let cluster = Cluster::start(1, Settings::default()).await;
     let address = cluster.nodes[0].client.clone();
     let mut client = ServerReflectionClient::new(channel(&address));
-    let asked = [
+    let requested = [
         MessageRequest::ListServices(String::new()),
         MessageRequest::FileContainingSymbol("meshstore.v1.ConsensusLog".into()),
         MessageRequest::FileContainingSymbol("no.such.Service".into()),
     ];
-    let requests = asked.map(|request| ServerReflectionRequest { host: String::new(), message_request: Some(request) });
-    let mut answers = client.server_reflection_info(tokio_stream::iter(requests)).await.unwrap().into_inner();
-    let mut next = async || answers.next().await.unwrap().map(|answer| answer.message_response.unwrap());
+    let requests =
+        requested.map(|request| ServerReflectionRequest { host: String::new(), message_request: Some(request) });
+    let mut responses = client.server_reflection_info(tokio_stream::iter(requests)).await.unwrap().into_inner();
+    let mut next = async || responses.next().await.unwrap().map(|response| response.message_response.unwrap());
     let Ok(MessageResponse::ListServicesResponse(listed)) = next().await else { panic!("no list of services") };
     let names: Vec<&str> = listed.service.iter().map(|service| service.name.as_str()).collect();
     for name in [MESH, "meshstore.v1.Cluster", "grpc.health.v1.Health"] {
@@ -117,11 +118,11 @@ async fn a_node_shows_its_services() {
 
     // Most tools use the older version `v1alpha` of the reflection service.
     let mut client = v1alpha::server_reflection_client::ServerReflectionClient::new(channel(&address));
-    let asked = v1alpha::server_reflection_request::MessageRequest::ListServices(String::new());
-    let request = v1alpha::ServerReflectionRequest { host: String::new(), message_request: Some(asked) };
-    let mut answers = client.server_reflection_info(tokio_stream::once(request)).await.unwrap().into_inner();
-    let answer = answers.next().await.unwrap().unwrap().message_response.unwrap();
-    let v1alpha::server_reflection_response::MessageResponse::ListServicesResponse(first) = answer else {
+    let requested = v1alpha::server_reflection_request::MessageRequest::ListServices(String::new());
+    let request = v1alpha::ServerReflectionRequest { host: String::new(), message_request: Some(requested) };
+    let mut responses = client.server_reflection_info(tokio_stream::once(request)).await.unwrap().into_inner();
+    let response = responses.next().await.unwrap().unwrap().message_response.unwrap();
+    let v1alpha::server_reflection_response::MessageResponse::ListServicesResponse(first) = response else {
         panic!("no list of services")
     };
     assert_eq!(first.service.iter().map(|service| service.name.as_str()).collect::<Vec<_>>(), names);
@@ -135,7 +136,7 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_dashboard_and_the_documents_name_is_measured() {
+async fn every_metric_in_the_dashboard_and_the_docs_is_exported() {
     let cluster = crate::cluster::encryption::start(3, Settings::default(), Some(&KeyFile::generate())).await;
     let client = cluster.client();
     let leader = cluster.leader().await;
@@ -156,9 +157,9 @@ async fn what_the_dashboard_and_the_documents_name_is_measured() {
         panels.iter().filter(|panel| panel["type"] == "row").map(|row| row["title"].as_str().unwrap()).collect();
     assert_eq!(rows, ["Health", "Traffic", "Latency", "Raft", "Storage"]);
     let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
-    let asked: Vec<&str> = targets.map(|target| target["expr"].as_str().unwrap()).collect();
-    assert!(asked.len() > 40);
-    for name in asked.iter().flat_map(|expression| metrics_in(expression)) {
+    let requested: Vec<&str> = targets.map(|target| target["expr"].as_str().unwrap()).collect();
+    assert!(requested.len() > 40);
+    for name in requested.iter().flat_map(|expression| metrics_in(expression)) {
         assert!(shown.contains(name), "the dashboard asks for {name}, which no node shows");
     }
     // Histograms are documented by their name without suffix.
@@ -191,7 +192,7 @@ async fn what_the_dashboard_and_the_documents_name_is_measured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_is_followed_from_the_follower_that_got_it_to_the_entry_on_all_nodes() {
+async fn a_call_is_traceable_from_the_follower_to_the_log_entry_on_all_nodes() {
     const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
     let mut cluster = Cluster::new(3, Settings::default());
     for node in &mut cluster.nodes {
@@ -237,7 +238,7 @@ async fn a_call_is_followed_from_the_follower_that_got_it_to_the_entry_on_all_no
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_probes_of_etcd_tell_whether_there_is_a_leader() {
+async fn the_etcd_probes_report_whether_there_is_a_leader() {
     let mut cluster = Cluster::start(2, Settings::default()).await;
     let address = cluster.nodes[0].client.clone();
     let expect = async |path: &str, code: u16, text: &str| {

@@ -1,4 +1,4 @@
-//! What a node tells systemd, heard at a socket of the test.
+//! A node's notifications to systemd, received on a socket of the test.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use meshstore_test_support::processes::{Cluster, Settings};
 use tokio::{net::UnixDatagram, time::timeout};
 
 /// The messages up to and including the first one that begins with this text.
-async fn told_until(socket: &UnixDatagram, wanted: &str) -> Vec<String> {
-    let mut told = Vec::new();
+async fn messages_until(socket: &UnixDatagram, expected: &str) -> Vec<String> {
+    let mut messages = Vec::new();
     let listen = async {
-        while !told.last().is_some_and(|last: &String| last.starts_with(wanted)) {
+        while !messages.last().is_some_and(|last: &String| last.starts_with(expected)) {
             let mut buffer = [0; 4096];
             let length = socket.recv(&mut buffer).await.unwrap();
-            told.push(String::from_utf8_lossy(&buffer[..length]).trim_end().to_owned());
+            messages.push(String::from_utf8_lossy(&buffer[..length]).trim_end().to_owned());
         }
     };
-    let heard = timeout(Duration::from_secs(60), listen).await;
-    assert!(heard.is_ok(), "{wanted} was not told: {told:?}");
-    told
+    let received = timeout(Duration::from_secs(60), listen).await;
+    assert!(received.is_ok(), "{expected} was not told: {messages:?}");
+    messages
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -35,20 +35,20 @@ async fn a_node_is_ready_with_a_quorum_and_alive_without_one() {
     node.binary = program;
     node.environment = vec![("NOTIFY_SOCKET", path.to_str().unwrap().to_owned().leak()), ("WATCHDOG_USEC", "400000")];
     node.start();
-    let alone = told_until(&socket, "WATCHDOG=1").await;
+    let alone = messages_until(&socket, "WATCHDOG=1").await;
     assert!(alone.len() == 2 && alone[0].starts_with("STATUS=not ready: starting"), "{alone:?}");
 
     cluster.node(2).start();
-    let formed = told_until(&socket, "READY=1").await;
+    let formed = messages_until(&socket, "READY=1").await;
     assert_eq!(formed[formed.len() - 2], "STATUS=ready");
 
     cluster.node(2).kill();
-    told_until(&socket, "STATUS=not ready").await;
+    messages_until(&socket, "STATUS=not ready").await;
     for _ in 0..3 {
-        told_until(&socket, "WATCHDOG=1").await;
+        messages_until(&socket, "WATCHDOG=1").await;
     }
     cluster.node(1).signal(rustix::process::Signal::TERM);
-    told_until(&socket, "STOPPING=1").await;
+    messages_until(&socket, "STOPPING=1").await;
     drop(socket);
     assert!(cluster.node(1).exit().await.success());
 }
@@ -65,7 +65,7 @@ async fn a_name_with_an_at_sign_is_an_abstract_socket() {
     let mut cluster = Cluster::new(1, Settings::default());
     cluster.node(1).environment = vec![("NOTIFY_SOCKET", format!("@{name}").leak()), ("WATCHDOG_USEC", "0")];
     cluster.node(1).start();
-    let told = told_until(&socket, "READY=1").await;
-    assert!(!told.contains(&"WATCHDOG=1".into()), "{told:?}");
+    let messages = messages_until(&socket, "READY=1").await;
+    assert!(!messages.contains(&"WATCHDOG=1".into()), "{messages:?}");
     assert!(cluster.node(1).log().contains("WATCHDOG_USEC=0 must be a number above 0"));
 }

@@ -50,7 +50,7 @@ impl Collector {
                 return server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
             }
             while let Ok((stream, _)) = listener.accept().await {
-                collector.answer(stream).await;
+                collector.respond(stream).await;
             }
         });
         vec![
@@ -61,7 +61,7 @@ impl Collector {
         ]
     }
 
-    async fn answer(&self, stream: TcpStream) -> Option<()> {
+    async fn respond(&self, stream: TcpStream) -> Option<()> {
         let mut stream = BufReader::new(stream);
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
@@ -90,16 +90,17 @@ impl Collector {
     async fn child(&self, parent: &[u8], node: impl ToString, name: &str) -> Span {
         let node = node.to_string();
         let spans = || self.0.lock().unwrap().clone();
-        let is_it = |(of, span): &(String, Span)| *of == node && span.name == name && span.parent_span_id == parent;
-        until(&format!("the span {name} of {node:?}"), async || spans().into_iter().find(is_it)).await.1
+        let is_match =
+            |(node_id, span): &(String, Span)| *node_id == node && span.name == name && span.parent_span_id == parent;
+        until(&format!("the span {name} of {node:?}"), async || spans().into_iter().find(is_match)).await.1
     }
 }
 
 async fn command(environment: &[(&str, &str)], arguments: &[&str]) -> String {
     let output = Command::new(binary()).args(arguments).envs(environment.iter().copied()).output().await.unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success(), "{said}");
-    said
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{stderr}");
+    stderr
 }
 
 async fn traced(nodes: u64, environment: &[(&'static str, &'static str)]) -> Cluster {
@@ -181,17 +182,17 @@ async fn a_command_that_exports_nothing_passes_its_parent_on_to_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_collector_is_reached_with_its_authority_and_a_client_certificate() {
+async fn a_collector_is_reached_with_its_ca_and_a_client_certificate() {
     let cluster = traced(1, &[]).await;
     let home = tempfile::tempdir().unwrap();
     let file = |name: &str| home.path().join("tls").join(name).display().to_string();
     command(&[], &["security", "init", &file(""), "--node", "1=127.0.0.1"]).await;
-    let authority = file("ca.crt");
+    let ca = file("ca.crt");
     let certificate = file("node-1.crt");
     let key = file("node-1.key");
     let pem = |path: &str| std::fs::read(path).unwrap();
     let tls = ServerTlsConfig::new().identity(Identity::from_pem(pem(&certificate), pem(&key)));
-    let mut server = Server::builder().tls_config(tls.client_ca_root(Certificate::from_pem(pem(&authority)))).unwrap();
+    let mut server = Server::builder().tls_config(tls.client_ca_root(Certificate::from_pem(pem(&ca)))).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let collector = Collector::default();
     let address = listener.local_addr().unwrap().to_string();
@@ -200,13 +201,14 @@ async fn a_collector_is_reached_with_its_authority_and_a_client_certificate() {
     let environment = [
         (ENDPOINT, address.as_str()),
         ("OTEL_EXPORTER_OTLP_PROTOCOL", "gRPC"),
-        ("OTEL_EXPORTER_OTLP_CERTIFICATE", &authority),
+        ("OTEL_EXPORTER_OTLP_CERTIFICATE", &ca),
         ("OTEL_EXPORTER_OTLP_TRACES_CLIENT_CERTIFICATE", &certificate),
         ("OTEL_EXPORTER_OTLP_CLIENT_KEY", &key),
         ("OTEL_PROPAGATORS", "tracecontext,b3"),
     ];
-    let said = command(&environment, &["state", "put", "key", "value", "--endpoints", &cluster.nodes[0].client]).await;
-    assert_eq!(said, "warning: OTEL_PROPAGATORS=b3 is ignored: meshstore supports tracecontext, baggage\n");
+    let stderr =
+        command(&environment, &["state", "put", "key", "value", "--endpoints", &cluster.nodes[0].client]).await;
+    assert_eq!(stderr, "warning: OTEL_PROPAGATORS=b3 is ignored: meshstore supports tracecontext, baggage\n");
     collector.child(&[], "", "meshstore state put").await;
 }
 
@@ -217,8 +219,8 @@ async fn traces_that_cannot_be_sent_stop_nothing() {
     let put = ["state", "put", "key", "value", "--endpoints", &cluster.nodes[0].client];
     assert_eq!(command(&[down, ("NO_PROXY", "*")], &put).await, "");
     for wrong in [vec![down, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json")], vec![(ENDPOINT, "no url")]] {
-        let said = command(&wrong, &put).await;
-        assert!(said.starts_with("warning: no traces are sent: "), "{wrong:?}: {said}");
+        let stderr = command(&wrong, &put).await;
+        assert!(stderr.starts_with("warning: no traces are sent: "), "{wrong:?}: {stderr}");
     }
     cluster.terminate_all().await;
 }

@@ -70,9 +70,9 @@ async fn rotate_token(secured: &Secured) -> String {
 }
 
 fn issue(secured: &Secured, lifetime: Duration) -> Issued {
-    let authority = Authority::open(&read(secured, "ca.crt"), &read(secured, "ca.key")).unwrap();
+    let ca = Authority::open(&read(secured, "ca.crt"), &read(secured, "ca.key")).unwrap();
     let now_ms = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap());
-    authority.client(&Principal::Person("admin".into()), now_ms, lifetime).unwrap()
+    ca.client(&Principal::Person("admin".into()), now_ms, lifetime).unwrap()
 }
 
 async fn next_revision(watch: &mut Watch) -> Result<u64, Error> {
@@ -85,7 +85,7 @@ async fn next_revision(watch: &mut Watch) -> Result<u64, Error> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_that_a_client_has_begun_outlives_its_token() {
+async fn ongoing_client_operations_survive_a_token_rotation() {
     let secured = Secured::start(1).await;
     let path = rotate_token(&secured).await;
     let client = builder(&secured).token_file(&path).connect().await.unwrap();
@@ -132,7 +132,7 @@ async fn all_that_a_client_has_begun_outlives_its_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_of_another_principal_may_follow() {
+async fn a_client_can_rotate_to_a_token_of_another_principal() {
     let secured = Secured::start(1).await;
     let path = rotate_token(&secured).await;
     let client = builder(&secured).token_file(&path).connect().await.unwrap();
@@ -175,7 +175,7 @@ async fn a_certificate_is_replaced_before_it_expires() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_follows_the_cluster_to_another_authority() {
+async fn a_client_follows_the_cluster_to_another_ca() {
     let mut secured = Secured::start(1).await;
     let next = Secured::new(1);
     let tls = Tls::from_file(secured.ca()).identity_files(next.tls.join("admin.crt"), next.tls.join("admin.key"));
@@ -197,7 +197,7 @@ async fn a_client_follows_the_cluster_to_another_authority() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_command_follows_its_token_file() {
+async fn the_cli_reloads_its_token_file() {
     let secured = Secured::start(1).await;
     let path = rotate_token(&secured).await;
     let state = builder(&secured).token_file(&path).connect().await.unwrap().state();

@@ -6,7 +6,7 @@ use meshstore::config::{Cluster, Config, Flags};
 
 use super::assert_outcomes;
 
-const RIGHT: &str = "cluster.name = 'c'
+const VALID_CONFIG: &str = "cluster.name = 'c'
 node = [{ id = 1, client = 'a:1', peer = 'a:2', http = 'a:3' }]
 tls = { cert = 'c', key = 'k' }
 [[auth.spiffe]]
@@ -20,7 +20,7 @@ rules = [{ value = '{name}', principal = 'person/{name}' }]
 ";
 
 #[test]
-fn a_mistake_is_named_with_its_line() {
+fn a_config_error_is_reported_with_its_line() {
     let outcome = |text: String| {
         Cluster::parse(&text, Path::new("c")).map_or_else(|error| error.to_string(), |_| "accepted".into())
     };
@@ -55,7 +55,7 @@ fn a_mistake_is_named_with_its_line() {
         ),
         ("tls =", "# tls =", "c:9: tokens need [tls]"),
     ];
-    assert_outcomes(cases.map(|(from, to, expected)| (outcome(RIGHT.replace(from, to)), expected)));
+    assert_outcomes(cases.map(|(from, to, expected)| (outcome(VALID_CONFIG.replace(from, to)), expected)));
 }
 
 /// A node that ran without such a setting would admit callers whom the file excludes.
@@ -74,5 +74,5 @@ fn the_released_type_refuses_settings_that_it_would_lose() {
         ("bundle", "shared_bundle = true\nbundle", "cannot hold the setting shared_bundle"),
         ("[[auth.spiffe]]", "[auth]\ncommon_names = true\n[[auth.spiffe]]", "cannot hold the setting common_names"),
     ];
-    assert_outcomes(cases.map(|(from, to, expected)| (outcome(RIGHT.replace(from, to)), expected)));
+    assert_outcomes(cases.map(|(from, to, expected)| (outcome(VALID_CONFIG.replace(from, to)), expected)));
 }

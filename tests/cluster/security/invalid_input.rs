@@ -13,7 +13,7 @@ use tokio::{
 };
 use tonic::Code;
 
-use crate::cluster::support::{load::Load, verify::prove};
+use crate::cluster::support::{load::Load, verify::verify_data};
 
 const BYTES: usize = 100;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -60,8 +60,8 @@ fn openings(seed: u64) -> Vec<Vec<u8>> {
     ]
 }
 
-/// Connects, sends these bytes, and waits shortly for an answer. Returns the open connection.
-async fn say(address: &str, bytes: &[u8]) -> Option<TcpStream> {
+/// Connects, sends these bytes, and waits shortly for a response. Returns the open connection.
+async fn send_bytes(address: &str, bytes: &[u8]) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(address).await.ok()?;
     // The node may close the connection before it has read everything.
     let _ = stream.write_all(bytes).await;
@@ -74,17 +74,17 @@ async fn garbage_on_every_port() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let mut load = Load::start(&cluster, BYTES);
     load.more(100).await;
-    let mut talks = JoinSet::new();
+    let mut connections = JoinSet::new();
     for node in &cluster.nodes {
         for (seed, address) in [&node.client, &node.peer, &node.http].into_iter().enumerate() {
             for opening in openings(node.id * 3 + seed as u64).into_iter().cycle().take(60) {
                 let address = address.clone();
-                talks.spawn(async move { say(&address, &opening).await });
+                connections.spawn(async move { send_bytes(&address, &opening).await });
             }
         }
     }
     // Keeps all connections open until the last one is established.
-    let streams = talks.join_all().await;
+    let streams = connections.join_all().await;
     load.more(300).await;
     drop(streams);
     load.more(100).await;
@@ -92,7 +92,7 @@ async fn garbage_on_every_port() {
         node.ready().await;
         assert!(!node.log().contains("panicked"), "{}", node.log());
     }
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -112,7 +112,7 @@ async fn two_thousand_idle_connections() {
     cluster.node(leader).ready().await;
     drop(idle);
     load.more(100).await;
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 /// Even with too many connections, a node must have file descriptors left to flush its data.
@@ -145,7 +145,7 @@ async fn more_connections_than_a_node_may_open() {
     drop(idle);
     cluster.node(leader).ready().await;
     cluster.node(leader).pinned().state().list_all("").await.unwrap();
-    prove(&cluster, &load.finish().await, BYTES).await;
+    verify_data(&cluster, &load.finish().await, BYTES).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -173,7 +173,7 @@ async fn a_message_that_is_too_large() {
 
 /// Without a quorum, a node cannot answer linearizable reads, but it must end such calls with an error.
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_without_a_deadline_end_all_the_same() {
+async fn calls_without_a_deadline_still_end_without_a_quorum() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     cluster.node(2).kill();
     cluster.node(3).kill();

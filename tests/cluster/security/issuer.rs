@@ -71,7 +71,7 @@ pub struct Issuer {
 
 #[derive(Default)]
 struct Site {
-    answers: BTreeMap<String, String>,
+    responses: BTreeMap<String, String>,
     key_fetches: usize,
 }
 
@@ -82,17 +82,21 @@ impl Issuer {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let site = Arc::default();
         let issuer = Self { url: url.clone(), server: tokio::spawn(serve(listener, Arc::clone(&site))), site };
-        issuer.answer(DISCOVERY, "200 OK", &json!({ "issuer": url, "jwks_uri": format!("{url}/keys") }));
+        issuer.set_response(DISCOVERY, "200 OK", &json!({ "issuer": url, "jwks_uri": format!("{url}/keys") }));
         issuer.list(&[Key(1)]);
         issuer
     }
 
-    pub fn answer(&self, path: &str, head: &str, body: &Value) {
-        self.site.lock().unwrap().answers.insert(path.into(), format!("HTTP/1.0 {head}\r\n\r\n{body}"));
+    pub fn set_response(&self, path: &str, head: &str, body: &Value) {
+        self.site.lock().unwrap().responses.insert(path.into(), format!("HTTP/1.0 {head}\r\n\r\n{body}"));
     }
 
     pub fn list(&self, keys: &[Key]) {
-        self.answer("/keys", "200 OK", &json!({ "keys": keys.iter().map(|key| key.public()).collect::<Vec<_>>() }));
+        self.set_response(
+            "/keys",
+            "200 OK",
+            &json!({ "keys": keys.iter().map(|key| key.public()).collect::<Vec<_>>() }),
+        );
     }
 
     pub fn key_fetches(&self) -> usize {
@@ -105,7 +109,7 @@ impl Issuer {
 
     /// From now on it hangs up on every request.
     pub fn fail(&self) {
-        self.site.lock().unwrap().answers.clear();
+        self.site.lock().unwrap().responses.clear();
     }
 }
 
@@ -122,8 +126,8 @@ async fn serve(listener: TcpListener, site: Arc<Mutex<Site>>) {
         while stream.read_line(&mut head).await.is_ok_and(|bytes| bytes > "\r\n".len()) {}
         let path = head.split(' ').nth(1).unwrap_or_default();
         site.lock().unwrap().key_fetches += usize::from(path == "/keys");
-        let answer = site.lock().unwrap().answers.get(path).cloned().unwrap_or_default();
-        // A node hangs up on an answer that is too long.
-        let _ = stream.write_all(answer.as_bytes()).await;
+        let response = site.lock().unwrap().responses.get(path).cloned().unwrap_or_default();
+        // A node hangs up on a response that is too long.
+        let _ = stream.write_all(response.as_bytes()).await;
     }
 }

@@ -176,7 +176,7 @@ async fn a_key_file_is_read_again_unless_it_is_broken() {
 }
 
 #[tokio::test]
-async fn wrong_answers_of_an_issuer_are_reported() {
+async fn invalid_responses_of_an_issuer_are_reported() {
     let issuer = Issuer::start().await;
     let secured = Secured::new(1);
     secured.configure(&table(&issuer.url));
@@ -189,7 +189,7 @@ async fn wrong_answers_of_an_issuer_are_reported() {
         (DISCOVERY, "200 OK", json!({ "issuer": "other", "jwks_uri": "" }), "is that of the issuer \"other\""),
         (DISCOVERY, "200 OK", json!({ "issuer": issuer.url, "jwks_uri": "urn:keys" }), "must be a URL with https://"),
     ] {
-        issuer.answer(path, head, &body);
+        issuer.set_response(path, head, &body);
         let security = secured.security();
         security.fetch_keys().await;
         outcomes.push((security.report(&[]).issuers.remove(0).problem, expected));
@@ -210,7 +210,7 @@ async fn tokens_with_unknown_keys_share_a_fetch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roles_of_groups_hold_at_every_edge_of_every_node() {
+async fn group_roles_apply_at_every_edge_of_every_node() {
     let issuer = Issuer::start().await;
     let secured = start(3, &issuer).await;
     let ada = json!({ "sub": "7", "email": "ada@example.com", "email_verified": true });
@@ -240,9 +240,9 @@ async fn roles_of_groups_hold_at_every_edge_of_every_node() {
     }
 
     let done = |words: &str| {
-        let (code, said) = command(&secured, &dba, words);
-        assert_eq!(code, 0, "{words}: {said}");
-        said
+        let (code, output) = command(&secured, &dba, words);
+        assert_eq!(code, 0, "{words}: {output}");
+        output
     };
     let transaction = done("kv begin");
     done(&format!("state put inside 1 --transaction {}", transaction.trim()));
@@ -285,7 +285,7 @@ async fn roles_of_groups_hold_at_every_edge_of_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn subjects_of_every_edge_stand_in_the_audit_trail() {
+async fn subjects_of_every_edge_appear_in_the_audit_trail() {
     let issuer = Issuer::start().await;
     let secured = start(1, &issuer).await;
     let token = |subject: &str| issuer.token(Key(1), &json!({ "sub": subject, "groups": ["dba"] }));
@@ -383,9 +383,9 @@ async fn calls_that_wait_do_not_outlive_their_token() {
         (Edge::Connect, receive()),
         (Edge::Grpc, acquire(waiter)),
         (Edge::EtcdGrpc, campaign(waiter)),
-        (Edge::Grpc, calls::read_of_the_future().within(Duration::from_millis(2_500))),
+        (Edge::Grpc, calls::read_at_future_revision().within(Duration::from_millis(2_500))),
     ];
-    // Our client goes on with its renewed token.
+    // The native client continues with its renewed token.
     let rotating = builder.token_file(secured.token_file("rotating.jwt", &expiring)).connect_lazy().unwrap();
     let send_later = async {
         secured.token_file("rotating.jwt", &token(3_600));
@@ -398,7 +398,7 @@ async fn calls_that_wait_do_not_outlive_their_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_etcd_logs_in_with_a_token_or_learns_why_not() {
+async fn an_etcd_client_logs_in_with_a_token_or_gets_the_reason() {
     let issuer = Issuer::start().await;
     let secured = start(1, &issuer).await;
     let stranger = Caller::new(Edge::EtcdGrpc, &secured.cluster.nodes[0], secured.ca().as_ref(), None).await;

@@ -27,7 +27,7 @@ use super::{
 
 /// Long enough that a busy machine causes no election.
 const ELECTION: &str = "election_min_ms = 3000\nelection_max_ms = 4000\n";
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const CART: &str = "spiffe://prod/ns/shop/sa/cart";
 const OPERATOR: &str = "spiffe://prod/operator";
 const PROD: &str = "[[auth.spiffe]]\ntrust_domain = 'prod'\nbundle = 'tls/prod.pem'\nrules = [
@@ -35,7 +35,7 @@ const PROD: &str = "[[auth.spiffe]]\ntrust_domain = 'prod'\nbundle = 'tls/prod.p
     { id = 'spiffe://prod/operator', principal = 'person/admin' },
     { id = 'spiffe://prod/node/{id}', principal = 'node/{id}' }]\n";
 
-/// A cluster whose clients may have SVIDs of this authority.
+/// A cluster whose clients may have SVIDs of this CA.
 fn trusting(count: u64, prod: &Authority) -> Secured {
     let secured = Secured::with_settings(count, Settings { raft: ELECTION, ..Settings::default() });
     secured.configure(PROD);
@@ -53,11 +53,11 @@ fn of_svids(count: u64, prod: &Authority) -> Secured {
 }
 
 /// The name `mesh` is for plain clients. Nodes are called by their IP addresses, which the SVIDs lack.
-fn issue_to_nodes(secured: &Secured, authority: &Authority) {
+fn issue_to_nodes(secured: &Secured, ca: &Authority) {
     for node in &secured.cluster.nodes {
         let name = SanType::DnsName("mesh".try_into().unwrap());
-        let svid = authority
-            .svid_with(&format!("spiffe://prod/node/{}", node.id), |params| params.subject_alt_names.push(name));
+        let svid =
+            ca.svid_with(&format!("spiffe://prod/node/{}", node.id), |params| params.subject_alt_names.push(name));
         svid.write(&secured.tls, &format!("node-{}", node.id));
     }
 }
@@ -72,7 +72,7 @@ fn channel(address: &str, host: &str, ca: &str, svid: &Svid) -> Channel {
     Channel::from_shared(format!("https://{address}")).unwrap().tls_config(tls).unwrap().connect_lazy()
 }
 
-/// To the first node of a cluster with its own authority.
+/// To the first node of a cluster with its own CA.
 fn channel_to(secured: &Secured, svid: &Svid) -> Channel {
     channel(&secured.cluster.nodes[0].client, "127.0.0.1", &fs::read_to_string(secured.ca()).unwrap(), svid)
 }
@@ -97,7 +97,7 @@ async fn watch(channel: Channel) -> Option<impl Future<Output = tonic::Status>> 
             }
         }
     };
-    Some(async { tokio::time::timeout(PATIENCE, end).await.expect("the watch ends") })
+    Some(async { tokio::time::timeout(WAIT_TIMEOUT, end).await.expect("the watch ends") })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -155,7 +155,7 @@ async fn a_federated_partner_cannot_sign_for_another_domain() {
 }
 
 #[test]
-fn a_bundle_is_refused_if_it_is_mixed_and_does_not_say_which_cas_are_whose() {
+fn a_mixed_bundle_is_refused_unless_its_cas_name_their_domain() {
     let [one, two] = ["one", "two"].map(|name| Authority::new(name).bundle());
     let [prod, lab] = ["prod", "lab"].map(|name| Authority::of_domain(name).bundle());
     let secured = trusting(1, &Authority::new("prod"));
@@ -181,13 +181,13 @@ fn a_bundle_is_refused_if_it_is_mixed_and_does_not_say_which_cas_are_whose() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_as_other_systems_make_them() {
+async fn certificates_in_the_formats_of_other_systems() {
     // Name constraints that permit the URIs of the host `prod`.
     let constraint = CustomExtension::from_oid_content(&[2, 5, 29, 30], b"\x30\x0a\xa0\x08\x30\x06\x86\x04prod".into());
     let constrained = Authority::with("constrained", |params| params.custom_extensions.push(constraint));
     let [prod, for_tokens, company] = ["prod", "for tokens", "company"].map(Authority::new);
-    let key = |authority: &Authority, purpose: &str| {
-        let base64: String = authority.bundle().lines().filter(|line| !line.starts_with("-----")).collect();
+    let key = |ca: &Authority, purpose: &str| {
+        let base64: String = ca.bundle().lines().filter(|line| !line.starts_with("-----")).collect();
         serde_json::json!({ "use": purpose, "kty": "EC", "x5c": [base64] })
     };
     let keys = [key(&prod, "x509-svid"), key(&constrained, "x509-svid"), key(&for_tokens, "jwt-svid")];
@@ -240,7 +240,7 @@ async fn a_client_is_made_to_reconnect_and_its_streams_end_with_its_certificate(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_of_etcd_ends_with_its_certificate_in_a_way_that_clients_resume() {
+async fn an_etcd_watch_ends_resumably_when_its_certificate_expires() {
     let prod = Authority::new("prod");
     let mut secured = trusting(1, &prod);
     secured.cluster.start_all().await;
@@ -255,13 +255,13 @@ async fn a_watch_of_etcd_ends_with_its_certificate_in_a_way_that_clients_resume(
         events.message().await.ok()?.filter(|created| !created.canceled).map(|_| events)
     })
     .await;
-    let status = tokio::time::timeout(PATIENCE, events.message()).await.expect("the watch ends").unwrap_err();
+    let status = tokio::time::timeout(WAIT_TIMEOUT, events.message()).await.expect("the watch ends").unwrap_err();
     assert_eq!(status.code(), Code::Unavailable, "{status}");
     assert_eq!(status.message(), "the client's certificate has expired");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_id_stands_in_the_audit_trail() {
+async fn a_spiffe_id_appears_in_the_audit_trail() {
     let prod = Authority::new("prod");
     let mut secured = trusting(1, &prod);
     secured.cluster.start_all().await;
@@ -274,7 +274,7 @@ async fn an_id_stands_in_the_audit_trail() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]
-async fn nodes_change_their_svids_and_their_authority_without_a_failed_call() {
+async fn nodes_rotate_their_svids_and_their_ca_without_a_failed_call() {
     let old = Authority::new("old");
     let new = Authority::new("new");
     let both = old.bundle() + &new.bundle();
@@ -283,8 +283,8 @@ async fn nodes_change_their_svids_and_their_authority_without_a_failed_call() {
     fs::write(&bundle, &both).unwrap();
     secured.cluster.start_all().await;
     let nodes = &secured.cluster.nodes;
-    let connect = |authority: &Authority| -> Vec<_> {
-        nodes.iter().map(|node| channel(&node.client, "mesh", &both, &authority.svid(OPERATOR))).collect()
+    let connect = |ca: &Authority| -> Vec<_> {
+        nodes.iter().map(|node| channel(&node.client, "mesh", &both, &ca.svid(OPERATOR))).collect()
     };
     let channels = connect(&new);
     let use_all_nodes = async || {
@@ -326,7 +326,7 @@ async fn nodes_change_their_svids_and_their_authority_without_a_failed_call() {
 }
 
 #[tokio::test]
-async fn a_node_cannot_answer_for_another() {
+async fn a_node_cannot_impersonate_another() {
     let secured = of_svids(1, &Authority::new("prod"));
     let net = secured.security().net(&(Arc::new(RealNet) as Arc<dyn Net>), Callers::Peers);
     let mut listener = net.listen("127.0.0.1:0").await.unwrap();
@@ -351,7 +351,7 @@ fn a_broken_bundle_does_not_keep_an_svid_from_being_renewed() {
 }
 
 #[test]
-fn an_svid_is_judged_by_its_id_and_its_own_lifetime() {
+fn an_svid_is_validated_by_its_id_and_its_own_lifetime() {
     let prod = Authority::new("prod");
     let secured = of_svids(1, &prod);
     let node = &secured.cluster.nodes[0];
@@ -372,15 +372,15 @@ fn an_svid_is_judged_by_its_id_and_its_own_lifetime() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn our_client_verifies_nodes_by_their_id() {
+async fn the_client_verifies_nodes_by_their_spiffe_id() {
     let prod = Authority::new("prod");
     let federated = |bundle: String| Tls::new(bundle + &prod.bundle()).server_id("spiffe://prod/node/*");
     let partner = Authority::of_domain("partner").bundle();
     let mut secured = of_svids(1, &prod);
     secured.cluster.start_all().await;
     let own = prod.svid(OPERATOR);
-    let tls = |authority: &Authority| Tls::new(authority.bundle()).identity(own.cert.as_str(), own.key.as_str());
-    let client = Client::builder().endpoints(secured.cluster.endpoints()).deadline(PATIENCE);
+    let tls = |ca: &Authority| Tls::new(ca.bundle()).identity(own.cert.as_str(), own.key.as_str());
+    let client = Client::builder().endpoints(secured.cluster.endpoints()).deadline(WAIT_TIMEOUT);
     let mut outcomes = Vec::new();
     for (tls, expected) in [
         (tls(&prod).server_id("spiffe://prod/node/*"), "accepted"),
@@ -398,7 +398,7 @@ async fn our_client_verifies_nodes_by_their_id() {
 
 /// No node starts with such a certificate, so a plain TLS server presents it.
 #[tokio::test]
-async fn our_client_refuses_a_server_whose_svid_may_sign() {
+async fn the_client_refuses_a_server_whose_svid_may_sign() {
     use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 
     let prod = Authority::of_domain("prod");

@@ -1,4 +1,4 @@
-//! The authority of a SPIFFE trust domain, for tests.
+//! The CA of a SPIFFE trust domain, for tests.
 
 use std::{
     fs,

@@ -141,7 +141,7 @@ impl Secured {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_is_known_is_served_and_nobody_else() {
+async fn only_authenticated_callers_are_served() {
     let secured = Secured::start(3).await;
     let other = Secured::new(1);
     let ca = secured.ca();
@@ -180,7 +180,7 @@ async fn whoever_is_known_is_served_and_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_calls_in_plain_text_is_told_by_the_answer() {
+async fn a_mismatch_of_tls_and_plaintext_is_explained_in_the_error() {
     let secured = Secured::start(1).await;
     let channel = channel(&secured.cluster.nodes[0].client);
     let get = MeshClient::new(channel.clone()).get_state(GetStateRequest { read: None, key: "key".into() }).await;
@@ -197,7 +197,7 @@ async fn whoever_calls_in_plain_text_is_told_by_the_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_gets_no_answer_at_a_peer_s_address() {
+async fn the_peer_port_refuses_callers_without_a_node_certificate() {
     let secured = Secured::start(1).await;
     let read = |name: &str| fs::read(secured.tls.join(name)).unwrap();
     let ask = async |tls: ClientTlsConfig| {
@@ -206,11 +206,11 @@ async fn a_client_gets_no_answer_at_a_peer_s_address() {
         let channel = Channel::from_shared(address).unwrap().tls_config(tls).unwrap().connect_lazy();
         PeerClient::new(channel).identify(IdentifyRequest {}).await
     };
-    let of = |name: &str| {
+    let identity_of = |name: &str| {
         ClientTlsConfig::new().identity(Identity::from_pem(read(&format!("{name}.crt")), read(&format!("{name}.key"))))
     };
-    assert_eq!(ask(of("node-1")).await.unwrap().into_inner().node_id, 1);
-    let refused = ask(of("admin")).await.unwrap_err();
+    assert_eq!(ask(identity_of("node-1")).await.unwrap().into_inner().node_id, 1);
+    let refused = ask(identity_of("admin")).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied);
     assert!(refused.message().contains("the caller's certificate is for person/admin"), "{refused}");
     assert!(ask(ClientTlsConfig::new()).await.is_err(), "without a certificate there is no connection");
@@ -264,8 +264,8 @@ async fn certificates_and_tokens_change_while_the_nodes_run() {
 
     // Revoking a token also ends its open watches.
     let endpoints = secured.cluster.nodes.iter().map(|node| node.client.clone());
-    let authority = fs::read_to_string(&ca).unwrap();
-    let client = Client::builder().endpoints(endpoints).tls(Tls::new(authority)).token(token.trim());
+    let ca_pem = fs::read_to_string(&ca).unwrap();
+    let client = Client::builder().endpoints(endpoints).tls(Tls::new(ca_pem)).token(token.trim());
     let watching = client.connect().await.unwrap().watch(Target::State(Keys::All));
     let mut watch = watching.progress(Duration::from_millis(100)).start().await.unwrap();
     let id = token.split('_').nth(1).unwrap();
@@ -287,16 +287,19 @@ async fn certificates_and_tokens_change_while_the_nodes_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_that_do_not_fit_keep_a_node_from_starting() {
+async fn a_missing_tls_key_prevents_startup() {
     let mut secured = Secured::new(1);
     fs::remove_file(secured.tls.join("node-1.key")).unwrap();
-    let said = secured.cluster.nodes[0].refusal(1).await;
-    assert!(said.starts_with("TLS cannot be used: cannot read the key ") && said.contains("node-1.key"), "{said}");
+    let message = secured.cluster.nodes[0].refusal(1).await;
+    assert!(
+        message.starts_with("TLS cannot be used: cannot read the key ") && message.contains("node-1.key"),
+        "{message}"
+    );
     assert!(!secured.cluster.nodes[0].data.exists(), "nothing was touched");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_commands_of_the_manual_replace_the_authority() {
+async fn the_documented_commands_replace_the_ca() {
     let secured = Secured::start(3).await;
     let nodes = &secured.cluster.nodes;
     let put_as = |name: &str| {

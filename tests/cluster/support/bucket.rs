@@ -67,8 +67,8 @@ impl Bucket {
         Self { endpoint, directory, server }
     }
 
-    /// The URL of a place for backups, as for the command line.
-    pub fn place(&self, prefix: &str) -> String {
+    /// The URL of a backup location, as for the command line.
+    pub fn location(&self, prefix: &str) -> String {
         format!("s3://backups/{prefix}?endpoint={}", self.endpoint)
     }
 

@@ -23,9 +23,9 @@ use tokio::{
 /// Number of concurrent writers, each with its own session.
 const WRITERS: usize = 8;
 /// Pause after each write. It limits the amount of data that must be read back at the end.
-const REST: Duration = Duration::from_millis(2);
+const WRITE_PAUSE: Duration = Duration::from_millis(2);
 /// Maximum time without any acknowledged write.
-const PATIENCE: Duration = Duration::from_secs(60);
+const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The outcome of a write, as the writer knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,13 +51,13 @@ pub const NAMESPACE: &str = "load";
 
 /// The kind of a write.
 #[derive(Clone, Copy)]
-enum What {
+enum WriteKind {
     Message,
     State,
     Value,
 }
 
-impl What {
+impl WriteKind {
     async fn write(self, client: &Client, name: &str, bytes: usize) -> Result<(), Error> {
         match self {
             Self::Message => client.messages().store(message(name, bytes)).await.map(drop),
@@ -71,13 +71,13 @@ impl What {
 }
 
 impl Ledger {
-    fn enter(&mut self, name: String, what: What, told: WriteOutcome) {
-        let of = match what {
-            What::Message => &mut self.messages,
-            What::State => &mut self.states,
-            What::Value => &mut self.values,
+    fn record(&mut self, name: String, kind: WriteKind, outcome: WriteOutcome) {
+        let writes = match kind {
+            WriteKind::Message => &mut self.messages,
+            WriteKind::State => &mut self.states,
+            WriteKind::Value => &mut self.values,
         };
-        of.insert(name, told);
+        writes.insert(name, outcome);
     }
 
     /// All writes that were not acknowledged.
@@ -86,7 +86,7 @@ impl Ledger {
             .iter()
             .chain(&self.states)
             .chain(&self.values)
-            .filter(|(_, told)| **told != WriteOutcome::Acknowledged)
+            .filter(|(_, outcome)| **outcome != WriteOutcome::Acknowledged)
             .collect()
     }
 }
@@ -118,21 +118,21 @@ impl Load {
                         break;
                     }
                     let name = format!("{writer}-{number}");
-                    let what = match number % 4 {
-                        1 => What::Value,
-                        3 => What::State,
-                        _ => What::Message,
+                    let kind = match number % 4 {
+                        1 => WriteKind::Value,
+                        3 => WriteKind::State,
+                        _ => WriteKind::Message,
                     };
-                    let told = match what.write(&client, &name, bytes).await {
+                    let outcome = match kind.write(&client, &name, bytes).await {
                         Ok(()) => WriteOutcome::Acknowledged,
                         Err(error) if error.may_have_applied() => WriteOutcome::Unknown(error),
                         Err(error) => WriteOutcome::Refused(error),
                     };
-                    if told == WriteOutcome::Acknowledged {
+                    if outcome == WriteOutcome::Acknowledged {
                         acknowledge.send_modify(|count| *count += 1);
                     }
-                    ledger.lock().unwrap().enter(name, what, told);
-                    tokio::time::sleep(REST).await;
+                    ledger.lock().unwrap().record(name, kind, outcome);
+                    tokio::time::sleep(WRITE_PAUSE).await;
                 }
             });
         }
@@ -142,13 +142,13 @@ impl Load {
     /// Waits until `count` more writes are acknowledged.
     pub async fn more(&mut self, count: usize) {
         let begin = *self.acknowledged.borrow();
-        let limit = Instant::now() + PATIENCE;
+        let limit = Instant::now() + ACK_TIMEOUT;
         while *self.acknowledged.borrow_and_update() < begin + count {
             let change = timeout(limit - Instant::now(), self.acknowledged.changed()).await;
             change.ok().and_then(Result::ok).unwrap_or_else(|| {
                 let ledger = self.ledger.lock().unwrap();
                 let acknowledged = *self.acknowledged.borrow() - begin;
-                panic!("{acknowledged} of {count} writes acknowledged in {PATIENCE:?}: {:?}", ledger.failures())
+                panic!("{acknowledged} of {count} writes acknowledged in {ACK_TIMEOUT:?}: {:?}", ledger.failures())
             });
         }
     }

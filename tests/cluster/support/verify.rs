@@ -17,7 +17,7 @@ pub async fn settle(cluster: &Cluster) -> Vec<Status> {
 
 /// Waits until the nodes agree, then reads all data from each of them, and compares it with the ledger. `bytes` must be the same
 /// as for the load.
-pub async fn prove(cluster: &Cluster, ledger: &Ledger, bytes: usize) {
+pub async fn verify_data(cluster: &Cluster, ledger: &Ledger, bytes: usize) {
     let revision = settle(cluster).await[0].revision;
     let mut first = None;
     for node in &cluster.nodes {
@@ -26,31 +26,31 @@ pub async fn prove(cluster: &Cluster, ledger: &Ledger, bytes: usize) {
         let states = client.state().list_all("").await.unwrap();
         let messages: BTreeMap<_, _> = messages.into_iter().map(|stored| (stored.value.id.clone(), stored)).collect();
         let states: BTreeMap<_, _> = states.into_iter().collect();
-        let place = format!("on node {}", node.id);
-        check(&place, &ledger.messages, &messages, |id| message(id, bytes));
-        check(&place, &ledger.states, &states, |key| content(key, bytes).into());
+        let location = format!("on node {}", node.id);
+        check(&location, &ledger.messages, &messages, |id| message(id, bytes));
+        check(&location, &ledger.states, &states, |key| content(key, bytes).into());
         let all = (messages, states);
         let first = first.get_or_insert_with(|| all.clone());
-        assert!(*first == all, "times, revisions or values {place} are not those of node {}", cluster.nodes[0].id);
+        assert!(*first == all, "times, revisions or values {location} are not those of node {}", cluster.nodes[0].id);
     }
 }
 
 fn check<T: PartialEq + Debug>(
-    place: &str,
+    location: &str,
     ledger: &BTreeMap<String, WriteOutcome>,
     found: &BTreeMap<String, Stored<T>>,
     expected: impl Fn(&str) -> T,
 ) {
-    for (name, told) in ledger {
-        match (told, found.get(name)) {
-            (WriteOutcome::Acknowledged, None) => panic!("LOST {place}: {name} was acknowledged"),
-            (WriteOutcome::Refused(error), Some(_)) => panic!("{place}: {name} is there, but was refused: {error}"),
+    for (name, outcome) in ledger {
+        match (outcome, found.get(name)) {
+            (WriteOutcome::Acknowledged, None) => panic!("LOST {location}: {name} was acknowledged"),
+            (WriteOutcome::Refused(error), Some(_)) => panic!("{location}: {name} is there, but was refused: {error}"),
             _ => {}
         }
     }
     for (name, stored) in found {
-        assert!(ledger.contains_key(name), "{place}: nobody wrote {name}");
-        assert_eq!(stored.version, 1, "{place}: {name} was applied more than once");
-        assert!(stored.value == expected(name), "{place}: {name} is not what was written");
+        assert!(ledger.contains_key(name), "{location}: nobody wrote {name}");
+        assert_eq!(stored.version, 1, "{location}: {name} was applied more than once");
+        assert!(stored.value == expected(name), "{location}: {name} is not what was written");
     }
 }

@@ -78,16 +78,16 @@ pub async fn session(wire: &harness::Wire) -> u64 {
 }
 
 /// The field of an `InvalidArgument` error.
-pub fn invalid_field<T: Debug>(answer: Result<T>) -> String {
-    match answer {
+pub fn invalid_field<T: Debug>(result: Result<T>) -> String {
+    match result {
         Err(Error::InvalidArgument { field, .. }) => field,
         other => panic!("not an InvalidArgument: {other:?}"),
     }
 }
 
 /// Asserts that the error is `NotFound` for this name.
-pub fn assert_missing<T: Debug>(answer: Result<T>, kind: &'static str, name: &str) {
-    match answer {
+pub fn assert_missing<T: Debug>(result: Result<T>, kind: &'static str, name: &str) {
+    match result {
         Err(error) => assert_eq!(error, Error::NotFound { kind, name: name.into() }),
         Ok(found) => panic!("there is a {kind} {name}: {found:?}"),
     }

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::{HOUR, MESH, SECOND, SQUARE, spec, with_mesh};
 
 #[test]
-fn health_follows_the_engines_and_says_why_nodes_are_absent() {
+fn health_follows_the_engines_and_explains_absent_nodes() {
     with_mesh(SQUARE, async |lab| {
         let assert_health = async |expected| assert_eq!(lab.health().await.health, expected);
         assert_health(Health::Idle).await;
@@ -43,7 +43,7 @@ fn health_follows_the_engines_and_says_why_nodes_are_absent() {
 }
 
 #[test]
-fn backlogs_are_shown_only_to_who_may_read_them() {
+fn backlogs_are_visible_only_with_read_permission() {
     with_mesh("a-b", async |lab| {
         let health = lab.restricted_to("a").await.topology().health(MESH).await.unwrap().unwrap();
         assert_eq!(health.nodes.iter().map(|node| node.backlog.is_some()).collect::<Vec<_>>(), [true, false]);

@@ -76,7 +76,7 @@ fn a_reply_wakes_its_call_and_a_repeated_call_sends_nothing() {
 }
 
 #[test]
-fn a_request_whose_caller_has_gone_and_a_late_reply_leave_nothing() {
+fn an_abandoned_request_and_a_late_reply_leave_nothing() {
     with_mesh("a", async |lab| {
         let jobs = lab.client.mailbox("jobs");
         let request = async {
@@ -126,7 +126,7 @@ fn a_failing_handler_fails_a_request_and_makes_a_message_a_dead_letter() {
         let use_it = async {
             runner.ready().await.unwrap();
             let error = lab.client.mailbox("shop").request("a", "", MINUTE).await.unwrap_err();
-            assert!(matches!(&error, Error::Refused(why) if why.contains("äää")), "{error}");
+            assert!(matches!(&error, Error::Refused(reason) if reason.contains("äää")), "{error}");
             lab.client.mailbox("shop").send("a", "").await.unwrap();
             // The delays add up to 15 seconds.
             for dead_letters in [0, 1] {
@@ -149,7 +149,7 @@ async fn a_panic_of_the_handler_is_a_failure() {
     let request = async {
         runner.ready().await.unwrap();
         let error = client.mailbox("shop").request("jobs", "", MINUTE).await.unwrap_err();
-        assert!(matches!(&error, Error::Refused(why) if why.contains("on purpose")), "{error}");
+        assert!(matches!(&error, Error::Refused(reason) if reason.contains("on purpose")), "{error}");
         runner.stop();
     };
     tokio::join!(runner.run(|_| async { panic!("on purpose") }), request).0.unwrap();
@@ -187,7 +187,7 @@ fn the_store_and_resolve_agree_on_the_nearest_instances() {
 }
 
 #[test]
-fn keys_of_mail_for_a_service_hold_across_its_instances() {
+fn dedup_and_ordering_keys_apply_across_the_instances_of_a_service() {
     with_mesh(SQUARE, async |lab| {
         let [a, b, c] = lab.start_all(["a", "b", "c"]).await;
         advertise(&b, true).await;

@@ -167,7 +167,7 @@ fn an_engine_forwards_while_its_handler_is_busy() {
 }
 
 #[test]
-fn the_origin_is_told_of_each_expired_message_with_an_ordering_key() {
+fn the_origin_is_notified_of_each_expired_message_with_an_ordering_key() {
     with_mesh("a-b", async |lab| {
         let mut a = lab.start("a").await;
         let mail = numbered(300, "b").into_iter().map(|mail| mail.with_ordering_key("key").with_ttl(5 * SECOND));
@@ -194,7 +194,7 @@ fn mail_waits_while_the_next_mailbox_is_full() {
 }
 
 #[test]
-fn the_origin_is_told_what_cannot_be_delivered() {
+fn the_origin_is_notified_of_undeliverable_mail() {
     with_mesh("a-b b-c c-d d-e", async |lab| {
         let _b = Running::start(&lab.restricted_to("b").await, "b", |options| options).await;
         let [mut a, _c] = lab.start_all(["a", "c"]).await;

@@ -139,8 +139,8 @@ async fn a_transaction_does_not_see_the_many_keys_that_it_has_deleted() {
     let nodes = Nodes::start(1, "memory").await;
     let etcd = Etcd::of(&nodes).await;
     etcd.fill(4_200, 0).await;
-    let answer = etcd.txn(vec![delete("k00001", "k04199"), put("other", "v").into(), all().into()]).await.unwrap();
-    let Some(wire::response_op::Response::ResponseRange(left)) = &answer.responses[2].response else { panic!() };
+    let response = etcd.txn(vec![delete("k00001", "k04199"), put("other", "v").into(), all().into()]).await.unwrap();
+    let Some(wire::response_op::Response::ResponseRange(left)) = &response.responses[2].response else { panic!() };
     assert_eq!(left.kvs.iter().map(|kv| &kv.key).collect::<Vec<_>>(), ["k00000", "k04199", "other"]);
     assert_eq!(etcd.range(0).await.unwrap().kvs, left.kvs);
     nodes.stop().await;

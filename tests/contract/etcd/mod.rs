@@ -144,7 +144,7 @@ async fn both_apis_share_the_namespace_and_its_transactions() {
     let nodes = Nodes::start(3, "memory").await;
     let etcd = Etcd::of(&nodes).await;
     let client = nodes.client().connect().await.unwrap();
-    let mut theirs = etcd.watch(0).await;
+    let mut etcd_watch = etcd.watch(0).await;
     let revision = etcd.put(put("a", "1")).await.unwrap();
     let entry = client.kv("etcd").get("a").await.unwrap();
     assert_eq!((entry.value, entry.metadata.mod_revision.cast_signed()), (Value::Bytes("1".into()), revision));
@@ -153,8 +153,8 @@ async fn both_apis_share_the_namespace_and_its_transactions() {
     open.kv("etcd").delete("a").await.unwrap();
     open.config().save("beside", &true).await.unwrap();
     open.commit().await.unwrap();
-    assert_eq!(next(&mut theirs).await.events.len(), 1);
-    let together = next(&mut theirs).await.events;
+    assert_eq!(next(&mut etcd_watch).await.events.len(), 1);
+    let together = next(&mut etcd_watch).await.events;
     let together: Vec<_> = together.iter().map(|event| (event.r#type, &event.kv.as_ref().unwrap().value[..])).collect();
     assert_eq!(together, [(1, &b""[..]), (0, b"[2]")]);
     assert_eq!(etcd.range(revision).await.unwrap().kvs[0].value, "1");
@@ -162,16 +162,16 @@ async fn both_apis_share_the_namespace_and_its_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_that_is_not_text_breaks_no_reader_of_ours() {
+async fn a_binary_key_breaks_no_native_reader() {
     let nodes = Nodes::start(1, "memory").await;
     let etcd = Etcd::of(&nodes).await;
     let client = nodes.client().connect().await.unwrap();
     let target = Target::Values { namespace: "etcd".into(), keys: Keys::All, attributes: false };
-    let mut ours = client.watch(target).start().await.unwrap();
+    let mut native_watch = client.watch(target).start().await.unwrap();
     let lease = etcd.lease().await;
     etcd.put(PutRequest { lease, ..put(b"a\xFF", "v") }).await.unwrap();
     let seen = loop {
-        if let Event::Changes { mut changes, .. } = ours.next().await.unwrap()
+        if let Event::Changes { mut changes, .. } = native_watch.next().await.unwrap()
             && let Some(Change::Value { key, .. }) = changes.pop()
         {
             break key;
@@ -231,7 +231,7 @@ async fn a_large_deletion_is_one_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_in_chunks_is_the_same_as_in_one_piece() {
+async fn a_streamed_range_equals_a_unary_range() {
     let nodes = Nodes::start(1, "memory").await;
     let etcd = Etcd::of(&nodes).await;
     let mut revision = 0;
@@ -246,7 +246,7 @@ async fn a_range_in_chunks_is_the_same_as_in_one_piece() {
         RangeRequest { limit: 6, keys_only: true, ..all() },
     ];
     for request in requests {
-        // An answer that must be sorted is made in one piece. This order is that of the keys.
+        // A response that must be sorted is made in one piece. This order is that of the keys.
         let by_creation = RangeRequest { sort_target: 2, sort_order: 1, ..request.clone() };
         let whole: wire::RangeResponse = etcd.call(path::RANGE, by_creation).await.unwrap();
         // The node's own jobs may take a revision between two reads.
@@ -308,7 +308,7 @@ async fn one_connection_carries_thousands_of_watches_and_keep_alives() {
     let before = index().await;
     let kept: Streaming<wire::LeaseKeepAliveResponse> =
         etcd.stream(path::KEEP_ALIVE, vec![wire::LeaseKeepAliveRequest { id: 7 }; 2_000]).await;
-    assert_eq!(kept.map(|answer| answer.unwrap().ttl).collect::<Vec<_>>().await, [ttl; 2_000]);
+    assert_eq!(kept.map(|response| response.unwrap().ttl).collect::<Vec<_>>().await, [ttl; 2_000]);
     assert!(index().await - before < 2_000);
     etcd.put(put("k", "v")).await.unwrap();
     for mut watch in watches {
@@ -318,22 +318,22 @@ async fn one_connection_carries_thousands_of_watches_and_keep_alives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_that_read_what_others_write_all_succeed_in_one_order() {
+async fn concurrent_read_write_transactions_all_succeed_in_one_order() {
     let nodes = Nodes::start(3, "memory").await;
     let etcd = Etcd::of(&nodes).await;
     let count = || RangeRequest { count_only: true, ..all() }.into();
-    let answers = join_all((0..60).map(|n| etcd.txn(vec![put(format!("k{n}"), "").into(), count()]))).await;
-    let mut seen: Vec<_> = answers.into_iter().map(Result::unwrap).collect();
-    seen.sort_by_key(|answer| answer.header.unwrap().revision);
-    for (count, answer) in (1..).zip(seen) {
-        let Some(wire::response_op::Response::ResponseRange(range)) = &answer.responses[1].response else { panic!() };
+    let responses = join_all((0..60).map(|n| etcd.txn(vec![put(format!("k{n}"), "").into(), count()]))).await;
+    let mut seen: Vec<_> = responses.into_iter().map(Result::unwrap).collect();
+    seen.sort_by_key(|response| response.header.unwrap().revision);
+    for (count, response) in (1..).zip(seen) {
+        let Some(wire::response_op::Response::ResponseRange(range)) = &response.responses[1].response else { panic!() };
         assert_eq!(range.count, count);
     }
     nodes.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_past_is_kept_until_it_is_compacted() {
+async fn history_is_retained_until_it_is_compacted() {
     let nodes = Nodes::start_with(1, "memory", "[limits]\nwatch_mib = 1\n").await;
     let etcd = Etcd::of(&nodes).await;
     let client = nodes.client().connect().await.unwrap();
@@ -366,7 +366,7 @@ async fn the_past_is_kept_until_it_is_compacted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quiet_watch_outlives_what_is_kept_of_other_keys() {
+async fn an_idle_watch_outlives_the_retained_changes_of_other_keys() {
     let nodes = Nodes::start_with(1, "memory", "[limits]\nwatch_mib = 1\n").await;
     let etcd = Etcd::of(&nodes).await;
     let (requests, mut queued) = tokio::sync::mpsc::unbounded_channel();
@@ -403,7 +403,7 @@ async fn a_quiet_watch_outlives_what_is_kept_of_other_keys() {
     nodes.stop().await;
 }
 
-/// A follower may pass on the leader's answer to a compaction before it has applied the compaction itself.
+/// A follower may pass on the leader's response to a compaction before it has applied the compaction itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_knows_the_compaction_that_its_node_has_just_acknowledged() {
     let nodes = Nodes::start(3, "memory").await;
@@ -415,8 +415,8 @@ async fn a_watch_knows_the_compaction_that_its_node_has_just_acknowledged() {
             let revision = etcd.put(put("a", "2")).await.unwrap();
             let compaction = wire::CompactionRequest { revision, ..Default::default() };
             etcd.call::<wire::Done>(path::COMPACT, compaction).await.unwrap();
-            let told = next(&mut etcd.watch(first).await).await;
-            assert_eq!((told.canceled, told.compact_revision), (true, revision), "at {endpoint}");
+            let received = next(&mut etcd.watch(first).await).await;
+            assert_eq!((received.canceled, received.compact_revision), (true, revision), "at {endpoint}");
         }
     }
     nodes.stop().await;
@@ -463,7 +463,7 @@ async fn the_gateway_refuses_web_pages_and_garbage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_is_not_told_what_happened_in_a_namespace_that_was_swapped_in() {
+async fn a_watch_does_not_see_the_history_of_a_swapped_in_namespace() {
     let nodes = Nodes::start(1, "memory").await;
     let etcd = Etcd::of(&nodes).await;
     let client = nodes.client().connect().await.unwrap();
@@ -479,7 +479,7 @@ async fn a_watch_is_not_told_what_happened_in_a_namespace_that_was_swapped_in() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_past_comes_whole_and_in_order() {
+async fn a_long_history_is_replayed_completely_and_in_order() {
     let nodes = Nodes::start_with(1, "memory", "[limits]\nwatch_mib = 1\n").await;
     let etcd = Etcd::of(&nodes).await;
     let mut written = Vec::new();
@@ -487,19 +487,19 @@ async fn a_long_past_comes_whole_and_in_order() {
         written.push(etcd.put(put(format!("k{}", n % 7), vec![n; 100_000])).await.unwrap());
     }
     let mut watch = etcd.watch(1).await;
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     let mut messages = 0;
-    while told.len() < written.len() {
-        told.extend(next(&mut watch).await.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision));
+    while received.len() < written.len() {
+        received.extend(next(&mut watch).await.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision));
         messages += 1;
     }
-    assert_eq!(told, written);
+    assert_eq!(received, written);
     assert!((2..10).contains(&messages), "{messages}");
     nodes.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_that_gives_up_waiting_for_a_lock_is_not_told_success() {
+async fn an_abandoned_wait_for_a_lock_does_not_report_success() {
     let nodes = Nodes::start(1, "memory").await;
     let etcd = Etcd::of(&nodes).await;
     let lock = wire::LockRequest { name: "l".into(), lease: etcd.lease().await };
@@ -531,7 +531,7 @@ async fn each_page_counts_the_keys_that_are_left_at_its_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_are_as_large_as_configured_and_answers_of_transactions_larger() {
+async fn request_size_is_configurable_and_transaction_responses_may_be_larger() {
     let nodes = Nodes::start_with(3, "sled", "[etcd]\nrequest_kib = 3072").await;
     nodes.ready().await;
     for etcd in nodes.endpoints.iter().map(|endpoint| Etcd::at(endpoint)) {

@@ -51,15 +51,15 @@ async fn without_a_login_no_call_reaches_the_keys_but_the_mesh_works() {
     etcd.put(PutRequest { lease, ..put("secret", "1") }).await.unwrap();
     let anonymous = nodes.ready().await;
     let target = Target::Values { namespace: "etcd".into(), keys: Keys::All, attributes: false };
-    let mut ours = anonymous.watch(target).start().await.unwrap();
-    let mut theirs = etcd.watch(0).await;
+    let mut native_watch = anonymous.watch(target).start().await.unwrap();
+    let mut etcd_watch = etcd.watch(0).await;
 
     etcd.enable_auth().await;
     let root = etcd.log_in("root").await;
     root.put(put("later", "2")).await.unwrap();
-    assert!(errors::USER_EMPTY.is(&theirs.next().await.unwrap().unwrap_err()));
+    assert!(errors::USER_EMPTY.is(&etcd_watch.next().await.unwrap().unwrap_err()));
     assert_denied(loop {
-        match ours.next().await {
+        match native_watch.next().await {
             Ok(Event::Progress { .. }) => {}
             other => break other,
         }

@@ -19,7 +19,7 @@ fn json(text: &str) -> Value {
     Value::Json(text.into())
 }
 
-/// Writes the data that [`is_kept`] checks.
+/// Writes the data that [`assert_preserved`] checks.
 pub(super) async fn write(storage: &dyn Storage) {
     let settings = NamespaceSettings { history: 3, max_entries: 10, max_bytes: 0 };
     let options =
@@ -34,7 +34,7 @@ pub(super) async fn write(storage: &dyn Storage) {
 }
 
 /// Asserts that the data of [`write`] is unchanged: values, metadata, older versions, and limits.
-pub(super) async fn is_kept(storage: &dyn Storage) {
+pub(super) async fn assert_preserved(storage: &dyn Storage) {
     let shown = storage.show_namespace("kept").await.unwrap();
     assert_eq!((shown.settings.history, shown.settings.max_entries, shown.entries), (3, 10, 1));
     assert_eq!(shown.metadata.value, "{\"owner\":\"ops\"}");
@@ -90,7 +90,7 @@ async fn all_namespaces_of_a_cluster_are_cleared_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn values_say_who_wrote_them() {
+async fn values_record_their_writer() {
     let storage = Memory::new().unwrap();
     storage.set("k", json("1"), Default::default()).await.unwrap();
     assert_eq!(storage.get_metadata("k", Default::default()).await.unwrap().principal, "anonymous");
@@ -128,7 +128,7 @@ async fn a_list_in_memory_shows_one_revision_under_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_embedded_node_keeps_everything_and_is_alone() {
+async fn an_embedded_node_persists_everything_and_is_exclusive() {
     let home = tempfile::tempdir().unwrap();
     let data = home.path().join("data");
     let node = Embedded::open(&data).await.unwrap();
@@ -139,7 +139,7 @@ async fn an_embedded_node_keeps_everything_and_is_alone() {
     is_closed(&node).await;
     node.close().await.unwrap();
     let again = Embedded::open(&data).await.unwrap();
-    is_kept(&again).await;
+    assert_preserved(&again).await;
     again.close().await.unwrap();
     let text = "[cluster]\nname = \"test\"\n[[node]]\nid = 1\nclient = \"127.0.0.1:1\"\npeer = \"127.0.0.1:2\"\nhttp = \
                 \"127.0.0.1:3\"\n[[node]]\nid = 2\nclient = \"127.0.0.1:4\"\npeer = \"127.0.0.1:5\"\nhttp = \"127.0.0.1:6\"\n";
@@ -150,7 +150,7 @@ async fn an_embedded_node_keeps_everything_and_is_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_has_others_cannot_be_embedded() {
+async fn a_node_with_peers_cannot_be_embedded() {
     let nodes = Nodes::start(3, "sled").await;
     // Waits until all nodes are ready: one that is stopped while it starts may keep its directory locked for a moment.
     for endpoint in &nodes.endpoints {
@@ -174,7 +174,7 @@ async fn an_embedded_node_can_be_served_and_the_other_way_round() {
     let served = Nodes::serve(&data).await;
     let client = served.client().deadline(Duration::from_secs(30)).connect().await.unwrap();
     let remote = Remote::new(client);
-    is_kept(&remote).await;
+    assert_preserved(&remote).await;
     remote.set("served", json("1"), "kept".into()).await.unwrap();
     drop(remote);
     served.stop().await;

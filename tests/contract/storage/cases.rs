@@ -33,22 +33,22 @@ pub(super) fn in_namespace(key: &str, namespace: &str) -> String {
     format!("{key} in namespace {namespace}")
 }
 
-fn unmet<T: Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::ConditionFailed(what)) => what,
+fn unmet<T: Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::ConditionFailed(message)) => message,
         other => panic!("not unmet: {other:?}"),
     }
 }
 
-pub(super) fn refused<T: Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::Refused(why)) => why,
+pub(super) fn refused<T: Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::Refused(reason)) => reason,
         other => panic!("not refused: {other:?}"),
     }
 }
 
-fn full<T: Debug>(answer: Result<T>) -> String {
-    match answer {
+fn full<T: Debug>(result: Result<T>) -> String {
+    match result {
         Err(Error::ResourceExhausted { reason, .. }) => reason,
         other => panic!("not full: {other:?}"),
     }
@@ -58,7 +58,7 @@ async fn keys(kv: &Kv, pattern: &str) -> Vec<String> {
     kv.list_all(pattern).await.unwrap()
 }
 
-pub async fn a_value_is_kept_exactly_with_what_is_known_of_it(storage: &Through) {
+pub async fn a_value_is_preserved_exactly_with_its_metadata(storage: &Through) {
     let (_, kv) = namespace(storage).await;
     let texts = ["{ \"n\" : 90071992547409931, \"n\": 1.0 }\n", "null", "\"\u{10ffff}\"", "[]", " 1"];
     for text in texts {
@@ -122,7 +122,7 @@ pub async fn a_write_creates_its_namespace_and_nothing_else_does(storage: &Throu
     assert_missing(kv.get("other").await, "value", &in_namespace("other", &name));
 }
 
-pub async fn one_key_is_another_value_in_each_namespace(storage: &Through) {
+pub async fn the_same_key_is_a_separate_value_in_each_namespace(storage: &Through) {
     let (_, one) = namespace(storage).await;
     let (_, other) = namespace(storage).await;
     one.set(Set::new("k", json("1"))).await.unwrap();
@@ -132,7 +132,7 @@ pub async fn one_key_is_another_value_in_each_namespace(storage: &Through) {
     assert_eq!(other.get("k").await.unwrap().value, json("2"));
 }
 
-pub async fn deleting_what_is_not_there_is_no_error(storage: &Through) {
+pub async fn deleting_a_missing_key_is_not_an_error(storage: &Through) {
     let (name, kv) = namespace(storage).await;
     assert!(!kv.delete("k").await.unwrap());
     kv.set(Set::new("k", json("1")).attributes("{\"a\":1}")).await.unwrap();
@@ -147,7 +147,7 @@ pub async fn deleting_what_is_not_there_is_no_error(storage: &Through) {
     assert_eq!(kv.count().await.unwrap(), 0);
 }
 
-pub async fn what_is_there_is_overwritten_only_if_it_may_be(storage: &Through) {
+pub async fn an_existing_value_is_overwritten_only_if_allowed(storage: &Through) {
     let (name, kv) = namespace(storage).await;
     let exists = Error::AlreadyExists { kind: "value", name: in_namespace("first", &name) };
     assert_eq!(kv.set(Set::new("first", json("2")).create()).await.unwrap_err(), exists);
@@ -157,7 +157,7 @@ pub async fn what_is_there_is_overwritten_only_if_it_may_be(storage: &Through) {
     assert_eq!(kv.set(Set::new("first", json("3")).create()).await.unwrap().version, 1);
 }
 
-pub async fn a_condition_that_does_not_hold_changes_nothing(storage: &Through) {
+pub async fn a_failed_condition_changes_nothing(storage: &Through) {
     let (_, kv) = namespace(storage).await;
     let before = kv.get("first").await.unwrap();
     let set = |condition| kv.set(Set::new("first", json("2")).only_if(condition));
@@ -167,8 +167,8 @@ pub async fn a_condition_that_does_not_hold_changes_nothing(storage: &Through) {
         Condition::Version(2),
         Condition::ModRevision(before.metadata.mod_revision + 1),
     ] {
-        let what = unmet(set(condition).await);
-        assert!(what.contains("it has version 1"), "{what}");
+        let message = unmet(set(condition).await);
+        assert!(message.contains("it has version 1"), "{message}");
         unmet(kv.delete_if("first", condition).await);
     }
     assert!(unmet(kv.set(Set::new("no", json("2")).only_if(Condition::Exists)).await).contains("does not exist"));
@@ -182,7 +182,7 @@ pub async fn a_condition_that_does_not_hold_changes_nothing(storage: &Through) {
     assert!(kv.delete_if("first", Condition::Version(4)).await.unwrap());
 }
 
-pub async fn several_are_deleted_all_or_none_or_each_that_may_be(storage: &Through) {
+pub async fn a_batch_delete_is_atomic_or_per_key(storage: &Through) {
     let (_, kv) = namespace(storage).await;
     for key in ["a", "b"] {
         kv.set(Set::new(key, json("1"))).await.unwrap();
@@ -243,8 +243,8 @@ pub async fn attributes_are_merged_or_replaced(storage: &Through) {
 pub async fn several_values_are_read_at_one_revision(storage: &Through) {
     let (_, kv) = namespace(storage).await;
     kv.set_many(vec![Set::new("b", json("2")), Set::new("a", json("1")).attributes("{\"x\":1}")]).await.unwrap();
-    let asked = ["b", "no", "a", "b"].map(str::to_owned).to_vec();
-    let (found, missing) = kv.get_many(asked).await.unwrap();
+    let requested = ["b", "no", "a", "b"].map(str::to_owned).to_vec();
+    let (found, missing) = kv.get_many(requested).await.unwrap();
     let names: Vec<&str> = found.iter().map(|entry| entry.key.as_str()).collect();
     assert_eq!((names, missing), (vec!["b", "a", "b"], vec!["no".to_owned()]));
     assert_eq!(found[1].metadata.attributes.as_deref(), Some("{\"x\":1}"));
@@ -259,7 +259,7 @@ pub async fn several_values_are_read_at_one_revision(storage: &Through) {
     assert_eq!(invalid_field(kv.get_many(keys(&kv, "large/*").await).await), "keys");
 }
 
-pub async fn several_values_are_written_all_or_none(storage: &Through) {
+pub async fn a_batch_write_is_atomic(storage: &Through) {
     let (name, kv) = namespace(storage).await;
     let sets = |last: Set| vec![Set::new("a", json("1")), Set::new("b", json("2")), last];
     let exists = Error::AlreadyExists { kind: "value", name: in_namespace("first", &name) };
@@ -277,7 +277,7 @@ pub async fn several_values_are_written_all_or_none(storage: &Through) {
     assert_eq!(kv.get("a").await.unwrap().value, json("3"));
 }
 
-pub async fn several_values_are_written_as_far_as_possible(storage: &Through) {
+pub async fn a_per_key_batch_write_stores_the_valid_entries(storage: &Through) {
     let (name, kv) = namespace(storage).await;
     let sets = vec![
         Set::new("first", json("2")).create(),
@@ -421,7 +421,7 @@ pub async fn names_of_namespaces_are_checked(storage: &Through) {
     assert_eq!(invalid_field(unnamed), "namespace");
 }
 
-pub async fn a_namespace_that_holds_values_goes_only_with_them(storage: &Through) {
+pub async fn a_non_empty_namespace_is_deleted_only_with_its_values(storage: &Through) {
     let (name, kv) = namespace(storage).await;
     let namespaces = storage.namespaces();
     assert!(refused(namespaces.delete(&name, false).await).contains("contains values"));
@@ -437,15 +437,15 @@ pub async fn a_namespace_that_holds_values_goes_only_with_them(storage: &Through
     namespaces.delete(&name, false).await.unwrap();
 }
 
-pub async fn a_full_namespace_takes_no_more(storage: &Through) {
+pub async fn a_full_namespace_refuses_more_data(storage: &Through) {
     let namespaces = storage.namespaces();
     let name = unique("namespace");
     let kv = storage.kv(&name);
     let settings = NamespaceSettings { max_entries: 3, ..NamespaceSettings::default() };
     namespaces.create(&name, "", settings).await.unwrap();
     kv.set_many(["a", "b", "c"].map(|key| Set::new(key, json("1"))).to_vec()).await.unwrap();
-    let why = full(kv.set(Set::new("d", json("1"))).await);
-    assert!(why.contains("storage capacity exceeded") && why.contains("at most 3 values"), "{why}");
+    let reason = full(kv.set(Set::new("d", json("1"))).await);
+    assert!(reason.contains("storage capacity exceeded") && reason.contains("at most 3 values"), "{reason}");
     full(kv.set_many(vec![Set::new("a", json("2")), Set::new("d", json("1"))]).await);
     assert_eq!(kv.get("a").await.unwrap().value, json("1"), "all or none");
     kv.set(Set::new("a", json("2"))).await.unwrap();
@@ -453,12 +453,12 @@ pub async fn a_full_namespace_takes_no_more(storage: &Through) {
     kv.set(Set::new("d", json("1"))).await.unwrap();
     let more = NamespaceChange { max_entries: Some(0), max_bytes: Some(1_000), ..NamespaceChange::default() };
     namespaces.modify(&name, more).await.unwrap();
-    let why = full(kv.set(Set::new("large", Value::Bytes(vec![0; 1_000].into()))).await);
-    assert!(why.contains("at most 1000 bytes"), "{why}");
+    let reason = full(kv.set(Set::new("large", Value::Bytes(vec![0; 1_000].into()))).await);
+    assert!(reason.contains("at most 1000 bytes"), "{reason}");
     kv.set(Set::new("e", json("1"))).await.unwrap();
 }
 
-pub async fn older_versions_are_kept_as_many_as_asked(storage: &Through) {
+pub async fn the_configured_number_of_versions_is_retained(storage: &Through) {
     let namespaces = storage.namespaces();
     let name = unique("namespace");
     let kv = storage.kv(&name);
@@ -580,7 +580,7 @@ pub async fn keys_and_values_are_checked(storage: &Through) {
     kv.set(bytes(limits::VALUE_BYTES)).await.unwrap();
 }
 
-pub async fn of_many_increments_none_is_lost(storage: &Through) {
+pub async fn no_concurrent_increment_is_lost(storage: &Through) {
     let (name, kv) = namespace(storage).await;
     let mut writers = JoinSet::new();
     for _ in 0..8 {
@@ -605,7 +605,7 @@ pub async fn of_many_increments_none_is_lost(storage: &Through) {
     assert_eq!((end.value, end.metadata.version), (json("81"), 81));
 }
 
-pub async fn namespaces_that_are_created_at_once_keep_apart(storage: &Through) {
+pub async fn concurrently_created_namespaces_stay_distinct(storage: &Through) {
     let shared = unique("shared");
     let mut writers = JoinSet::new();
     for writer in 0..8 {
@@ -625,14 +625,14 @@ pub async fn namespaces_that_are_created_at_once_keep_apart(storage: &Through) {
     assert_eq!(found, (0..8).map(|writer| format!("k{writer}")).collect());
 }
 
-pub async fn what_is_known_of_the_past_is_never_guessed(storage: &Through) {
+pub async fn a_read_of_unretained_history_is_an_error(storage: &Through) {
     let (name, kv) = namespace(storage).await;
     let first = kv.metadata("first").await.unwrap().mod_revision;
     kv.set(Set::new("gone", json("1"))).await.unwrap();
     assert!(kv.delete("gone").await.unwrap());
     let change = NamespaceChange { history: Some(2), ..NamespaceChange::default() };
     let since = storage.namespaces().modify(&name, change).await.unwrap();
-    // Before the namespace kept a history, a deleted value may have existed, so the answer is an error.
+    // Before the namespace kept a history, a deleted value may have existed, so the result is an error.
     assert_eq!(invalid_field(kv.get_at("gone", since - 1).await), "as_of_revision");
     assert_missing(kv.get_at("gone", since).await, "value", &in_namespace("gone", &name));
     assert_eq!(kv.get_at("first", first).await.unwrap().value, json("1"), "what is still there is known");
@@ -643,7 +643,7 @@ pub async fn what_is_known_of_the_past_is_never_guessed(storage: &Through) {
     for n in 3..6 {
         kv.set_metadata("k", &format!("{{\"n\":{n}}}"), true).await.unwrap();
     }
-    // The first value is still kept, but its attributes are not. The answer is an error, instead of a value without attributes.
+    // The first value is still kept, but its attributes are not. The result is an error, instead of a value without attributes.
     assert_eq!(invalid_field(kv.get_at("k", early).await), "as_of_revision");
     kv.set(Set::new("plain", json("1"))).await.unwrap();
     let plain = kv.metadata("plain").await.unwrap();

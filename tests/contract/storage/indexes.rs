@@ -42,7 +42,7 @@ pub(super) async fn in_order(storage: &dyn Storage, namespace: &str) -> Found {
     storage.explain(Filter::of("n", Operator::Gte, &0).unwrap(), options).await.unwrap()
 }
 
-pub(super) fn is_by(found: &Found, index: &str) -> bool {
+pub(super) fn uses_index(found: &Found, index: &str) -> bool {
     matches!(&found.explanation.access, Access::Index { name, ordered: true, .. } if name == index)
 }
 
@@ -64,7 +64,7 @@ pub async fn an_index_is_created_used_shown_and_dropped(Through(storage): &Throu
     assert_eq!((&indexes[0].name[..], &indexes[0].fields, indexes[0].built), ("by n", &fields, 700));
     assert_eq!(storage.show_namespace(&name).await.unwrap().indexes, indexes);
     let found = in_order(&**storage, &name).await;
-    assert!(is_by(&found, "by n"), "{:?}", found.explanation);
+    assert!(uses_index(&found, "by n"), "{:?}", found.explanation);
     assert_eq!(found.entries, scanned.entries);
     assert!(storage.drop_index(&name, "by n").await.unwrap() > created);
     assert_missing(storage.drop_index(&name, "by n").await, "index", &format!("by n of namespace {name}"));
@@ -72,7 +72,7 @@ pub async fn an_index_is_created_used_shown_and_dropped(Through(storage): &Throu
     assert_eq!(in_order(&**storage, &name).await, scanned);
 }
 
-pub async fn what_cannot_be_an_index_is_refused(Through(storage): &Through) {
+pub async fn an_invalid_index_is_refused(Through(storage): &Through) {
     let name = unique("indexed");
     numbers(&**storage, &name, 1).await;
     let create =
@@ -107,7 +107,7 @@ pub async fn an_index_that_is_built_while_others_write_misses_nothing(Through(st
     while writers.join_next().await.transpose().unwrap().is_some() {}
     ready(&**storage, &name).await;
     let found = in_order(&**storage, &name).await;
-    assert!(is_by(&found, "n") && found.next_cursor.is_empty(), "{:?}", found.explanation);
+    assert!(uses_index(&found, "n") && found.next_cursor.is_empty(), "{:?}", found.explanation);
     let options = QueryOptions { limit: Some(1_000), ..name.as_str().into() };
     let scanned = storage.query(Filter::default(), options).await.unwrap().items;
     let keys = |entries: Vec<_>| entries.into_iter().map(|entry: meshstore::contract::Entry| entry.key).collect();

@@ -21,7 +21,7 @@ storage_tests!(memory, cases::all_namespaces_are_cleared_at_once);
 storage_tests!(cluster, cases::all_namespaces_are_cleared_at_once);
 storage_tests!(browser_entry, cases::all_namespaces_are_cleared_at_once);
 
-/// The package treats `file` and `sqlite` like `memory`, and its own tests compare their answers.
+/// The package treats `file` and `sqlite` like `memory`, and its own tests compare their responses.
 fn memory(case: Case<Through>) {
     block_on(run_on("meshstore", json!({ "backend": "memory" }), case));
 }
@@ -116,11 +116,11 @@ macro_rules! at {
 impl Package {
     async fn search(&self, method: &str, filter: Filter, options: QueryOptions) -> Result<Json> {
         let QueryOptions { ref sort, limit, offset, ref cursor, include_metadata, .. } = options;
-        let given = json!({
+        let arguments = json!({
             "sort": from_sort(sort), "limit": limit, "offset": bigint(offset), "cursor": cursor,
             "includeMetadata": include_metadata,
         });
-        self.call(at!(options), method, json!([from_filter(filter), given])).await
+        self.call(at!(options), method, json!([from_filter(filter), arguments])).await
     }
 
     async fn revision(&self, on: Json, method: &str, parameters: Json) -> Result<u64> {
@@ -131,32 +131,32 @@ impl Package {
 #[async_trait]
 impl Storage for Package {
     fn properties(&self) -> Properties {
-        let says = |property: &str| self.properties[property] == true;
+        let supports = |property: &str| self.properties[property] == true;
         Properties {
-            supports_transactions: says("supportsTransactions"),
-            supports_query: says("supportsQuery"),
-            supports_indexes: says("supportsIndexes"),
-            supports_metadata: says("supportsMetadata"),
-            is_durable: says("isDurable"),
+            supports_transactions: supports("supportsTransactions"),
+            supports_query: supports("supportsQuery"),
+            supports_indexes: supports("supportsIndexes"),
+            supports_metadata: supports("supportsMetadata"),
+            is_durable: supports("isDurable"),
         }
     }
 
     async fn get(&self, key: &str, options: GetOptions) -> Result<Entry> {
         let as_of = options.as_of_revision.map(bigint);
-        let given = json!({ "includeMetadata": options.include_metadata, "asOfRevision": as_of });
-        Ok(entry(&self.call(at!(options), "getEntry", json!([key, given])).await?))
+        let arguments = json!({ "includeMetadata": options.include_metadata, "asOfRevision": as_of });
+        Ok(entry(&self.call(at!(options), "getEntry", json!([key, arguments])).await?))
     }
 
     async fn set(&self, key: &str, value: Value, options: SetOptions) -> Result<Saved> {
         let metadata = options.metadata.as_deref().map(json_text);
         let condition = options.condition.map(from_condition);
-        let given = json!({ "metadata": metadata, "overwrite": options.overwrite, "condition": condition });
-        Ok(saved(&self.call(at!(options), "set", json!([key, from_value(&value), given])).await?))
+        let arguments = json!({ "metadata": metadata, "overwrite": options.overwrite, "condition": condition });
+        Ok(saved(&self.call(at!(options), "set", json!([key, from_value(&value), arguments])).await?))
     }
 
     async fn delete(&self, key: &str, options: DeleteOptions) -> Result<bool> {
-        let given = json!({ "condition": options.condition.map(from_condition) });
-        Ok(self.call(at!(options), "delete", json!([key, given])).await? == true)
+        let arguments = json!({ "condition": options.condition.map(from_condition) });
+        Ok(self.call(at!(options), "delete", json!([key, arguments])).await? == true)
     }
 
     async fn has(&self, key: &str, options: HasOptions) -> Result<bool> {
@@ -164,9 +164,10 @@ impl Storage for Package {
     }
 
     async fn get_many(&self, keys: Vec<String>, options: GetManyOptions) -> Result<(Vec<Entry>, Vec<String>)> {
-        let given = json!({ "includeMetadata": options.include_metadata, "revision": options.revision.map(bigint) });
-        let answer = self.call(at!(options), "getEntries", json!([keys, given])).await?;
-        Ok((list(&answer["entries"], entry), list(&answer["missing"], text)))
+        let arguments =
+            json!({ "includeMetadata": options.include_metadata, "revision": options.revision.map(bigint) });
+        let response = self.call(at!(options), "getEntries", json!([keys, arguments])).await?;
+        Ok((list(&response["entries"], entry), list(&response["missing"], text)))
     }
 
     async fn set_many(&self, entries: Vec<SetEntry>, options: SetManyOptions) -> Result<Vec<SetResult>> {
@@ -176,9 +177,9 @@ impl Storage for Package {
     async fn set_expiring(&self, entries: Vec<Expiring<SetEntry>>, options: SetManyOptions) -> Result<Vec<SetResult>> {
         let entries: Vec<Json> = entries.iter().map(from_set_entry).collect();
         let metadata = options.metadata.as_deref().map(json_text);
-        let given = json!({ "metadata": metadata, "overwrite": options.overwrite, "perKey": options.per_key });
-        let answer = self.call(at!(options), "setMany", json!([entries, given])).await?;
-        Ok(list(&answer, |one| SetResult {
+        let arguments = json!({ "metadata": metadata, "overwrite": options.overwrite, "perKey": options.per_key });
+        let response = self.call(at!(options), "setMany", json!([entries, arguments])).await?;
+        Ok(list(&response, |one| SetResult {
             key: text(&one["key"]),
             version: number(&one["version"]),
             error: text(&one["error"]),
@@ -196,16 +197,16 @@ impl Storage for Package {
     }
 
     async fn increment(&self, key: &str, by: &str, options: IncrementOptions) -> Result<Value> {
-        let given = json!({ "ttlMs": options.ttl.map(milliseconds) });
-        let sum = self.call(at!(options), "increment", json!([key, json_text(by), given])).await?;
+        let arguments = json!({ "ttlMs": options.ttl.map(milliseconds) });
+        let sum = self.call(at!(options), "increment", json!([key, json_text(by), arguments])).await?;
         Ok(Value::Json(text(&sum["$json"])))
     }
 
     async fn delete_many(&self, deletions: Vec<Deletion>, options: DeleteManyOptions) -> Result<Vec<DeleteResult>> {
         let deletion = |one: Deletion| json!({ "key": one.key, "condition": one.condition.map(from_condition) });
         let deletions: Vec<Json> = deletions.into_iter().map(deletion).collect();
-        let answer = self.call(at!(options), "deleteMany", json!([deletions, { "perKey": options.per_key }])).await?;
-        Ok(list(&answer, |one| DeleteResult {
+        let response = self.call(at!(options), "deleteMany", json!([deletions, { "perKey": options.per_key }])).await?;
+        Ok(list(&response, |one| DeleteResult {
             key: text(&one["key"]),
             deleted: one["deleted"] == true,
             error: text(&one["error"]),
@@ -214,11 +215,11 @@ impl Storage for Package {
 
     async fn list(&self, options: ListOptions) -> Result<Page<String>> {
         let ListOptions { ref pattern, limit, offset, ref cursor, keep_revision, .. } = options;
-        let given = json!({
+        let arguments = json!({
             "pattern": pattern, "limit": limit, "offset": bigint(offset), "cursor": cursor,
             "keepRevision": keep_revision,
         });
-        Ok(page(&self.call(at!(options), "listPage", json!([given])).await?, text))
+        Ok(page(&self.call(at!(options), "listPage", json!([arguments])).await?, text))
     }
 
     async fn query(&self, filter: Filter, options: QueryOptions) -> Result<Page<Entry>> {
@@ -248,17 +249,17 @@ impl Storage for Package {
     async fn create_namespace(&self, name: &str, options: CreateNamespaceOptions) -> Result<u64> {
         let NamespaceSettings { history, max_entries, max_bytes } = options.settings;
         let metadata = options.metadata.as_deref().map(json_text);
-        let given =
+        let arguments =
             json!({ "metadata": metadata, "history": history, "maxEntries": max_entries, "maxBytes": max_bytes });
-        self.revision(namespaces(options.transaction.as_deref()), "create", json!([name, given])).await
+        self.revision(namespaces(options.transaction.as_deref()), "create", json!([name, arguments])).await
     }
 
     async fn modify_namespace(&self, name: &str, change: NamespaceChange) -> Result<u64> {
         let NamespaceChange { metadata, history, max_entries, max_bytes } = change;
         let metadata = metadata.as_deref().map(json_text);
-        let given =
+        let arguments =
             json!({ "metadata": metadata, "history": history, "maxEntries": max_entries, "maxBytes": max_bytes });
-        self.revision(namespaces(None), "modify", json!([or_default(name), given])).await
+        self.revision(namespaces(None), "modify", json!([or_default(name), arguments])).await
     }
 
     async fn delete_namespace(&self, name: &str, options: DeleteNamespaceOptions) -> Result<u64> {
@@ -270,8 +271,8 @@ impl Storage for Package {
     }
 
     async fn list_namespaces(&self, request: PageRequest) -> Result<Page<Namespace>> {
-        let given = json!({ "limit": (request.limit > 0).then_some(request.limit), "cursor": request.cursor });
-        Ok(page(&self.call(namespaces(None), "listPage", json!([given])).await?, namespace))
+        let arguments = json!({ "limit": (request.limit > 0).then_some(request.limit), "cursor": request.cursor });
+        Ok(page(&self.call(namespaces(None), "listPage", json!([arguments])).await?, namespace))
     }
 
     async fn get_metadata(&self, key: &str, options: GetMetadataOptions) -> Result<Metadata> {
@@ -279,8 +280,9 @@ impl Storage for Package {
     }
 
     async fn set_metadata(&self, key: &str, metadata: &str, options: SetMetadataOptions) -> Result<u64> {
-        let given = json!({ "merge": options.merge, "ifMetadataRevision": options.if_attributes_revision.map(bigint) });
-        self.revision(at!(options), "setMetadata", json!([key, json_text(metadata), given])).await
+        let arguments =
+            json!({ "merge": options.merge, "ifMetadataRevision": options.if_attributes_revision.map(bigint) });
+        self.revision(at!(options), "setMetadata", json!([key, json_text(metadata), arguments])).await
     }
 
     async fn history(&self, key: &str, options: HistoryOptions) -> Result<Vec<Version>> {
@@ -288,8 +290,8 @@ impl Storage for Package {
     }
 
     async fn restore(&self, key: &str, as_of_revision: u64, options: RestoreOptions) -> Result<Saved> {
-        let given = json!({ "condition": options.condition.map(from_condition) });
-        Ok(saved(&self.call(at!(options), "restore", json!([key, bigint(as_of_revision), given])).await?))
+        let arguments = json!({ "condition": options.condition.map(from_condition) });
+        Ok(saved(&self.call(at!(options), "restore", json!([key, bigint(as_of_revision), arguments])).await?))
     }
 
     async fn clear(&self, options: ClearOptions) -> Result<u64> {
@@ -313,8 +315,8 @@ impl Storage for Package {
             Isolation::ReadCommitted => "read-committed",
             Isolation::ReadUncommitted => "read-uncommitted",
         };
-        let given = json!({ "isolation": isolation, "timeoutMs": options.timeout.map(milliseconds) });
-        let begun = self.call(transactions(), "begin", json!([given])).await?;
+        let arguments = json!({ "isolation": isolation, "timeoutMs": options.timeout.map(milliseconds) });
+        let begun = self.call(transactions(), "begin", json!([arguments])).await?;
         let expires_in = Duration::from_millis(number(&begun["expiresInMs"]));
         Ok(Begun { id: text(&begun["transactionId"]), revision: number(&begun["revision"]), expires_in })
     }

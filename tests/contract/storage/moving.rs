@@ -35,15 +35,15 @@ async fn fill(storage: &dyn Storage) -> String {
 }
 
 /// The content of a namespace: keys, values, attributes.
-async fn held(storage: &dyn Storage, namespace: &str) -> Vec<(String, Value, Option<String>)> {
+async fn contents(storage: &dyn Storage, namespace: &str) -> Vec<(String, Value, Option<String>)> {
     let keys = storage.list(namespace.into()).await.unwrap().items;
-    let mut held = Vec::new();
+    let mut contents = Vec::new();
     for key in keys {
         let value = storage.get(&key, namespace.into()).await.unwrap().value;
         let metadata = storage.get_metadata(&key, namespace.into()).await.unwrap();
-        held.push((key, value, metadata.attributes.filter(|_| metadata.attributes_revision > 0)));
+        contents.push((key, value, metadata.attributes.filter(|_| metadata.attributes_revision > 0)));
     }
-    held
+    contents
 }
 
 async fn exported(storage: &dyn Storage, namespace: &str) -> (Exported, String) {
@@ -61,8 +61,8 @@ async fn imported(
     import(storage, namespace, &mut Cursor::new(text), if_exists, &mut |_| ()).await
 }
 
-fn told(answer: Result<Imported, Failure>) -> String {
-    answer.expect_err("it is refused").to_string()
+fn error_message(result: Result<Imported, Failure>) -> String {
+    result.expect_err("it is refused").to_string()
 }
 
 pub async fn an_export_is_imported_exactly(Through(storage): &Through) {
@@ -75,8 +75,8 @@ pub async fn an_export_is_imported_exactly(Through(storage): &Through) {
     assert_eq!((values, text.lines().count()), (5, 7));
     let done = imported(storage, &to, &text, IfExists::Fail).await.unwrap();
     assert_eq!(done, Imported { written: 5, skipped: 0 });
-    let before = held(storage, &from).await;
-    assert_eq!(held(storage, &to).await, before);
+    let before = contents(storage, &from).await;
+    assert_eq!(contents(storage, &to).await, before);
     assert_eq!(before[0].1, json(" [ 1 ] "));
     let again = exported(storage, &to).await.1;
     assert_eq!(again.lines().skip(1).collect::<Vec<_>>(), text.lines().skip(1).collect::<Vec<_>>());
@@ -102,14 +102,14 @@ pub async fn an_export_is_of_one_revision(Through(storage): &Through) {
     let mut file = Vec::new();
     let mut parts = 0;
     let others = Arc::clone(storage);
-    let place = namespace.clone();
+    let target = namespace.clone();
     let mut meanwhile = |_| {
         parts += 1;
         tokio::task::block_in_place(|| {
             tokio::runtime::Handle::current().block_on(async {
-                others.set("2/499", json("2"), place.as_str().into()).await.unwrap();
-                others.delete(&format!("large/{}", parts % 5), place.as_str().into()).await.unwrap();
-                others.set(&format!("3/{parts}"), json("2"), place.as_str().into()).await.unwrap();
+                others.set("2/499", json("2"), target.as_str().into()).await.unwrap();
+                others.delete(&format!("large/{}", parts % 5), target.as_str().into()).await.unwrap();
+                others.set(&format!("3/{parts}"), json("2"), target.as_str().into()).await.unwrap();
             });
         });
     };
@@ -120,35 +120,35 @@ pub async fn an_export_is_of_one_revision(Through(storage): &Through) {
     assert!(text.contains("{\"key\":\"2/499\",\"value\":1}") && !text.contains("\"3/"), "what came later is not in it");
 }
 
-pub async fn what_is_there_is_overwritten_skipped_or_stops_the_import(Through(storage): &Through) {
+pub async fn existing_keys_are_overwritten_skipped_or_stop_the_import(Through(storage): &Through) {
     let storage = storage.as_ref();
     let namespace = unique("moved");
-    let place = || namespace.as_str();
+    let target = || namespace.as_str();
     let text = "{\"key\":\"b\",\"value\":2,\"metadata\":{\"x\":2}}\n{\"key\":\"a\",\"value\":2}\r\n{\"key\":\"c\",\"value\":2}";
-    storage.set("a", json("1"), place().into()).await.unwrap();
-    storage.set_metadata("a", "{\"y\":1}", SetMetadataOptions::from(place())).await.unwrap();
-    let what = told(imported(storage, place(), text, IfExists::Fail).await);
+    storage.set("a", json("1"), target().into()).await.unwrap();
+    storage.set_metadata("a", "{\"y\":1}", SetMetadataOptions::from(target())).await.unwrap();
+    let message = error_message(imported(storage, target(), text, IfExists::Fail).await);
     assert!(
-        what.contains("line 2 (key a)") && what.contains("exists already") && what.contains("0 values were"),
-        "{what}"
+        message.contains("line 2 (key a)") && message.contains("exists already") && message.contains("0 values were"),
+        "{message}"
     );
-    assert_eq!(storage.count(place().into()).await.unwrap(), 1, "a batch is written wholly or not at all");
-    let skipped = imported(storage, place(), text, IfExists::Skip).await.unwrap();
+    assert_eq!(storage.count(target().into()).await.unwrap(), 1, "a batch is written wholly or not at all");
+    let skipped = imported(storage, target(), text, IfExists::Skip).await.unwrap();
     assert_eq!(skipped, Imported { written: 2, skipped: 1 });
-    assert_eq!(storage.get("a", place().into()).await.unwrap().value, json("1"));
+    assert_eq!(storage.get("a", target().into()).await.unwrap().value, json("1"));
     for _ in 0..2 {
-        let overwritten = imported(storage, place(), text, IfExists::Overwrite).await.unwrap();
+        let overwritten = imported(storage, target(), text, IfExists::Overwrite).await.unwrap();
         assert_eq!(overwritten, Imported { written: 3, skipped: 0 });
         let expected = [("a", "{\"y\":1}"), ("b", "{\"x\":2}")];
         for (key, attributes) in expected {
-            assert_eq!(storage.get(key, place().into()).await.unwrap().value, json("2"));
-            let metadata = storage.get_metadata(key, place().into()).await.unwrap();
+            assert_eq!(storage.get(key, target().into()).await.unwrap().value, json("2"));
+            let metadata = storage.get_metadata(key, target().into()).await.unwrap();
             assert_eq!(metadata.attributes.as_deref(), Some(attributes));
         }
     }
 }
 
-pub async fn a_file_that_is_not_whole_changes_nothing(Through(storage): &Through) {
+pub async fn an_incomplete_file_changes_nothing(Through(storage): &Through) {
     let storage = storage.as_ref();
     let from = fill(storage).await;
     let to = unique("moved");
@@ -161,7 +161,7 @@ pub async fn a_file_that_is_not_whole_changes_nothing(Through(storage): &Through
     let long = text.clone() + "{\"key\":\"more\",\"value\":1}";
     let value = "{\"key\":\"a\",\"value\":1}";
     let other = "{\"key\":\"b\",\"value\":1}";
-    for (wrong, why) in [
+    for (wrong, reason) in [
         (cut.as_str(), "line 7: the export is incomplete"),
         (half, "line "),
         (&swapped, "line 4: the keys of an export must be in ascending order"),
@@ -175,16 +175,16 @@ pub async fn a_file_that_is_not_whole_changes_nothing(Through(storage): &Through
         (&format!("{value}\n{{\"key\":\"b\",\"valeu\":1}}"), "line 2: unknown field `valeu`"),
         (&format!("{value}\n{{\"key\":\"\",\"value\":1}}"), "line 2: key must not be empty"),
     ] {
-        let what = told(imported(storage, &to, wrong, IfExists::Overwrite).await);
-        assert!(what.starts_with(why), "{what} is not {why}");
+        let message = error_message(imported(storage, &to, wrong, IfExists::Overwrite).await);
+        assert!(message.starts_with(reason), "{message} is not {reason}");
         let missing = storage.show_namespace(&to).await;
-        assert!(matches!(missing, Err(Error::NotFound { .. })), "something was written: {why}");
+        assert!(matches!(missing, Err(Error::NotFound { .. })), "something was written: {reason}");
     }
     let binary = import(storage, &to, &mut Cursor::new([0xFF, b'\n']), IfExists::Skip, &mut |_| ()).await;
-    assert!(told(binary).contains("line 1: is not UTF-8"));
+    assert!(error_message(binary).contains("line 1: is not UTF-8"));
 }
 
-pub async fn a_file_says_the_same_however_it_is_saved(Through(storage): &Through) {
+pub async fn a_file_is_read_the_same_in_every_encoding(Through(storage): &Through) {
     let storage = storage.as_ref();
     let one = "{\"key\":\"a\",\"value\":{\"x\": 1.50}}";
     let two = "{\"key\":\"b\",\"value\":2}";
@@ -206,22 +206,22 @@ pub async fn a_file_says_the_same_however_it_is_saved(Through(storage): &Through
     }
 }
 
-pub async fn what_the_store_refuses_is_told_with_its_line(Through(storage): &Through) {
+pub async fn a_refused_entry_is_reported_with_its_line(Through(storage): &Through) {
     let storage = storage.as_ref();
     let deep = "[".repeat(100) + &"]".repeat(100);
     let text = format!("{{\"key\":\"a\",\"value\":1}}\n{{\"key\":\"deep\",\"value\":{deep}}}\n");
     for (if_exists, line) in [(IfExists::Overwrite, true), (IfExists::Skip, true), (IfExists::Fail, false)] {
-        let what = told(imported(storage, &unique("moved"), &text, if_exists).await);
-        assert!(what.contains("nested deeper"), "{what}");
-        assert_eq!(what.contains("line 2 (key deep)"), line, "{what}");
+        let message = error_message(imported(storage, &unique("moved"), &text, if_exists).await);
+        assert!(message.contains("nested deeper"), "{message}");
+        assert_eq!(message.contains("line 2 (key deep)"), line, "{message}");
     }
     let full = unique("full");
     let settings = meshstore::client::NamespaceSettings { max_entries: 1, ..Default::default() };
     let options = meshstore::contract::CreateNamespaceOptions { settings, ..Default::default() };
     storage.create_namespace(&full, options).await.unwrap();
     let text = "{\"key\":\"a\",\"value\":1}\n{\"key\":\"b\",\"value\":1}\n";
-    assert!(told(imported(storage, &full, text, IfExists::Overwrite).await).contains("capacity exceeded"));
-    assert!(told(imported(storage, "a/b", text, IfExists::Overwrite).await).contains("namespace"));
+    assert!(error_message(imported(storage, &full, text, IfExists::Overwrite).await).contains("capacity exceeded"));
+    assert!(error_message(imported(storage, "a/b", text, IfExists::Overwrite).await).contains("namespace"));
 }
 
 pub async fn a_namespace_moves_from_one_backend_to_another(Through(storage): &Through) {
@@ -234,12 +234,13 @@ pub async fn a_namespace_moves_from_one_backend_to_another(Through(storage): &Th
     }
     let memory = Memory::new().unwrap();
     let mut seen = Vec::new();
-    let done = copy_namespace(storage, &from, &memory, "elsewhere", IfExists::Fail, &mut |told| seen.push(told)).await;
+    let done =
+        copy_namespace(storage, &from, &memory, "elsewhere", IfExists::Fail, &mut |progress| seen.push(progress)).await;
     assert_eq!(done.unwrap(), Imported { written: 9, skipped: 0 });
     let last = seen.last().unwrap();
-    assert_eq!((last.done, last.of, seen.is_sorted_by_key(|told| told.done)), (9, 9, true));
+    assert_eq!((last.done, last.of, seen.is_sorted_by_key(|progress| progress.done)), (9, 9, true));
     copy_namespace(&memory, "elsewhere", storage, &to, IfExists::Fail, &mut |_| ()).await.unwrap();
-    assert_eq!(held(storage, &to).await, held(storage, &from).await);
+    assert_eq!(contents(storage, &to).await, contents(storage, &from).await);
     let again = copy_namespace(&memory, "elsewhere", storage, &to, IfExists::Skip, &mut |_| ()).await;
     assert_eq!(again.unwrap(), Imported { written: 0, skipped: 9 });
     let one = SetManyOptions { overwrite: true, ..SetManyOptions::from("elsewhere") };

@@ -15,8 +15,8 @@ use meshstore::{
 
 use super::{
     Through,
-    backends::{is_closed, is_kept, write},
-    indexes::{in_order, is_by, numbers, ready},
+    backends::{assert_preserved, is_closed, write},
+    indexes::{in_order, numbers, ready, uses_index},
     storage_tests,
 };
 use crate::contract::harness::{Case, block_on};
@@ -40,7 +40,7 @@ fn in_a_file(case: Case<Through>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_keeps_everything_and_has_one_opener() {
+async fn a_file_persists_everything_and_is_opened_exclusively() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("store.db");
     let storage = Sqlite::open(&path).unwrap();
@@ -58,12 +58,12 @@ async fn a_file_keeps_everything_and_has_one_opener() {
     let left: Vec<_> = fs::read_dir(home.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert!(!left.iter().any(|name| name == "store.db-wal"), "it was closed in order: {left:?}");
     let again = Sqlite::open(&other).unwrap();
-    is_kept(&again).await;
+    assert_preserved(&again).await;
     let lost = again.commit(&open).await.unwrap_err();
     assert!(matches!(lost, meshstore::Error::TransactionAborted(_)), "{lost}");
     // Dropping the last handle closes the store, too.
     drop(again);
-    is_kept(&Sqlite::open(&path).unwrap()).await;
+    assert_preserved(&Sqlite::open(&path).unwrap()).await;
 }
 
 /// If the store is closed while an index is being built, the build continues when it is opened again.
@@ -79,7 +79,7 @@ async fn an_index_is_built_though_the_file_is_closed_meanwhile() {
     let again = Sqlite::open(&path).unwrap();
     ready(&again, "n").await;
     let found = in_order(&again, "n").await;
-    assert!(is_by(&found, "by n"), "{:?}", found.explanation);
+    assert!(uses_index(&found, "by n"), "{:?}", found.explanation);
     assert_eq!(found.entries.len(), 1_000);
 }
 
@@ -118,7 +118,7 @@ async fn files_of_another_kind_are_refused_and_left_alone() {
 }
 
 #[tokio::test]
-async fn damage_is_told_and_nothing_is_made_of_it() {
+async fn damage_is_reported_as_an_error() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("store.db");
     let storage = Sqlite::open(&path).unwrap();

@@ -32,59 +32,59 @@ fn get(namespace: &str, id: &str) -> GetOptions {
     GetOptions { transaction: Some(id.into()), ..GetOptions::from(namespace) }
 }
 
-fn aborted(answer: meshstore::Result<u64>) -> String {
-    match answer {
-        Err(Error::TransactionAborted(why)) => why,
+fn aborted(result: meshstore::Result<u64>) -> String {
+    match result {
+        Err(Error::TransactionAborted(reason)) => reason,
         other => panic!("it is not aborted: {other:?}"),
     }
 }
 
-pub async fn a_transaction_sees_what_it_wrote_and_others_do_not(Through(storage): &Through) {
+pub async fn uncommitted_writes_are_visible_only_in_their_transaction(Through(storage): &Through) {
     let storage = storage.as_ref();
     let namespace = unique("transactions");
-    let place = || namespace.as_str();
+    let target = || namespace.as_str();
     for key in ["a", "b"] {
-        storage.set(key, json("{\"n\":1}"), place().into()).await.unwrap();
+        storage.set(key, json("{\"n\":1}"), target().into()).await.unwrap();
     }
     let id = begin(storage, Isolation::Serializable).await;
     let transaction = || Some(id.clone());
-    storage.set("a", json("{\"n\":2}"), set(place(), &id)).await.unwrap();
-    let delete = DeleteOptions { transaction: transaction(), ..DeleteOptions::from(place()) };
+    storage.set("a", json("{\"n\":2}"), set(target(), &id)).await.unwrap();
+    let delete = DeleteOptions { transaction: transaction(), ..DeleteOptions::from(target()) };
     assert!(storage.delete("b", delete).await.unwrap());
-    let many = SetManyOptions { transaction: transaction(), ..SetManyOptions::from(place()) };
+    let many = SetManyOptions { transaction: transaction(), ..SetManyOptions::from(target()) };
     storage.set_many(vec![SetEntry::new("c", json("{\"n\":2}"))], many).await.unwrap();
-    let metadata = SetMetadataOptions { transaction: transaction(), ..SetMetadataOptions::from(place()) };
+    let metadata = SetMetadataOptions { transaction: transaction(), ..SetMetadataOptions::from(target()) };
     storage.set_metadata("a", "{\"x\":1}", metadata).await.unwrap();
     let other = unique("transactions");
     let create = CreateNamespaceOptions { transaction: transaction(), ..CreateNamespaceOptions::default() };
     storage.create_namespace(&other, create).await.unwrap();
 
-    assert_eq!(storage.get("a", get(place(), &id)).await.unwrap().value, json("{\"n\":2}"));
-    let has = HasOptions { transaction: transaction(), ..HasOptions::from(place()) };
+    assert_eq!(storage.get("a", get(target(), &id)).await.unwrap().value, json("{\"n\":2}"));
+    let has = HasOptions { transaction: transaction(), ..HasOptions::from(target()) };
     assert!(!storage.has("b", has).await.unwrap());
-    let many = GetManyOptions { transaction: transaction(), ..GetManyOptions::from(place()) };
+    let many = GetManyOptions { transaction: transaction(), ..GetManyOptions::from(target()) };
     let (found, missing) = storage.get_many(vec!["a".into(), "b".into(), "c".into()], many).await.unwrap();
     assert_eq!((found.len(), missing), (2, vec!["b".to_owned()]));
-    let list = ListOptions { transaction: transaction(), ..ListOptions::from(place()) };
+    let list = ListOptions { transaction: transaction(), ..ListOptions::from(target()) };
     assert_eq!(storage.list(list).await.unwrap().items, ["a", "c"]);
     let two = Filter::of("n", Operator::Eq, &2).unwrap();
-    let query = QueryOptions { transaction: transaction(), ..QueryOptions::from(place()) };
+    let query = QueryOptions { transaction: transaction(), ..QueryOptions::from(target()) };
     assert_eq!(storage.query(two.clone(), query).await.unwrap().items.len(), 2);
-    let count = |filter| CountOptions { filter, transaction: transaction(), ..CountOptions::from(place()) };
+    let count = |filter| CountOptions { filter, transaction: transaction(), ..CountOptions::from(target()) };
     assert_eq!(storage.count(count(Some(two))).await.unwrap(), 2);
     assert_eq!(storage.count(count(None)).await.unwrap(), 2);
 
-    assert_eq!(storage.get("a", place().into()).await.unwrap().value, json("{\"n\":1}"));
-    assert_eq!(storage.list(place().into()).await.unwrap().items, ["a", "b"]);
+    assert_eq!(storage.get("a", target().into()).await.unwrap().value, json("{\"n\":1}"));
+    assert_eq!(storage.list(target().into()).await.unwrap().items, ["a", "b"]);
     assert_missing(storage.show_namespace(&other).await, "namespace", &other);
     let revision = storage.commit(&id).await.unwrap();
-    let metadata = storage.get_metadata("a", place().into()).await.unwrap();
+    let metadata = storage.get_metadata("a", target().into()).await.unwrap();
     assert_eq!((metadata.mod_revision, metadata.attributes_revision), (revision, revision), "all at one revision");
-    assert_eq!(storage.list(place().into()).await.unwrap().items, ["a", "c"]);
+    assert_eq!(storage.list(target().into()).await.unwrap().items, ["a", "c"]);
     assert_eq!(storage.show_namespace(&other).await.unwrap().metadata.mod_revision, revision);
 }
 
-pub async fn one_that_is_rolled_back_leaves_nothing(Through(storage): &Through) {
+pub async fn a_rolled_back_transaction_leaves_nothing(Through(storage): &Through) {
     let storage = storage.as_ref();
     let namespace = unique("transactions");
     let id = begin(storage, Isolation::Serializable).await;
@@ -116,7 +116,7 @@ pub async fn after_a_failed_write_the_rest_is_committed_only_on_demand(Through(s
     let id = half_written().await;
     let refused = storage.commit(&id).await;
     assert!(
-        matches!(&refused, Err(Error::Refused(why)) if why.contains("one of its writes has failed")),
+        matches!(&refused, Err(Error::Refused(reason)) if reason.contains("one of its writes has failed")),
         "{refused:?}"
     );
     assert_eq!(invalid_field(storage.commit_despite_failures(&id).await), "transaction", "it was rolled back");
@@ -138,25 +138,25 @@ pub async fn an_unmet_condition_does_not_prevent_the_commit(Through(storage): &T
     assert_eq!(storage.list(namespace.as_str().into()).await.unwrap().items, ["seat", "waiting"]);
 }
 
-pub async fn what_others_changed_aborts_a_serializable_one(Through(storage): &Through) {
+pub async fn a_concurrent_change_aborts_a_serializable_transaction(Through(storage): &Through) {
     let storage = storage.as_ref();
     let namespace = unique("transactions");
-    let place = || namespace.as_str();
-    storage.set("read", json("1"), place().into()).await.unwrap();
+    let target = || namespace.as_str();
+    storage.set("read", json("1"), target().into()).await.unwrap();
     let id = begin(storage, Isolation::Serializable).await;
-    storage.get("read", get(place(), &id)).await.unwrap();
-    storage.set("written", json("1"), set(place(), &id)).await.unwrap();
-    storage.set("read", json("2"), place().into()).await.unwrap();
-    assert_eq!(storage.get("read", get(place(), &id)).await.unwrap().value, json("1"), "it reads one revision");
-    let why = aborted(storage.commit(&id).await);
-    assert!(why.contains("read"), "{why}");
-    assert!(!storage.has("written", place().into()).await.unwrap());
+    storage.get("read", get(target(), &id)).await.unwrap();
+    storage.set("written", json("1"), set(target(), &id)).await.unwrap();
+    storage.set("read", json("2"), target().into()).await.unwrap();
+    assert_eq!(storage.get("read", get(target(), &id)).await.unwrap().value, json("1"), "it reads one revision");
+    let reason = aborted(storage.commit(&id).await);
+    assert!(reason.contains("read"), "{reason}");
+    assert!(!storage.has("written", target().into()).await.unwrap());
 
     let id = begin(storage, Isolation::ReadCommitted).await;
-    storage.get("read", get(place(), &id)).await.unwrap();
-    storage.set("written", json("1"), set(place(), &id)).await.unwrap();
-    storage.set("read", json("3"), place().into()).await.unwrap();
-    assert_eq!(storage.get("read", get(place(), &id)).await.unwrap().value, json("3"), "it reads the newest");
+    storage.get("read", get(target(), &id)).await.unwrap();
+    storage.set("written", json("1"), set(target(), &id)).await.unwrap();
+    storage.set("read", json("3"), target().into()).await.unwrap();
+    assert_eq!(storage.get("read", get(target(), &id)).await.unwrap().value, json("3"), "it reads the newest");
     storage.commit(&id).await.unwrap();
-    assert!(storage.has("written", place().into()).await.unwrap());
+    assert!(storage.has("written", target().into()).await.unwrap());
 }

@@ -56,27 +56,30 @@ pub async fn typed_values_are_written_and_read_back(storage: &Through) {
     assert_eq!(parts.find("nut").await.unwrap(), None);
 }
 
-pub async fn what_does_not_fit_the_type_is_told_with_its_place(storage: &Through) {
+pub async fn a_type_mismatch_is_reported_with_its_path(storage: &Through) {
     let parts = parts(storage);
     let namespace = parts.namespace().to_owned();
     let set = async |value| storage.0.set("bolt", value, namespace.as_str().into()).await.unwrap();
-    let told = async || match parts.get("bolt").await {
-        Err(Error::Unexpected(told)) => told,
+    let reported = async || match parts.get("bolt").await {
+        Err(Error::Unexpected(reported)) => reported,
         other => panic!("{other:?}"),
     };
     set(Value::Json(r#"{"name": "bolt", "stock": [{"place": "shelf", "pieces": "many"}]}"#.into())).await;
-    let what = told().await;
-    assert!(what.contains(&format!("bolt in namespace {namespace}")) && what.contains("stock[0].pieces: "), "{what}");
+    let message = reported().await;
+    assert!(
+        message.contains(&format!("bolt in namespace {namespace}")) && message.contains("stock[0].pieces: "),
+        "{message}"
+    );
     assert!(parts.list("").await.unwrap_err().to_string().contains("stock[0].pieces"));
     set(Value::Json("[]".into())).await;
-    assert!(told().await.contains("is not a valid"));
+    assert!(reported().await.contains("is not a valid"));
     set(Value::Bytes(vec![1].into())).await;
-    assert!(told().await.contains("bytes"));
+    assert!(reported().await.contains("bytes"));
     let nan: Typed<std::collections::BTreeMap<(u8, u8), u8>> = storage.0.typed(&namespace);
     assert_eq!(invalid_field(nan.set("pairs", &[((1, 2), 3)].into()).await), "value");
 }
 
-pub async fn a_value_is_read_modified_and_written_though_others_do_the_same(Through(storage): &Through) {
+pub async fn concurrent_read_modify_writes_lose_no_update(Through(storage): &Through) {
     let counters: Typed<u64> = storage.typed(unique("counters"));
     let mut writers = JoinSet::new();
     for _ in 0..6 {

@@ -7,7 +7,7 @@ use crate::ledger::Event;
 
 pub fn check(report: &Report) -> Result<(), String> {
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
-    let mut made: BTreeMap<u64, u64> = BTreeMap::new();
+    let mut created: BTreeMap<u64, u64> = BTreeMap::new();
     for (at, event) in report.ledger.events() {
         match event {
             Event::Started { node } => drop(last.remove(&node)),
@@ -17,7 +17,7 @@ pub fn check(report: &Report) -> Result<(), String> {
                     return Err(format!("node {node} applied {position} at {at:?} after entry {before}"));
                 }
                 for commit in commits {
-                    let first = *made.entry(commit.revision).or_insert(position.index);
+                    let first = *created.entry(commit.revision).or_insert(position.index);
                     if first != position.index {
                         let revision = commit.revision;
                         return Err(format!("revision {revision} was made by the entries {first} and {position}"));

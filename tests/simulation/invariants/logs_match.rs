@@ -4,8 +4,8 @@
 use super::Report;
 
 pub fn check(report: &Report) -> Result<(), String> {
-    for (place, (a, left)) in report.logs.iter().enumerate() {
-        for (b, right) in report.logs.iter().skip(place + 1) {
+    for (position, (a, left)) in report.logs.iter().enumerate() {
+        for (b, right) in report.logs.iter().skip(position + 1) {
             let common = left.entries.iter().filter(|(index, _)| right.entries.contains_key(index));
             let mut agree_below = None;
             let mut differ_at = None;

@@ -19,11 +19,11 @@ async fn a_pipeline_sees_what_a_find_sees(client: &Client) {
     sales.insert_many(&[json!({"by": guest, "price": 0.1}), json!({"by": "other", "price": 0.2})]).await.unwrap();
     let total = json!([{"$group": {"_id": null, "total": {"$sum": "$price"}}}]);
     assert_eq!(texts(&sales, &total).await, [r#"{"_id":null,"total":0.3}"#]);
-    let theirs = client.broker(&guest).collection(format!("{owner}.events"));
-    denied(theirs.aggregate(&total).await);
+    let foreign = client.broker(&guest).collection(format!("{owner}.events"));
+    denied(foreign.aggregate(&total).await);
     sales.grant_access(&guest, Permission::Read, "", None).await.unwrap();
-    assert_eq!(texts(&theirs, &total).await, [r#"{"_id":null,"total":0.1}"#]);
-    assert_eq!(theirs.explain_aggregate(&total.to_string()).await.unwrap().keys_examined, 0);
+    assert_eq!(texts(&foreign, &total).await, [r#"{"_id":null,"total":0.1}"#]);
+    assert_eq!(foreign.explain_aggregate(&total.to_string()).await.unwrap().keys_examined, 0);
 }
 
 async fn the_first_stages_use_indexes(client: &Client) {
@@ -50,11 +50,11 @@ async fn large_results_come_in_pages_and_memory_is_bounded(client: &Client) {
     assert_eq!(numbers, (0..25).collect::<Vec<_>>());
     for stage in [json!({"$sort": {"n": -1}}), json!({"$group": {"_id": "$n", "text": {"$first": "$text"}}})] {
         let refused = events.aggregate(&json!([{"$unwind": "$n"}, stage, {"$count": "n"}])).await;
-        assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("48 MiB")), "{refused:?}");
+        assert!(matches!(&refused, Err(Error::Refused(reason)) if reason.contains("48 MiB")), "{refused:?}");
     }
 }
 
-async fn a_wrong_stage_is_named(client: &Client) {
+async fn an_invalid_stage_is_named_in_the_error(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     for (pipeline, field) in [
         ("[", "pipeline"),
@@ -74,5 +74,5 @@ cases! {
     a_pipeline_sees_what_a_find_sees,
     the_first_stages_use_indexes,
     large_results_come_in_pages_and_memory_is_bounded,
-    a_wrong_stage_is_named,
+    an_invalid_stage_is_named_in_the_error,
 }

@@ -31,7 +31,7 @@ fn line(Audited { entry, .. }: &Audited) -> String {
     format!("{} {} {} {}", entry.operation, entry.count, entry.outcome.name(), entry.allowed_by).trim().to_owned()
 }
 
-async fn every_operation_is_written_down(client: &Client) {
+async fn every_operation_is_audited(client: &Client) {
     let owner = service();
     let other = service();
     let broker = client.broker(&owner);
@@ -45,16 +45,16 @@ async fn every_operation_is_written_down(client: &Client) {
     events.update(&json!({"n": {"$gte": 1}}), &json!({"$inc": {"n": 1}})).await.unwrap();
     events.update(&json!({"n": 99}), &json!({"$inc": {"n": 1}})).await.unwrap();
     let modification = Modification { filter: "{}".into(), update: r#"{"m":1}"#.into(), ..Modification::default() };
-    let wanted = meshstore::client::FindAndUpdate { modification, sort: vec![], before: false };
-    events.find_and_update(wanted).await.unwrap();
+    let request = meshstore::client::FindAndUpdate { modification, sort: vec![], before: false };
+    events.find_and_update(request).await.unwrap();
     events.replace("b", &json!({"n": 5})).await.unwrap();
     events.delete(&json!({"_id": "b"})).await.unwrap();
     events.show().await.unwrap();
     events.grant_access(&other, Permission::Read, "", None).await.unwrap();
-    let theirs = client.broker(&other).collection(format!("{owner}.events"));
-    theirs.find(&json!({})).unwrap().page().await.unwrap();
-    denied(theirs.insert(&json!({})).await);
-    assert!(matches!(theirs.get("nobody").await, Err(Error::NotFound { .. })));
+    let foreign = client.broker(&other).collection(format!("{owner}.events"));
+    foreign.find(&json!({})).unwrap().page().await.unwrap();
+    denied(foreign.insert(&json!({})).await);
+    assert!(matches!(foreign.get("nobody").await, Err(Error::NotFound { .. })));
     events.revoke(&other).await.unwrap();
     events.drop().await.unwrap();
 
@@ -89,17 +89,17 @@ async fn every_operation_is_written_down(client: &Client) {
             "{entry:?}"
         );
     }
-    let of = |operation: &str| found.iter().find(|one| one.entry.operation == operation).unwrap();
-    assert_eq!(of("find").entry.filter, r#"{"n":{"$gte":1}}"#);
-    assert_eq!(of("grant").entry.filter, json!({"may": "read", "service": other}).to_string());
+    let entry_of = |operation: &str| found.iter().find(|one| one.entry.operation == operation).unwrap();
+    assert_eq!(entry_of("find").entry.filter, r#"{"n":{"$gte":1}}"#);
+    assert_eq!(entry_of("grant").entry.filter, json!({"may": "read", "service": other}).to_string());
     // A change is recorded in the same transaction, so at the same revision.
-    assert!(["insert", "delete", "drop"].iter().all(|name| of(name).recorded == of(name).entry.revision));
+    assert!(["insert", "delete", "drop"].iter().all(|name| entry_of(name).recorded == entry_of(name).entry.revision));
 
     let found = trail(client, &other, 3).await;
     assert_eq!(found.iter().map(line).collect::<Vec<_>>(), ["find 1 done grant", "get 0 failed", "insert 0 denied"]);
 }
 
-async fn a_trail_is_selected_from_in_pages_and_verified(client: &Client) {
+async fn the_audit_trail_is_filtered_paged_and_verified(client: &Client) {
     let service = service();
     let events = client.broker(&service).collection("events");
     events.declare(Declaration::new()).await.unwrap();
@@ -152,6 +152,6 @@ async fn a_trail_is_selected_from_in_pages_and_verified(client: &Client) {
 
 cases! {
     real_time:
-    every_operation_is_written_down,
-    a_trail_is_selected_from_in_pages_and_verified,
+    every_operation_is_audited,
+    the_audit_trail_is_filtered_paged_and_verified,
 }

@@ -23,7 +23,7 @@ async fn filled(documents: &Documents, many: impl Iterator<Item = Json>) {
 }
 
 /// The documents do not fit into one response, so the client must make several calls to return as many as were asked for.
-async fn large_documents_are_all_found_and_all_taken(client: &Client) {
+async fn large_documents_are_inserted_and_found_across_several_calls(client: &Client) {
     let service = service();
     let data = DataClient::new(client.clone(), &service);
     data.request_collection("files", None, None).await.unwrap();
@@ -49,7 +49,7 @@ async fn large_documents_are_all_found_and_all_taken(client: &Client) {
     assert_eq!(refused.iter().filter(|is| **is).count(), 1);
 }
 
-async fn documents_of_one_insert_are_in_its_order(client: &Client) {
+async fn documents_of_one_insert_keep_their_order(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     let mut ids = Vec::new();
     for part in 0..3 {
@@ -63,18 +63,18 @@ async fn documents_of_one_insert_are_in_its_order(client: &Client) {
 
 /// Batches can update and delete any number of documents, each exactly once. A failed update reports its position, and can be
 /// resumed there.
-async fn any_number_is_changed_and_deleted_in_batches(client: &Client) {
+async fn many_documents_are_updated_and_deleted_in_batches(client: &Client) {
     let (service, events) = collection(client, Declaration::new().index(IndexSpec::ascending("n"))).await;
     filled(&events, (0..MANY).map(|n| json!({"_id": format!("e{n:05}"), "n": 0, "even": n % 2 == 0}))).await;
     let add = json!({"$inc": {"n": 1}});
     assert_eq!(invalid_field(events.update(&json!({}), &add).await), "documents");
     assert_eq!(invalid_field(events.delete(&json!({})).await), "documents");
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     let all = events.in_batches(&json!({"n": {"$gte": 0}})).unwrap();
-    let done = all.update(&add, |so_far| told.push(so_far.matched)).await.unwrap();
+    let done = all.update(&add, |so_far| reported.push(so_far.matched)).await.unwrap();
     let many = MANY as u64;
     assert_eq!(done, BatchProgress { matched: many, modified: many, behind: format!("e{:05}", MANY - 1) });
-    assert!(told.len() > 4 && told.is_sorted() && told.last() == Some(&many), "{told:?}");
+    assert!(reported.len() > 4 && reported.is_sorted() && reported.last() == Some(&many), "{reported:?}");
     assert_eq!(events.count(&json!({"n": 1})).await.unwrap(), many, "each once");
 
     // The update fails for one document in the middle.
@@ -111,7 +111,7 @@ async fn large_documents_are_changed_in_smaller_batches(client: &Client) {
 }
 
 /// `declare_built` waits until the indexes are built, and returns an error if that fails.
-async fn an_index_is_waited_for_and_its_end_is_told(client: &Client) {
+async fn declare_built_waits_for_an_index_and_reports_its_failure(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     filled(&events, (0..1_500).map(|n| json!({"_id": format!("e{n:04}"), "n": n / 2, "one": n}))).await;
     let unique = |field: &str| Declaration::new().index(IndexSpec::ascending(field).unique());
@@ -119,8 +119,8 @@ async fn an_index_is_waited_for_and_its_end_is_told(client: &Client) {
     let twice = events.insert(&json!({"one": 7})).await;
     assert!(matches!(twice, Err(Error::AlreadyExists { .. })), "{twice:?}");
     match events.declare_built(unique("n")).await {
-        Err(Error::Refused(why)) => {
-            assert!(why.contains("n_1") && why.contains("e0000 and e0001 have the same"), "{why}")
+        Err(Error::Refused(reason)) => {
+            assert!(reason.contains("n_1") && reason.contains("e0000 and e0001 have the same"), "{reason}")
         }
         other => panic!("{other:?}"),
     }
@@ -131,7 +131,7 @@ async fn an_index_is_waited_for_and_its_end_is_told(client: &Client) {
         .unwrap();
 }
 
-/// A node keeps the matches of a frequent word. That must never show in an answer.
+/// A node keeps the matches of a frequent word. That must never show in a response.
 async fn a_frequent_word_is_looked_up_once_until_its_index_changes(client: &Client) {
     let (service, notes) = collection(client, Declaration::new().index(IndexSpec::text(["body"]))).await;
     filled(&notes, (0..600).map(|n| json!({"_id": format!("n{n:03}"), "body": "on coffee"}))).await;
@@ -153,10 +153,10 @@ async fn a_frequent_word_is_looked_up_once_until_its_index_changes(client: &Clie
 
 cases! {
     real_time:
-    large_documents_are_all_found_and_all_taken,
-    documents_of_one_insert_are_in_its_order,
+    large_documents_are_inserted_and_found_across_several_calls,
+    documents_of_one_insert_keep_their_order,
     a_frequent_word_is_looked_up_once_until_its_index_changes,
-    any_number_is_changed_and_deleted_in_batches,
+    many_documents_are_updated_and_deleted_in_batches,
     large_documents_are_changed_in_smaller_batches,
-    an_index_is_waited_for_and_its_end_is_told,
+    declare_built_waits_for_an_index_and_reports_its_failure,
 }

@@ -36,9 +36,9 @@ fn parsed(document: &Document) -> Json {
     document.parse().unwrap()
 }
 
-pub(super) fn denied<T: std::fmt::Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::PermissionDenied(why)) => why,
+pub(super) fn denied<T: std::fmt::Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::PermissionDenied(reason)) => reason,
         other => panic!("not denied: {other:?}"),
     }
 }
@@ -55,7 +55,7 @@ pub(super) async fn built(documents: &Documents) -> Vec<CollectionIndex> {
     panic!("an index is never built");
 }
 
-async fn what_is_declared_is_inserted_and_found(client: &Client) {
+async fn documents_are_inserted_and_found_in_a_declared_collection(client: &Client) {
     let indexes =
         [IndexSpec::ascending("at"), IndexSpec::of([SortField::ascending("type"), SortField::ascending("at")])];
     let (service, events) =
@@ -95,7 +95,7 @@ async fn declaring_again_changes_only_the_limits_that_are_named(client: &Client)
     assert_eq!(redeclared(Declaration::new().ttl(Duration::ZERO)).await, [0, 20, 0]);
 }
 
-async fn what_was_never_declared_is_not_found(client: &Client) {
+async fn an_undeclared_collection_is_not_found(client: &Client) {
     let service = service();
     let nothing = client.broker(&service).collection("nothing");
     let name = format!("{service}.nothing");
@@ -112,27 +112,27 @@ async fn what_was_never_declared_is_not_found(client: &Client) {
     assert_eq!(events.delete(&json!({"a": 1})).await.unwrap(), 0);
 }
 
-async fn a_collection_is_shared_as_far_as_was_granted(client: &Client) {
+async fn a_collection_is_shared_only_as_granted(client: &Client) {
     let (owner, metrics) = collection(client, Declaration::new()).await;
     let texts: Vec<Json> = (0..20).map(|n| json!({"name": "rtt", "value": n})).collect();
     metrics.insert_many(texts).await.unwrap();
     let reader = service();
-    let theirs = client.broker(&reader).collection(format!("{owner}.events"));
-    let query = || theirs.find(&json!({"value": {"$gte": 10}})).unwrap().sort_by("value");
+    let foreign = client.broker(&reader).collection(format!("{owner}.events"));
+    let query = || foreign.find(&json!({"value": {"$gte": 10}})).unwrap().sort_by("value");
     denied(query().page().await);
-    denied(theirs.show().await);
+    denied(foreign.show().await);
     assert!(client.broker(&reader).all_collections(&owner).await.unwrap().is_empty());
     metrics.grant_access(&reader, Permission::Read, "a report", None).await.unwrap();
     assert_eq!(query().page().await.unwrap().items.len(), 10);
-    let why = denied(theirs.insert(&json!({"value": 1})).await);
-    assert!(why.contains(&format!("its grant allows only read; {owner} can grant write")), "{why}");
-    denied(theirs.update(&json!({}), &json!({"a": 1})).await);
-    denied(theirs.delete(&json!({})).await);
-    denied(theirs.grant_access("third", Permission::Read, "", None).await);
+    let reason = denied(foreign.insert(&json!({"value": 1})).await);
+    assert!(reason.contains(&format!("its grant allows only read; {owner} can grant write")), "{reason}");
+    denied(foreign.update(&json!({}), &json!({"a": 1})).await);
+    denied(foreign.delete(&json!({})).await);
+    denied(foreign.grant_access("third", Permission::Read, "", None).await);
     metrics.grant_access(&reader, Permission::Write, "a job", None).await.unwrap();
-    let id = theirs.insert(&json!({"value": 99})).await.unwrap();
+    let id = foreign.insert(&json!({"value": 99})).await.unwrap();
     assert_eq!(metrics.get(&id).await.unwrap().owner, reader);
-    denied(theirs.drop().await);
+    denied(foreign.drop().await);
     let grants = metrics.all_grants().await.unwrap();
     assert_eq!(grants.len(), 1);
     assert_eq!((grants[0].service.as_str(), grants[0].permission), (reader.as_str(), Permission::Write));
@@ -154,13 +154,13 @@ async fn a_collection_is_shared_as_far_as_was_granted(client: &Client) {
     panic!("the grant never ends");
 }
 
-async fn services_with_one_name_for_their_collections_are_kept_apart(client: &Client) {
+async fn collections_of_the_same_name_are_isolated_by_service(client: &Client) {
     let (one, mine) = collection(client, Declaration::new()).await;
-    let (_, theirs) = collection(client, Declaration::new()).await;
+    let (_, foreign) = collection(client, Declaration::new()).await;
     mine.insert(&json!({"_id": "x", "of": "mine"})).await.unwrap();
-    theirs.insert(&json!({"_id": "x", "of": "theirs"})).await.unwrap();
+    foreign.insert(&json!({"_id": "x", "of": "theirs"})).await.unwrap();
     assert_eq!(parsed(&mine.get("x").await.unwrap())["of"], "mine");
-    assert_eq!(parsed(&theirs.get("x").await.unwrap())["of"], "theirs");
+    assert_eq!(parsed(&foreign.get("x").await.unwrap())["of"], "theirs");
     // An operator names the service and the collection.
     let operator = client.broker("").collection(format!("{one}.events"));
     assert_eq!(parsed(&operator.get("x").await.unwrap())["of"], "mine");
@@ -275,7 +275,7 @@ async fn a_cursor_shows_one_revision_while_others_write(client: &Client) {
     assert_eq!(invalid_field(events.find(&json!({})).unwrap().cursor(cursor).skip(1).page().await), "skip");
 }
 
-async fn of_many_documents_those_go_in_that_can(client: &Client) {
+async fn a_partial_insert_stores_the_valid_documents(client: &Client) {
     let (_, events) = collection(client, Declaration::new().index(IndexSpec::ascending("email").unique())).await;
     events.insert(&json!({"_id": "a", "email": "a@x"})).await.unwrap();
     let documents = [
@@ -286,8 +286,9 @@ async fn of_many_documents_those_go_in_that_can(client: &Client) {
         json!([1]),
     ];
     let results = events.insert_each(&documents).await.unwrap();
-    let said: Vec<(&str, bool)> = results.iter().map(|result| (result.id.as_str(), result.error.is_empty())).collect();
-    assert_eq!(said, [("b", true), ("a", false), ("c", false), ("", false), ("", false)]);
+    let outcomes: Vec<(&str, bool)> =
+        results.iter().map(|result| (result.id.as_str(), result.error.is_empty())).collect();
+    assert_eq!(outcomes, [("b", true), ("a", false), ("c", false), ("", false), ("", false)]);
     assert!(results[2].error.contains("a, which has the same in the unique index email_1"), "{}", results[2].error);
     assert_eq!(events.count(&json!({})).await.unwrap(), 2);
     let all = events.insert_many([json!({"email": "d@x"}), json!({"email": "b@x"})]).await;
@@ -305,7 +306,7 @@ async fn of_many_documents_those_go_in_that_can(client: &Client) {
     events.insert(&json!({"email": "a@x"})).await.unwrap();
 }
 
-async fn what_is_unique_stays_so_under_64_writers(client: &Client) {
+async fn a_unique_index_holds_under_64_writers(client: &Client) {
     let (_, events) = collection(client, Declaration::new().index(IndexSpec::ascending("number").unique())).await;
     let mut writers = JoinSet::new();
     for writer in 0..64 {
@@ -342,8 +343,8 @@ async fn each_job_is_taken_once(client: &Client) {
                     update: json!({"state": "taken", "by": worker}).to_string(),
                     ..Modification::default()
                 };
-                let wanted = FindAndUpdate { modification, sort: vec![SortField::ascending("n")], before: false };
-                match jobs.find_and_update(wanted).await {
+                let request = FindAndUpdate { modification, sort: vec![SortField::ascending("n")], before: false };
+                match jobs.find_and_update(request).await {
                     Ok(Some(job)) => {
                         assert_eq!(
                             (&parsed(&job)["state"], parsed(&job)["by"].as_i64()),
@@ -372,7 +373,7 @@ async fn each_job_is_taken_once(client: &Client) {
     assert_eq!(parsed(&jobs.find_and_update(same).await.unwrap().unwrap())["state"], "done");
 }
 
-async fn a_write_may_ask_for_a_revision(client: &Client) {
+async fn a_write_can_require_a_revision(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     events.insert(&json!({"_id": "a", "n": 1})).await.unwrap();
     let first = events.get("a").await.unwrap().revision;
@@ -392,7 +393,7 @@ async fn a_write_may_ask_for_a_revision(client: &Client) {
     assert_eq!(invalid_field(events.replace("a", &json!({"_id": "b"})).await), "_id");
 }
 
-async fn documents_go_when_their_time_is_over(client: &Client) {
+async fn documents_expire_after_their_ttl(client: &Client) {
     let (_, cache) = collection(client, Declaration::new().ttl(SHORT_TTL)).await;
     cache.insert(&json!({"_id": "k", "value": 1})).await.unwrap();
     assert_eq!(parsed(&cache.get("k").await.unwrap())["value"], 1);
@@ -406,7 +407,7 @@ async fn documents_go_when_their_time_is_over(client: &Client) {
     panic!("the document never goes");
 }
 
-async fn a_collection_holds_no_more_than_it_may(client: &Client) {
+async fn a_collection_enforces_its_limits(client: &Client) {
     let (_, events) = collection(client, Declaration::new().at_most(2, 0)).await;
     events.insert_many([json!({"_id": "a"}), json!({"_id": "b"})]).await.unwrap();
     match events.insert(&json!({})).await {
@@ -420,7 +421,7 @@ async fn a_collection_holds_no_more_than_it_may(client: &Client) {
     events.insert(&json!({})).await.unwrap();
 }
 
-async fn an_index_is_built_behind_what_is_there(client: &Client) {
+async fn an_index_on_existing_documents_is_built_in_the_background(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     for part in 0..3 {
         let documents =
@@ -451,7 +452,7 @@ async fn an_index_is_built_behind_what_is_there(client: &Client) {
     assert_eq!(indexes[0].state, IndexState::Ready);
     assert_eq!(indexes[1].state, IndexState::Ready);
     match &indexes[2].state {
-        IndexState::Failed(why) => assert!(why.contains("e0000 and e1000 have the same"), "{why}"),
+        IndexState::Failed(reason) => assert!(reason.contains("e0000 and e1000 have the same"), "{reason}"),
         other => panic!("{other:?}"),
     }
     let explained = events.find(&filter).unwrap().explain().await.unwrap();
@@ -469,14 +470,14 @@ async fn an_index_is_built_behind_what_is_there(client: &Client) {
     assert!(events.insert(&json!({"n": 7})).await.is_err());
 }
 
-async fn words_are_found_in_all_their_forms_the_best_answers_first(client: &Client) {
+async fn text_search_matches_word_forms_and_ranks_the_best_first(client: &Client) {
     let (_, notes) = collection(client, Declaration::new()).await;
     let texts = (0..300).map(|n| json!({"_id": format!("n{n:03}"), "title": format!("Note {n}"), "body": "on coffee"}));
     notes.insert_many(texts).await.unwrap();
     notes.insert(&json!({"_id": "best", "title": "Coffees", "body": "dark coffee"})).await.unwrap();
     let filter = json!({"$text": {"$search": "coffee"}});
     let refused = notes.find(&filter).unwrap().page().await;
-    assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("text index")), "{refused:?}");
+    assert!(matches!(&refused, Err(Error::Refused(reason)) if reason.contains("text index")), "{refused:?}");
     notes.declare(Declaration::new().index(IndexSpec::text(["title", "body"]))).await.unwrap();
     // While the index is being built, the server asks the client to retry, which it does.
     let first = notes.find(&filter).unwrap().limit(100).page().await.unwrap();
@@ -500,7 +501,7 @@ async fn words_are_found_in_all_their_forms_the_best_answers_first(client: &Clie
     assert_eq!(invalid_field(notes.watch(&filter).unwrap().start().await.map(|_| ())), "filter.$text");
 }
 
-async fn documents_of_any_shape_live_together(client: &Client) {
+async fn a_collection_accepts_documents_of_any_shape(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     let texts = [
         json!({"_id": "1", "id": 123, "at": "2025"}),
@@ -548,7 +549,7 @@ async fn names_documents_and_filters_are_checked(client: &Client) {
     assert_eq!(many.documents, 0);
 }
 
-async fn what_is_dropped_is_gone_at_once(client: &Client) {
+async fn a_drop_takes_effect_at_once(client: &Client) {
     let (service, events) = collection(client, Declaration::new().index(IndexSpec::ascending("n").unique())).await;
     events.insert_many((0..100).map(|n| json!({"n": n}))).await.unwrap();
     events.grant_access("reader", Permission::Read, "", None).await.unwrap();
@@ -562,28 +563,28 @@ async fn what_is_dropped_is_gone_at_once(client: &Client) {
 
 cases! {
     real_time:
-    what_is_declared_is_inserted_and_found,
+    documents_are_inserted_and_found_in_a_declared_collection,
     declaring_again_changes_only_the_limits_that_are_named,
-    what_was_never_declared_is_not_found,
-    services_with_one_name_for_their_collections_are_kept_apart,
+    an_undeclared_collection_is_not_found,
+    collections_of_the_same_name_are_isolated_by_service,
     operators_projection_sort_and_limit_work_together,
     documents_are_updated_and_deleted_by_a_filter,
     pages_with_skip_end_with_an_empty_one,
     a_cursor_shows_one_revision_while_others_write,
-    of_many_documents_those_go_in_that_can,
-    what_is_unique_stays_so_under_64_writers,
+    a_partial_insert_stores_the_valid_documents,
+    a_unique_index_holds_under_64_writers,
     each_job_is_taken_once,
-    a_write_may_ask_for_a_revision,
-    a_collection_holds_no_more_than_it_may,
-    an_index_is_built_behind_what_is_there,
-    words_are_found_in_all_their_forms_the_best_answers_first,
-    documents_of_any_shape_live_together,
+    a_write_can_require_a_revision,
+    a_collection_enforces_its_limits,
+    an_index_on_existing_documents_is_built_in_the_background,
+    text_search_matches_word_forms_and_ranks_the_best_first,
+    a_collection_accepts_documents_of_any_shape,
     names_documents_and_filters_are_checked,
-    what_is_dropped_is_gone_at_once,
+    a_drop_takes_effect_at_once,
 }
 
 cases! {
     simulated_time:
-    a_collection_is_shared_as_far_as_was_granted,
-    documents_go_when_their_time_is_over,
+    a_collection_is_shared_only_as_granted,
+    documents_expire_after_their_ttl,
 }

@@ -22,7 +22,7 @@ async fn shape(client: &Client, owner: &str, operation: &str, filter: &str) -> O
     found.shapes.into_iter().find(|one| one.shape.operation == operation && one.shape.filter == filter)
 }
 
-async fn queries_are_remembered_without_their_values(client: &Client) {
+async fn queries_are_recorded_without_their_values(client: &Client) {
     let (owner, events) = collection(client, Declaration::new().index(IndexSpec::ascending("kind"))).await;
     built(&events).await;
     events.insert_many((0..200).map(|n| json!({"n": n, "who": format!("secret{n}"), "kind": n % 2}))).await.unwrap();
@@ -56,7 +56,7 @@ async fn queries_are_remembered_without_their_values(client: &Client) {
     assert!(client.broker(&guest).queries(&owner).await.unwrap().found.shapes.is_empty());
 }
 
-async fn how_collections_grow_is_written_down(client: &Client) {
+async fn collection_growth_is_recorded(client: &Client) {
     let (owner, events) = collection(client, Declaration::new().index(IndexSpec::ascending("n"))).await;
     events.insert_many((0..5).map(|n| json!({ "n": n }))).await.unwrap();
     keep(&events, YEAR_MS, "").await;
@@ -82,11 +82,11 @@ async fn keep(documents: &Documents, after_ms: u64, field: &str) {
 }
 
 /// Waits until the retention of a collection reports this state, and returns it.
-async fn once(documents: &Documents, is_so: impl Fn(&Retained) -> bool) -> Retained {
+async fn wait_for_retention(documents: &Documents, predicate: impl Fn(&Retained) -> bool) -> Retained {
     let mut last = None;
     for _ in 0..1_200 {
         let retained = documents.retention().await.unwrap();
-        if is_so(&retained) {
+        if predicate(&retained) {
             return retained;
         }
         last = Some(retained);
@@ -95,14 +95,14 @@ async fn once(documents: &Documents, is_so: impl Fn(&Retained) -> bool) -> Retai
     panic!("it never came to that: {last:?}");
 }
 
-async fn documents_whose_time_is_over_are_deleted(client: &Client) {
+async fn documents_past_their_retention_are_deleted(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     let old = (0..700).map(|n| json!({"_id": format!("old{n}"), "at": "2020-05-01"}));
     events.insert_many(old).await.unwrap();
     let others = [json!({"_id": "new", "at": "2999-01-01T00:00:00Z"}), json!({"_id": "undated"})];
     events.insert_many(others).await.unwrap();
     keep(&events, YEAR_MS, "at").await;
-    let after = once(&events, |after| after.deleted == 700 && after.undated == 1).await;
+    let after = wait_for_retention(&events, |after| after.deleted == 700 && after.undated == 1).await;
     assert_eq!((after.archived, after.held, after.problem.as_str()), (0, 0, ""));
     let mut left: Vec<String> =
         events.find(&json!({})).unwrap().all().await.unwrap().into_iter().map(|one| one.id).collect();
@@ -110,7 +110,7 @@ async fn documents_whose_time_is_over_are_deleted(client: &Client) {
     assert_eq!(left, ["new", "undated"]);
     // Without a field, the time of insertion counts, which all documents have.
     keep(&events, 1_000, "").await;
-    once(&events, |after| after.deleted == 702).await;
+    wait_for_retention(&events, |after| after.deleted == 702).await;
     assert_eq!(events.count(&json!({})).await.unwrap(), 0);
     events.clear_retention().await.unwrap();
     events.insert(&json!({"at": "2020-05-01"})).await.unwrap();
@@ -118,7 +118,7 @@ async fn documents_whose_time_is_over_are_deleted(client: &Client) {
     assert_eq!(events.count(&json!({})).await.unwrap(), 1);
 }
 
-async fn documents_that_others_hold_stay(client: &Client) {
+async fn retention_keeps_documents_with_a_restricting_reference(client: &Client) {
     let owner = service();
     let declared = async |name: &str, schema| {
         let documents = client.broker(&owner).collection(name);
@@ -136,18 +136,18 @@ async fn documents_that_others_hold_stay(client: &Client) {
     invoices.insert(&json!({"_id": "i", "order": "b"})).await.unwrap();
     keep(&orders, YEAR_MS, "at").await;
     // Deletes two orders, and the two items that refer to the first one (cascade).
-    let after = once(&orders, |after| after.deleted == 4 && after.held == 1).await;
+    let after = wait_for_retention(&orders, |after| after.deleted == 4 && after.held == 1).await;
     assert_eq!(after.held_by, format!("i of {owner}.invoices refers to b"));
     assert_eq!((orders.count(&json!({})).await.unwrap(), items.count(&json!({})).await.unwrap()), (1, 1));
     assert_eq!(notes.get("n").await.unwrap().parse::<serde_json::Value>().unwrap()["order"], json!(null));
     // Once no invoice refers to it, the last order is deleted, too.
     invoices.delete(&json!({})).await.unwrap();
     keep(&orders, YEAR_MS - 1, "at").await;
-    let after = once(&orders, |after| after.deleted == 6 && after.held == 0).await;
+    let after = wait_for_retention(&orders, |after| after.deleted == 6 && after.held == 0).await;
     assert_eq!(after.held_by, "");
 }
 
-async fn documents_that_refer_to_each_other_go_together(client: &Client) {
+async fn documents_that_refer_to_each_other_are_deleted_together(client: &Client) {
     let comments = client.broker(service()).collection("comments");
     let schema = json!({"fields": {"answers": {"references": "comments", "onDelete": "cascade"}}});
     comments.declare(Declaration::new().schema(&schema)).await.unwrap();
@@ -156,18 +156,18 @@ async fn documents_that_refer_to_each_other_go_together(client: &Client) {
         comments.insert(&json!({"_id": id, "answers": answers, "at": at})).await.unwrap();
     }
     keep(&comments, YEAR_MS, "at").await;
-    once(&comments, |after| after.deleted == 4).await;
+    wait_for_retention(&comments, |after| after.deleted == 4).await;
     assert_eq!(comments.count(&json!({})).await.unwrap(), 0);
 }
 
-fn refused(answer: meshstore::Result<impl Debug>) -> String {
-    match answer {
-        Err(Error::Refused(why)) => why,
+fn refused(result: meshstore::Result<impl Debug>) -> String {
+    match result {
+        Err(Error::Refused(reason)) => reason,
         other => panic!("not refused: {other:?}"),
     }
 }
 
-async fn what_cannot_be_kept_is_refused(client: &Client) {
+async fn an_invalid_retention_rule_is_refused(client: &Client) {
     let (owner, events) = collection(client, Declaration::new()).await;
     events.insert(&json!({"_id": "old", "at": "2020-05-01"})).await.unwrap();
     let set = |after_ms, field: &str| {
@@ -185,26 +185,26 @@ async fn what_cannot_be_kept_is_refused(client: &Client) {
     assert!(matches!(events.clear_retention().await, Err(Error::NotFound { .. })));
     let guest = service();
     events.grant_access(&guest, Permission::Write, "", None).await.unwrap();
-    let theirs = client.broker(&guest).collection(format!("{owner}.events"));
-    denied(theirs.set_retention(year.clone()).await);
-    assert!(matches!(theirs.retention().await, Err(Error::NotFound { .. })), "who may read may ask");
-    denied(theirs.archives("").await.map(|_| ()));
-    // Only for clusters without a place for archives; `tests/cluster` tests the others.
+    let foreign = client.broker(&guest).collection(format!("{owner}.events"));
+    denied(foreign.set_retention(year.clone()).await);
+    assert!(matches!(foreign.retention().await, Err(Error::NotFound { .. })), "who may read may ask");
+    denied(foreign.archives("").await.map(|_| ()));
+    // Only for clusters without an archive location; `tests/cluster` tests the others.
     if let Err(error) = events.archives("").await {
-        let why = refused(Err::<(), _>(error));
-        assert!(why.contains("[backup]"), "{why}");
-        let why = refused(events.set_retention(DocumentRetention { archive: true, ..year }).await);
-        assert!(why.contains("[backup]"), "{why}");
+        let reason = refused(Err::<(), _>(error));
+        assert!(reason.contains("[backup]"), "{reason}");
+        let reason = refused(events.set_retention(DocumentRetention { archive: true, ..year }).await);
+        assert!(reason.contains("[backup]"), "{reason}");
     }
     assert_eq!(events.count(&json!({})).await.unwrap(), 1, "nothing has happened");
 }
 
 cases! {
     real_time:
-    queries_are_remembered_without_their_values,
-    how_collections_grow_is_written_down,
-    documents_whose_time_is_over_are_deleted,
-    documents_that_others_hold_stay,
-    documents_that_refer_to_each_other_go_together,
-    what_cannot_be_kept_is_refused,
+    queries_are_recorded_without_their_values,
+    collection_growth_is_recorded,
+    documents_past_their_retention_are_deleted,
+    retention_keeps_documents_with_a_restricting_reference,
+    documents_that_refer_to_each_other_are_deleted_together,
+    an_invalid_retention_rule_is_refused,
 }

@@ -25,20 +25,20 @@ async fn pending(client: &Client, owner: &str, denied: bool) -> Vec<AccessReques
     client.broker(owner).list_all_access_requests("", denied).await.unwrap()
 }
 
-async fn a_manifest_declares_collections_and_asks_for_access(client: &Client) {
+async fn a_manifest_declares_collections_and_requests_access(client: &Client) {
     let owner = service();
-    let asker = service();
+    let requester = service();
     let orders = client.broker(&owner).collection("orders");
     let collections = json!([
         {"name": "events", "schemaHint": {"at": "datetime"}, "indexes": [{"fields": ["at"], "type": "descending"}]},
         {"name": "metrics", "indexes": [{"fields": ["a", "b"], "type": "compound"}, {"fields": ["n"], "unique": true}]},
     ]);
     let requests = json!([{"collection": format!("{owner}.orders"), "permission": "read", "reason": "a report"}]);
-    let text = manifest(&asker, &json!({"enabled": true, "collections": collections, "accessRequests": requests}));
-    let broker = client.broker(&asker);
+    let text = manifest(&requester, &json!({"enabled": true, "collections": collections, "accessRequests": requests}));
+    let broker = client.broker(&requester);
     let planned = broker.apply(&text, ManifestOptions { strict: true, dry_run: true }).await.unwrap();
     assert!(planned.collections.iter().all(|one| one.created && one.error.is_empty()));
-    assert!(broker.all_collections(&asker).await.unwrap().is_empty(), "a plan changes nothing");
+    assert!(broker.all_collections(&requester).await.unwrap().is_empty(), "a plan changes nothing");
     let applied = broker.apply(&text, ManifestOptions { strict: true, dry_run: false }).await.unwrap();
     assert_eq!(applied, planned);
     assert_eq!(applied.collections[1].added_indexes, ["a_1_b_1", "n_1"]);
@@ -47,7 +47,7 @@ async fn a_manifest_declares_collections_and_asks_for_access(client: &Client) {
     assert!(again.collections.iter().all(|one| !one.created && !one.changed && one.added_indexes.is_empty()));
     // Applying a changed manifest drops the indexes that it does not declare any more.
     let other = json!([{"name": "metrics", "description": "numbers", "indexes": [{"fields": ["n"]}]}]);
-    let text = manifest(&asker, &json!({"enabled": true, "collections": other, "accessRequests": requests}));
+    let text = manifest(&requester, &json!({"enabled": true, "collections": other, "accessRequests": requests}));
     let metrics = &broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().collections[0];
     assert!(metrics.changed && !metrics.created);
     assert_eq!((metrics.dropped_indexes.len(), metrics.added_indexes.as_slice()), (2, ["n_1".to_owned()].as_slice()));
@@ -55,38 +55,44 @@ async fn a_manifest_declares_collections_and_asks_for_access(client: &Client) {
     assert_eq!(broker.collection("events").count(&json!({})).await.unwrap(), 0);
 
     // The owner decides on the request, which was made before the collection existed.
-    let asked = pending(client, &owner, false).await;
-    assert_eq!((asked.len(), asked[0].service.as_str(), asked[0].reason.as_str()), (1, asker.as_str(), "a report"));
+    let requested = pending(client, &owner, false).await;
+    assert_eq!(
+        (requested.len(), requested[0].service.as_str(), requested[0].reason.as_str()),
+        (1, requester.as_str(), "a report")
+    );
     orders.declare(Default::default()).await.unwrap();
-    let theirs = broker.collection(format!("{owner}.orders"));
-    denied(theirs.count(&json!({})).await);
-    orders.deny(&asker).await.unwrap();
+    let foreign = broker.collection(format!("{owner}.orders"));
+    denied(foreign.count(&json!({})).await);
+    orders.deny(&requester).await.unwrap();
     assert!(pending(client, &owner, false).await.is_empty());
     assert_eq!(pending(client, &owner, true).await[0].denied_by, owner);
     assert_eq!(
         broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state,
         RequestState::Denied
     );
-    orders.approve(&asker, None, None).await.unwrap();
-    assert_eq!(theirs.count(&json!({})).await.unwrap(), 0);
+    orders.approve(&requester, None, None).await.unwrap();
+    assert_eq!(foreign.count(&json!({})).await.unwrap(), 0);
     assert!(pending(client, &owner, true).await.is_empty());
     assert_eq!(
         broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state,
         RequestState::Granted
     );
-    assert!(matches!(orders.approve(&asker, None, None).await, Err(Error::NotFound { kind: "access request", .. })));
+    assert!(matches!(
+        orders.approve(&requester, None, None).await,
+        Err(Error::NotFound { kind: "access request", .. })
+    ));
     // A manifest that needs more than was granted creates a new request.
     let more = text.replace("\"read\"", "\"write\"");
     assert_eq!(
         broker.apply(&more, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state,
         RequestState::Pending
     );
-    denied(theirs.approve(&asker, None, None).await);
-    orders.approve(&asker, Some(Permission::Read), None).await.unwrap();
-    denied(theirs.insert(&json!({})).await);
+    denied(foreign.approve(&requester, None, None).await);
+    orders.approve(&requester, Some(Permission::Read), None).await.unwrap();
+    denied(foreign.insert(&json!({})).await);
 }
 
-async fn what_a_manifest_cannot_have_is_told_and_the_rest_is_done(client: &Client) {
+async fn manifest_problems_are_reported_and_the_rest_is_applied(client: &Client) {
     let name = service();
     let broker = client.broker(&name);
     let fields: Vec<String> = (0..5).map(|n| format!("f{n}")).collect();
@@ -107,7 +113,7 @@ async fn what_a_manifest_cannot_have_is_told_and_the_rest_is_done(client: &Clien
     denied(client.broker(service()).apply(&text, ManifestOptions { strict: false, dry_run: false }).await);
 }
 
-async fn a_data_client_does_what_services_know_it_for(client: &Client) {
+async fn the_data_client_supports_its_basic_operations(client: &Client) {
     let one = service();
     let other = service();
     let data = DataClient::new(client.clone(), &one);
@@ -135,22 +141,22 @@ async fn a_data_client_does_what_services_know_it_for(client: &Client) {
     let results = data.bulk_insert("bookings", &many).await.unwrap();
     assert_eq!((results.len(), results.iter().filter(|result| result.is_err()).count()), (250, 3));
 
-    let theirs = DataClient::new(client.clone(), &other);
-    let refused = theirs.query(&id, DataQuery::default()).await.unwrap_err();
+    let foreign = DataClient::new(client.clone(), &other);
+    let refused = foreign.query(&id, DataQuery::default()).await.unwrap_err();
     assert!(refused.to_string().starts_with(&format!("Permission denied for collection '{id}'")), "{refused}");
     data.grant_access("bookings", &other, Permission::Read).await.unwrap();
-    assert_eq!(theirs.query(&id, DataQuery::filters(json!({"parity": "even"}))).await.unwrap().len(), 3);
-    assert!(matches!(theirs.insert(&id, &json!({})).await, Err(DataClientError::PermissionDenied { .. })));
+    assert_eq!(foreign.query(&id, DataQuery::filters(json!({"parity": "even"}))).await.unwrap().len(), 3);
+    assert!(matches!(foreign.insert(&id, &json!({})).await, Err(DataClientError::PermissionDenied { .. })));
     data.revoke_access("bookings", &other).await.unwrap();
     data.revoke_access("bookings", &other).await.unwrap();
-    assert!(theirs.query(&id, DataQuery::default()).await.is_err());
+    assert!(foreign.query(&id, DataQuery::default()).await.is_err());
     let failed = data.query("bookings", DataQuery::filters(json!({"a": {"$like": 1}}))).await.unwrap_err();
     assert!(failed.to_string().starts_with("Database operation failed: invalid filter.a.$like"), "{failed}");
 }
 
 cases! {
     real_time:
-    a_manifest_declares_collections_and_asks_for_access,
-    what_a_manifest_cannot_have_is_told_and_the_rest_is_done,
-    a_data_client_does_what_services_know_it_for,
+    a_manifest_declares_collections_and_requests_access,
+    manifest_problems_are_reported_and_the_rest_is_applied,
+    the_data_client_supports_its_basic_operations,
 }

@@ -70,7 +70,7 @@ async fn all_documents_change_at_one_revision(client: &Client) {
     assert!(matches!(stale, Err(Error::ConditionFailed(_))), "{stale:?}");
 }
 
-async fn who_watches_begins_anew_when_a_migration_takes_effect(client: &Client) {
+async fn a_watch_is_reset_when_a_migration_takes_effect(client: &Client) {
     let owner = service();
     let users = filled(client, &owner, 3).await;
     let migrations = client.migrations(owner.as_str());
@@ -116,7 +116,7 @@ async fn references_are_those_of_the_new_values(client: &Client) {
     assert_eq!(notes.count(&json!({})).await.unwrap(), 0);
 }
 
-async fn references_come_and_go(client: &Client) {
+async fn references_are_added_and_removed(client: &Client) {
     let owner = service();
     let users = filled(client, &owner, 3).await;
     let migrations = client.migrations(owner.as_str());
@@ -145,13 +145,13 @@ async fn references_come_and_go(client: &Client) {
     assert_eq!(notes.count(&json!({})).await.unwrap(), 2);
 }
 
-async fn what_cannot_be_is_said_and_changes_nothing(client: &Client) {
+async fn an_invalid_migration_is_refused_and_changes_nothing(client: &Client) {
     let owner = service();
     let users = filled(client, &owner, 2).await;
     let migrations = client.migrations(owner.as_str());
     let rename = json!([{"renameField": {"collection": "users", "from": "n", "to": "m"}}]);
     let text = |text: &str| NewMigration { text: text.into(), ..new(1, &rename, &json!([])) };
-    for (new, said) in [
+    for (new, expected) in [
         (text("{"), "migration"),
         (text(r#"{"up": []}"#), "missing field `down`"),
         (text(r#"{"up": [], "down": "never"}"#), "irreversible"),
@@ -163,7 +163,7 @@ async fn what_cannot_be_is_said_and_changes_nothing(client: &Client) {
         (NewMigration { version: 0, ..new(1, &rename, &json!([])) }, "greater than 0"),
     ] {
         let error = migrations.begin(new.clone(), false).await.unwrap_err().to_string();
-        assert!(error.contains(said), "{new:?}: {error}");
+        assert!(error.contains(expected), "{new:?}: {error}");
     }
     assert!(matches!(migrations.undo(1, false).await, Err(Error::Refused(_))));
     assert!(matches!(migrations.steer(Steer::Pause).await, Err(Error::Refused(_))));
@@ -275,10 +275,10 @@ async fn a_renamed_field_keeps_its_null(client: &Client) {
 cases! {
     real_time:
     all_documents_change_at_one_revision,
-    who_watches_begins_anew_when_a_migration_takes_effect,
-    references_come_and_go,
+    a_watch_is_reset_when_a_migration_takes_effect,
+    references_are_added_and_removed,
     references_are_those_of_the_new_values,
-    what_cannot_be_is_said_and_changes_nothing,
+    an_invalid_migration_is_refused_and_changes_nothing,
     collections_are_created_and_dropped,
     a_renamed_collection_keeps_what_belongs_to_it,
     a_renamed_field_keeps_its_null,

@@ -18,14 +18,14 @@ async fn declared(client: &Client, owner: &str, name: &str, schema: Json) -> Doc
 }
 
 /// The field that the error of a refused document names.
-fn field(answer: meshstore::Result<impl std::fmt::Debug>) -> String {
-    match answer {
+fn field(result: meshstore::Result<impl std::fmt::Debug>) -> String {
+    match result {
         Err(Error::InvalidArgument { field, .. }) => field,
         other => panic!("{other:?}"),
     }
 }
 
-async fn what_does_not_fit_is_refused_with_its_field(client: &Client) {
+async fn a_schema_violation_is_refused_with_its_field(client: &Client) {
     let schema = json!({
         "closed": true,
         "fields": {
@@ -101,7 +101,7 @@ async fn what_does_not_fit_is_refused_with_its_field(client: &Client) {
     later.insert(&json!({"n": "three"})).await.unwrap();
 }
 
-async fn defaults_and_primary_keys_make_new_documents_whole(client: &Client) {
+async fn defaults_and_primary_keys_complete_new_documents(client: &Client) {
     let schema = json!({"primaryKey": "name", "fields": {"name": {"type": "string"}, "role": {"default": "user"}, "a.b": {"default": 1}}});
     let users = declared(client, &service(), "users", schema).await;
     assert_eq!(users.insert(&json!({"name": "ada"})).await.unwrap(), "ada");
@@ -124,7 +124,7 @@ async fn null_stays_and_passes_checks(client: &Client) {
     assert!(times.insert(&json!({"from": 2, "to": 1})).await.is_err());
 }
 
-async fn documents_that_expire_take_with_them_what_refers_to_them(client: &Client) {
+async fn expiry_cascades_to_referring_documents(client: &Client) {
     let refers = |on_delete: &str| json!({"fields": {"of": {"references": "things", "onDelete": on_delete}}});
     let things = client.broker(service()).collection("things");
     let minute = Duration::from_secs(60);
@@ -147,11 +147,11 @@ async fn teams(client: &Client, on_delete: &str) -> (Documents, Documents) {
     (teams, people)
 }
 
-async fn what_refers_to_others_holds_them_goes_with_them_or_lets_go(client: &Client) {
+async fn references_restrict_cascade_or_set_null_on_delete(client: &Client) {
     let red = json!({"_id": "red"});
     let (teams, people) = self::teams(client, "restrict").await;
     assert_eq!(field(people.insert(&json!({"team": "green"})).await), "document.team");
-    assert!(matches!(teams.delete(&red).await, Err(Error::Refused(why)) if why.contains("ada refers to it")));
+    assert!(matches!(teams.delete(&red).await, Err(Error::Refused(reason)) if reason.contains("ada refers to it")));
     assert!(matches!(teams.drop().await, Err(Error::Refused(_))));
     people.update(&json!({}), &json!({"$set": {"team": null, "also": ["blue"]}})).await.unwrap();
     assert_eq!(teams.delete(&red).await.unwrap(), 1);
@@ -222,33 +222,33 @@ async fn relations_are_followed_both_ways(client: &Client) {
     }
 }
 
-async fn who_does_not_administer_sees_his_own_rows(client: &Client) {
+async fn a_non_administrator_sees_only_its_own_rows(client: &Client) {
     let owner = service();
     let guest = service();
     let notes = declared(client, &owner, "notes", json!({"ownerField": "by"})).await;
     notes.grant_access(&guest, Permission::Write, "", None).await.unwrap();
     notes.insert(&json!({"_id": "theirs", "by": "somebody"})).await.unwrap();
-    let theirs = client.broker(&guest).collection(format!("{owner}.notes"));
-    theirs.insert(&json!({"_id": "mine", "text": "hello"})).await.unwrap();
+    let foreign = client.broker(&guest).collection(format!("{owner}.notes"));
+    foreign.insert(&json!({"_id": "mine", "text": "hello"})).await.unwrap();
     assert_eq!(notes.get("mine").await.unwrap().parse::<Json>().unwrap()["by"], guest.as_str());
-    assert_eq!(theirs.find(&json!({})).unwrap().page().await.unwrap().items.len(), 1);
-    assert_eq!((theirs.count(&json!({})).await.unwrap(), notes.count(&json!({})).await.unwrap()), (1, 2));
-    assert!(matches!(theirs.get("theirs").await, Err(Error::NotFound { .. })));
-    assert_eq!(theirs.delete(&json!({})).await.unwrap(), 1);
-    assert!(matches!(theirs.replace("theirs", &json!({})).await, Err(Error::NotFound { .. })));
-    assert!(matches!(theirs.insert(&json!({"by": "somebody"})).await, Err(Error::PermissionDenied(_))));
+    assert_eq!(foreign.find(&json!({})).unwrap().page().await.unwrap().items.len(), 1);
+    assert_eq!((foreign.count(&json!({})).await.unwrap(), notes.count(&json!({})).await.unwrap()), (1, 2));
+    assert!(matches!(foreign.get("theirs").await, Err(Error::NotFound { .. })));
+    assert_eq!(foreign.delete(&json!({})).await.unwrap(), 1);
+    assert!(matches!(foreign.replace("theirs", &json!({})).await, Err(Error::NotFound { .. })));
+    assert!(matches!(foreign.insert(&json!({"by": "somebody"})).await, Err(Error::PermissionDenied(_))));
     assert!(matches!(
-        theirs.insert(&json!({"by": [guest.as_str(), "somebody"]})).await,
+        foreign.insert(&json!({"by": [guest.as_str(), "somebody"]})).await,
         Err(Error::PermissionDenied(_))
     ));
-    assert!(matches!(theirs.watch(&json!({})).unwrap().start().await, Err(Error::PermissionDenied(_))));
+    assert!(matches!(foreign.watch(&json!({})).unwrap().start().await, Err(Error::PermissionDenied(_))));
     assert_eq!(notes.count(&json!({})).await.unwrap(), 1);
 }
 
 async fn a_schema_that_contradicts_itself_is_refused(client: &Client) {
     let owner = service();
     let documents = client.broker(&owner).collection("none");
-    for (schema, place) in [
+    for (schema, path) in [
         (json!({"fields": {"a": {"colour": 1}}}), "schema"),
         (json!({"fields": {"a": {"type": "integer", "default": "x"}}}), "schema.fields.a.default"),
         (json!({"fields": {"a": {"pattern": "("}}}), "schema.fields.a"),
@@ -281,12 +281,12 @@ async fn a_schema_that_contradicts_itself_is_refused(client: &Client) {
         (json!({"closed": true, "primaryKey": "b", "fields": {"a": {}}}), "schema.primaryKey"),
         (json!({"ownerField": "a", "fields": {"a": {"type": "boolean"}}}), "schema.ownerField"),
     ] {
-        assert_eq!(field(documents.declare(Declaration::new().schema(&schema)).await), place, "{schema}");
+        assert_eq!(field(documents.declare(Declaration::new().schema(&schema)).await), path, "{schema}");
     }
     assert!(matches!(documents.show().await, Err(Error::NotFound { .. })));
 }
 
-async fn of_many_at_once_none_breaks_a_constraint(client: &Client) {
+async fn concurrent_writes_break_no_constraint(client: &Client) {
     let (teams, people) = self::teams(client, "restrict").await;
     people.delete(&json!({})).await.unwrap();
     let mut writers = tokio::task::JoinSet::new();
@@ -352,21 +352,21 @@ async fn a_duplicate_names_its_collection_fields_and_values(client: &Client) {
 
 cases! {
     real_time:
-    what_does_not_fit_is_refused_with_its_field,
-    defaults_and_primary_keys_make_new_documents_whole,
+    a_schema_violation_is_refused_with_its_field,
+    defaults_and_primary_keys_complete_new_documents,
     null_stays_and_passes_checks,
     an_optional_unique_field_may_have_any_name,
     the_limit_of_a_cascade_does_not_count_the_documents_that_the_filter_selects,
-    what_refers_to_others_holds_them_goes_with_them_or_lets_go,
+    references_restrict_cascade_or_set_null_on_delete,
     relations_are_followed_both_ways,
-    who_does_not_administer_sees_his_own_rows,
+    a_non_administrator_sees_only_its_own_rows,
     a_schema_that_contradicts_itself_is_refused,
-    of_many_at_once_none_breaks_a_constraint,
+    concurrent_writes_break_no_constraint,
     generated_defaults_are_filled_in_by_the_store,
     a_duplicate_names_its_collection_fields_and_values,
 }
 
 cases! {
     simulated_time:
-    documents_that_expire_take_with_them_what_refers_to_them,
+    expiry_cascades_to_referring_documents,
 }

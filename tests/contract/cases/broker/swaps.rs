@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 use super::documents::service;
 use crate::contract::cases::{cases, invalid_field, records::watch::event};
 
-async fn two_collections_change_places_at_one_revision(client: &Client) {
+async fn two_collections_are_swapped_at_one_revision(client: &Client) {
     let owner = service();
     let guest = service();
     let broker = client.broker(&owner);
@@ -55,7 +55,7 @@ async fn two_collections_change_places_at_one_revision(client: &Client) {
     assert_eq!(orders.get("a").await.unwrap().parse::<Json>().unwrap(), json!({"_id": "a", "n": "1"}));
 }
 
-async fn what_cannot_change_places_is_said_and_stays(client: &Client) {
+async fn an_invalid_swap_is_refused_and_changes_nothing(client: &Client) {
     let owner = service();
     let guest = service();
     let broker = client.broker(&owner);
@@ -66,7 +66,7 @@ async fn what_cannot_change_places_is_said_and_stays(client: &Client) {
     for (one, other) in [(&teams, "spare"), (&spare, "teams"), (&people, "teams")] {
         let refused = one.swap(other).await;
         assert!(
-            matches!(&refused, Err(Error::Refused(why)) if why.contains(".people refer to those of")),
+            matches!(&refused, Err(Error::Refused(reason)) if reason.contains(".people refer to those of")),
             "{refused:?}"
         );
     }
@@ -83,7 +83,7 @@ async fn what_cannot_change_places_is_said_and_stays(client: &Client) {
     people.swap("spare").await.unwrap();
     assert!(matches!(teams.delete(&json!({})).await, Err(Error::Refused(_))));
     people.drop().await.unwrap();
-    assert!(matches!(teams.drop().await, Err(Error::Refused(why)) if why.contains("spare")));
+    assert!(matches!(teams.drop().await, Err(Error::Refused(reason)) if reason.contains("spare")));
     assert!(matches!(spare.insert(&json!({"team": "blue"})).await, Err(Error::InvalidArgument { .. })));
     spare.drop().await.unwrap();
     teams.drop().await.unwrap();
@@ -91,6 +91,6 @@ async fn what_cannot_change_places_is_said_and_stays(client: &Client) {
 
 cases! {
     real_time:
-    two_collections_change_places_at_one_revision,
-    what_cannot_change_places_is_said_and_stays,
+    two_collections_are_swapped_at_one_revision,
+    an_invalid_swap_is_refused_and_changes_nothing,
 }

@@ -13,13 +13,13 @@ use super::documents::{collection, denied, service};
 use crate::contract::cases::{cases, invalid_field, records::watch::event};
 
 /// A document after and before a change, as JSON.
-type Sides = (Option<Json>, Option<Json>);
+type AfterAndBefore = (Option<Json>, Option<Json>);
 
-async fn begun(watching: WatchBuilder) -> Watch {
+async fn start_watch(watching: WatchBuilder) -> Watch {
     watching.progress(Duration::from_millis(limits::WATCH_PROGRESS_MIN_MS)).start().await.unwrap()
 }
 
-fn sides(changes: &[Watched]) -> Vec<(String, Sides)> {
+fn sides(changes: &[Watched]) -> Vec<(String, AfterAndBefore)> {
     let sides = |change: &Watched| {
         let Watched::Document { id, now, before } = change else { panic!("no document: {change:?}") };
         let side = |document: &Option<meshstore::client::Document>| document.as_ref().map(|it| it.parse().unwrap());
@@ -28,7 +28,7 @@ fn sides(changes: &[Watched]) -> Vec<(String, Sides)> {
     changes.iter().map(sides).collect()
 }
 
-async fn changes(watch: &mut Watch) -> Vec<(String, Sides)> {
+async fn changes(watch: &mut Watch) -> Vec<(String, AfterAndBefore)> {
     match event(watch).await {
         Event::Changes { changes, resynced: false, .. } => sides(&changes),
         other => panic!("no changes: {other:?}"),
@@ -54,11 +54,11 @@ fn document(id: &str, state: &str) -> Option<Json> {
     Some(json!({"_id": id, "state": state}))
 }
 
-async fn a_filter_is_watched_as_if_there_were_nothing_else(client: &Client) {
+async fn a_filtered_watch_sees_only_matching_documents(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     put(&events, "there", "new").await;
     put(&events, "other", "old").await;
-    let mut watch = begun(events.watch(&json!({"state": "new"})).unwrap().current()).await;
+    let mut watch = start_watch(events.watch(&json!({"state": "new"})).unwrap().current()).await;
     let Event::Content { records, .. } = event(&mut watch).await else { panic!("no content") };
     assert_eq!(sides(&records), [("there".into(), (document("there", "new"), None))]);
     assert!(matches!(event(&mut watch).await, Event::Current { .. }));
@@ -78,28 +78,28 @@ async fn a_filter_is_watched_as_if_there_were_nothing_else(client: &Client) {
         assert_eq!(changes(&mut watch).await, [(id.to_owned(), (now, before))]);
     }
     // Documents that are deleted with one call come in one event.
-    let gone = |id: &str| (id.to_owned(), (None, document(id, "new")));
-    assert_eq!(changes(&mut watch).await, [gone("b"), gone("there")]);
-    let mut quiet = begun(events.watch(&json!({"state": "new"})).unwrap().without_previous()).await;
+    let deleted = |id: &str| (id.to_owned(), (None, document(id, "new")));
+    assert_eq!(changes(&mut watch).await, [deleted("b"), deleted("there")]);
+    let mut quiet = start_watch(events.watch(&json!({"state": "new"})).unwrap().without_previous()).await;
     put(&events, "d", "new").await;
     put(&events, "d", "old").await;
     assert_eq!(changes(&mut quiet).await, [("d".into(), (document("d", "new"), None))]);
     assert_eq!(changes(&mut quiet).await, [("d".into(), (None, None))]);
 }
 
-async fn a_long_change_is_told_though_nothing_else_of_its_transaction_is(client: &Client) {
+async fn a_large_change_is_delivered_when_the_rest_of_its_transaction_is_filtered(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     // The document with its previous value fills a message of the watch. The next change in the transaction does not match the
     // filter.
     events.insert(&json!({"_id": "a", "state": "new", "text": "x".repeat(600 << 10)})).await.unwrap();
     put(&events, "b", "old").await;
-    let mut watch = begun(events.watch(&json!({"state": "new"})).unwrap()).await;
+    let mut watch = start_watch(events.watch(&json!({"state": "new"})).unwrap()).await;
     events.update(&json!({}), &json!({"n": 1})).await.unwrap();
-    let told: Vec<String> = changes(&mut watch).await.into_iter().map(|(id, _)| id).collect();
-    assert_eq!(told, ["a"]);
+    let received: Vec<String> = changes(&mut watch).await.into_iter().map(|(id, _)| id).collect();
+    assert_eq!(received, ["a"]);
 }
 
-async fn what_is_there_is_shown_in_parts_however_little_a_filter_lets_through(client: &Client) {
+async fn the_initial_state_is_sent_in_parts_however_selective_the_filter(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     let many = limits::PAGE_MAX * 2 + 10;
     for first in (0..many).step_by(1_000) {
@@ -107,16 +107,16 @@ async fn what_is_there_is_shown_in_parts_however_little_a_filter_lets_through(cl
         let documents = numbers.map(|n| json!({"_id": format!("{n:05}"), "last": n + 1 == many}));
         events.insert_many(documents).await.unwrap();
     }
-    let mut watch = begun(events.watch(&json!({"last": true})).unwrap().current()).await;
+    let mut watch = start_watch(events.watch(&json!({"last": true})).unwrap().current()).await;
     let Event::Content { records, .. } = event(&mut watch).await else { panic!("no content") };
     assert_eq!(sides(&records).len(), 1);
     assert!(matches!(event(&mut watch).await, Event::Current { .. }));
-    let mut all = begun(events.watch(&json!({})).unwrap().current()).await;
-    let mut told = 0;
+    let mut all = start_watch(events.watch(&json!({})).unwrap().current()).await;
+    let mut received = 0;
     while let Event::Content { records, .. } = event(&mut all).await {
-        told += records.len();
+        received += records.len();
     }
-    assert_eq!(told, many);
+    assert_eq!(received, many);
 }
 
 async fn a_watch_begins_before_its_collection_and_ends_with_it(client: &Client) {
@@ -126,7 +126,7 @@ async fn a_watch_begins_before_its_collection_and_ends_with_it(client: &Client) 
     // Declaring an existing collection again does not replace it, so the watch reports the changes before and after that.
     events.declare(Declaration::new().description("events")).await.unwrap();
     put(&events, "b", "new").await;
-    let mut watch = begun(events.watch(&json!({})).unwrap().after(before)).await;
+    let mut watch = start_watch(events.watch(&json!({})).unwrap().after(before)).await;
     assert_eq!(changes(&mut watch).await, [("a".into(), (document("a", "new"), None))]);
     assert_eq!(changes(&mut watch).await, [("b".into(), (document("b", "new"), None))]);
     events.drop().await.unwrap();
@@ -135,15 +135,15 @@ async fn a_watch_begins_before_its_collection_and_ends_with_it(client: &Client) 
     assert!(missing(end(watch).await));
     assert!(missing(events.watch(&json!({})).unwrap().start().await.unwrap_err()));
     // A watch from an old revision follows the collection that had the name then, and ends where it was dropped.
-    let other = begun_in(client, &service, before).await;
+    let other = recreate_and_watch(client, &service, before).await;
     assert!(missing(end(other).await));
 }
 
 /// Creates the collection again, and watches it from a revision at which a dropped collection had the same name.
-async fn begun_in(client: &Client, service: &str, before: u64) -> Watch {
+async fn recreate_and_watch(client: &Client, service: &str, before: u64) -> Watch {
     let events = client.broker(service).collection("events");
     events.declare(Declaration::new()).await.unwrap();
-    let mut watch = begun(events.watch(&json!({})).unwrap().after(before)).await;
+    let mut watch = start_watch(events.watch(&json!({})).unwrap().after(before)).await;
     assert_eq!(changes(&mut watch).await.len(), 1);
     assert_eq!(changes(&mut watch).await.len(), 1);
     watch
@@ -152,28 +152,28 @@ async fn begun_in(client: &Client, service: &str, before: u64) -> Watch {
 async fn a_watch_ends_when_its_grant_is_revoked(client: &Client) {
     let (owner, events) = collection(client, Declaration::new()).await;
     let reader = service();
-    let theirs = client.broker(&reader).collection(format!("{owner}.events"));
-    denied(theirs.watch(&json!({})).unwrap().start().await.map(|_| ()));
+    let foreign = client.broker(&reader).collection(format!("{owner}.events"));
+    denied(foreign.watch(&json!({})).unwrap().start().await.map(|_| ()));
     events.grant_access(&reader, Permission::Write, "to test", None).await.unwrap();
     // Progress events are so rare here that only the revocation itself can end the watch in time.
     let rarely = Duration::from_millis(limits::WATCH_PROGRESS_MAX_MS);
-    let mut watch = theirs.watch(&json!({})).unwrap().progress(rarely).start().await.unwrap();
+    let mut watch = foreign.watch(&json!({})).unwrap().progress(rarely).start().await.unwrap();
     put(&events, "a", "new").await;
     assert_eq!(changes(&mut watch).await.len(), 1);
     // Reducing the grant to `Read` does not end the watch.
     events.grant_access(&reader, Permission::Read, "to test", None).await.unwrap();
     put(&events, "b", "new").await;
     assert_eq!(changes(&mut watch).await.len(), 1);
-    let mut own = begun(events.watch(&json!({})).unwrap()).await;
+    let mut own = start_watch(events.watch(&json!({})).unwrap()).await;
     events.revoke(&reader).await.unwrap();
     let revoked = end(watch).await;
-    assert!(matches!(&revoked, Error::PermissionDenied(why) if why.contains(&reader)), "{revoked}");
+    assert!(matches!(&revoked, Error::PermissionDenied(reason) if reason.contains(&reader)), "{revoked}");
     put(&events, "c", "new").await;
     assert_eq!(changes(&mut own).await.len(), 1);
-    denied(theirs.watch(&json!({})).unwrap().start().await.map(|_| ()));
+    denied(foreign.watch(&json!({})).unwrap().start().await.map(|_| ()));
 }
 
-async fn what_cannot_be_watched_of_documents_is_refused(client: &Client) {
+async fn an_invalid_document_watch_is_refused(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     for (filter, named) in [(json!({"a": {"$near": 1}}), "filter.a"), (json!([]), "filter")] {
         let field = invalid_field(events.watch(&filter).unwrap().start().await.map(|_| ()));
@@ -187,10 +187,10 @@ async fn what_cannot_be_watched_of_documents_is_refused(client: &Client) {
 
 cases! {
     real_time:
-    a_filter_is_watched_as_if_there_were_nothing_else,
-    a_long_change_is_told_though_nothing_else_of_its_transaction_is,
-    what_is_there_is_shown_in_parts_however_little_a_filter_lets_through,
+    a_filtered_watch_sees_only_matching_documents,
+    a_large_change_is_delivered_when_the_rest_of_its_transaction_is_filtered,
+    the_initial_state_is_sent_in_parts_however_selective_the_filter,
     a_watch_begins_before_its_collection_and_ends_with_it,
     a_watch_ends_when_its_grant_is_revoked,
-    what_cannot_be_watched_of_documents_is_refused,
+    an_invalid_document_watch_is_refused,
 }

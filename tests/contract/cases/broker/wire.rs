@@ -40,7 +40,7 @@ impl Raw {
     }
 }
 
-async fn a_repeated_call_answers_what_the_first_has_done(client: &Client) {
+async fn a_repeated_call_returns_the_first_result(client: &Client) {
     let (service, events) = collection(client, Declaration::new()).await;
     let mut session = Raw::open(client).await;
     let collection = "events".to_owned();
@@ -67,15 +67,15 @@ async fn a_repeated_call_answers_what_the_first_has_done(client: &Client) {
         ..v1::UpdateRequest::default()
     };
     for number in 1..3 {
-        let answer = session.broker.update(update(session.attempt(2, number))).await.unwrap().into_inner();
-        assert_eq!((answer.matched, answer.modified), (1, 1), "attempt {number}");
+        let response = session.broker.update(update(session.attempt(2, number))).await.unwrap().into_inner();
+        assert_eq!((response.matched, response.modified), (1, 1), "attempt {number}");
     }
     let upsert = |attempt| v1::UpdateRequest { filter_json: r#"{"n":9}"#.into(), upsert: true, ..update(attempt) };
     let mut ids = BTreeSet::new();
     for number in 1..3 {
-        let answer = session.broker.update(upsert(session.attempt(3, number))).await.unwrap().into_inner();
-        assert_eq!(answer.matched, 0, "attempt {number}");
-        ids.insert(answer.upserted_id);
+        let response = session.broker.update(upsert(session.attempt(3, number))).await.unwrap().into_inner();
+        assert_eq!(response.matched, 0, "attempt {number}");
+        ids.insert(response.upserted_id);
     }
     assert!(ids.len() == 1 && !ids.contains(""), "{ids:?}");
     let take = |attempt| v1::FindAndUpdateRequest {
@@ -87,8 +87,8 @@ async fn a_repeated_call_answers_what_the_first_has_done(client: &Client) {
         ..v1::FindAndUpdateRequest::default()
     };
     for number in 1..3 {
-        let answer = session.broker.find_and_update(take(session.attempt(4, number))).await.unwrap().into_inner();
-        assert!(answer.document.unwrap().json.contains("\"n\":100"), "attempt {number}");
+        let response = session.broker.find_and_update(take(session.attempt(4, number))).await.unwrap().into_inner();
+        assert!(response.document.unwrap().json.contains("\"n\":100"), "attempt {number}");
     }
     let delete = |attempt| v1::DeleteDocumentsRequest {
         attempt: Some(attempt),
@@ -98,8 +98,8 @@ async fn a_repeated_call_answers_what_the_first_has_done(client: &Client) {
         ..v1::DeleteDocumentsRequest::default()
     };
     for number in 1..3 {
-        let answer = session.broker.delete_documents(delete(session.attempt(5, number))).await.unwrap().into_inner();
-        assert_eq!(answer.deleted, 3, "attempt {number}");
+        let response = session.broker.delete_documents(delete(session.attempt(5, number))).await.unwrap().into_inner();
+        assert_eq!(response.deleted, 3, "attempt {number}");
     }
     let large = json!({"_id": "large", "text": "x".repeat(8_000)});
     events.insert(&large).await.unwrap();
@@ -107,11 +107,11 @@ async fn a_repeated_call_answers_what_the_first_has_done(client: &Client) {
     let first = session.broker.find_and_update(take(session.attempt(6, 1))).await.unwrap().into_inner();
     assert_eq!(session.broker.find_and_update(take(session.attempt(6, 2))).await.unwrap().into_inner(), first);
 
-    each_was_written_down_once(client, &service).await;
+    assert_each_audited_once(client, &service).await;
 }
 
 /// Asserts that the audit trail has each operation once, although the calls were repeated.
-async fn each_was_written_down_once(client: &Client, service: &str) {
+async fn assert_each_audited_once(client: &Client, service: &str) {
     let written = trail(client, service, 8).await;
     let written =
         written.iter().map(|one| one.entry.operation.as_str()).filter(|name| !["get", "count"].contains(name));
@@ -119,17 +119,17 @@ async fn each_was_written_down_once(client: &Client, service: &str) {
     assert_eq!(written.collect::<Vec<_>>(), changes);
 }
 
-async fn what_was_revoked_is_not_read_as_it_was(client: &Client) {
+async fn a_historical_read_is_refused_after_a_revocation(client: &Client) {
     let (owner, events) = collection(client, Declaration::new()).await;
     events.insert(&json!({"_id": "secret"})).await.unwrap();
     let reader = service();
     events.grant_access(&reader, Permission::Read, "", None).await.unwrap();
-    let theirs = client.broker(&reader).collection(format!("{owner}.events"));
-    let page = theirs.find(&json!({})).unwrap().limit(1).page().await.unwrap();
+    let foreign = client.broker(&reader).collection(format!("{owner}.events"));
+    let page = foreign.find(&json!({})).unwrap().limit(1).page().await.unwrap();
     events.insert(&json!({"_id": "z"})).await.unwrap();
-    let first = theirs.find(&json!({})).unwrap().limit(1).page().await.unwrap();
+    let first = foreign.find(&json!({})).unwrap().limit(1).page().await.unwrap();
     events.revoke(&reader).await.unwrap();
-    denied(theirs.find(&json!({})).unwrap().limit(1).cursor(first.next_cursor).page().await);
+    denied(foreign.find(&json!({})).unwrap().limit(1).cursor(first.next_cursor).page().await);
     let options = v1::ReadOptions { revision: Some(page.revision), ..v1::ReadOptions::default() };
     let request = v1::GetDocumentRequest {
         read: Some(options),
@@ -145,6 +145,6 @@ async fn what_was_revoked_is_not_read_as_it_was(client: &Client) {
 
 cases! {
     real_time:
-    a_repeated_call_answers_what_the_first_has_done,
-    what_was_revoked_is_not_read_as_it_was,
+    a_repeated_call_returns_the_first_result,
+    a_historical_read_is_refused_after_a_revocation,
 }

@@ -7,14 +7,14 @@ use crate::contract::cases::{assert_missing, cases, invalid_field};
 /// An id that no node has.
 const NOBODY: u64 = 9_999;
 
-fn refused<T: std::fmt::Debug>(answer: meshstore::Result<T>) -> String {
-    match answer {
-        Err(Error::Refused(why)) => why,
+fn refused<T: std::fmt::Debug>(result: meshstore::Result<T>) -> String {
+    match result {
+        Err(Error::Refused(reason)) => reason,
         other => panic!("not refused: {other:?}"),
     }
 }
 
-async fn the_leader_knows_of_all(client: &Client) {
+async fn the_leader_reports_the_status_of_all_members(client: &Client) {
     client.state().put(&crate::contract::cases::unique("members"), "v").await.unwrap();
     let listed = client.cluster().members().await.unwrap();
     assert!(listed.term > 0 && listed.last_log_index > 0);
@@ -29,7 +29,7 @@ async fn the_leader_knows_of_all(client: &Client) {
     assert_eq!(leaders, [listed.leader_id]);
 }
 
-async fn who_is_no_member_cannot_be_changed(client: &Client) {
+async fn a_non_member_cannot_be_changed(client: &Client) {
     let cluster = client.cluster();
     let name = "node 9999";
     assert_missing(cluster.remove(NOBODY).await, "member", name);
@@ -67,20 +67,23 @@ async fn only_an_empty_node_that_waits_is_added(client: &Client) {
     assert_missing(cluster.remove(NOBODY).await, "member", "node 9999");
 }
 
-async fn an_address_leads_to_the_node_that_it_is_for(client: &Client) {
+async fn a_new_address_must_reach_the_same_node(client: &Client) {
     let cluster = client.cluster();
     let members = cluster.members().await.unwrap().members;
-    let of = |at: usize| members[at].member.clone().unwrap();
-    let nobody = refused(cluster.update(of(0).node_id, Some("127.0.0.1:1".into()), None).await);
+    let member_at = |at: usize| members[at].member.clone().unwrap();
+    let nobody = refused(cluster.update(member_at(0).node_id, Some("127.0.0.1:1".into()), None).await);
     assert!(nobody.contains("cannot be reached at 127.0.0.1:1") && nobody.ends_with("nothing was changed"), "{nobody}");
     if members.len() > 1 {
-        let taken = refused(cluster.update(of(0).node_id, Some(of(1).peer_address), None).await);
-        assert!(taken.contains(&format!("is the address of node {}", of(1).node_id)), "{taken}");
+        let taken = refused(cluster.update(member_at(0).node_id, Some(member_at(1).peer_address), None).await);
+        assert!(taken.contains(&format!("is the address of node {}", member_at(1).node_id)), "{taken}");
     }
-    assert_eq!(cluster.members().await.unwrap().members[0].member.as_ref().unwrap().peer_address, of(0).peer_address);
+    assert_eq!(
+        cluster.members().await.unwrap().members[0].member.as_ref().unwrap().peer_address,
+        member_at(0).peer_address
+    );
 }
 
-async fn the_last_voter_stays_and_the_lead_goes_round(client: &Client) {
+async fn the_last_voter_stays_and_leadership_is_transferred(client: &Client) {
     let cluster = client.cluster();
     let listed = cluster.members().await.unwrap();
     if let [only] = listed.members.as_slice() {
@@ -100,10 +103,10 @@ async fn the_last_voter_stays_and_the_lead_goes_round(client: &Client) {
 
 cases! {
     real_time:
-    the_leader_knows_of_all,
-    who_is_no_member_cannot_be_changed,
+    the_leader_reports_the_status_of_all_members,
+    a_non_member_cannot_be_changed,
     ids_and_addresses_are_checked,
     only_an_empty_node_that_waits_is_added,
-    an_address_leads_to_the_node_that_it_is_for,
-    the_last_voter_stays_and_the_lead_goes_round,
+    a_new_address_must_reach_the_same_node,
+    the_last_voter_stays_and_leadership_is_transferred,
 }

@@ -1,4 +1,4 @@
-//! Read modes, and the revisions in answers.
+//! Read modes, and the revisions in responses.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use meshstore::{
 
 use crate::contract::cases::{assert_missing, cases, unique};
 
-async fn an_answer_names_its_revision(client: &Client) {
+async fn a_response_reports_its_revision(client: &Client) {
     let key = unique("revision");
     let written = client.state().put(&key, "v").await.unwrap();
     let page = client.state().list(&key, PageRequest::default()).await.unwrap();
@@ -34,14 +34,14 @@ async fn at_least_sees_the_named_write(client: &Client) {
     }
 }
 
-async fn a_revision_that_never_comes_ends_with_the_deadline(client: &Client) {
+async fn waiting_for_an_unreached_revision_ends_at_the_deadline(client: &Client) {
     let impatient = client.clone().with_deadline(Duration::from_millis(300));
-    let answer = impatient.state().with_read(ReadMode::AtLeast(u64::MAX)).get("k").await;
-    let Err(error) = answer else { panic!("{answer:?}") };
+    let result = impatient.state().with_read(ReadMode::AtLeast(u64::MAX)).get("k").await;
+    let Err(error) = result else { panic!("{result:?}") };
     assert!(matches!(error, Error::DeadlineExceeded { may_have_applied: false, .. }), "{error:?}");
 }
 
-async fn a_stale_read_is_right_or_too_early(client: &Client) {
+async fn a_stale_read_returns_a_current_or_earlier_state(client: &Client) {
     let key = unique("stale");
     client.state().put(&key, "v").await.unwrap();
     let stale = client.state().with_read(ReadMode::Stale(Duration::from_secs(3_600)));
@@ -54,12 +54,12 @@ async fn a_stale_read_is_right_or_too_early(client: &Client) {
 
 cases! {
     real_time:
-    an_answer_names_its_revision,
+    a_response_reports_its_revision,
     at_least_sees_the_named_write,
-    a_stale_read_is_right_or_too_early,
+    a_stale_read_returns_a_current_or_earlier_state,
 }
 
 cases! {
     simulated_time:
-    a_revision_that_never_comes_ends_with_the_deadline,
+    waiting_for_an_unreached_revision_ends_at_the_deadline,
 }

@@ -27,8 +27,8 @@ struct Wire {
     sessions: SessionClient<harness::Wire>,
 }
 
-fn opened<T>(answer: std::result::Result<Response<T>, Status>) -> Result<T> {
-    answer.map(Response::into_inner).map_err(|status| error_from_status(&status))
+fn into_result<T>(result: std::result::Result<Response<T>, Status>) -> Result<T> {
+    result.map(Response::into_inner).map_err(|status| error_from_status(&status))
 }
 
 impl Wire {
@@ -38,28 +38,28 @@ impl Wire {
     }
 
     async fn open(&mut self) -> u64 {
-        opened(self.sessions.open_session(OpenSessionRequest { ttl_ms: 0 }).await).unwrap().session
+        into_result(self.sessions.open_session(OpenSessionRequest { ttl_ms: 0 }).await).unwrap().session
     }
 
     async fn put(&mut self, attempt: Option<Attempt>, key: &str, value: &str) -> Result<u64> {
         let request = PutStateRequest { attempt, key: key.into(), value: value.to_owned().into(), lease: 0 };
-        opened(self.mesh.put_state(request).await).map(|written| written.revision)
+        into_result(self.mesh.put_state(request).await).map(|written| written.revision)
     }
 
     async fn delete(&mut self, attempt: Option<Attempt>, key: &str) -> Result<u64> {
         let request = DeleteStateRequest { attempt, key: key.into() };
-        opened(self.mesh.delete_state(request).await).map(|written| written.revision)
+        into_result(self.mesh.delete_state(request).await).map(|written| written.revision)
     }
 
     /// Returns the value and its version.
     async fn get(&mut self, key: &str) -> Result<(String, u64)> {
-        let answer = opened(self.mesh.get_state(GetStateRequest { read: None, key: key.into() }).await)?;
-        Ok((String::from_utf8(answer.value.into()).unwrap(), answer.version.unwrap().version))
+        let result = into_result(self.mesh.get_state(GetStateRequest { read: None, key: key.into() }).await)?;
+        Ok((String::from_utf8(result.value.into()).unwrap(), result.version.unwrap().version))
     }
 }
 
 /// Identifies an attempt of a call. Repeated attempts differ only in `attempt`.
-fn place(session: u64, sequence: u64, attempt: u32) -> Option<Attempt> {
+fn attempt_id(session: u64, sequence: u64, attempt: u32) -> Option<Attempt> {
     Some(Attempt { session, sequence, answered_below: 1, attempt })
 }
 
@@ -67,15 +67,15 @@ async fn a_repeated_attempt_is_executed_once(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("repeat");
     let session = wire.open().await;
-    let first = wire.put(place(session, 1, 1), &key, "v").await.unwrap();
+    let first = wire.put(attempt_id(session, 1, 1), &key, "v").await.unwrap();
     for attempt in 2..5 {
-        assert_eq!(wire.put(place(session, 1, attempt), &key, "v").await, Ok(first));
+        assert_eq!(wire.put(attempt_id(session, 1, attempt), &key, "v").await, Ok(first));
     }
     assert_eq!(wire.get(&key).await, Ok(("v".into(), 1)));
-    let next = wire.put(place(session, 2, 1), &key, "w").await.unwrap();
+    let next = wire.put(attempt_id(session, 2, 1), &key, "w").await.unwrap();
     assert!(next > first);
-    // Even after later writes, a repeated attempt gets the original answer.
-    assert_eq!(wire.put(place(session, 1, 5), &key, "v").await, Ok(first));
+    // Even after later writes, a repeated attempt gets the original response.
+    assert_eq!(wire.put(attempt_id(session, 1, 5), &key, "v").await, Ok(first));
     assert_eq!(wire.get(&key).await, Ok(("w".into(), 2)));
 }
 
@@ -84,13 +84,13 @@ async fn a_repeated_sequence_with_another_request_changes_nothing(client: &Clien
     let key = unique("other");
     loop {
         let session = wire.open().await;
-        let first = wire.put(place(session, 1, 1), &key, "v").await.unwrap();
+        let first = wire.put(attempt_id(session, 1, 1), &key, "v").await.unwrap();
         let written = wire.get(&key).await;
-        let other = wire.put(place(session, 1, 2), &key, "other").await;
-        let deleted = wire.delete(place(session, 1, 1), &key).await;
+        let other = wire.put(attempt_id(session, 1, 2), &key, "other").await;
+        let deleted = wire.delete(attempt_id(session, 1, 1), &key).await;
         assert_eq!(wire.get(&key).await, written, "neither was done");
         assert_eq!(
-            wire.put(place(session, 1, 3), &key, "v").await,
+            wire.put(attempt_id(session, 1, 3), &key, "v").await,
             Ok(first),
             "what was asked first is still answered"
         );
@@ -103,26 +103,26 @@ async fn a_repeated_sequence_with_another_request_changes_nothing(client: &Clien
     }
 }
 
-async fn a_repeated_delete_answers_as_the_first(client: &Client) {
+async fn a_repeated_delete_returns_the_first_result(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("delete");
     let session = wire.open().await;
-    wire.put(place(session, 1, 1), &key, "v").await.unwrap();
-    let deleted = wire.delete(place(session, 2, 1), &key).await.unwrap();
-    assert_eq!(wire.delete(place(session, 2, 2), &key).await, Ok(deleted));
+    wire.put(attempt_id(session, 1, 1), &key, "v").await.unwrap();
+    let deleted = wire.delete(attempt_id(session, 2, 1), &key).await.unwrap();
+    assert_eq!(wire.delete(attempt_id(session, 2, 2), &key).await, Ok(deleted));
     // A repeated attempt does not delete a value that was written after the first one.
-    wire.put(place(session, 3, 1), &key, "again").await.unwrap();
-    assert_eq!(wire.delete(place(session, 2, 3), &key).await, Ok(deleted));
+    wire.put(attempt_id(session, 3, 1), &key, "again").await.unwrap();
+    assert_eq!(wire.delete(attempt_id(session, 2, 3), &key).await, Ok(deleted));
     assert_eq!(wire.get(&key).await, Ok(("again".into(), 1)));
 }
 
-async fn a_repeated_refusal_answers_as_the_first(client: &Client) {
+async fn a_repeated_refused_call_returns_the_first_error(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("refusal");
     let session = wire.open().await;
-    assert_missing(wire.delete(place(session, 1, 1), &key).await, "state", &key);
-    wire.put(place(session, 2, 1), &key, "v").await.unwrap();
-    assert_missing(wire.delete(place(session, 1, 2), &key).await, "state", &key);
+    assert_missing(wire.delete(attempt_id(session, 1, 1), &key).await, "state", &key);
+    wire.put(attempt_id(session, 2, 1), &key, "v").await.unwrap();
+    assert_missing(wire.delete(attempt_id(session, 1, 2), &key).await, "state", &key);
     assert_eq!(wire.get(&key).await, Ok(("v".into(), 1)));
 }
 
@@ -130,10 +130,10 @@ async fn an_answered_sequence_is_not_executed_again(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("answered");
     let session = wire.open().await;
-    wire.put(place(session, 1, 1), &key, "one").await.unwrap();
+    wire.put(attempt_id(session, 1, 1), &key, "one").await.unwrap();
     let later = Some(Attempt { session, sequence: 2, answered_below: 2, attempt: 1 });
     wire.put(later, &key, "two").await.unwrap();
-    let drifted = wire.put(place(session, 1, 2), &key, "one").await;
+    let drifted = wire.put(attempt_id(session, 1, 2), &key, "one").await;
     assert_eq!(drifted, Err(Error::SessionExpired { session }));
     assert_eq!(wire.get(&key).await, Ok(("two".into(), 2)));
 }
@@ -142,25 +142,25 @@ async fn an_unknown_session_is_refused(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("unknown");
     let expired = Error::SessionExpired { session: u64::MAX };
-    assert_eq!(wire.put(place(u64::MAX, 1, 1), &key, "v").await, Err(expired.clone()));
+    assert_eq!(wire.put(attempt_id(u64::MAX, 1, 1), &key, "v").await, Err(expired.clone()));
     assert_missing(wire.get(&key).await, "state", &key);
-    let kept = opened(wire.sessions.keep_session(KeepSessionRequest { session: u64::MAX }).await);
-    assert_eq!(kept, Err(expired));
+    let renewed = into_result(wire.sessions.keep_session(KeepSessionRequest { session: u64::MAX }).await);
+    assert_eq!(renewed, Err(expired));
 }
 
 async fn a_closed_session_is_refused(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
     let key = unique("closed");
     let session = wire.open().await;
-    wire.put(place(session, 1, 1), &key, "v").await.unwrap();
-    opened(wire.sessions.close_session(CloseSessionRequest { session }).await).unwrap();
+    wire.put(attempt_id(session, 1, 1), &key, "v").await.unwrap();
+    into_result(wire.sessions.close_session(CloseSessionRequest { session }).await).unwrap();
     let expired = Err(Error::SessionExpired { session });
-    assert_eq!(wire.put(place(session, 1, 2), &key, "v").await, expired);
-    assert_eq!(wire.put(place(session, 2, 1), &key, "w").await, expired);
+    assert_eq!(wire.put(attempt_id(session, 1, 2), &key, "v").await, expired);
+    assert_eq!(wire.put(attempt_id(session, 2, 1), &key, "w").await, expired);
     assert_eq!(wire.get(&key).await, Ok(("v".into(), 1)));
     let other = wire.open().await;
     assert_ne!(other, session);
-    wire.put(place(other, 1, 1), &key, "w").await.unwrap();
+    wire.put(attempt_id(other, 1, 1), &key, "w").await.unwrap();
 }
 
 async fn an_attempt_is_checked(client: &Client) {
@@ -180,22 +180,31 @@ async fn an_attempt_is_checked(client: &Client) {
     wire.put(Some(right), &key, "v").await.unwrap();
 }
 
-async fn a_session_is_kept_and_its_life_is_bounded(client: &Client) {
+async fn a_session_is_kept_alive_and_its_ttl_is_bounded(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
-    let default = opened(wire.sessions.open_session(OpenSessionRequest { ttl_ms: 0 }).await).unwrap();
+    let default = into_result(wire.sessions.open_session(OpenSessionRequest { ttl_ms: 0 }).await).unwrap();
     assert_eq!(default.ttl_ms, 60_000);
-    let named = opened(wire.sessions.open_session(OpenSessionRequest { ttl_ms: 86_400_000 }).await).unwrap();
+    let named = into_result(wire.sessions.open_session(OpenSessionRequest { ttl_ms: 86_400_000 }).await).unwrap();
     assert_eq!(named.ttl_ms, 86_400_000);
     assert_ne!(named.session, default.session);
     for session in [default.session, named.session] {
-        opened(wire.sessions.keep_session(KeepSessionRequest { session }).await).unwrap();
-        opened(wire.sessions.close_session(CloseSessionRequest { session }).await).unwrap();
+        into_result(wire.sessions.keep_session(KeepSessionRequest { session }).await).unwrap();
+        into_result(wire.sessions.close_session(CloseSessionRequest { session }).await).unwrap();
     }
     for ttl_ms in [1, 999, 86_400_001, u64::MAX] {
-        assert_eq!(invalid_field(opened(wire.sessions.open_session(OpenSessionRequest { ttl_ms }).await)), "ttl_ms");
+        assert_eq!(
+            invalid_field(into_result(wire.sessions.open_session(OpenSessionRequest { ttl_ms }).await)),
+            "ttl_ms"
+        );
     }
-    assert_eq!(invalid_field(opened(wire.sessions.keep_session(KeepSessionRequest { session: 0 }).await)), "session");
-    assert_eq!(invalid_field(opened(wire.sessions.close_session(CloseSessionRequest { session: 0 }).await)), "session");
+    assert_eq!(
+        invalid_field(into_result(wire.sessions.keep_session(KeepSessionRequest { session: 0 }).await)),
+        "session"
+    );
+    assert_eq!(
+        invalid_field(into_result(wire.sessions.close_session(CloseSessionRequest { session: 0 }).await)),
+        "session"
+    );
 }
 
 async fn without_a_session_every_call_is_executed(client: &Client) {
@@ -209,7 +218,7 @@ async fn without_a_session_every_call_is_executed(client: &Client) {
     assert_missing(wire.delete(None, &key).await, "state", &key);
 }
 
-async fn writers_at_once_are_executed_one_after_the_other(client: &Client) {
+async fn concurrent_writers_are_serialised(client: &Client) {
     const WRITERS: usize = 64;
     let key = unique("writers");
     let mut writers = JoinSet::new();
@@ -228,7 +237,7 @@ async fn writers_at_once_are_executed_one_after_the_other(client: &Client) {
     assert_eq!(Some(&stored.create_revision), revisions.first());
 }
 
-async fn of_many_deletes_one_succeeds(client: &Client) {
+async fn one_of_many_concurrent_deletes_succeeds(client: &Client) {
     let key = unique("deletes");
     client.state().put(&key, "v").await.unwrap();
     let mut deletes = JoinSet::new();
@@ -246,26 +255,26 @@ async fn of_many_deletes_one_succeeds(client: &Client) {
 
 async fn a_malformed_request_is_explained(client: &Client) {
     let mut wire = Wire::to_leader(client).await;
-    let empty = opened(wire.mesh.store_message(StoreMessageRequest::default()).await);
+    let empty = into_result(wire.mesh.store_message(StoreMessageRequest::default()).await);
     assert_eq!(invalid_field(empty), "message");
     let mut request = Request::new(GetStateRequest { read: None, key: "k".into() });
     request.metadata_mut().insert("grpc-timeout", "soon".parse().unwrap());
-    assert_eq!(invalid_field(opened(wire.mesh.get_state(request).await)), "grpc-timeout");
+    assert_eq!(invalid_field(into_result(wire.mesh.get_state(request).await)), "grpc-timeout");
 }
 
 cases! {
     real_time:
     a_repeated_attempt_is_executed_once,
     a_repeated_sequence_with_another_request_changes_nothing,
-    a_repeated_delete_answers_as_the_first,
-    a_repeated_refusal_answers_as_the_first,
+    a_repeated_delete_returns_the_first_result,
+    a_repeated_refused_call_returns_the_first_error,
     an_answered_sequence_is_not_executed_again,
     an_unknown_session_is_refused,
     a_closed_session_is_refused,
     an_attempt_is_checked,
-    a_session_is_kept_and_its_life_is_bounded,
+    a_session_is_kept_alive_and_its_ttl_is_bounded,
     without_a_session_every_call_is_executed,
-    writers_at_once_are_executed_one_after_the_other,
-    of_many_deletes_one_succeeds,
+    concurrent_writers_are_serialised,
+    one_of_many_concurrent_deletes_succeeds,
     a_malformed_request_is_explained,
 }

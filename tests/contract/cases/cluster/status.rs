@@ -4,10 +4,10 @@ use meshstore::{Client, client::Status};
 
 use crate::contract::cases::{cases, unique};
 
-async fn a_node_tells_of_itself(client: &Client) {
+async fn a_node_reports_its_own_status(client: &Client) {
     let written = client.state().put(&unique("status"), "v").await.unwrap();
     let mut status = client.cluster().status(false).await.unwrap();
-    // A client that does not know the leader yet asks any node, and learns the leader from the answer.
+    // A client that does not know the leader yet asks any node, and learns the leader from the response.
     for _ in 0..100 {
         if status.role == "leader" {
             break;
@@ -54,6 +54,6 @@ async fn keyspaces_count_their_records(client: &Client) {
 
 cases! {
     real_time:
-    a_node_tells_of_itself,
+    a_node_reports_its_own_status,
     keyspaces_count_their_records,
 }

@@ -25,9 +25,9 @@ fn json(text: &str) -> Value {
     Value::Json(text.into())
 }
 
-fn refusal<T: std::fmt::Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::Refused(why)) => why,
+fn refusal<T: std::fmt::Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::Refused(reason)) => reason,
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -65,7 +65,7 @@ async fn attach_all(client: &Client, lease: u64, name: &str) -> Vec<AttachedKey>
 }
 
 /// The number of these keys that exist.
-async fn there(client: &Client, name: &str) -> usize {
+async fn count_existing(client: &Client, name: &str) -> usize {
     let found = [
         client.messages().get(name).await.is_ok(),
         client.state().get(name).await.is_ok(),
@@ -77,7 +77,7 @@ async fn there(client: &Client, name: &str) -> usize {
     found.into_iter().filter(|found| *found).count()
 }
 
-async fn a_lease_takes_along_what_is_attached_to_it(client: &Client) {
+async fn revoking_a_lease_deletes_its_attached_records(client: &Client) {
     let leases = client.leases();
     let name = unique("attached");
     let id = leases.grant_only(MINUTE, None).await.unwrap();
@@ -88,17 +88,17 @@ async fn a_lease_takes_along_what_is_attached_to_it(client: &Client) {
     assert_eq!(attached, keys);
     assert_eq!((lease.id, lease.ttl_ms, lease.version), (id, 60_000, 1));
     assert!(lease.remaining_ms > 0 && lease.remaining_ms <= 60_000, "{lease:?}");
-    assert_eq!(there(client, &name).await, 6);
+    assert_eq!(count_existing(client, &name).await, 6);
     assert_eq!(client.kv(&name).get(&name).await.unwrap().metadata.lease, Some(id));
     leases.revoke(id).await.unwrap();
-    assert_eq!(there(client, &name).await, 0);
+    assert_eq!(count_existing(client, &name).await, 0);
     assert_missing(leases.show(id).await, "lease", &id.to_string());
     assert_missing(leases.revoke(id).await, "lease", &id.to_string());
     assert_missing(leases.keep_alive(id).await, "lease", &id.to_string());
     assert_eq!(client.state().get(&other).await.unwrap().value, "stays");
 }
 
-async fn a_lease_that_nobody_keeps_expires_with_all_its_keys(client: &Client) {
+async fn an_unrenewed_lease_expires_with_all_its_keys(client: &Client) {
     let leases = client.leases();
     let name = unique("expired");
     let renewed = leases.grant(SHORT_TTL).await.unwrap();
@@ -106,13 +106,13 @@ async fn a_lease_that_nobody_keeps_expires_with_all_its_keys(client: &Client) {
     attach_all(client, id, &name).await;
     drop(renewed);
     until_gone(client, id).await;
-    assert_eq!(there(client, &name).await, 0);
+    assert_eq!(count_existing(client, &name).await, 0);
     let dead = client.with_lease(id).state().put(&name, "1").await;
     assert_missing(dead, "lease", &id.to_string());
-    assert_eq!(there(client, &name).await, 0);
+    assert_eq!(count_existing(client, &name).await, 0);
 }
 
-async fn a_lease_that_is_kept_outlives_its_time(client: &Client) {
+async fn a_lease_that_is_kept_alive_outlives_its_ttl(client: &Client) {
     let leases = client.leases();
     let name = unique("kept");
     // If the machine is too busy to renew the lease for a second, it expires as it should; hence several attempts.
@@ -138,7 +138,7 @@ async fn a_lease_that_is_kept_outlives_its_time(client: &Client) {
     assert_missing(client.state().get(&name).await, "state", &name);
 }
 
-async fn whoever_keeps_a_lease_is_told_when_it_is_gone(client: &Client) {
+async fn the_holder_of_a_lease_is_notified_when_it_is_lost(client: &Client) {
     let kept = client.leases().grant(SHORT_TTL).await.unwrap();
     client.leases().revoke(kept.id()).await.unwrap();
     kept.lost().await;
@@ -146,7 +146,7 @@ async fn whoever_keeps_a_lease_is_told_when_it_is_gone(client: &Client) {
     kept.revoke().await.unwrap();
 }
 
-async fn many_leases_are_kept_at_one_revision(client: &Client) {
+async fn many_leases_are_renewed_at_one_revision(client: &Client) {
     let leases = client.leases();
     let mut ids = Vec::new();
     for _ in 0..5 {
@@ -192,7 +192,7 @@ async fn leases_are_listed_in_pages(client: &Client) {
     }
 }
 
-async fn what_is_overwritten_without_a_lease_stays(client: &Client) {
+async fn overwriting_without_a_lease_detaches_the_key(client: &Client) {
     let leases = client.leases();
     let name = unique("detached");
     let first = leases.grant_only(MINUTE, None).await.unwrap();
@@ -209,21 +209,21 @@ async fn what_is_overwritten_without_a_lease_stays(client: &Client) {
     assert_eq!(leases.show(first).await.unwrap().1, [keys[0].clone(), keys[2].clone()]);
     assert_eq!(leases.show(second).await.unwrap().1, [keys[1].clone(), keys[5].clone()]);
     leases.revoke(first).await.unwrap();
-    assert_eq!(there(client, &name).await, 4);
+    assert_eq!(count_existing(client, &name).await, 4);
     leases.revoke(second).await.unwrap();
-    assert_eq!(there(client, &name).await, 2);
+    assert_eq!(count_existing(client, &name).await, 2);
     assert!(client.routes().get(&name).await.is_ok() && client.config().get(&name).await.is_ok());
 }
 
-async fn a_lease_holds_so_many_keys_and_no_more(client: &Client) {
+async fn the_keys_of_a_lease_are_limited(client: &Client) {
     let leases = client.leases();
     let namespace = unique("many");
     let id = leases.grant_only(MINUTE, None).await.unwrap();
     let kv = client.kv(&namespace);
     let set = |n: usize| Set::new(format!("{n:04}"), json("1")).attributes("{}").attached_to(id);
     kv.set_many((0..limits::LEASE_KEYS).map(set).collect()).await.unwrap();
-    let why = refusal(kv.set(set(limits::LEASE_KEYS)).await);
-    assert!(why.contains("at most 400 keys") && why.contains(&id.to_string()), "{why}");
+    let reason = refusal(kv.set(set(limits::LEASE_KEYS)).await);
+    assert!(reason.contains("at most 400 keys") && reason.contains(&id.to_string()), "{reason}");
     let state = client.with_lease(id).state();
     let name = unique("too-many");
     refusal(state.put(&name, "1").await);
@@ -244,7 +244,7 @@ async fn a_lease_holds_so_many_keys_and_no_more(client: &Client) {
 }
 
 /// A lease with the maximum number of keys and bytes is deleted at one revision, with all its keys.
-async fn the_heaviest_lease_goes_at_once(client: &Client) {
+async fn the_largest_lease_is_revoked_at_once(client: &Client) {
     let leases = client.leases();
     let namespace = unique("heavy");
     client.namespaces().create(&namespace, "{}", NamespaceSettings::default()).await.unwrap();
@@ -264,7 +264,7 @@ async fn the_heaviest_lease_goes_at_once(client: &Client) {
     client.namespaces().delete(&namespace, true).await.unwrap();
 }
 
-async fn keys_of_a_cleared_namespace_are_no_longer_held(client: &Client) {
+async fn keys_of_a_cleared_namespace_are_detached(client: &Client) {
     let leases = client.leases();
     let namespace = unique("cleared");
     let id = leases.grant_only(MINUTE, None).await.unwrap();
@@ -279,7 +279,7 @@ async fn keys_of_a_cleared_namespace_are_no_longer_held(client: &Client) {
     leases.revoke(id).await.unwrap();
 }
 
-async fn what_is_wrong_with_a_lease_is_named(client: &Client) {
+async fn invalid_lease_requests_get_a_specific_error(client: &Client) {
     let leases = client.leases();
     let name = unique("wrong");
     for ttl in [Duration::ZERO, Duration::from_millis(999), Duration::from_millis(limits::LEASE_TTL_MAX_MS + 1)] {
@@ -295,7 +295,7 @@ async fn what_is_wrong_with_a_lease_is_named(client: &Client) {
     assert_eq!(invalid_field(leases.show(0).await), "id");
     // Unknown leases, and values that are too large.
     let unknown = u64::MAX - 7;
-    let missing = |answer: Result<_>| assert_missing(answer, "lease", &unknown.to_string());
+    let missing = |result: Result<_>| assert_missing(result, "lease", &unknown.to_string());
     missing(client.with_lease(unknown).state().put(&name, "1").await.map(drop));
     missing(client.kv(&name).set(Set::new("k", json("1")).attached_to(unknown)).await.map(drop));
     let large = "x".repeat(limits::LEASED_VALUE_BYTES + 1);
@@ -321,17 +321,17 @@ async fn what_is_wrong_with_a_lease_is_named(client: &Client) {
     leases.revoke(id).await.unwrap();
 }
 
-async fn a_repeated_grant_answers_as_the_first(client: &Client) {
+async fn a_repeated_grant_returns_the_first_result(client: &Client) {
     let wire = leader(client).await;
     let session = session(&wire).await;
     let mut leases = LeaseClient::new(wire);
-    let place = |sequence, attempt| Some(Attempt { session, sequence, answered_below: 1, attempt });
-    let grant = |attempt| GrantLeaseRequest { attempt: place(1, attempt), ttl_ms: 60_000, id: 0 };
+    let attempt_id = |sequence, attempt| Some(Attempt { session, sequence, answered_below: 1, attempt });
+    let grant = |attempt| GrantLeaseRequest { attempt: attempt_id(1, attempt), ttl_ms: 60_000, id: 0 };
     let first = leases.grant(grant(1)).await.unwrap().into_inner();
     let again = leases.grant(grant(2)).await.unwrap().into_inner();
     assert_eq!((first.id, first.revision), (again.id, again.revision));
     assert!(first.id > 0 && first.id < 1 << 53);
-    let revoke = |attempt| RevokeLeaseRequest { attempt: place(2, attempt), id: first.id };
+    let revoke = |attempt| RevokeLeaseRequest { attempt: attempt_id(2, attempt), id: first.id };
     let revoked = leases.revoke(revoke(1)).await.unwrap().into_inner().revision;
     assert_eq!(leases.revoke(revoke(2)).await.unwrap().into_inner().revision, revoked);
     let gone = leases.revoke(RevokeLeaseRequest { attempt: None, id: first.id }).await.unwrap_err();
@@ -339,7 +339,7 @@ async fn a_repeated_grant_answers_as_the_first(client: &Client) {
 }
 
 /// A lease with the maximum number of keys can still overwrite them: keys that are already attached do not count again.
-async fn what_is_attached_already_counts_once(client: &Client) {
+async fn a_key_that_is_attached_again_counts_once(client: &Client) {
     let name = unique("again");
     let id = client.leases().grant_only(MINUTE, None).await.unwrap();
     let kv = client.with_lease(id).kv(&name);
@@ -355,15 +355,18 @@ async fn what_is_attached_already_counts_once(client: &Client) {
     assert_eq!(client.leases().show(id).await.unwrap().1.len(), limits::LEASE_KEYS);
     // Keys deleted by clearing their namespace still count while the lease exists; the limit is reported in the error.
     let mut times = 0;
-    let why = loop {
+    let reason = loop {
         client.kv(&name).clear().await.unwrap();
         match kv.set_many(all(times)).await {
             Ok(_) => times += 1,
-            Err(Error::Refused(why)) => break why,
+            Err(Error::Refused(reason)) => break reason,
             Err(error) => panic!("{error}"),
         }
     };
-    assert!(times >= 6 && why.contains("cleared or deleted") && why.contains("take another lease"), "{times}: {why}");
+    assert!(
+        times >= 6 && reason.contains("cleared or deleted") && reason.contains("take another lease"),
+        "{times}: {reason}"
+    );
     client.leases().revoke(id).await.unwrap();
     assert_eq!(client.kv(&name).count().await.unwrap(), 0);
 }
@@ -395,22 +398,22 @@ async fn keys_are_attached_in_transactions(client: &Client) {
 
 cases! {
     real_time:
-    a_lease_takes_along_what_is_attached_to_it,
-    many_leases_are_kept_at_one_revision,
+    revoking_a_lease_deletes_its_attached_records,
+    many_leases_are_renewed_at_one_revision,
     leases_are_listed_in_pages,
-    what_is_overwritten_without_a_lease_stays,
-    a_lease_holds_so_many_keys_and_no_more,
-    the_heaviest_lease_goes_at_once,
-    keys_of_a_cleared_namespace_are_no_longer_held,
-    what_is_wrong_with_a_lease_is_named,
-    a_repeated_grant_answers_as_the_first,
-    what_is_attached_already_counts_once,
+    overwriting_without_a_lease_detaches_the_key,
+    the_keys_of_a_lease_are_limited,
+    the_largest_lease_is_revoked_at_once,
+    keys_of_a_cleared_namespace_are_detached,
+    invalid_lease_requests_get_a_specific_error,
+    a_repeated_grant_returns_the_first_result,
+    a_key_that_is_attached_again_counts_once,
     keys_are_attached_in_transactions,
 }
 
 cases! {
     simulated_time:
-    a_lease_that_nobody_keeps_expires_with_all_its_keys,
-    a_lease_that_is_kept_outlives_its_time,
-    whoever_keeps_a_lease_is_told_when_it_is_gone,
+    an_unrenewed_lease_expires_with_all_its_keys,
+    a_lease_that_is_kept_alive_outlives_its_ttl,
+    the_holder_of_a_lease_is_notified_when_it_is_lost,
 }

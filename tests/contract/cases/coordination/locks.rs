@@ -23,7 +23,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Requests a lock once, without the retries of the client. Returns the token, or 0 if the lock is taken.
-async fn ask(client: &Client, name: &str, lease: u64, only_if_free: bool) -> Result<u64> {
+async fn request_lock(client: &Client, name: &str, lease: u64, only_if_free: bool) -> Result<u64> {
     loop {
         let mut locks = LockClient::new(leader(client).await);
         let mut request = Request::new(AcquireLockRequest { name: name.into(), lease, value: "".into(), only_if_free });
@@ -31,14 +31,14 @@ async fn ask(client: &Client, name: &str, lease: u64, only_if_free: bool) -> Res
         match locks.acquire(request).await.map_err(|status| error_from_status(&status)) {
             // Another node leads by now.
             Err(Error::Unavailable { leader: Some(_), .. }) => {}
-            answer => return Ok(answer?.into_inner().token),
+            result => return Ok(result?.into_inner().token),
         }
     }
 }
 
 /// Takes a free lock with this lease, and returns the token.
 pub async fn hold(client: &Client, name: &str, lease: u64) -> u64 {
-    let token = ask(client, name, lease, true).await.unwrap();
+    let token = request_lock(client, name, lease, true).await.unwrap();
     assert!(token > 0, "{name} is free");
     token
 }
@@ -57,12 +57,12 @@ async fn waiting(client: &Client, name: &str, count: u64) {
     panic!("{name} never has {count} that wait");
 }
 
-fn fenced<T: std::fmt::Debug>(answer: Result<T>, fence: &Fence, newest: u64) {
+fn fenced<T: std::fmt::Debug>(result: Result<T>, fence: &Fence, newest: u64) {
     let expected = Error::Fenced { lock: fence.lock.clone(), token: fence.token, newest };
-    assert_eq!(answer.map(|answer| format!("{answer:?}")), Err(expected));
+    assert_eq!(result.map(|result| format!("{result:?}")), Err(expected));
 }
 
-async fn a_lock_is_given_on_in_turn(client: &Client) {
+async fn a_lock_is_granted_in_queue_order(client: &Client) {
     let name = unique("turn");
     let lock = client.lock(unique("unused"));
     assert_eq!(lock.show().await.unwrap(), (None, 0));
@@ -98,7 +98,7 @@ async fn trying_takes_a_lock_or_leaves_nothing(client: &Client) {
     // The lock is given to the longest waiting caller.
     let first = lease(client).await;
     let second = lease(client).await;
-    let queued = ask(client, &name, first, false);
+    let queued = request_lock(client, &name, first, false);
     let released = async {
         waiting(client, &name, 1).await;
         held.release().await.unwrap();
@@ -106,16 +106,16 @@ async fn trying_takes_a_lock_or_leaves_nothing(client: &Client) {
     let (token, ()) = tokio::join!(queued, released);
     let token = token.unwrap();
     assert!(token > 0);
-    assert_eq!(ask(client, &name, first, false).await, Ok(token), "asking again is harmless");
-    assert_eq!(ask(client, &name, first, true).await, Ok(token));
-    assert_eq!(ask(client, &name, second, true).await, Ok(0));
+    assert_eq!(request_lock(client, &name, first, false).await, Ok(token), "asking again is harmless");
+    assert_eq!(request_lock(client, &name, first, true).await, Ok(token));
+    assert_eq!(request_lock(client, &name, second, true).await, Ok(0));
     for lease in [first, second] {
         client.leases().revoke(lease).await.unwrap();
     }
     lock.try_acquire().await.unwrap().unwrap().release().await.unwrap();
 }
 
-async fn who_gives_up_leaves_nothing_behind(client: &Client) {
+async fn a_waiter_that_gives_up_leaves_nothing_behind(client: &Client) {
     let name = unique("patience");
     let lock = client.lock(&name);
     let held = lock.acquire(MINUTE).await.unwrap();
@@ -134,7 +134,7 @@ async fn who_gives_up_leaves_nothing_behind(client: &Client) {
     lock.acquire(MINUTE).await.unwrap().release().await.unwrap();
 }
 
-async fn a_lock_is_let_go_by_its_own_lease_only(client: &Client) {
+async fn a_lock_is_released_only_by_its_own_lease(client: &Client) {
     let name = unique("own");
     let own = lease(client).await;
     let other = lease(client).await;
@@ -185,28 +185,28 @@ async fn a_write_with_a_token_needs_the_lock(client: &Client) {
     let second = lease(client).await;
     let old = Fence { lock: lock_name.clone(), token: hold(client, &lock_name, first).await };
     let with_old = client.with_fence(old.clone());
-    for answer in write_all(&with_old, &name).await {
-        answer.unwrap();
+    for result in write_all(&with_old, &name).await {
+        result.unwrap();
     }
     with_old.with_lease(first).state().put(&name, "attached").await.unwrap();
     // The lock is free: writes with its old token are refused.
     client.leases().revoke(first).await.unwrap();
     let other = unique("fenced");
     let before = client.kv(&other).set(Set::new("k", Value::Json("0".into()))).await.unwrap().revision;
-    for answer in write_all(&with_old, &other).await {
-        fenced(answer, &old, 0);
+    for result in write_all(&with_old, &other).await {
+        fenced(result, &old, 0);
     }
     // Another lease holds the lock: writes with the old token are refused as well.
     let new = Fence { lock: lock_name.clone(), token: hold(client, &lock_name, second).await };
     assert!(new.token > old.token);
-    for answer in write_all(&with_old, &other).await {
-        fenced(answer, &old, new.token);
+    for result in write_all(&with_old, &other).await {
+        fenced(result, &old, new.token);
     }
     assert_missing(client.state().get(&other).await, "state", &other);
     assert_missing(client.routes().get(&other).await, "route", &other);
     assert_eq!(client.kv(&other).get("k").await.unwrap().metadata.mod_revision, before);
-    for answer in write_all(&client.with_fence(new.clone()), &other).await {
-        answer.unwrap();
+    for result in write_all(&client.with_fence(new.clone()), &other).await {
+        result.unwrap();
     }
     // An unknown lock, and a token that was not issued yet.
     let unknown = Fence { lock: unique("never"), token: 1 };
@@ -222,12 +222,12 @@ async fn only_writes_take_a_fence(client: &Client) {
     let header = fence_header(&Fence { lock: name.clone(), token: 1 });
     let mut read = Request::new(GetStateRequest { read: None, key: "k".into() });
     read.metadata_mut().insert_bin(FENCE, header.clone());
-    let answer = MeshClient::new(wire.clone()).get_state(read).await;
-    assert_eq!(invalid_field(answer.map_err(|status| error_from_status(&status))), "fence");
+    let result = MeshClient::new(wire.clone()).get_state(read).await;
+    assert_eq!(invalid_field(result.map_err(|status| error_from_status(&status))), "fence");
     let mut open = Request::new(OpenSessionRequest { ttl_ms: 0 });
     open.metadata_mut().insert_bin(FENCE, header);
-    let answer = SessionClient::new(wire).open_session(open).await;
-    assert_eq!(invalid_field(answer.map_err(|status| error_from_status(&status))), "fence");
+    let result = SessionClient::new(wire).open_session(open).await;
+    assert_eq!(invalid_field(result.map_err(|status| error_from_status(&status))), "fence");
     let nobody = client.with_fence(Fence { lock: String::new(), token: 1 });
     assert_eq!(invalid_field(nobody.state().put(&name, "1").await), "fence.lock");
     let zero = client.with_fence(Fence { lock: name.clone(), token: 0 });
@@ -235,7 +235,7 @@ async fn only_writes_take_a_fence(client: &Client) {
     assert_missing(client.state().get(&name).await, "state", &name);
 }
 
-async fn what_is_wrong_with_a_lock_is_named(client: &Client) {
+async fn invalid_lock_requests_get_a_specific_error(client: &Client) {
     for name in ["", &"n".repeat(256)] {
         assert_eq!(invalid_field(client.lock(name).holder().await), "name");
         assert_eq!(invalid_field(client.lock(name).release_of(1).await), "name");
@@ -243,23 +243,23 @@ async fn what_is_wrong_with_a_lock_is_named(client: &Client) {
         assert_eq!(invalid_field(client.lock(name).observe().next().await), "name");
     }
     assert_eq!(invalid_field(client.lock("n").with_ttl(Duration::ZERO).acquire(SECOND).await), "ttl_ms");
-    assert_eq!(invalid_field(ask(client, "n", 0, true).await), "lease");
-    assert_missing(ask(client, "n", u64::MAX, false).await, "lease", &u64::MAX.to_string());
+    assert_eq!(invalid_field(request_lock(client, "n", 0, true).await), "lease");
+    assert_missing(request_lock(client, "n", u64::MAX, false).await, "lease", &u64::MAX.to_string());
     let large = client.election("n").campaign(vec![0; (56 << 10) + 1], SECOND).await;
     assert_eq!(invalid_field(large), "value");
     assert_eq!(client.lock("n").show().await.unwrap(), (None, 0));
 }
 
-async fn a_holder_that_vanishes_is_followed_by_the_next(client: &Client) {
+async fn the_next_waiter_gets_the_lock_of_a_vanished_holder(client: &Client) {
     let name = unique("vanished");
-    let gone = client.leases().grant_only(SHORT_TTL, None).await.unwrap();
-    let old = Fence { lock: name.clone(), token: hold(client, &name, gone).await };
+    let expiring = client.leases().grant_only(SHORT_TTL, None).await.unwrap();
+    let old = Fence { lock: name.clone(), token: hold(client, &name, expiring).await };
     // The first caller in the queue disappears, too.
     let waits = client.leases().grant_only(SHORT_TTL, None).await.unwrap();
     let queued = {
         let client = client.clone();
         let name = name.clone();
-        tokio::spawn(async move { ask(&client, &name, waits, false).await })
+        tokio::spawn(async move { request_lock(&client, &name, waits, false).await })
     };
     waiting(client, &name, 1).await;
     queued.abort();
@@ -267,13 +267,13 @@ async fn a_holder_that_vanishes_is_followed_by_the_next(client: &Client) {
     assert!(next.token() > old.token);
     fenced(client.with_fence(old.clone()).state().put(&name, "old").await, &old, next.token());
     next.client().state().put(&name, "new").await.unwrap();
-    assert_missing(client.leases().show(gone).await, "lease", &gone.to_string());
-    let answer = ask(client, &name, gone, false).await;
-    assert_missing(answer, "lease", &gone.to_string());
+    assert_missing(client.leases().show(expiring).await, "lease", &expiring.to_string());
+    let result = request_lock(client, &name, expiring, false).await;
+    assert_missing(result, "lease", &expiring.to_string());
     next.release().await.unwrap();
 }
 
-async fn a_holder_is_told_that_its_lock_is_lost(client: &Client) {
+async fn a_holder_is_notified_that_its_lock_is_lost(client: &Client) {
     let name = unique("lost");
     let held = client.lock(&name).with_ttl(SHORT_TTL).acquire(MINUTE).await.unwrap();
     client.leases().revoke(held.lease()).await.unwrap();
@@ -284,7 +284,7 @@ async fn a_holder_is_told_that_its_lock_is_lost(client: &Client) {
     held.release().await.unwrap();
 }
 
-/// After a change of the leader, locks are still held, and waiting callers keep their places in the queue.
+/// After a change of the leader, locks are still held, and waiting callers keep their positions in the queue.
 async fn locks_and_queues_outlive_a_change_of_the_leader(client: &Client) {
     let name = unique("led");
     let cluster = client.cluster();
@@ -314,7 +314,7 @@ async fn locks_and_queues_outlive_a_change_of_the_leader(client: &Client) {
 }
 
 /// Several callers increment a counter by reading and writing it; without the lock, increments would be lost.
-async fn what_is_done_under_a_lock_is_done_one_after_the_other(client: &Client) {
+async fn a_lock_provides_mutual_exclusion(client: &Client) {
     const CONTENDERS: u64 = 6;
     const TIMES: u64 = 5;
     let name = unique("counter");
@@ -342,7 +342,7 @@ async fn what_is_done_under_a_lock_is_done_one_after_the_other(client: &Client) 
     assert_eq!(counts, (0..CONTENDERS * TIMES).collect::<Vec<_>>(), "in the order of the tokens");
 }
 
-async fn a_leader_is_elected_seen_and_followed(client: &Client) {
+async fn a_leader_is_elected_observed_and_succeeded(client: &Client) {
     let name = unique("election");
     let election = client.election(&name);
     let mut observer = election.observe();
@@ -379,7 +379,7 @@ async fn a_leader_is_elected_seen_and_followed(client: &Client) {
 }
 
 /// A caller that stops waiting leaves the queue. Waiting itself has no time limit.
-async fn waiting_can_be_given_up_and_has_no_end(client: &Client) {
+async fn waiting_can_be_cancelled_and_has_no_time_limit(client: &Client) {
     let name = unique("patience");
     let lock = client.lock(&name);
     let held = lock.acquire(Duration::MAX).await.unwrap();
@@ -397,7 +397,7 @@ async fn waiting_can_be_given_up_and_has_no_end(client: &Client) {
 }
 
 /// Lease and lock calls check the fence of the client, too, including those that are safe to repeat.
-async fn leases_and_locks_of_a_fenced_client_heed_the_fence(client: &Client) {
+async fn leases_and_locks_of_a_fenced_client_check_the_fence(client: &Client) {
     let outer = unique("outer");
     let inner = unique("inner");
     let held = client.lock(&outer).acquire(MINUTE).await.unwrap();
@@ -405,7 +405,7 @@ async fn leases_and_locks_of_a_fenced_client_heed_the_fence(client: &Client) {
     let nested = held.client().lock(&inner).acquire(MINUTE).await.unwrap();
     let fence = held.fence();
     client.lock(&outer).release_of(held.lease()).await.unwrap();
-    let is_fenced = |answer: Result<()>| assert!(matches!(answer, Err(Error::Fenced { .. })), "{answer:?}");
+    let is_fenced = |result: Result<()>| assert!(matches!(result, Err(Error::Fenced { .. })), "{result:?}");
     is_fenced(client.with_fence(fence.clone()).leases().keep_alive(kept).await.map(drop));
     is_fenced(client.with_fence(fence.clone()).lock(unique("third")).acquire(SECOND).await.map(drop));
     // A lock that was taken under the fence can still be released.
@@ -418,29 +418,29 @@ async fn leases_and_locks_of_a_fenced_client_heed_the_fence(client: &Client) {
         let header = fence_header(&Fence { lock: lock.clone(), token: 1 });
         request.metadata_mut().append_bin(FENCE, header);
     }
-    let answer = MeshClient::new(leader(client).await).put_state(request).await;
-    let error = error_from_status(&answer.unwrap_err());
+    let result = MeshClient::new(leader(client).await).put_state(request).await;
+    let error = error_from_status(&result.unwrap_err());
     assert!(matches!(&error, Error::InvalidArgument { field, .. } if field == "fence"), "{error:?}");
 }
 
 cases! {
     real_time:
-    a_lock_is_given_on_in_turn,
+    a_lock_is_granted_in_queue_order,
     trying_takes_a_lock_or_leaves_nothing,
-    who_gives_up_leaves_nothing_behind,
-    a_lock_is_let_go_by_its_own_lease_only,
+    a_waiter_that_gives_up_leaves_nothing_behind,
+    a_lock_is_released_only_by_its_own_lease,
     a_write_with_a_token_needs_the_lock,
     only_writes_take_a_fence,
     locks_and_queues_outlive_a_change_of_the_leader,
-    what_is_done_under_a_lock_is_done_one_after_the_other,
-    a_leader_is_elected_seen_and_followed,
-    waiting_can_be_given_up_and_has_no_end,
+    a_lock_provides_mutual_exclusion,
+    a_leader_is_elected_observed_and_succeeded,
+    waiting_can_be_cancelled_and_has_no_time_limit,
 }
 
 cases! {
     simulated_time:
-    a_holder_that_vanishes_is_followed_by_the_next,
-    a_holder_is_told_that_its_lock_is_lost,
-    what_is_wrong_with_a_lock_is_named,
-    leases_and_locks_of_a_fenced_client_heed_the_fence,
+    the_next_waiter_gets_the_lock_of_a_vanished_holder,
+    a_holder_is_notified_that_its_lock_is_lost,
+    invalid_lock_requests_get_a_specific_error,
+    leases_and_locks_of_a_fenced_client_check_the_fence,
 }

@@ -36,7 +36,7 @@ fn large(id: &str, bytes: usize) -> Message {
 }
 
 /// The numbers of uploads, of open uploads, and of chunks in the store.
-async fn held(client: &Client) -> [u64; 3] {
+async fn upload_counts(client: &Client) -> [u64; 3] {
     let status = client.cluster().status(false).await.unwrap();
     ["mesh_message_uploads", "mesh_message_open_uploads", "mesh_message_chunks"].map(|name| {
         status.keyspaces.iter().find(|keyspace| keyspace.name == name).map_or(0, |keyspace| keyspace.records)
@@ -44,14 +44,14 @@ async fn held(client: &Client) -> [u64; 3] {
 }
 
 /// Waits until the store has these numbers of uploads, open uploads and chunks.
-async fn settles(client: &Client, expected: [u64; 3]) {
+async fn wait_for_upload_counts(client: &Client, expected: [u64; 3]) {
     for _ in 0..600 {
-        if held(client).await == expected {
+        if upload_counts(client).await == expected {
             return;
         }
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
-    panic!("the store holds {:?}, not {expected:?}", held(client).await);
+    panic!("the store holds {:?}, not {expected:?}", upload_counts(client).await);
 }
 
 /// The frames of an upload: the header, then the chunks.
@@ -70,8 +70,8 @@ fn chunk(number: u32, data: Bytes) -> StoreLargeMessageRequest {
 /// Sends frames to a node, and returns the revision.
 async fn send(node: &str, frames: Vec<StoreLargeMessageRequest>) -> Result<u64> {
     let mut mesh = MeshClient::new(wire(node).await);
-    let answer = mesh.store_large_message(tokio_stream::iter(frames)).await;
-    answer.map(|written| written.into_inner().revision).map_err(|status| error_from_status(&status))
+    let result = mesh.store_large_message(tokio_stream::iter(frames)).await;
+    result.map(|written| written.into_inner().revision).map_err(|status| error_from_status(&status))
 }
 
 async fn nodes(client: &Client) -> Vec<String> {
@@ -79,9 +79,9 @@ async fn nodes(client: &Client) -> Vec<String> {
     status.members.into_iter().map(|member| member.client_address).collect()
 }
 
-async fn what_is_stored_in_chunks_is_read_back(client: &Client) {
+async fn a_chunked_message_is_read_back(client: &Client) {
     let messages = client.messages();
-    let before = held(client).await;
+    let before = upload_counts(client).await;
     for bytes in [0, 1, MIB, MIB + 1, 5 * MIB + 3] {
         let sent = large(&unique("large"), bytes);
         let written = messages.store_large(sent.clone()).await.unwrap();
@@ -95,18 +95,18 @@ async fn what_is_stored_in_chunks_is_read_back(client: &Client) {
             assert_eq!(plain, sent, "what fits into a record is a message as any other");
         } else {
             let chunks = bytes.div_ceil(512 << 10) as u32;
-            let told = LargeContent { size: bytes as u64, chunks, crc32c: crc32c::crc32c(&sent.content) };
-            assert_eq!(plain, Message { content: Bytes::new(), large: Some(told), ..sent.clone() });
+            let expected = LargeContent { size: bytes as u64, chunks, crc32c: crc32c::crc32c(&sent.content) };
+            assert_eq!(plain, Message { content: Bytes::new(), large: Some(expected), ..sent.clone() });
         }
         messages.delete(&sent.id).await.unwrap();
         assert_missing(messages.get_large(&sent.id).await, "message", &sent.id);
     }
-    settles(client, before).await;
+    wait_for_upload_counts(client, before).await;
 }
 
-async fn the_largest_message_is_taken_and_goes_again(client: &Client) {
+async fn the_largest_message_is_stored_and_deleted(client: &Client) {
     let messages = client.messages();
-    let before = held(client).await;
+    let before = upload_counts(client).await;
     let sent = large(&unique("largest"), limits::LARGE_MESSAGE_BYTES);
     messages.store_large(sent.clone()).await.unwrap();
     let mut reading = messages.read_large(&sent.id).await.unwrap();
@@ -117,14 +117,14 @@ async fn the_largest_message_is_taken_and_goes_again(client: &Client) {
     }
     assert_eq!(read, limits::LARGE_MESSAGE_BYTES);
     messages.delete(&sent.id).await.unwrap();
-    settles(client, before).await;
+    wait_for_upload_counts(client, before).await;
     let more = Message { content: content(limits::LARGE_MESSAGE_BYTES + 1), ..sent };
     assert_eq!(invalid_field(messages.store_large(more).await), "content");
 }
 
 async fn chunks_may_come_in_any_order_to_any_node(client: &Client) {
     let messages = client.messages();
-    let before = held(client).await;
+    let before = upload_counts(client).await;
     for node in nodes(client).await {
         let id = unique("order");
         let parts = [content(MIB), content(1), content(MIB - 7), content(300)];
@@ -137,7 +137,7 @@ async fn chunks_may_come_in_any_order_to_any_node(client: &Client) {
         assert_eq!(read.value.content, parts.concat());
         messages.delete(&id).await.unwrap();
     }
-    settles(client, before).await;
+    wait_for_upload_counts(client, before).await;
 }
 
 /// Invalid uploads: the frames, and the field and a part of the text of the expected error.
@@ -185,7 +185,7 @@ fn mistakes(id: &str) -> Vec<(Vec<StoreLargeMessageRequest>, &'static str, &'sta
 }
 
 async fn each_mistake_has_its_own_error_and_changes_nothing(client: &Client) {
-    let before = held(client).await;
+    let before = upload_counts(client).await;
     let id = unique("mistakes");
     let sent = client.messages().store(message(&id, "a", "b", 1)).await.unwrap();
     for node in nodes(client).await {
@@ -210,40 +210,40 @@ async fn each_mistake_has_its_own_error_and_changes_nothing(client: &Client) {
     assert_eq!(invalid_field(send(&nodes(client).await[0], frames).await), "header.crc32c");
     let read = client.messages().get(&id).await.unwrap();
     assert_eq!((read.mod_revision, read.version), (sent.revision, 1));
-    settles(client, before).await;
+    wait_for_upload_counts(client, before).await;
 }
 
-async fn what_is_overwritten_or_deleted_leaves_no_chunks(client: &Client) {
+async fn an_overwritten_or_deleted_message_leaves_no_chunks(client: &Client) {
     let messages = client.messages();
-    let [uploads, open, chunks] = held(client).await;
+    let [uploads, open, chunks] = upload_counts(client).await;
     let id = unique("overwrite");
     messages.store(message(&id, "a", "b", 1)).await.unwrap();
     messages.store_large(large(&id, 2 * MIB)).await.unwrap();
-    settles(client, [uploads + 1, open, chunks + 4]).await;
+    wait_for_upload_counts(client, [uploads + 1, open, chunks + 4]).await;
     messages.store_large(large(&id, 3 * MIB)).await.unwrap();
-    settles(client, [uploads + 1, open, chunks + 6]).await;
+    wait_for_upload_counts(client, [uploads + 1, open, chunks + 6]).await;
     assert_eq!(messages.get_large(&id).await.unwrap().value, large(&id, 3 * MIB));
     messages.store(message(&id, "a", "b", 2)).await.unwrap();
-    settles(client, [uploads, open, chunks]).await;
+    wait_for_upload_counts(client, [uploads, open, chunks]).await;
     assert_eq!(messages.get_large(&id).await.unwrap().value, message(&id, "a", "b", 2));
     messages.store_large(large(&id, 2 * MIB)).await.unwrap();
     messages.delete(&id).await.unwrap();
-    settles(client, [uploads, open, chunks]).await;
+    wait_for_upload_counts(client, [uploads, open, chunks]).await;
     messages.store_large(large(&id, 2 * MIB)).await.unwrap();
     assert!(client.commit(Transaction::default().delete(RecordId::Message(id.clone()))).await.unwrap().succeeded);
-    settles(client, [uploads, open, chunks]).await;
+    wait_for_upload_counts(client, [uploads, open, chunks]).await;
     assert_missing(messages.get(&id).await, "message", &id);
 }
 
-async fn a_message_that_goes_while_it_is_read_is_never_a_mix(client: &Client) {
+async fn a_message_that_changes_during_a_read_is_never_mixed(client: &Client) {
     let messages = client.messages();
-    let before = held(client).await;
+    let before = upload_counts(client).await;
     let sent = large(&unique("reading"), 32 * MIB);
     messages.store_large(sent.clone()).await.unwrap();
     let mut reading = messages.read_large(&sent.id).await.unwrap();
     let mut read = reading.next().await.unwrap().unwrap().to_vec();
     messages.store(message(&sent.id, "a", "b", 2)).await.unwrap();
-    settles(client, before).await;
+    wait_for_upload_counts(client, before).await;
     let error = loop {
         match reading.next().await {
             Ok(Some(data)) => read.extend_from_slice(&data),
@@ -256,23 +256,23 @@ async fn a_message_that_goes_while_it_is_read_is_never_a_mix(client: &Client) {
     messages.delete(&sent.id).await.unwrap();
 }
 
-async fn an_upload_that_is_broken_off_leaves_nothing(client: &Client) {
-    let before = held(client).await;
+async fn an_aborted_upload_leaves_nothing(client: &Client) {
+    let before = upload_counts(client).await;
     let id = unique("broken-off");
     for node in nodes(client).await {
         let begun = frames(message(&id, "a", "b", 1), &[content(MIB), content(MIB), content(MIB)]);
         let endless = tokio_stream::iter(begun[..3].to_vec()).chain(tokio_stream::pending());
         let mut mesh = MeshClient::new(wire(&node).await);
         let sending = tokio::spawn(async move { mesh.store_large_message(endless).await.map(drop) });
-        settles(client, [before[0] + 1, before[1] + 1, before[2] + 2]).await;
+        wait_for_upload_counts(client, [before[0] + 1, before[1] + 1, before[2] + 2]).await;
         sending.abort();
-        settles(client, before).await;
+        wait_for_upload_counts(client, before).await;
     }
     assert_missing(client.messages().get(&id).await, "message", &id);
 }
 
-async fn a_repeated_upload_is_answered_as_the_first(client: &Client) {
-    let before = held(client).await;
+async fn a_repeated_upload_returns_the_first_result(client: &Client) {
+    let before = upload_counts(client).await;
     let node = &nodes(client).await[0];
     let mut sessions = SessionClient::new(wire(node).await);
     let session = sessions.open_session(OpenSessionRequest { ttl_ms: 0 }).await.unwrap().into_inner().session;
@@ -288,12 +288,12 @@ async fn a_repeated_upload_is_answered_as_the_first(client: &Client) {
     assert_eq!(send(node, attempt(2)).await, Ok(first));
     let read = client.messages().get(&id).await.unwrap();
     assert_eq!((read.mod_revision, read.version), (first, 1));
-    settles(client, [before[0] + 1, before[1], before[2] + 2]).await;
+    wait_for_upload_counts(client, [before[0] + 1, before[1], before[2] + 2]).await;
     client.messages().delete(&id).await.unwrap();
-    settles(client, before).await;
+    wait_for_upload_counts(client, before).await;
 }
 
-async fn a_transaction_takes_no_large_message(client: &Client) {
+async fn a_transaction_refuses_a_large_message(client: &Client) {
     let id = unique("in-transaction");
     for (sent, field) in [
         (large(&id, MIB + 1), "changes[0].content"),
@@ -302,8 +302,8 @@ async fn a_transaction_takes_no_large_message(client: &Client) {
             "changes[0].large",
         ),
     ] {
-        let answer = client.commit(Transaction::default().change(Change::StoreMessage(sent))).await;
-        let Err(Error::InvalidArgument { field: named, rule, .. }) = &answer else { panic!("{answer:?}") };
+        let result = client.commit(Transaction::default().change(Change::StoreMessage(sent))).await;
+        let Err(Error::InvalidArgument { field: named, rule, .. }) = &result else { panic!("{result:?}") };
         assert_eq!(named, field);
         assert!(rule.contains("StoreLargeMessage"), "{rule}");
     }
@@ -312,13 +312,13 @@ async fn a_transaction_takes_no_large_message(client: &Client) {
 
 cases! {
     real_time:
-    what_is_stored_in_chunks_is_read_back,
-    the_largest_message_is_taken_and_goes_again,
+    a_chunked_message_is_read_back,
+    the_largest_message_is_stored_and_deleted,
     chunks_may_come_in_any_order_to_any_node,
     each_mistake_has_its_own_error_and_changes_nothing,
-    what_is_overwritten_or_deleted_leaves_no_chunks,
-    a_message_that_goes_while_it_is_read_is_never_a_mix,
-    an_upload_that_is_broken_off_leaves_nothing,
-    a_repeated_upload_is_answered_as_the_first,
-    a_transaction_takes_no_large_message,
+    an_overwritten_or_deleted_message_leaves_no_chunks,
+    a_message_that_changes_during_a_read_is_never_mixed,
+    an_aborted_upload_leaves_nothing,
+    a_repeated_upload_returns_the_first_result,
+    a_transaction_refuses_a_large_message,
 }

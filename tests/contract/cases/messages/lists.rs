@@ -84,9 +84,9 @@ async fn time_bounds_are_half_open(client: &Client) {
     let times = [-2, -1, 0, 1, 255, 256];
     let messages: Vec<_> = times.iter().map(|time| message(&format!("{p}{time}"), &p, &p, *time)).collect();
     store_each(client, &messages).await;
-    for whose in [MessageFilter::default(), from(&p), to(&p), pair(&p, &p)] {
+    for filter in [MessageFilter::default(), from(&p), to(&p), pair(&p, &p)] {
         let between =
-            async |since, until| ids(client, &p, MessageFilter { since, until, ..whose.clone() }).await.join(" ");
+            async |since, until| ids(client, &p, MessageFilter { since, until, ..filter.clone() }).await.join(" ");
         assert_eq!(between(None, None).await, "-2 -1 0 1 255 256");
         assert_eq!(between(Some(0), None).await, "0 1 255 256");
         assert_eq!(between(None, Some(0)).await, "-2 -1");
@@ -100,7 +100,7 @@ async fn time_bounds_are_half_open(client: &Client) {
     }
 }
 
-async fn names_that_begin_alike_are_kept_apart(client: &Client) {
+async fn names_with_a_common_prefix_stay_distinct(client: &Client) {
     let p = unique("alike");
     let names: Vec<String> =
         ["", "a", "ab", "a\0", "a\0\u{1}", "a\u{1}"].iter().map(|name| format!("{p}{name}")).collect();
@@ -139,10 +139,10 @@ async fn an_overwrite_moves_the_message_between_lists(client: &Client) {
     for gone in [from(&x), to(&x), pair(&x, &x), pair(&x, &y), MessageFilter { until: Some(2), ..from(&y) }] {
         assert_eq!(ids(client, &p, gone.clone()).await, [""; 0], "{gone:?}");
     }
-    for there in
+    for matching in
         [MessageFilter::default(), from(&y), to(&y), pair(&y, &y), MessageFilter { since: Some(2), ..from(&y) }]
     {
-        assert_eq!(ids(client, &p, there.clone()).await, ["1"], "{there:?}");
+        assert_eq!(ids(client, &p, matching.clone()).await, ["1"], "{matching:?}");
     }
 }
 
@@ -205,9 +205,9 @@ async fn filters_are_checked(client: &Client) {
     assert_eq!(invalid_field(list(MessageFilter::default(), 1_001).await), "limit");
 }
 
-/// An answer is limited to the message size of gRPC, and may have fewer items than requested. The client then continues until it
+/// A response is limited to the message size of gRPC, and may have fewer items than requested. The client then continues until it
 /// has as many as requested.
-async fn a_limit_means_limit_however_heavy_the_messages_are(client: &Client) {
+async fn a_list_honours_its_limit_however_large_the_messages_are(client: &Client) {
     let p = unique("heavy");
     for n in 0..6 {
         let content = vec![0; limits::VALUE_BYTES].into();
@@ -216,9 +216,13 @@ async fn a_limit_means_limit_however_heavy_the_messages_are(client: &Client) {
     let mut wire = MeshClient::new(leader(client).await);
     let page = Some(v1::PageRequest { limit: 5, cursor: String::new() });
     let request = v1::ListMessagesRequest { from: Some(p.clone()), page, ..v1::ListMessagesRequest::default() };
-    let answer = wire.list_messages(request).await.unwrap().into_inner();
-    assert!(answer.header.unwrap().ended_early && answer.messages.len() == 3, "{} messages", answer.messages.len());
-    assert!(answer.encoded_len() <= 4 << 20, "no more than clients take by default");
+    let response = wire.list_messages(request).await.unwrap().into_inner();
+    assert!(
+        response.header.unwrap().ended_early && response.messages.len() == 3,
+        "{} messages",
+        response.messages.len()
+    );
+    assert!(response.encoded_len() <= 4 << 20, "no more than clients take by default");
     let first = client.messages().list(from(&p), PageRequest { limit: 5, cursor: String::new() }).await.unwrap();
     assert_eq!(first.items.len(), 5);
     let rest = PageRequest { limit: 5, cursor: first.next_cursor };
@@ -234,11 +238,11 @@ cases! {
     a_list_is_in_order_of_time_then_id,
     sender_receiver_and_pair_select,
     time_bounds_are_half_open,
-    names_that_begin_alike_are_kept_apart,
+    names_with_a_common_prefix_stay_distinct,
     a_delete_takes_the_message_off_every_list,
     an_overwrite_moves_the_message_between_lists,
     pages_show_one_revision_while_others_write,
     a_foreign_cursor_is_refused,
     filters_are_checked,
-    a_limit_means_limit_however_heavy_the_messages_are,
+    a_list_honours_its_limit_however_large_the_messages_are,
 }

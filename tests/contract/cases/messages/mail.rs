@@ -143,7 +143,7 @@ async fn messages_with_one_key_are_handled_in_order(client: &Client) {
     assert_eq!(mailbox.next().await.unwrap().message().content, "a1");
 }
 
-async fn dead_letters_with_one_key_are_put_back_in_order(client: &Client) {
+async fn dead_letters_with_one_key_are_requeued_in_order(client: &Client) {
     let mailbox = new_mailbox(client);
     let mut ids = Vec::new();
     for content in ["1", "2", "3", "4", "5", "6"] {
@@ -194,7 +194,7 @@ async fn returning_messages_do_not_starve_later_ones(client: &Client) {
     assert_eq!(lanes, ["has a path", "has a path", "no path", "no path"]);
 }
 
-async fn a_poison_message_takes_no_others_with_it(client: &Client) {
+async fn a_poison_message_does_not_dead_letter_others(client: &Client) {
     let mailbox = new_mailbox(client).with_claim_time(Duration::from_secs(5));
     mailbox.configure(MailboxSettings { max_deliveries: Some(2), ..MailboxSettings::default() }).await.unwrap();
     send(client, &mailbox, &["before", "poison", "after"]).await;
@@ -327,10 +327,10 @@ cases! {
 cases! {
     simulated_time:
     messages_with_one_key_are_handled_in_order,
-    dead_letters_with_one_key_are_put_back_in_order,
+    dead_letters_with_one_key_are_requeued_in_order,
     a_key_keeps_its_order_across_delays_and_open_transactions,
     returning_messages_do_not_starve_later_ones,
-    a_poison_message_takes_no_others_with_it,
+    a_poison_message_does_not_dead_letter_others,
     a_released_last_delivery_still_comes_alone,
     expired_and_dropped_mail_is_counted,
     lists_are_the_same_before_and_after_mail_gets_its_indexes,

@@ -43,8 +43,8 @@ pub(super) async fn counts(mailbox: &Mailbox) -> [u64; 4] {
     [status.ready, status.claimed, status.delayed, status.dead_letters]
 }
 
-fn is_full<T>(answer: Result<T, Error>) -> bool {
-    answer.is_err_and(|error| error.is_full())
+fn is_full<T>(result: Result<T, Error>) -> bool {
+    result.is_err_and(|error| error.is_full())
 }
 
 async fn messages_come_in_the_order_of_their_arrival(client: &Client) {
@@ -106,7 +106,7 @@ async fn each_message_goes_to_one_of_many_consumers(client: &Client) {
     assert_eq!(counts(&mailbox).await, [0; 4]);
 }
 
-async fn a_claim_that_runs_out_is_lost(client: &Client) {
+async fn an_expired_claim_is_lost(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["slow"]).await;
     let first = mailbox.clone().with_claim_time(SHORTEST_CLAIM).next().await.unwrap();
@@ -171,7 +171,7 @@ async fn overwriting_or_deleting_a_message_ends_its_claim(client: &Client) {
     assert_missing(other.ack([next[0].claim()]).await, "claim", &next[0].message().id);
 }
 
-async fn a_message_that_is_given_back_comes_again_after_its_delay(client: &Client) {
+async fn a_released_message_is_redelivered_after_its_delay(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["now", "soon", "much later", "untouched"]).await;
     let held = mailbox.receive(3, Duration::ZERO).await.unwrap();
@@ -185,7 +185,7 @@ async fn a_message_that_is_given_back_comes_again_after_its_delay(client: &Clien
     assert_eq!(counts(&mailbox).await, [0, 3, 1, 0]);
 }
 
-async fn dead_letters_are_listed_and_put_back(client: &Client) {
+async fn dead_letters_are_listed_and_requeued(client: &Client) {
     let mailbox = new_mailbox(client);
     mailbox.configure(MailboxSettings { max_deliveries: Some(2), ..MailboxSettings::default() }).await.unwrap();
     send(client, &mailbox, &["nacked", "abandoned", "rejected"]).await;
@@ -228,7 +228,7 @@ async fn a_hop_is_one_transaction(client: &Client) {
     assert_eq!(counts(&mailbox).await, [0; 4]);
 }
 
-async fn a_key_against_duplicates_outlives_its_message(client: &Client) {
+async fn a_deduplication_key_outlives_its_message(client: &Client) {
     let mailbox = new_mailbox(client);
     let keyed = |from: &str| OutgoingMessage::new(from, mailbox.name(), "order").with_dedup_key("17");
     let mailboxes = client.mailboxes();
@@ -246,7 +246,7 @@ async fn a_key_against_duplicates_outlives_its_message(client: &Client) {
     assert_eq!(counts(&mailbox).await, [2, 0, 0, 0]);
 }
 
-async fn a_full_mailbox_refuses_senders_if_it_is_told_to(client: &Client) {
+async fn a_full_mailbox_refuses_senders_if_so_configured(client: &Client) {
     let mailbox = new_mailbox(client);
     let settings = MailboxSettings { max_messages: Some(5), when_full: WhenFull::Refuse, ..MailboxSettings::default() };
     mailbox.configure(settings).await.unwrap();
@@ -268,7 +268,7 @@ async fn a_full_mailbox_refuses_senders_if_it_is_told_to(client: &Client) {
     assert_eq!(counts(&mailbox).await, [6, 0, 0, 0]);
 }
 
-async fn a_retry_gets_the_answer_of_its_lost_attempt(client: &Client) {
+async fn a_retry_gets_the_result_of_its_lost_attempt(client: &Client) {
     let mailbox = new_mailbox(client);
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -407,8 +407,8 @@ cases! {
     each_message_goes_to_one_of_many_consumers,
     overwriting_or_deleting_a_message_ends_its_claim,
     a_hop_is_one_transaction,
-    a_full_mailbox_refuses_senders_if_it_is_told_to,
-    a_retry_gets_the_answer_of_its_lost_attempt,
+    a_full_mailbox_refuses_senders_if_so_configured,
+    a_retry_gets_the_result_of_its_lost_attempt,
     attempts_of_one_receive_that_overlap_get_the_same_message,
     a_full_mailbox_drops_the_first_messages_of_a_batch,
     the_claims_of_an_ended_lease_come_before_later_messages,
@@ -419,9 +419,9 @@ cases! {
 
 cases! {
     simulated_time:
-    a_claim_that_runs_out_is_lost,
+    an_expired_claim_is_lost,
     a_claim_can_be_extended_and_ends_with_its_lease,
-    a_message_that_is_given_back_comes_again_after_its_delay,
-    dead_letters_are_listed_and_put_back,
-    a_key_against_duplicates_outlives_its_message,
+    a_released_message_is_redelivered_after_its_delay,
+    dead_letters_are_listed_and_requeued,
+    a_deduplication_key_outlives_its_message,
 }

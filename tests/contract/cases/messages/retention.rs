@@ -16,7 +16,7 @@ fn count(count: u64) -> Retention {
 }
 
 /// Waits until a mailbox has the expected number of messages, and returns their timestamps.
-async fn kept(client: &Client, mailbox: &str, expected: usize) -> Vec<i64> {
+async fn wait_for_count(client: &Client, mailbox: &str, expected: usize) -> Vec<i64> {
     let filter = MessageFilter { to: Some(mailbox.into()), ..MessageFilter::default() };
     for _ in 0..600 {
         let messages = client.messages().list_all(filter.clone()).await.unwrap();
@@ -28,7 +28,7 @@ async fn kept(client: &Client, mailbox: &str, expected: usize) -> Vec<i64> {
     panic!("{mailbox} never holds {expected} messages");
 }
 
-async fn a_rule_is_kept_listed_and_deleted(client: &Client) {
+async fn a_rule_is_stored_listed_and_deleted(client: &Client) {
     let rules = client.retention();
     let a = unique("rule-a");
     let b = unique("rule-b");
@@ -63,7 +63,7 @@ async fn rules_are_checked(client: &Client) {
     assert_eq!(invalid_field(rules.set(Some(&"x".repeat(256)), AGE).await), "mailbox");
 }
 
-async fn of_too_many_messages_the_oldest_go(client: &Client) {
+async fn the_oldest_messages_beyond_the_count_limit_are_deleted(client: &Client) {
     let messages = client.messages();
     let mailbox = unique("count");
     let other = format!("{mailbox}x");
@@ -72,41 +72,41 @@ async fn of_too_many_messages_the_oldest_go(client: &Client) {
         messages.store(message(&unique("m"), "a", &other, n)).await.unwrap();
     }
     client.retention().set(Some(&mailbox), count(5)).await.unwrap();
-    assert_eq!(kept(client, &mailbox, 5).await, [89, 90, 91, 92, 93], "the last to arrive");
+    assert_eq!(wait_for_count(client, &mailbox, 5).await, [89, 90, 91, 92, 93], "the last to arrive");
     let large = Message { content: vec![1; 2 << 20].into(), ..message(&unique("m"), "a", &mailbox, 98) };
     messages.store_large(large.clone()).await.unwrap();
     messages.store(message(&unique("m"), "a", &mailbox, 0)).await.unwrap();
-    assert_eq!(kept(client, &mailbox, 5).await, [0, 89, 90, 91, 98]);
-    assert_eq!(kept(client, &other, 12).await.len(), 12, "another mailbox");
+    assert_eq!(wait_for_count(client, &mailbox, 5).await, [0, 89, 90, 91, 98]);
+    assert_eq!(wait_for_count(client, &other, 12).await.len(), 12, "another mailbox");
     client.retention().set(Some(&mailbox), count(1)).await.unwrap();
-    assert_eq!(kept(client, &mailbox, 1).await, [0]);
+    assert_eq!(wait_for_count(client, &mailbox, 1).await, [0]);
     assert_missing(messages.get(&large.id).await, "message", &large.id);
     client.retention().delete(Some(&mailbox)).await.unwrap();
     messages.store(message(&unique("m"), "a", &mailbox, 300)).await.unwrap();
-    assert_eq!(kept(client, &mailbox, 2).await, [0, 300]);
+    assert_eq!(wait_for_count(client, &mailbox, 2).await, [0, 300]);
 }
 
-async fn messages_that_are_too_old_go(client: &Client) {
+async fn messages_beyond_the_age_limit_are_deleted(client: &Client) {
     let messages = client.messages();
     let mailbox = unique("age");
     client.retention().set(Some(&mailbox), AGE).await.unwrap();
     for n in 0..3 {
         messages.store(message(&unique("m"), "a", &mailbox, i64::MAX - n)).await.unwrap();
     }
-    kept(client, &mailbox, 0).await;
+    wait_for_count(client, &mailbox, 0).await;
     messages.store(message(&unique("m"), "a", &mailbox, 1)).await.unwrap();
-    kept(client, &mailbox, 0).await;
+    wait_for_count(client, &mailbox, 0).await;
     client.retention().delete(Some(&mailbox)).await.unwrap();
 }
 
 cases! {
     real_time:
-    a_rule_is_kept_listed_and_deleted,
+    a_rule_is_stored_listed_and_deleted,
     rules_are_checked,
-    of_too_many_messages_the_oldest_go,
+    the_oldest_messages_beyond_the_count_limit_are_deleted,
 }
 
 cases! {
     simulated_time:
-    messages_that_are_too_old_go,
+    messages_beyond_the_age_limit_are_deleted,
 }

@@ -8,7 +8,7 @@ pub fn message(id: &str, from: &str, to: &str, timestamp: i64) -> Message {
     Message { id: id.into(), from: from.into(), to: to.into(), content: "hello".into(), timestamp, large: None }
 }
 
-async fn what_is_stored_is_read_back(client: &Client) {
+async fn a_stored_record_is_read_back(client: &Client) {
     let id = unique("read-back");
     let sent = message(&id, "a", "b", 1_700_000_000);
     let written = client.messages().store(sent.clone()).await.unwrap();
@@ -20,7 +20,7 @@ async fn what_is_stored_is_read_back(client: &Client) {
     assert_eq!(stored.value, sent);
 }
 
-async fn any_content_and_time_is_kept(client: &Client) {
+async fn any_content_and_timestamp_is_preserved(client: &Client) {
     let contents = [vec![], vec![0], (0..=255).collect(), vec![0xFF; 100_000]];
     for (content, timestamp) in contents.into_iter().zip([0, -1, i64::MIN, i64::MAX]) {
         let id = unique("any\0\u{10ffff}");
@@ -30,7 +30,7 @@ async fn any_content_and_time_is_kept(client: &Client) {
     }
 }
 
-async fn an_upsert_replaces_all_but_the_creation(client: &Client) {
+async fn an_upsert_replaces_all_but_the_creation_metadata(client: &Client) {
     let id = unique("upsert");
     let first = client.messages().store(message(&id, "a", "b", 1)).await.unwrap();
     let before = client.messages().get(&id).await.unwrap();
@@ -89,9 +89,9 @@ async fn content_is_bounded(client: &Client) {
 
 cases! {
     real_time:
-    what_is_stored_is_read_back,
-    any_content_and_time_is_kept,
-    an_upsert_replaces_all_but_the_creation,
+    a_stored_record_is_read_back,
+    any_content_and_timestamp_is_preserved,
+    an_upsert_replaces_all_but_the_creation_metadata,
     a_missing_message_is_not_found,
     a_deleted_message_is_gone,
     names_are_checked,

@@ -18,7 +18,7 @@ fn unique_token() -> String {
     unique("subject").replace('.', "-")
 }
 
-async fn each_subscriber_gets_what_matches_once_and_in_order(client: &Client) {
+async fn each_subscriber_gets_matching_messages_once_and_in_order(client: &Client) {
     let root = unique_token();
     let [all, eu, exact, publisher] = [(); 4].map(|()| new_mailbox(client));
     publisher.publish(format!("{root}.eu.paid"), "too early").await.unwrap();
@@ -45,7 +45,7 @@ async fn each_subscriber_gets_what_matches_once_and_in_order(client: &Client) {
     assert!(matches!(eu.unsubscribe(format!("{root}.eu.*")).await, Err(Error::NotFound { kind: "subscription", .. })));
 }
 
-async fn a_full_subscriber_holds_up_nobody(client: &Client) {
+async fn a_full_subscriber_does_not_block_the_others(client: &Client) {
     let subject = unique_token();
     let [refusing, behind, healthy] = [(); 3].map(|()| new_mailbox(client));
     let settings = MailboxSettings { max_messages: Some(1), when_full: WhenFull::Refuse, ..MailboxSettings::default() };
@@ -59,8 +59,8 @@ async fn a_full_subscriber_holds_up_nobody(client: &Client) {
     let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     open.client().mailbox("publisher").publish(&subject, "4").await.unwrap();
     open.commit().await.unwrap();
-    for (mailbox, kept, missed) in [(refusing, 1, 3), (behind, 2, 2), (healthy, 4, 0)] {
-        assert_eq!(contents(&take_all(&mailbox).await), ["1", "2", "3", "4"][..kept]);
+    for (mailbox, retained, missed) in [(refusing, 1, 3), (behind, 2, 2), (healthy, 4, 0)] {
+        assert_eq!(contents(&take_all(&mailbox).await), ["1", "2", "3", "4"][..retained]);
         assert_eq!(mailbox.report().await.unwrap().discarded.missed, missed);
     }
 }
@@ -115,8 +115,8 @@ async fn concurrent_subscriptions_stop_at_the_limit(client: &Client) {
 
 cases! {
     real_time:
-    each_subscriber_gets_what_matches_once_and_in_order,
-    a_full_subscriber_holds_up_nobody,
+    each_subscriber_gets_matching_messages_once_and_in_order,
+    a_full_subscriber_does_not_block_the_others,
     a_publication_is_part_of_its_transaction,
     a_subscription_can_end_with_a_lease,
     concurrent_subscriptions_stop_at_the_limit,

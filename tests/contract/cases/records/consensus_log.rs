@@ -72,7 +72,7 @@ async fn a_range_is_deleted_whole(client: &Client) {
 }
 
 /// A sender that trims its log through the last acknowledged index begins with 0, which is not the end of the log.
-async fn a_range_that_ends_at_zero_is_what_it_says(client: &Client) {
+async fn a_range_that_ends_at_zero_is_not_unbounded(client: &Client) {
     let group = unique("group");
     let log = client.group_log(&group);
     for index in 0..=3 {
@@ -95,7 +95,7 @@ async fn a_range_that_ends_at_zero_is_what_it_says(client: &Client) {
 }
 
 /// An application can append to the Raft log, and read the entry at the returned position.
-async fn an_application_entry_stands_in_the_raft_log(client: &Client) {
+async fn an_application_entry_appears_in_the_raft_log(client: &Client) {
     let log = client.raft_log();
     let text = format!("{{ \"note\": \"{}\" }}", unique("entry"));
     let placed = log.append(&text).await.unwrap();
@@ -111,7 +111,7 @@ async fn an_application_entry_stands_in_the_raft_log(client: &Client) {
 }
 
 /// Entries that are appended at the same time get different positions, and none is lost.
-async fn entries_that_are_appended_together_have_places_of_their_own(client: &Client) {
+async fn entries_appended_together_get_distinct_positions(client: &Client) {
     let log = client.raft_log();
     let texts: Vec<String> = (0..20).map(|n| format!("\"{}/{n}\"", unique("together"))).collect();
     let placed = futures_util::future::join_all(texts.iter().map(|text| log.append(text))).await;
@@ -163,9 +163,9 @@ cases! {
     a_group_keeps_its_entries_in_order,
     a_position_is_taken_once,
     a_range_is_deleted_whole,
-    a_range_that_ends_at_zero_is_what_it_says,
-    an_application_entry_stands_in_the_raft_log,
-    entries_that_are_appended_together_have_places_of_their_own,
+    a_range_that_ends_at_zero_is_not_unbounded,
+    an_application_entry_appears_in_the_raft_log,
+    entries_appended_together_get_distinct_positions,
     the_raft_log_shows_what_was_written,
     bad_log_entries_are_refused,
 }

@@ -5,7 +5,7 @@ use meshstore::Client;
 use super::tables::Table;
 use crate::contract::cases::{assert_missing, invalid_field, table_cases, unique};
 
-async fn a_text_is_kept_exactly<T: Table>(client: &Client) {
+async fn json_text_is_preserved_exactly<T: Table>(client: &Client) {
     let key = unique("exact");
     let texts = [
         "null",
@@ -28,7 +28,7 @@ async fn a_text_is_kept_exactly<T: Table>(client: &Client) {
     }
 }
 
-async fn what_is_no_json_is_refused<T: Table>(client: &Client) {
+async fn invalid_json_is_refused<T: Table>(client: &Client) {
     let key = unique("malformed");
     let texts = [
         "",
@@ -78,7 +78,7 @@ async fn depth_is_bounded<T: Table>(client: &Client) {
 }
 
 table_cases!(node_state: NodeState, route: Route, config: Config => [
-    a_text_is_kept_exactly,
-    what_is_no_json_is_refused,
+    json_text_is_preserved_exactly,
+    invalid_json_is_refused,
     depth_is_bounded,
 ]);

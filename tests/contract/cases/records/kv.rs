@@ -32,12 +32,12 @@ async fn keys(kv: &Kv, pattern: &str) -> Vec<String> {
     kv.list_all(pattern).await.unwrap()
 }
 
-async fn a_repeated_write_answers_as_the_first(client: &Client) {
+async fn a_repeated_write_returns_the_first_result(client: &Client) {
     let (name, kv) = namespace(client).await;
     let wire = leader(client).await;
     let session = session(&wire).await;
     let mut storage = StorageClient::new(wire);
-    let place = |sequence, attempt| Some(Attempt { session, sequence, answered_below: 1, attempt });
+    let attempt_id = |sequence, attempt| Some(Attempt { session, sequence, answered_below: 1, attempt });
     let set = |key: &str, text: &str| SetValue {
         key: key.into(),
         value: Some(StorageValue { value: Some(storage_value::Value::Json(text.into())) }),
@@ -47,13 +47,16 @@ async fn a_repeated_write_answers_as_the_first(client: &Client) {
         lease: 0,
         ttl_ms: 0,
     };
-    let create =
-        |attempt| StorageSetRequest { attempt: place(1, attempt), namespace: name.clone(), set: Some(set("k", "1")) };
+    let create = |attempt| StorageSetRequest {
+        attempt: attempt_id(1, attempt),
+        namespace: name.clone(),
+        set: Some(set("k", "1")),
+    };
     let first = storage.set(create(1)).await.unwrap().into_inner();
     let again = storage.set(create(2)).await.unwrap().into_inner();
     assert_eq!((first.revision, first.version), (again.revision, again.version));
     let several = |attempt| StorageSetManyRequest {
-        attempt: place(2, attempt),
+        attempt: attempt_id(2, attempt),
         namespace: name.clone(),
         sets: vec![set("k", "2"), set("l", "2")],
         per_key: true,
@@ -62,7 +65,7 @@ async fn a_repeated_write_answers_as_the_first(client: &Client) {
     assert_eq!(first.results.iter().map(|result| result.version).collect::<Vec<_>>(), [0, 1]);
     assert_eq!(storage.set_many(several(2)).await.unwrap().into_inner(), first);
     let deletion = |attempt| StorageDeleteManyRequest {
-        attempt: place(3, attempt),
+        attempt: attempt_id(3, attempt),
         namespace: name.clone(),
         keys: vec!["k".into(), "no".into()],
         ..Default::default()
@@ -71,10 +74,10 @@ async fn a_repeated_write_answers_as_the_first(client: &Client) {
     assert_eq!(first.results.iter().map(|result| result.deleted).collect::<Vec<_>>(), [true, false]);
     assert_eq!(storage.delete_many(deletion(2)).await.unwrap().into_inner(), first);
     assert_eq!(keys(&kv, "").await, ["first", "l"]);
-    // The second attempt gets the first answer, although its conditions would fail now.
+    // The second attempt gets the first response, although its conditions would fail now.
     let version = |version| WriteCondition { condition: Some(write_condition::Condition::Version(version)) };
     let each = |attempt| StorageDeleteManyRequest {
-        attempt: place(4, attempt),
+        attempt: attempt_id(4, attempt),
         namespace: name.clone(),
         keys: vec!["first".into(), "l".into(), "no".into()],
         conditions: vec![version(7), version(1), WriteCondition::default()],
@@ -126,7 +129,7 @@ async fn a_repeated_write_of_many_keys_returns_its_first_result(client: &Client)
     assert_eq!(storage.delete_many(twice(2)).await.unwrap().into_inner(), first);
 }
 
-async fn a_count_is_of_the_revision_that_is_asked_for(client: &Client) {
+async fn a_count_uses_the_requested_revision(client: &Client) {
     let (name, kv) = namespace(client).await;
     let mut storage = StorageClient::new(leader(client).await);
     let mut count = async |revision| {
@@ -134,7 +137,7 @@ async fn a_count_is_of_the_revision_that_is_asked_for(client: &Client) {
         storage
             .count(StorageCountRequest { read, namespace: name.clone(), filter: None })
             .await
-            .map(|answer| answer.into_inner())
+            .map(|response| response.into_inner())
     };
     let list = KeyFilter { limit: Some(1), ..KeyFilter::default() };
     kv.set_many((0..200).map(|n| Set::new(n.to_string(), json("1"))).collect()).await.unwrap();
@@ -169,8 +172,8 @@ async fn namespaces_are_found_by_a_pattern(client: &Client) {
 
 cases! {
     real_time:
-    a_repeated_write_answers_as_the_first,
+    a_repeated_write_returns_the_first_result,
     a_repeated_write_of_many_keys_returns_its_first_result,
-    a_count_is_of_the_revision_that_is_asked_for,
+    a_count_uses_the_requested_revision,
     namespaces_are_found_by_a_pattern,
 }

@@ -115,23 +115,23 @@ impl Lab {
 }
 
 #[track_caller]
-fn newest_token<T: std::fmt::Debug>(answer: Result<T>) -> u64 {
-    match answer {
+fn newest_token<T: std::fmt::Debug>(result: Result<T>) -> u64 {
+    match result {
         Err(Error::Fenced { newest, .. }) => newest,
         other => panic!("not fenced: {other:?}"),
     }
 }
 
 #[track_caller]
-fn assert_refused<T: std::fmt::Debug>(answer: Result<T>, reason: &str) {
-    assert!(matches!(&answer, Err(Error::Refused(why)) if why.contains(reason)), "{answer:?}");
+fn assert_refused<T: std::fmt::Debug>(result: Result<T>, reason: &str) {
+    assert!(matches!(&result, Err(Error::Refused(message)) if message.contains(reason)), "{result:?}");
 }
 
 fn up(latency_ms: u64) -> Link {
     Link::up().latency(Duration::from_millis(latency_ms))
 }
 
-fn described(text: &str) -> NodeChange {
+fn with_description(text: &str) -> NodeChange {
     NodeChange { description: Some(text.into()), ..NodeChange::default() }
 }
 
@@ -181,8 +181,8 @@ async fn a_second_join_replaces_and_fences_the_first(client: &Client) {
     assert_eq!(newest_token(open.commit().await), second.token());
     assert_missing(client.leases().keep_alive(first.lease()).await, "lease", &first.lease().to_string());
     first.lost().await;
-    let told = first.check().await.unwrap_err().to_string();
-    assert!(told.contains("another process has joined"), "{told}");
+    let reported = first.check().await.unwrap_err().to_string();
+    assert!(reported.contains("another process has joined"), "{reported}");
     first.leave().await.unwrap();
     second.check().await.unwrap();
 
@@ -191,7 +191,7 @@ async fn a_second_join_replaces_and_fences_the_first(client: &Client) {
     third.leave().await.unwrap();
 }
 
-async fn a_node_that_goes_takes_its_presence_along(client: &Client) {
+async fn removing_a_node_ends_its_presence(client: &Client) {
     let lab = Lab::diamond(client).await;
     let topology = client.topology().by("ada", "a test");
     let mesh_id = lab.mesh_id().await;
@@ -207,7 +207,7 @@ async fn a_node_that_goes_takes_its_presence_along(client: &Client) {
     open.commit().await.unwrap();
     lab.assert_ended(&b).await;
 
-    lab.modify('c', described("any other change leaves it present")).await.unwrap();
+    lab.modify('c', with_description("any other change leaves it present")).await.unwrap();
     c.check().await.unwrap();
     lab.modify('c', NodeChange { name: Some(lab.name('x')), ..NodeChange::default() }).await.unwrap();
     lab.assert_ended(&c).await;
@@ -232,7 +232,7 @@ async fn a_presence_that_is_not_renewed_expires(client: &Client) {
     assert_missing(client.node_state().get(&name).await, "node state", &name);
 }
 
-async fn a_repeated_join_answers_as_the_first(client: &Client) {
+async fn a_repeated_join_returns_the_first_result(client: &Client) {
     let lab = Lab::diamond(client).await;
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -282,8 +282,8 @@ async fn joins_and_reports_are_checked(client: &Client) {
     assert_eq!(invalid_field(presence.report_links(links(1_001)).await), "links");
     let twice = vec![v1::LinkReport { peer: b.clone(), ..Default::default() }; 2];
     let request = v1::ReportLinksRequest { node: a.clone(), links: twice, ..Default::default() };
-    let answer = PresenceClient::new(leader(client).await).report_links(request).await;
-    assert_eq!(invalid_field(answer.map_err(|status| error_from_status(&status))), "links.peer");
+    let result = PresenceClient::new(leader(client).await).report_links(request).await;
+    assert_eq!(invalid_field(result.map_err(|status| error_from_status(&status))), "links.peer");
     assert_missing(presence.report_link(&other.name('b'), Link::up()).await, "node", &other.name('b'));
     assert!(topology.observe(&a).await.unwrap().links.is_empty());
     let reported = presence.report_links([(&b, Link::up()), (&nobody, Link::up())]).await.unwrap();
@@ -300,11 +300,11 @@ async fn joins_and_reports_are_checked(client: &Client) {
     let without_node = PathOptions { without_nodes: vec![nobody.clone()], ..PathOptions::default() };
     assert_missing(topology.paths(&a, &[], without_node).await, "node", &nobody);
     let without_routes = vec![NodePair { a: a.clone(), b: lab.name('d') }];
-    let answer = topology.paths(&a, &[], PathOptions { without_routes, ..PathOptions::default() }).await;
-    assert_missing(answer, "mesh route", &format!("between {a} and {}", lab.name('d')));
+    let result = topology.paths(&a, &[], PathOptions { without_routes, ..PathOptions::default() }).await;
+    assert_missing(result, "mesh route", &format!("between {a} and {}", lab.name('d')));
 }
 
-async fn link_reports_are_no_changes_of_the_topology(client: &Client) {
+async fn link_reports_do_not_change_the_topology(client: &Client) {
     let lab = Lab::diamond(client).await;
     let topology = client.topology();
     let waiting = topology.apply_to_confirm(lab.spec("abcde", &["ab"]), None, HOUR).await.unwrap().revision;
@@ -331,7 +331,7 @@ async fn a_report_that_differs_little_is_not_stored(client: &Client) {
     }
 }
 
-async fn paths_go_over_what_is_observed_up(client: &Client) {
+async fn paths_use_only_nodes_and_links_that_are_up(client: &Client) {
     let lab = Lab::diamond(client).await;
     let by_cost = PathOptions::default;
     assert_eq!(lab.next_hops('d', by_cost()).await, "", "nobody is present");
@@ -409,7 +409,7 @@ async fn a_failure_to_apply_is_shown_and_stops_the_confirmation(client: &Client)
     topology.confirm(0).await.unwrap();
 }
 
-async fn a_change_that_waits_holds_up_only_its_own_mesh(client: &Client) {
+async fn a_pending_change_blocks_only_its_own_mesh(client: &Client) {
     let topology = client.topology();
     let kept = Lab::diamond(client).await;
     let rejected = Lab::diamond(client).await;
@@ -417,8 +417,11 @@ async fn a_change_that_waits_holds_up_only_its_own_mesh(client: &Client) {
     let free = Lab::diamond(client).await;
     let kept_at = topology.apply_to_confirm(kept.spec("ab", &[]), None, HOUR).await.unwrap().revision;
     let rejected_at = topology.apply_to_confirm(rejected.spec("ab", &[]), None, HOUR).await.unwrap().revision;
-    assert_refused(kept.modify('a', described("held")).await, &format!("at revision {kept_at} is waiting"));
-    assert_refused(rejected.modify('a', described("held")).await, &format!("at revision {rejected_at} is waiting"));
+    assert_refused(kept.modify('a', with_description("held")).await, &format!("at revision {kept_at} is waiting"));
+    assert_refused(
+        rejected.modify('a', with_description("held")).await,
+        &format!("at revision {rejected_at} is waiting"),
+    );
     assert_eq!(topology.mesh_and_pending(&rejected.mesh).await.unwrap().1.unwrap().0, rejected_at);
     assert_refused(topology.confirm(0).await, &format!("revisions {kept_at}, {rejected_at} are waiting"));
 
@@ -436,13 +439,13 @@ async fn a_change_that_waits_holds_up_only_its_own_mesh(client: &Client) {
     topology.confirm(0).await.unwrap();
     assert_eq!([kept.node_count().await, rejected.node_count().await, free.node_count().await], [2, 4, 3]);
 
-    // Each is told its own end, although they ended in another order.
+    // Each gets the reason for its own end, although they ended in another order.
     assert_refused(topology.confirm(kept_at).await, "was confirmed at revision");
     assert_refused(topology.confirm(rejected_at).await, &format!("was rolled back at revision {}", undone.revision));
     assert_refused(topology.reject(expiring_at).await, "was rolled back");
 }
 
-async fn nothing_gets_in_the_way_of_a_rollback(client: &Client) {
+async fn nothing_blocks_a_rollback(client: &Client) {
     let topology = client.topology();
     let lab = Lab::diamond(client).await;
     let other = Lab::diamond(client).await;
@@ -467,20 +470,20 @@ async fn nothing_gets_in_the_way_of_a_rollback(client: &Client) {
 cases! {
     real_time:
     a_join_ties_lease_state_and_node_together,
-    a_node_that_goes_takes_its_presence_along,
-    a_repeated_join_answers_as_the_first,
+    removing_a_node_ends_its_presence,
+    a_repeated_join_returns_the_first_result,
     joins_and_reports_are_checked,
-    link_reports_are_no_changes_of_the_topology,
+    link_reports_do_not_change_the_topology,
     a_report_that_differs_little_is_not_stored,
-    paths_go_over_what_is_observed_up,
+    paths_use_only_nodes_and_links_that_are_up,
     local_paths_follow_every_change,
     a_failure_to_apply_is_shown_and_stops_the_confirmation,
-    nothing_gets_in_the_way_of_a_rollback,
+    nothing_blocks_a_rollback,
 }
 
 cases! {
     simulated_time:
     a_second_join_replaces_and_fences_the_first,
     a_presence_that_is_not_renewed_expires,
-    a_change_that_waits_holds_up_only_its_own_mesh,
+    a_pending_change_blocks_only_its_own_mesh,
 }

@@ -66,7 +66,7 @@ fn condition(field: &str, operator: &str, value: &str) -> String {
     format!(r#"{{"field":"{field}","operator":"{operator}","value":{value}}}"#)
 }
 
-async fn values_are_found_by_what_is_in_them(client: &Client) {
+async fn values_are_queried_by_content(client: &Client) {
     let (_, kv) = people(client).await;
     for (field, operator, value, expected) in [
         ("age", "eq", "36.0", "ada"),
@@ -130,7 +130,7 @@ async fn numbers_are_compared_exactly(client: &Client) {
     }
 }
 
-async fn what_is_found_is_sorted(client: &Client) {
+async fn query_results_are_sorted(client: &Client) {
     let (_, kv) = people(client).await;
     for indexed in [false, true] {
         if indexed {
@@ -244,7 +244,7 @@ async fn both(kv: &Kv) -> (BTreeSet<String>, BTreeSet<String>) {
     (names(indexed.entries).collect(), names(scanned).collect())
 }
 
-async fn every_write_keeps_the_indexes(client: &Client) {
+async fn every_write_maintains_the_indexes(client: &Client) {
     let name = unique("kept");
     let by_n = || vec![SortField::ascending("n")];
     client
@@ -316,7 +316,7 @@ async fn an_index_that_is_created_while_others_write_misses_nothing(client: &Cli
     assert_eq!(indexed.len(), 4 * 60 + 400 - 60);
 }
 
-async fn indexes_go_with_their_namespace(client: &Client) {
+async fn indexes_are_deleted_with_their_namespace(client: &Client) {
     let name = unique("cleared");
     let kv = client.kv(&name);
     kv.set(Set::new("a", json("{\"n\":1}"))).await.unwrap();
@@ -401,12 +401,13 @@ async fn filters_that_only_the_wire_can_carry_are_refused(client: &Client) {
     let (name, _) = people(client).await;
     let mut wire = StorageClient::new(leader(client).await);
     let unknown = v1::FieldCondition { field: "age".into(), operator: 77, value_json: "1".into(), like_mongodb: false };
-    let of = |filter| v1::Filter { filter: Some(filter) };
-    let deep = (0..20)
-        .fold(of(filter::Filter::All(v1::FilterList::default())), |inner, _| of(filter::Filter::Not(Box::new(inner))));
+    let wrap = |filter| v1::Filter { filter: Some(filter) };
+    let deep = (0..20).fold(wrap(filter::Filter::All(v1::FilterList::default())), |inner, _| {
+        wrap(filter::Filter::Not(Box::new(inner)))
+    });
     for (sent, wrong) in [
-        (of(filter::Filter::Field(unknown)), "filter.operator"),
-        (of(filter::Filter::Any(v1::FilterList { filters: vec![v1::Filter { filter: None }] })), "filter.or[0]"),
+        (wrap(filter::Filter::Field(unknown)), "filter.operator"),
+        (wrap(filter::Filter::Any(v1::FilterList { filters: vec![v1::Filter { filter: None }] })), "filter.or[0]"),
         (deep, "filter"),
     ] {
         let request =
@@ -438,7 +439,7 @@ async fn conditions_like_mongodb_see_missing_fields_and_lists(client: &Client) {
     }
 }
 
-async fn filters_in_the_notation_of_documents_name_the_parts_of_an_entry(client: &Client) {
+async fn document_filters_address_the_parts_of_an_entry(client: &Client) {
     let kv = client.kv(unique("notation"));
     let values = [("number", "7"), ("list", r#"[{"a":1}]"#), ("object", r#"{"a":1,"o":{"x":1,"y":2},"$x":3,"_id":4}"#)];
     kv.set_many(values.map(|(key, value)| Set::new(key, json(value))).into()).await.unwrap();
@@ -479,16 +480,16 @@ async fn filters_in_the_notation_of_documents_name_the_parts_of_an_entry(client:
 
 cases! {
     real_time:
-    filters_in_the_notation_of_documents_name_the_parts_of_an_entry,
+    document_filters_address_the_parts_of_an_entry,
     conditions_like_mongodb_see_missing_fields_and_lists,
-    values_are_found_by_what_is_in_them,
+    values_are_queried_by_content,
     numbers_are_compared_exactly,
-    what_is_found_is_sorted,
+    query_results_are_sorted,
     pages_of_a_query_show_one_revision_while_others_write,
     an_index_is_used_and_shown,
-    every_write_keeps_the_indexes,
+    every_write_maintains_the_indexes,
     an_index_that_is_created_while_others_write_misses_nothing,
-    indexes_go_with_their_namespace,
+    indexes_are_deleted_with_their_namespace,
     a_query_reads_in_every_mode_on_every_node,
     bad_queries_are_refused,
     filters_that_only_the_wire_can_carry_are_refused,

@@ -153,7 +153,7 @@ async fn save_each<T: Table>(client: &Client, keys: &[String]) {
     }
 }
 
-async fn what_is_stored_is_read_back<T: Table>(client: &Client) {
+async fn a_stored_record_is_read_back<T: Table>(client: &Client) {
     let key = unique("read-back");
     let written = T::save(client, &key, "{\"a\": 1}").await.unwrap();
     assert_ne!(written.leader_id, 0);
@@ -165,7 +165,7 @@ async fn what_is_stored_is_read_back<T: Table>(client: &Client) {
     assert_ne!(stored.created_at_ms, 0);
 }
 
-async fn an_upsert_keeps_the_creation<T: Table>(client: &Client) {
+async fn an_upsert_keeps_the_creation_metadata<T: Table>(client: &Client) {
     let key = unique("upsert");
     let first = T::save(client, &key, "1").await.unwrap();
     let before = T::get(client, &key).await.unwrap();
@@ -182,13 +182,13 @@ async fn an_upsert_keeps_the_creation<T: Table>(client: &Client) {
     assert!(again.updated_at_ms >= after.updated_at_ms && after.updated_at_ms >= before.updated_at_ms);
 }
 
-async fn what_is_missing_is_not_found<T: Table>(client: &Client) {
+async fn a_missing_record_is_not_found<T: Table>(client: &Client) {
     let key = unique("missing");
     assert_missing(T::get(client, &key).await, T::KIND, &key);
     assert_missing(T::delete(client, &key).await, T::KIND, &key);
 }
 
-async fn what_is_deleted_is_gone<T: Table>(client: &Client) {
+async fn a_deleted_record_is_gone<T: Table>(client: &Client) {
     let key = unique("delete");
     let first = T::save(client, &key, "1").await.unwrap();
     let deleted = T::delete(client, &key).await.unwrap();
@@ -219,7 +219,7 @@ async fn keys_are_checked<T: Table>(client: &Client) {
     assert_missing(T::get(client, longest).await, T::KIND, longest);
 }
 
-async fn any_key_is_kept_apart<T: Table>(client: &Client) {
+async fn different_keys_never_collide<T: Table>(client: &Client) {
     let prefix = unique("odd");
     let odd = ["", "\0", "\0\0", "\u{1}", " ", "/", "%2F", "a", "A", "a\nb", "é", "e\u{301}", "\u{10ffff}"];
     let mut keys: Vec<String> = odd.iter().map(|odd| format!("{prefix}{odd}")).collect();
@@ -327,7 +327,7 @@ async fn a_prefix_selects<T: Table>(client: &Client) {
     assert_eq!(invalid_field(other), "cursor");
 }
 
-async fn one_name_is_another_record_in_each_table(client: &Client) {
+async fn the_same_key_is_a_separate_record_in_each_table(client: &Client) {
     async fn check<T: Table>(client: &Client, key: &str, value: &str) {
         assert_eq!(T::get(client, key).await.unwrap().value, value);
     }
@@ -346,8 +346,8 @@ async fn one_name_is_another_record_in_each_table(client: &Client) {
 }
 
 async fn a_cursor_of_another_table_is_refused(client: &Client) {
-    fn field(answer: Result<impl Debug>) -> String {
-        invalid_field(answer)
+    fn field(result: Result<impl Debug>) -> String {
+        invalid_field(result)
     }
     let prefix = unique("foreign");
     save_each::<State>(client, &[format!("{prefix}a"), format!("{prefix}b")]).await;
@@ -362,17 +362,17 @@ async fn a_cursor_of_another_table_is_refused(client: &Client) {
 
 cases! {
     real_time:
-    one_name_is_another_record_in_each_table,
+    the_same_key_is_a_separate_record_in_each_table,
     a_cursor_of_another_table_is_refused,
 }
 
 table_cases!(state: State, node_state: NodeState, route: Route, config: Config => [
-    what_is_stored_is_read_back,
-    an_upsert_keeps_the_creation,
-    what_is_missing_is_not_found,
-    what_is_deleted_is_gone,
+    a_stored_record_is_read_back,
+    an_upsert_keeps_the_creation_metadata,
+    a_missing_record_is_not_found,
+    a_deleted_record_is_gone,
     keys_are_checked,
-    any_key_is_kept_apart,
+    different_keys_never_collide,
     values_are_bounded,
     a_list_is_in_key_order,
     pages_follow_each_other,

@@ -40,9 +40,9 @@ async fn mesh(topology: &Topology, count: usize) -> (String, Vec<String>) {
     (mesh_id, nodes)
 }
 
-fn refusal<T: std::fmt::Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::Refused(why)) => why,
+fn refusal<T: std::fmt::Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::Refused(reason)) => reason,
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -86,17 +86,17 @@ async fn names_are_unique_and_nothing_changes_if_one_is_taken(client: &Client) {
     let taken = unique("node");
     let (mesh_id, _) = topology.create_mesh(&name, open(), None, node(&taken)).await.unwrap();
     let before = revision(client).await;
-    let why = refusal(topology.create_mesh(&name, open(), None, node(&unique("node"))).await);
-    assert!(why.contains(&format!("a mesh with the name {name:?} already exists")), "{why}");
-    let why = refusal(topology.join_mesh(&mesh_id, None, node(&taken)).await);
-    assert!(why.contains("a node with the name"), "{why}");
+    let reason = refusal(topology.create_mesh(&name, open(), None, node(&unique("node"))).await);
+    assert!(reason.contains(&format!("a mesh with the name {name:?} already exists")), "{reason}");
+    let reason = refusal(topology.join_mesh(&mesh_id, None, node(&taken)).await);
+    assert!(reason.contains("a node with the name"), "{reason}");
     let other = topology.join_mesh(&mesh_id, None, node(&unique("node"))).await.unwrap();
     let rename = NodeChange { name: Some(taken), ..NodeChange::default() };
     refusal(topology.modify_node(&mesh_id, &other, rename).await);
     assert_eq!(history(&topology, before).await.len(), 1, "only the one that joined");
 }
 
-async fn who_may_join_is_the_mesh_s_to_say(client: &Client) {
+async fn the_join_policy_of_a_mesh_is_enforced(client: &Client) {
     let topology = client.topology();
     assert_eq!(
         invalid_field(topology.create_mesh(&unique("mesh"), MeshChange::default(), None, node(&unique("node"))).await),
@@ -114,7 +114,7 @@ async fn who_may_join_is_the_mesh_s_to_say(client: &Client) {
     let closed = MeshChange { join: Some(JoinPolicy::Closed), ..MeshChange::default() };
     topology.modify_mesh(&mesh_id, closed, None).await.unwrap();
     let refused = topology.join_mesh(&mesh_id, Some("sesame"), node(&unique("node"))).await;
-    assert!(matches!(&refused, Err(Error::PermissionDenied(why)) if why.contains("is closed")), "{refused:?}");
+    assert!(matches!(&refused, Err(Error::PermissionDenied(reason)) if reason.contains("is closed")), "{refused:?}");
     assert_eq!(topology.nodes(&mesh_id).await.unwrap().len(), 2);
     assert!(history(&topology, 0).await.iter().all(|entry| {
         let shown = |item: &Option<Item>| matches!(item, Some(Item::Mesh(mesh)) if mesh.join_key_hash.is_some());
@@ -127,8 +127,8 @@ async fn routes_connect_nodes_of_one_mesh_once(client: &Client) {
     let (mesh_id, nodes) = mesh(&topology, 3).await;
     let a = nodes[0].as_str();
     let b = nodes[1].as_str();
-    let given = RouteChange { latency: Some(1.5), cost: Some(7), ..RouteChange::default() };
-    let id = topology.add_route(&mesh_id, a, b, given).await.unwrap();
+    let provided = RouteChange { latency: Some(1.5), cost: Some(7), ..RouteChange::default() };
+    let id = topology.add_route(&mesh_id, a, b, provided).await.unwrap();
     assert!(is_id(&id, "route_"), "{id}");
     let stored = topology.routes_for_node(a).await.unwrap().remove(0);
     assert_eq!((stored.version, stored.create_revision), (1, stored.mod_revision));
@@ -162,7 +162,7 @@ async fn routes_connect_nodes_of_one_mesh_once(client: &Client) {
     assert_eq!(invalid_field(topology.add_route(&mesh_id, a, "b", RouteChange::default()).await), "target_node_id");
 }
 
-async fn a_node_that_goes_takes_its_routes_along(client: &Client) {
+async fn removing_a_node_removes_its_routes(client: &Client) {
     let topology = client.topology();
     let (mesh_id, nodes) = mesh(&topology, 3).await;
     for (from, to) in [(0, 1), (1, 2), (2, 0), (0, 2)] {
@@ -186,7 +186,7 @@ async fn a_node_that_goes_takes_its_routes_along(client: &Client) {
     assert_missing(topology.node(&nodes[2]).await, "node", &nodes[2]);
 }
 
-async fn a_region_that_goes_leaves_its_nodes(client: &Client) {
+async fn deleting_a_region_keeps_its_nodes(client: &Client) {
     let topology = client.topology();
     let region = RegionChange { latitude: Some(52.5), ..RegionChange::default() };
     let region_id = topology.add_region(&unique("region"), region).await.unwrap();
@@ -303,7 +303,7 @@ async fn a_whole_mesh_is_applied_as_one_change(client: &Client) {
     assert_eq!(history(&topology, before).await.len(), 5);
 }
 
-async fn what_is_wrong_in_a_specification_is_named_with_its_place(client: &Client) {
+async fn an_error_in_a_specification_names_its_field(client: &Client) {
     let topology = client.topology();
     let mesh = unique("mesh");
     let members = names(3);
@@ -386,49 +386,49 @@ async fn an_unconfirmed_change_is_rolled_back(client: &Client) {
     };
     assert!(matches!(back.change.cause, Cause::Unconfirmed(_)), "{back:?}");
     assert_eq!(shown(&topology, &mesh).await, then);
-    let why = refusal(topology.confirm(applied.revision).await);
-    assert!(why.contains(&format!("was rolled back at revision {}", back.revision)), "{why}");
+    let reason = refusal(topology.confirm(applied.revision).await);
+    assert!(reason.contains(&format!("was rolled back at revision {}", back.revision)), "{reason}");
 }
 
 /// A change that must be confirmed is refused if its rollback would not fit into one transaction.
-async fn a_large_change_waits_only_if_there_is_a_way_back(client: &Client) {
+async fn a_large_change_awaits_confirmation_only_if_it_can_be_rolled_back(client: &Client) {
     let topology = client.topology();
     let mesh = unique("mesh");
-    let of = |count: usize| Spec { routes: vec![], ..ring(&mesh, &names(count)) };
+    let spec_of = |count: usize| Spec { routes: vec![], ..ring(&mesh, &names(count)) };
     let before = revision(client).await;
     let time = Duration::from_secs(1);
-    let why = refusal(topology.apply_to_confirm(of(2_000), None, time).await);
-    assert!(why.contains("could not be rolled back at once") && why.contains("4002 records"), "{why}");
+    let reason = refusal(topology.apply_to_confirm(spec_of(2_000), None, time).await);
+    assert!(reason.contains("could not be rolled back at once") && reason.contains("4002 records"), "{reason}");
     // The limit in bytes counts what the rollback would write: the deleted records and their history.
     let long = |spec: Spec, text: &str| Spec {
-        nodes: spec.nodes.into_iter().map(|node| described(node, text)).collect(),
+        nodes: spec.nodes.into_iter().map(|node| with_description(node, text)).collect(),
         ..spec
     };
-    let many = long(of(900), &"x".repeat(4_000));
+    let many = long(spec_of(900), &"x".repeat(4_000));
     let too_large = topology.apply(many, None).await;
     assert!(too_large.is_err(), "one change is one transaction");
     assert!(history(&topology, before).await.is_empty(), "nothing changed");
-    let applied = topology.apply_to_confirm(of(1_998), None, time).await.unwrap();
+    let applied = topology.apply_to_confirm(spec_of(1_998), None, time).await.unwrap();
     assert_eq!(applied.edits.len(), 2_000);
     while history(&topology, applied.revision).await.is_empty() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_missing(topology.mesh_by_name(&mesh).await, "mesh", &mesh);
     // Nodes that were created by two changes can be deleted by one, but one rollback could not restore them all.
-    let half = long(of(400), &"x".repeat(4_000));
+    let half = long(spec_of(400), &"x".repeat(4_000));
     topology.apply(half.clone(), None).await.unwrap();
-    let nodes = half.nodes.iter().cloned().chain(long(of(400), &"y".repeat(4_000)).nodes).collect();
+    let nodes = half.nodes.iter().cloned().chain(long(spec_of(400), &"y".repeat(4_000)).nodes).collect();
     topology.apply(Spec { nodes, ..half.clone() }, None).await.unwrap();
     let none = Spec { nodes: vec![], ..half };
-    let why = refusal(topology.apply_to_confirm(none.clone(), None, time).await);
-    assert!(why.contains("could not be rolled back at once") && why.contains("bytes"), "{why}");
+    let reason = refusal(topology.apply_to_confirm(none.clone(), None, time).await);
+    assert!(reason.contains("could not be rolled back at once") && reason.contains("bytes"), "{reason}");
     topology.apply(none, None).await.unwrap();
     // A mesh that is too large to be deleted at once must be deleted in parts.
-    topology.apply(of(2_001), None).await.unwrap();
+    topology.apply(spec_of(2_001), None).await.unwrap();
     let id = topology.mesh_by_name(&mesh).await.unwrap().value.id;
-    let why = refusal(topology.delete_mesh(&id).await);
-    assert!(why.contains("deletes too much at once"), "{why}");
-    topology.apply(of(0), None).await.expect_err("the same");
+    let reason = refusal(topology.delete_mesh(&id).await);
+    assert!(reason.contains("deletes too much at once"), "{reason}");
+    topology.apply(spec_of(0), None).await.expect_err("the same");
     let some = shown(&topology, &mesh).await.nodes;
     for gone in &some[..4] {
         topology.leave_mesh(&id, &gone.id).await.unwrap();
@@ -436,20 +436,20 @@ async fn a_large_change_waits_only_if_there_is_a_way_back(client: &Client) {
     topology.delete_mesh(&id).await.unwrap();
 }
 
-fn described(node: NodeSpec, text: &str) -> NodeSpec {
+fn with_description(node: NodeSpec, text: &str) -> NodeSpec {
     NodeSpec { change: NodeChange { description: Some(text.into()), ..node.change }, ..node }
 }
 
-async fn while_a_change_waits_others_are_refused(client: &Client) {
+async fn other_changes_are_refused_while_one_is_pending(client: &Client) {
     let topology = client.topology();
-    let why = refusal(topology.confirm(0).await);
-    assert!(why.contains("no change of the topology is waiting"), "{why}");
+    let reason = refusal(topology.confirm(0).await);
+    assert!(reason.contains("no change of the topology is waiting"), "{reason}");
     let mesh = unique("mesh");
     let members = names(3);
     let applied = topology.apply_to_confirm(ring(&mesh, &members), None, Duration::from_secs(3_600)).await.unwrap();
     let mesh_id = topology.mesh_by_name(&mesh).await.unwrap().value.id;
-    let why = refusal(topology.join_mesh(&mesh_id, None, node(&unique("node"))).await);
-    assert!(why.contains(&format!("at revision {} is waiting to be confirmed", applied.revision)), "{why}");
+    let reason = refusal(topology.join_mesh(&mesh_id, None, node(&unique("node"))).await);
+    assert!(reason.contains(&format!("at revision {} is waiting to be confirmed", applied.revision)), "{reason}");
     // Even a specification that changes nothing, since the mesh may not stay as it says.
     refusal(topology.apply(ring(&mesh, &members), None).await);
     refusal(topology.plan(ring(&mesh, &members), None).await);
@@ -458,8 +458,8 @@ async fn while_a_change_waits_others_are_refused(client: &Client) {
     refusal(topology.confirm(applied.revision - 1).await);
     topology.confirm(applied.revision).await.unwrap();
     assert_eq!(topology.mesh_and_pending(&mesh).await.unwrap().1, None);
-    let why = refusal(topology.confirm(applied.revision).await);
-    assert!(why.contains("was confirmed at revision"), "{why}");
+    let reason = refusal(topology.confirm(applied.revision).await);
+    assert!(reason.contains("was confirmed at revision"), "{reason}");
     self::mesh(&topology, 1).await;
     let ordinary = topology.apply(ring(&unique("mesh"), &names(2)), None).await.unwrap();
     // A rollback also ends the wait for a confirmation.
@@ -470,18 +470,18 @@ async fn while_a_change_waits_others_are_refused(client: &Client) {
     assert_missing(topology.mesh_by_name(&other).await, "mesh", &other);
     self::mesh(&topology, 1).await;
     // The errors say what happened to each change, even after later changes.
-    for (revision, said) in [
+    for (revision, expected) in [
         (applied.revision, "was confirmed at revision"),
         (ordinary.revision, "needs no confirmation"),
         (revision(client).await + 1, "no change of the topology was made at revision"),
     ] {
-        let why = refusal(topology.confirm(revision).await);
-        assert!(why.contains(said), "{why}");
+        let reason = refusal(topology.confirm(revision).await);
+        assert!(reason.contains(expected), "{reason}");
     }
 }
 
 /// Fields that a specification omits are kept, including the region.
-async fn a_node_stays_in_its_region_unless_told_otherwise(client: &Client) {
+async fn a_node_stays_in_its_region_unless_one_is_specified(client: &Client) {
     let topology = client.topology();
     let mesh = unique("mesh");
     let members = names(2);
@@ -498,7 +498,7 @@ async fn a_node_stays_in_its_region_unless_told_otherwise(client: &Client) {
     assert!(shown(&topology, &mesh).await.nodes.iter().all(|node| node.region_id.is_none()));
 }
 
-async fn who_has_applied_a_revision_is_known(client: &Client) {
+async fn the_applied_revision_of_each_node_is_tracked(client: &Client) {
     let topology = client.topology();
     let (mesh_id, nodes) = mesh(&topology, 3).await;
     let all = Selector { mesh_id: mesh_id.clone(), ..Selector::default() };
@@ -530,7 +530,7 @@ async fn who_has_applied_a_revision_is_known(client: &Client) {
     assert_eq!(topology.applied(all).await.unwrap().nodes.len(), 2, "who has left is not asked for");
 }
 
-async fn a_storage_node_knows_whom_it_serves(client: &Client) {
+async fn a_storage_node_records_its_local_identity(client: &Client) {
     let topology = client.topology();
     let (mesh_id, nodes) = mesh(&topology, 1).await;
     let storage_node = 1_000_000 + u64::from(std::process::id());
@@ -543,7 +543,7 @@ async fn a_storage_node_knows_whom_it_serves(client: &Client) {
     assert_missing(topology.set_local_identity(storage_node, &nodes[0]).await, "node", &nodes[0]);
 }
 
-async fn a_repeated_attempt_founds_one_mesh(client: &Client) {
+async fn a_repeated_attempt_creates_one_mesh(client: &Client) {
     let wire = leader(client).await;
     let session = session(&wire).await;
     let mesh_name = unique("mesh");
@@ -573,10 +573,10 @@ async fn a_repeated_attempt_founds_one_mesh(client: &Client) {
     assert!(matches!(error, Error::Refused(_)), "{error:?}");
     client.topology().delete_mesh(&first.mesh_id).await.unwrap();
     let error = error_from_status(&topology.seed_mesh(refused).await.unwrap_err());
-    assert!(matches!(&error, Error::Refused(why) if why.contains("already exists")), "{error:?}");
+    assert!(matches!(&error, Error::Refused(reason) if reason.contains("already exists")), "{error:?}");
 }
 
-/// A repeated attempt to join gets the first answer, whatever happened to the mesh meanwhile.
+/// A repeated attempt to join gets the first response, whatever happened to the mesh meanwhile.
 async fn a_repeated_attempt_joins_once(client: &Client) {
     let topology = client.topology();
     let (mesh_id, _) = mesh(&topology, 1).await;
@@ -629,12 +629,12 @@ async fn conflicting_changes_leave_no_dangling_route(client: &Client) {
             for _ in 0..12 {
                 let a = nodes.choose(&mut rng).unwrap();
                 let b = nodes.choose(&mut rng).unwrap();
-                let answer = match rng.random_range(0..10) {
+                let result = match rng.random_range(0..10) {
                     0 => topology.leave_mesh(&mesh_id, a).await.map(drop),
                     1..3 => topology.delete_route(&mesh_id, a, b).await.map(drop),
                     _ => topology.add_route(&mesh_id, a, b, RouteChange::default()).await.map(drop),
                 };
-                match answer {
+                match result {
                     Ok(()) | Err(Error::Refused(_) | Error::NotFound { .. } | Error::InvalidArgument { .. }) => {}
                     Err(error) => panic!("{error}"),
                 }
@@ -655,19 +655,19 @@ cases! {
     real_time:
     a_seeded_mesh_has_the_defaults_of_the_tables,
     names_are_unique_and_nothing_changes_if_one_is_taken,
-    who_may_join_is_the_mesh_s_to_say,
+    the_join_policy_of_a_mesh_is_enforced,
     routes_connect_nodes_of_one_mesh_once,
-    a_node_that_goes_takes_its_routes_along,
-    a_region_that_goes_leaves_its_nodes,
+    removing_a_node_removes_its_routes,
+    deleting_a_region_keeps_its_nodes,
     nodes_are_checked,
     a_whole_mesh_is_applied_as_one_change,
-    what_is_wrong_in_a_specification_is_named_with_its_place,
+    an_error_in_a_specification_names_its_field,
     a_rollback_restores_exactly,
-    while_a_change_waits_others_are_refused,
-    a_node_stays_in_its_region_unless_told_otherwise,
-    who_has_applied_a_revision_is_known,
-    a_storage_node_knows_whom_it_serves,
-    a_repeated_attempt_founds_one_mesh,
+    other_changes_are_refused_while_one_is_pending,
+    a_node_stays_in_its_region_unless_one_is_specified,
+    the_applied_revision_of_each_node_is_tracked,
+    a_storage_node_records_its_local_identity,
+    a_repeated_attempt_creates_one_mesh,
     a_repeated_attempt_joins_once,
     regions_are_changed_and_listed,
     conflicting_changes_leave_no_dangling_route,
@@ -676,5 +676,5 @@ cases! {
 cases! {
     simulated_time:
     an_unconfirmed_change_is_rolled_back,
-    a_large_change_waits_only_if_there_is_a_way_back,
+    a_large_change_awaits_confirmation_only_if_it_can_be_rolled_back,
 }

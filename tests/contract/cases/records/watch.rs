@@ -28,12 +28,12 @@ fn values(namespace: &str, keys: Keys) -> Target {
 }
 
 /// Requests frequent progress events, so that tests need not wait long.
-fn often(watching: WatchBuilder) -> WatchBuilder {
+fn with_frequent_progress(watching: WatchBuilder) -> WatchBuilder {
     watching.progress(Duration::from_millis(limits::WATCH_PROGRESS_MIN_MS))
 }
 
 async fn watch(client: &Client, target: Target) -> Watch {
-    often(client.watch(target)).start().await.unwrap()
+    with_frequent_progress(client.watch(target)).start().await.unwrap()
 }
 
 async fn next(watch: &mut Watch) -> Event {
@@ -60,11 +60,11 @@ async fn changes(watch: &mut Watch) -> (u64, Vec<Watched>) {
 
 /// Collects all transactions up to a revision, each with its revision and its changes as text.
 async fn until(watch: &mut Watch, revision: u64) -> Vec<(u64, Vec<String>)> {
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     loop {
         match next(watch).await {
-            Event::Changes { revision, changes, .. } => told.push((revision, changes.iter().map(text).collect())),
-            Event::Progress { revision: reached } if reached >= revision => return told,
+            Event::Changes { revision, changes, .. } => received.push((revision, changes.iter().map(text).collect())),
+            Event::Progress { revision: reached } if reached >= revision => return received,
             Event::Progress { .. } => {}
             other => panic!("{other:?}"),
         }
@@ -91,7 +91,7 @@ async fn set(kv: &Kv, key: &str, value: &str) -> u64 {
     kv.set(Set::new(key, json(value))).await.unwrap().revision
 }
 
-async fn changes_come_in_order_with_what_was_before(client: &Client) {
+async fn changes_arrive_in_order_with_their_previous_values(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     set(&kv, "a", "0").await;
@@ -102,42 +102,47 @@ async fn changes_come_in_order_with_what_was_before(client: &Client) {
     // Deleting a missing value causes no event.
     kv.delete("a").await.unwrap();
     let last = set(&kv, "a", "3").await;
-    let told = until(&mut watch, last).await;
-    let texts: Vec<_> = told.iter().map(|(_, texts)| texts.join(", ")).collect();
+    let received = until(&mut watch, last).await;
+    let texts: Vec<_> = received.iter().map(|(_, texts)| texts.join(", ")).collect();
     assert_eq!(texts, ["a: 0 -> 1", "b: none -> 2", "a: 1 -> none", "a: none -> 3"]);
-    assert_eq!((told[0].0, told[1].0, told[3].0), (first, second, last));
-    assert!(second < told[2].0 && told[2].0 < last);
+    assert_eq!((received[0].0, received[1].0, received[3].0), (first, second, last));
+    assert!(second < received[2].0 && received[2].0 < last);
     assert!(watch.revision() >= last);
     // Events include the metadata of the values.
     set(&kv, "a", "4").await;
-    let (revision, told) = changes(&mut watch).await;
-    let [Watched::Value { now: Some(now), before: Some(before), .. }] = told.as_slice() else { panic!("{told:?}") };
+    let (revision, received) = changes(&mut watch).await;
+    let [Watched::Value { now: Some(now), before: Some(before), .. }] = received.as_slice() else {
+        panic!("{received:?}")
+    };
     assert_eq!((now.metadata.mod_revision, now.metadata.version), (revision, 2));
     assert_eq!((before.metadata.mod_revision, now.metadata.create_revision), (last, last));
     assert!(!now.metadata.principal.is_empty() && now.metadata.attributes.is_none());
 }
 
-async fn only_what_is_watched_is_told(client: &Client) {
+async fn only_watched_keys_are_reported(client: &Client) {
     let name = unique("watched");
     let other = unique("other");
     let kv = client.kv(&name);
     set(&kv, "a", "0").await;
     let mut one = watch(client, values(&name, Keys::One("a/1".into()))).await;
     let mut some = watch(client, values(&name, Keys::Prefix("a/".into()))).await;
-    let mut bare =
-        often(client.watch(values(&name, Keys::Prefix(String::new()))).without_previous()).start().await.unwrap();
+    let mut bare = with_frequent_progress(client.watch(values(&name, Keys::Prefix(String::new()))).without_previous())
+        .start()
+        .await
+        .unwrap();
     for (key, value) in [("a", "1"), ("a/1", "2"), ("a/11", "3"), ("b", "4"), ("a/1", "5")] {
         set(&kv, key, value).await;
     }
     set(&client.kv(&other), "a/1", "6").await;
     let last = client.state().put(&unique("a/1"), "7").await.unwrap().revision;
-    let texts = |told: Vec<(u64, Vec<String>)>| told.into_iter().flat_map(|(_, texts)| texts).collect::<Vec<_>>();
+    let texts =
+        |received: Vec<(u64, Vec<String>)>| received.into_iter().flat_map(|(_, texts)| texts).collect::<Vec<_>>();
     assert_eq!(texts(until(&mut one, last).await), ["a/1: none -> 2", "a/1: 2 -> 5"]);
     assert_eq!(texts(until(&mut some, last).await), ["a/1: none -> 2", "a/11: none -> 3", "a/1: 2 -> 5"]);
     assert_eq!(texts(until(&mut bare, last).await)[4], "a/1: none -> 5");
 }
 
-async fn what_there_is_comes_first_without_gap_or_double(client: &Client) {
+async fn the_initial_state_comes_first_without_gaps_or_duplicates(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     let sets = |from: usize, until: usize| {
@@ -157,7 +162,7 @@ async fn what_there_is_comes_first_without_gap_or_double(client: &Client) {
             written
         }
     });
-    let mut watch = often(client.watch(values(&name, Keys::All)).current()).start().await.unwrap();
+    let mut watch = with_frequent_progress(client.watch(values(&name, Keys::All)).current()).start().await.unwrap();
     let mut shown = std::collections::BTreeMap::new();
     let mut revisions = Vec::new();
     let at = loop {
@@ -178,22 +183,22 @@ async fn what_there_is_comes_first_without_gap_or_double(client: &Client) {
     assert!(shown.len() >= 1_500);
     let written = writer.await.unwrap();
     let (last, _) = written.last().unwrap().clone();
-    let told = until(&mut watch, last).await;
+    let received = until(&mut watch, last).await;
     let later: Vec<u64> = written.iter().map(|(revision, _)| *revision).filter(|revision| *revision > at).collect();
-    assert_eq!(told.iter().map(|(revision, _)| *revision).collect::<Vec<_>>(), later);
+    assert_eq!(received.iter().map(|(revision, _)| *revision).collect::<Vec<_>>(), later);
     for (revision, key) in written.iter().filter(|(revision, _)| *revision <= at) {
         assert!(shown[key] >= *revision, "{key} was written at {revision}, before {at}");
     }
 }
 
-async fn what_there_is_may_be_nothing(client: &Client) {
+async fn the_initial_state_may_be_empty(client: &Client) {
     let name = unique("watched");
-    let mut watch = often(client.watch(values(&name, Keys::All)).current()).start().await.unwrap();
+    let mut watch = with_frequent_progress(client.watch(values(&name, Keys::All)).current()).start().await.unwrap();
     let Event::Current { revision } = event(&mut watch).await else { panic!("not empty") };
     let first = set(&client.kv(&name), "a", "1").await;
     assert!(first > revision);
-    let (at, told) = changes(&mut watch).await;
-    let texts: Vec<_> = told.iter().map(text).collect();
+    let (at, received) = changes(&mut watch).await;
+    let texts: Vec<_> = received.iter().map(text).collect();
     assert_eq!((at, texts), (first, vec!["Created".to_owned(), "a: none -> 1".into()]));
 }
 
@@ -205,8 +210,8 @@ async fn a_transaction_stays_together(client: &Client) {
     let mut watched = watch(client, values(&name, Keys::All)).await;
     let sets = (0..200).map(|n| Set::new(format!("k{n:03}"), json(&n.to_string()))).collect();
     kv.set_many(sets).await.unwrap();
-    let (_, told) = changes(&mut watched).await;
-    let keys: Vec<_> = told.iter().filter_map(Watched::key).collect();
+    let (_, received) = changes(&mut watched).await;
+    let keys: Vec<_> = received.iter().filter_map(Watched::key).collect();
     assert!(keys.len() == 200 && keys.is_sorted(), "{keys:?}");
     // A transaction that is too large for one message is sent in several, and reported as one event.
     let large = || Value::Bytes(vec![b'v'; 900 << 10].into());
@@ -214,10 +219,11 @@ async fn a_transaction_stays_together(client: &Client) {
     kv.set_many(sets(4)).await.unwrap();
     assert_eq!(changes(&mut watched).await.1.len(), 4);
     kv.set_many(sets(4)).await.unwrap();
-    let (revision, told) = changes(&mut watched).await;
-    assert_eq!((told.len(), told[0].mod_revision()), (4, Some(revision)));
+    let (revision, received) = changes(&mut watched).await;
+    assert_eq!((received.len(), received[0].mod_revision()), (4, Some(revision)));
     assert!(
-        told.iter()
+        received
+            .iter()
             .all(|change| matches!(change, Watched::Value { before: Some(before), .. } if before.value == large()))
     );
     // If a transaction changes several kinds of records, each watch reports its own kind, at the same revision.
@@ -227,9 +233,9 @@ async fn a_transaction_stays_together(client: &Client) {
     let transaction =
         Transaction::default().put_state(format!("{key}a"), "1").put_state(format!("{key}b"), "2").change(config);
     assert!(client.commit(transaction).await.unwrap().succeeded);
-    let (at, told) = changes(&mut states).await;
+    let (at, received) = changes(&mut states).await;
     let (config_at, config) = changes(&mut configs).await;
-    assert_eq!((told.len(), config.len(), at), (2, 1, config_at));
+    assert_eq!((received.len(), config.len(), at), (2, 1, config_at));
 }
 
 async fn a_namespace_is_watched_by_its_name(client: &Client) {
@@ -247,26 +253,27 @@ async fn a_namespace_is_watched_by_its_name(client: &Client) {
     set(&kv, "b", "3").await;
     let change = meshstore::client::NamespaceChange { history: Some(3), ..Default::default() };
     let last = namespaces.modify(&name, change).await.unwrap().revision;
-    let told = until(&mut all, last).await;
-    let texts: Vec<_> = told.iter().map(|(_, texts)| texts.join(", ")).collect();
+    let received = until(&mut all, last).await;
+    let texts: Vec<_> = received.iter().map(|(_, texts)| texts.join(", ")).collect();
     assert_eq!(texts, ["Created", "a: none -> 1", "Cleared", "b: none -> 2", "Deleted", "Created, b: none -> 3"]);
-    let told: Vec<_> = until(&mut some, last).await.into_iter().flat_map(|(_, texts)| texts).collect();
-    assert_eq!(told, ["Created", "Cleared", "b: none -> 2", "Deleted", "Created", "b: none -> 3"]);
+    let received: Vec<_> = until(&mut some, last).await.into_iter().flat_map(|(_, texts)| texts).collect();
+    assert_eq!(received, ["Created", "Cleared", "b: none -> 2", "Deleted", "Created", "b: none -> 3"]);
     // A watch can start at a revision before the namespace was deleted and created again.
     for (after, rest) in [(deleted, 1), (deleted - 1, 2), (deleted - 2, 3)] {
-        let mut later = often(client.watch(values(&name, Keys::All)).after(after)).start().await.unwrap();
-        let told = until(&mut later, last).await;
-        let told: Vec<_> = told.iter().map(|(_, texts)| texts.join(", ")).collect();
-        assert_eq!(told, texts[texts.len() - rest..], "after {after}");
+        let mut later =
+            with_frequent_progress(client.watch(values(&name, Keys::All)).after(after)).start().await.unwrap();
+        let received = until(&mut later, last).await;
+        let received: Vec<_> = received.iter().map(|(_, texts)| texts.join(", ")).collect();
+        assert_eq!(received, texts[texts.len() - rest..], "after {after}");
     }
 }
 
-async fn attributes_are_told_if_they_are_asked_for(client: &Client) {
+async fn attributes_are_reported_on_request(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     kv.set(Set::new("a", json("0")).attributes("{\"x\":0}")).await.unwrap();
     let target = |attributes| Target::Values { namespace: name.clone(), keys: Keys::All, attributes };
-    let mut with = often(client.watch(target(true)).current()).start().await.unwrap();
+    let mut with = with_frequent_progress(client.watch(target(true)).current()).start().await.unwrap();
     let mut without = watch(client, target(false)).await;
     let Event::Content { records, .. } = event(&mut with).await else { panic!("no content") };
     let attributes = |change: &Watched| match change {
@@ -284,19 +291,19 @@ async fn attributes_are_told_if_they_are_asked_for(client: &Client) {
     let written = kv.set_metadata("a", "{\"x\":3}", true).await.unwrap().revision;
     kv.delete("a").await.unwrap();
     let last = set(&kv, "b", "1").await;
-    let told: Vec<Watched> = {
-        let mut told = Vec::new();
-        while told.len() < 5 {
-            told.extend(changes(&mut with).await.1);
+    let received: Vec<Watched> = {
+        let mut received = Vec::new();
+        while received.len() < 5 {
+            received.extend(changes(&mut with).await.1);
         }
-        told
+        received
     };
-    assert_eq!(attributes(&told[0]), (None, None));
-    assert_eq!(attributes(&told[1]), (Some("{\"x\":2}".into()), Some("{\"x\":0}".into())));
+    assert_eq!(attributes(&received[0]), (None, None));
+    assert_eq!(attributes(&received[1]), (Some("{\"x\":2}".into()), Some("{\"x\":0}".into())));
     let now = Some("{\"x\":3}".into());
     let before = Some("{\"x\":2}".into());
-    assert_eq!(told[2], Watched::Attributes { key: "a".into(), now, before, revision: written });
-    assert_eq!(attributes(&told[3]), (None, Some("{\"x\":3}".into())));
+    assert_eq!(received[2], Watched::Attributes { key: "a".into(), now, before, revision: written });
+    assert_eq!(attributes(&received[3]), (None, Some("{\"x\":3}".into())));
     let texts: Vec<_> = until(&mut without, last).await.into_iter().flat_map(|(_, texts)| texts).collect();
     assert_eq!(texts, ["a: 0 -> 1", "a: 1 -> 2", "a: 2 -> none", "b: none -> 1"]);
 }
@@ -339,7 +346,7 @@ async fn mesh_storage_is_watched_by_table(client: &Client) {
     let Watched::Config(changed) = changes(&mut configs).await.1.remove(0) else { panic!("no configuration") };
     assert_eq!(sides(&changed), (Some("3".into()), None));
     for target in [Target::State(keys()), Target::NodeStates(keys()), Target::Routes(keys()), Target::Config(keys())] {
-        let mut current = often(client.watch(target).current()).start().await.unwrap();
+        let mut current = with_frequent_progress(client.watch(target).current()).start().await.unwrap();
         let Event::Content { records, .. } = event(&mut current).await else { panic!("no content") };
         assert_eq!((records.len(), records[0].key()), (1, Some(key.as_str())));
     }
@@ -350,20 +357,20 @@ async fn the_topology_is_watched_as_its_history(client: &Client) {
     let mut now = watch(client, Target::Topology).await;
     let topology = client.topology().by("ada", "first");
     topology.add_region(&unique("region"), RegionChange::default()).await.unwrap();
-    let found = |told: &[Watched], reason: &str| {
-        told.iter().any(|change| matches!(change, Watched::Topology(entry) if entry.change.reason == reason))
+    let found = |received: &[Watched], reason: &str| {
+        received.iter().any(|change| matches!(change, Watched::Topology(entry) if entry.change.reason == reason))
     };
-    let (revision, told) = changes(&mut now).await;
-    assert!(found(&told, "first"), "{told:?}");
+    let (revision, received) = changes(&mut now).await;
+    assert!(found(&received, "first"), "{received:?}");
     // A watch of the topology can start at revision 0.
-    let mut past = often(client.watch(Target::Topology).after(0)).start().await.unwrap();
+    let mut past = with_frequent_progress(client.watch(Target::Topology).after(0)).start().await.unwrap();
     let mut last = 0;
     loop {
-        let (at, told) = changes(&mut past).await;
+        let (at, received) = changes(&mut past).await;
         assert!(at > last && at <= revision, "{at} comes after {last}");
         last = at;
         if at == revision {
-            assert!(found(&told, "first"));
+            assert!(found(&received, "first"));
             break;
         }
     }
@@ -371,7 +378,7 @@ async fn the_topology_is_watched_as_its_history(client: &Client) {
     assert_eq!(invalid_field(none.map(|_| ())), "current");
 }
 
-async fn progress_tells_up_to_where_all_is_known(client: &Client) {
+async fn progress_events_report_a_resumable_revision(client: &Client) {
     let mut watch = watch(client, values(&unique("quiet"), Keys::All)).await;
     let begun = watch.revision();
     let last = client.state().put(&unique("other"), "1").await.unwrap().revision;
@@ -383,12 +390,14 @@ async fn progress_tells_up_to_where_all_is_known(client: &Client) {
         reached = revision;
     }
     // Another watch can continue from this revision.
-    let mut other =
-        often(client.watch(values(&unique("quiet"), Keys::All)).after(watch.revision())).start().await.unwrap();
+    let mut other = with_frequent_progress(client.watch(values(&unique("quiet"), Keys::All)).after(watch.revision()))
+        .start()
+        .await
+        .unwrap();
     assert!(matches!(next(&mut other).await, Event::Progress { .. }));
 }
 
-async fn what_cannot_be_watched_is_refused(client: &Client) {
+async fn an_invalid_watch_is_refused(client: &Client) {
     let name = unique("watched");
     set(&client.kv(&name), "a", "1").await;
     let field = async |watching: WatchBuilder| invalid_field(watching.start().await.map(|_| ()));
@@ -418,7 +427,7 @@ async fn what_cannot_be_watched_is_refused(client: &Client) {
     assert!(matches!(&error, Error::InvalidArgument { field, .. } if field == "what"), "{error}");
 }
 
-async fn a_connection_has_so_many_watches_and_room_for_calls(client: &Client) {
+async fn watches_per_connection_are_limited_and_leave_capacity_for_calls(client: &Client) {
     let mut wire = WatchClient::new(leader(client).await);
     let request = || WatchRequest {
         what: Some(watch_request::What::State(meshstore::proto::v1::WatchKeys::default())),
@@ -443,7 +452,7 @@ async fn a_connection_has_so_many_watches_and_room_for_calls(client: &Client) {
     }
 }
 
-async fn a_wait_that_is_given_up_loses_nothing(client: &Client) {
+async fn a_cancelled_wait_loses_no_event(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     set(&kv, "a", "0").await;
@@ -455,20 +464,20 @@ async fn a_wait_that_is_given_up_loses_nothing(client: &Client) {
         }
         last
     });
-    let mut told = Vec::new();
-    while told.len() < 40 {
+    let mut received = Vec::new();
+    while received.len() < 40 {
         let waited = tokio::time::timeout(Duration::from_millis(1), watch.next()).await;
         if let Ok(Ok(Event::Changes { revision, changes, .. })) = waited {
-            told.push((revision, text(&changes[0])));
+            received.push((revision, text(&changes[0])));
         }
     }
-    assert_eq!(told.last().unwrap().0, writer.await.unwrap());
-    for (number, (_, text)) in told.iter().enumerate() {
+    assert_eq!(received.last().unwrap().0, writer.await.unwrap());
+    for (number, (_, text)) in received.iter().enumerate() {
         assert_eq!(*text, format!("a: {number} -> {}", number + 1));
     }
 }
 
-async fn many_watch_one_namespace(client: &Client) {
+async fn many_watchers_share_one_namespace(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     set(&kv, "a", "0").await;
@@ -487,7 +496,7 @@ async fn many_watch_one_namespace(client: &Client) {
 }
 
 /// A transaction that deletes a value and writes it again removes the attributes. The event includes that.
-async fn attributes_that_go_with_a_deletion_are_told(client: &Client) {
+async fn attributes_removed_by_a_deletion_are_reported(client: &Client) {
     let name = unique("watched");
     let kv = client.kv(&name);
     kv.set(Set::new("a", Value::Json("1".into())).attributes("{\"of\":\"old\"}")).await.unwrap();
@@ -533,14 +542,14 @@ async fn a_large_transaction_is_one_event_for_all(client: &Client) {
     kv.delete_many((0..16).map(key).collect()).await.unwrap();
     let last = kv.set(Set::new("even/last", Value::Json("1".into()))).await.unwrap().revision;
     for watch in &mut watches {
-        let mut told = Vec::new();
-        while told.last().is_none_or(|(revision, _)| *revision < last) {
+        let mut received = Vec::new();
+        while received.last().is_none_or(|(revision, _)| *revision < last) {
             if let Event::Changes { revision, changes, .. } = watch.next().await.unwrap() {
-                told.push((revision, changes));
+                received.push((revision, changes));
             }
         }
-        assert_eq!(told.len(), 2, "the deletion and the last");
-        let (_, deleted) = &told[0];
+        assert_eq!(received.len(), 2, "the deletion and the last");
+        let (_, deleted) = &received[0];
         assert_eq!(deleted.len(), 8);
         assert!(deleted.iter().all(|change| {
             matches!(change, Watched::Value { now: None, before: Some(before), .. } if before.value.len() == 512 << 10)
@@ -550,20 +559,20 @@ async fn a_large_transaction_is_one_event_for_all(client: &Client) {
 
 cases! {
     real_time:
-    changes_come_in_order_with_what_was_before,
-    only_what_is_watched_is_told,
-    what_there_is_comes_first_without_gap_or_double,
-    what_there_is_may_be_nothing,
+    changes_arrive_in_order_with_their_previous_values,
+    only_watched_keys_are_reported,
+    the_initial_state_comes_first_without_gaps_or_duplicates,
+    the_initial_state_may_be_empty,
     a_transaction_stays_together,
     a_namespace_is_watched_by_its_name,
-    attributes_are_told_if_they_are_asked_for,
+    attributes_are_reported_on_request,
     mesh_storage_is_watched_by_table,
     the_topology_is_watched_as_its_history,
-    progress_tells_up_to_where_all_is_known,
-    what_cannot_be_watched_is_refused,
-    a_connection_has_so_many_watches_and_room_for_calls,
-    a_wait_that_is_given_up_loses_nothing,
-    many_watch_one_namespace,
-    attributes_that_go_with_a_deletion_are_told,
+    progress_events_report_a_resumable_revision,
+    an_invalid_watch_is_refused,
+    watches_per_connection_are_limited_and_leave_capacity_for_calls,
+    a_cancelled_wait_loses_no_event,
+    many_watchers_share_one_namespace,
+    attributes_removed_by_a_deletion_are_reported,
     a_large_transaction_is_one_event_for_all,
 }

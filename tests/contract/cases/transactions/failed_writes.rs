@@ -17,8 +17,8 @@ fn no_json() -> BTreeMap<[u8; 1], u8> {
     BTreeMap::from([([1], 1)])
 }
 
-fn assert_refused<T: Debug>(answer: Result<T>, reason: &str) {
-    assert!(matches!(&answer, Err(Error::Refused(why)) if why.contains(reason)), "{answer:?}");
+fn assert_refused<T: Debug>(result: Result<T>, reason: &str) {
+    assert!(matches!(&result, Err(Error::Refused(message)) if message.contains(reason)), "{result:?}");
 }
 
 /// Runs a transaction whose first write succeeds and whose second is `fail`, and checks that nothing was written.
@@ -58,7 +58,7 @@ async fn an_interactive_transaction_is_not_committed_after_a_failure(client: &Cl
 }
 
 /// An encoded call is not watched by the client, so only the leader knows of its refusal, as with a call of another client.
-async fn the_leader_remembers_that_there_was_no_room(client: &Client) {
+async fn the_leader_prevents_the_commit_after_a_capacity_error(client: &Client) {
     let namespace = &unique("full");
     client.kv(namespace).set(Set::new("only", Value::Json("1".into()))).await.unwrap();
     let one_value = NamespaceChange { max_entries: Some(1), ..NamespaceChange::default() };
@@ -66,8 +66,8 @@ async fn the_leader_remembers_that_there_was_no_room(client: &Client) {
     assert_not_committed(client, "storage capacity exceeded", |open| async move {
         let set = Some(Set::new("more", Value::Json("2".into())).into());
         let request = v1::StorageSetRequest { namespace: namespace.clone(), set, ..Default::default() };
-        let answer = open.client().call_encoded("/meshstore.v1.Storage/Set", request.encode_to_vec().into()).await;
-        assert!(answer.unwrap_err().is_full());
+        let result = open.client().call_encoded("/meshstore.v1.Storage/Set", request.encode_to_vec().into()).await;
+        assert!(result.unwrap_err().is_full());
     })
     .await;
 }
@@ -84,6 +84,6 @@ async fn a_transaction_in_the_client_is_not_committed_after_a_failure(client: &C
 cases! {
     real_time:
     an_interactive_transaction_is_not_committed_after_a_failure,
-    the_leader_remembers_that_there_was_no_room,
+    the_leader_prevents_the_commit_after_a_capacity_error,
     a_transaction_in_the_client_is_not_committed_after_a_failure,
 }

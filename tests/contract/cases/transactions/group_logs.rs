@@ -21,7 +21,7 @@ fn id(group: &str, term: u64, index: u64) -> RecordId {
     RecordId::LogEntry(EntryId { group: group.into(), index, term })
 }
 
-async fn places(client: &Client, group: &str) -> Vec<(u64, u64)> {
+async fn positions(client: &Client, group: &str) -> Vec<(u64, u64)> {
     let entries = client.group_log(group).list_all(ALL).await.unwrap();
     entries.iter().map(|entry| (entry.index, entry.term)).collect()
 }
@@ -37,7 +37,7 @@ async fn an_entry_is_appended_together_with_other_changes(client: &Client) {
     assert_eq!(client.state().get(&group).await.unwrap().mod_revision, done.revision);
 
     assert!(!client.commit(both().change(append(&group, 1, 6))).await.unwrap().succeeded);
-    assert_eq!(places(client, &group).await, [(5, 1)]);
+    assert_eq!(positions(client, &group).await, [(5, 1)]);
     assert_eq!(client.state().get(&group).await.unwrap().version, 1);
 
     let replace = Transaction::default()
@@ -46,7 +46,7 @@ async fn an_entry_is_appended_together_with_other_changes(client: &Client) {
         .delete(id(&group, 1, 5))
         .change(append(&group, 2, 5));
     assert!(client.commit(replace).await.unwrap().succeeded);
-    assert_eq!(places(client, &group).await, [(5, 2)]);
+    assert_eq!(positions(client, &group).await, [(5, 2)]);
 
     let bad_json =
         Change::AppendEntry { group: group.clone(), entry: LogEntry { entry_json: "{".into(), ..entry(9, 9) } };
@@ -63,7 +63,7 @@ async fn an_entry_is_appended_together_with_other_changes(client: &Client) {
 }
 
 /// A transaction sees the entries that it appended and deleted; others see that after the commit.
-async fn a_log_is_read_as_the_transaction_leaves_it(client: &Client) {
+async fn a_log_read_includes_the_writes_of_the_transaction(client: &Client) {
     let group = unique("group");
     let log = client.group_log(&group);
     for (term, index) in [(1, 1), (1, 2), (2, 2), (1, 3)] {
@@ -79,20 +79,20 @@ async fn a_log_is_read_as_the_transaction_leaves_it(client: &Client) {
     assert_eq!(open.get_entry(&group, 9, Some(1)).await.unwrap(), Some(entry(1, 9)));
     for (term, index) in [(1, 1), (1, 9)] {
         let refused = open.append_entry(&group, term, index, "1").await;
-        assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("already")), "{refused:?}");
+        assert!(matches!(&refused, Err(Error::Refused(reason)) if reason.contains("already")), "{refused:?}");
     }
     assert_eq!(open.delete_entries(&group, Indexes { first: 2, last: 3 }).await.unwrap(), 4);
     assert_eq!(open.list_entries(&group, ALL).await.unwrap(), [entry(1, 1), entry(1, 9)]);
     assert_eq!(open.delete_entries(&group, Indexes { first: 2, last: 3 }).await.unwrap(), 0);
     let refused = open.append_entry(&group, 1, 3, "1").await;
-    assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("in another")), "{refused:?}");
-    assert_eq!(places(client, &group).await, [(1, 1), (2, 1), (2, 2), (3, 1)]);
+    assert!(matches!(&refused, Err(Error::Refused(reason)) if reason.contains("in another")), "{refused:?}");
+    assert_eq!(positions(client, &group).await, [(1, 1), (2, 1), (2, 2), (3, 1)]);
     open.commit().await.unwrap();
-    assert_eq!(places(client, &group).await, [(1, 1), (9, 1)]);
+    assert_eq!(positions(client, &group).await, [(1, 1), (9, 1)]);
 }
 
 /// An entry that others append within a range that the transaction has listed is a conflict; elsewhere it is not.
-async fn what_others_append_to_what_was_listed_is_a_conflict(client: &Client) {
+async fn a_concurrent_append_to_a_listed_range_is_a_conflict(client: &Client) {
     let group = unique("group");
     let log = client.group_log(&group);
     log.append(1, 1, "1").await.unwrap();
@@ -126,6 +126,6 @@ async fn what_others_append_to_what_was_listed_is_a_conflict(client: &Client) {
 cases! {
     real_time:
     an_entry_is_appended_together_with_other_changes,
-    a_log_is_read_as_the_transaction_leaves_it,
-    what_others_append_to_what_was_listed_is_a_conflict,
+    a_log_read_includes_the_writes_of_the_transaction,
+    a_concurrent_append_to_a_listed_range_is_a_conflict,
 }

@@ -41,23 +41,23 @@ async fn begin(client: &Client) -> InteractiveTransaction {
 }
 
 /// Why a transaction was aborted.
-fn aborted<T: Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::TransactionAborted(why)) => why,
+fn aborted<T: Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::TransactionAborted(reason)) => reason,
         other => panic!("not aborted: {other:?}"),
     }
 }
 
 /// The reason why a transaction id was refused.
-fn no_transaction<T: Debug>(answer: Result<T>) -> String {
-    match answer {
+fn no_transaction<T: Debug>(result: Result<T>) -> String {
+    match result {
         Err(Error::InvalidArgument { field, rule, .. }) if field == "transaction" => rule,
         other => panic!("not refused as a transaction: {other:?}"),
     }
 }
 
-fn opened<T>(answer: std::result::Result<Response<T>, Status>) -> Result<T> {
-    answer.map(Response::into_inner).map_err(|status| error_from_status(&status))
+fn into_result<T>(result: std::result::Result<Response<T>, Status>) -> Result<T> {
+    result.map(Response::into_inner).map_err(|status| error_from_status(&status))
 }
 
 fn message(id: &str, to: &str) -> Message {
@@ -66,7 +66,7 @@ fn message(id: &str, to: &str) -> Message {
 
 /// A transaction reads its own writes with every kind of read, others do not see them before the commit, and all appear at one
 /// revision.
-async fn its_own_writes_are_read_and_committed_at_one_revision(client: &Client) {
+async fn a_transaction_reads_its_own_writes_and_commits_at_one_revision(client: &Client) {
     for isolation in LEVELS {
         let name = unique("held");
         let open = client.begin_interactive(isolation).await.unwrap();
@@ -115,7 +115,7 @@ async fn its_own_writes_are_read_and_committed_at_one_revision(client: &Client) 
 }
 
 /// The last of several writes of a key counts, and conditions are checked against what the transaction sees.
-async fn writes_follow_each_other_as_outside(client: &Client) {
+async fn writes_build_on_each_other_as_outside_a_transaction(client: &Client) {
     for isolation in LEVELS {
         let name = unique("held");
         let outside = client.kv(&name);
@@ -160,8 +160,8 @@ async fn writes_follow_each_other_as_outside(client: &Client) {
         let old = outside.get("old").await.unwrap().metadata;
         assert_eq!((old.version, old.mod_revision), (2, revision));
         assert_eq!(old.attributes.as_deref(), Some("{\"kept\":true,\"seen\":1}"));
-        let gone = outside.get("gone").await.unwrap();
-        assert_eq!((gone.value, gone.metadata.attributes_revision), (Value::Json("9".into()), 0));
+        let deleted = outside.get("gone").await.unwrap();
+        assert_eq!((deleted.value, deleted.metadata.attributes_revision), (Value::Json("9".into()), 0));
         assert!(!outside.has("new").await.unwrap());
     }
 }
@@ -199,8 +199,8 @@ async fn namespaces_are_created_in_a_transaction(client: &Client) {
     left.kv(unique("held")).set(set("x", 1)).await.unwrap();
     right.kv(unique("held")).set(set("x", 1)).await.unwrap();
     left.commit().await.unwrap();
-    let why = aborted(right.commit().await);
-    assert!(why.contains("namespaces was changed by others"), "{why}");
+    let message = aborted(right.commit().await);
+    assert!(message.contains("namespaces was changed by others"), "{message}");
 }
 
 /// The commit is refused if others filled the namespace up to its limit meanwhile. The error names the namespace.
@@ -222,7 +222,7 @@ async fn a_namespace_that_others_filled_refuses_the_commit(client: &Client) {
 }
 
 /// All reads show one revision, whatever others write meanwhile.
-async fn a_serializable_one_reads_one_revision(client: &Client) {
+async fn a_serializable_transaction_reads_one_revision(client: &Client) {
     let name = unique("held");
     let kv = client.kv(&name);
     kv.set_many(vec![set("a", 1), set("b", 1)]).await.unwrap();
@@ -243,7 +243,7 @@ async fn a_serializable_one_reads_one_revision(client: &Client) {
 
 /// A serializable transaction is aborted if others changed what it read: no lost updates, write skew or phantoms. The error names
 /// the conflict.
-async fn what_others_changed_aborts_by_name(client: &Client) {
+async fn a_concurrent_change_aborts_the_commit_and_names_the_conflict(client: &Client) {
     let name = unique("held");
     let kv = client.kv(&name);
     let in_namespace = |key: &str| format!("{key} in namespace {name} was changed by others");
@@ -323,7 +323,7 @@ async fn what_others_changed_aborts_by_name(client: &Client) {
 }
 
 /// Writes without reads cause no conflict, nor do changes of other keys than those that were read.
-async fn what_was_not_read_does_not_abort(client: &Client) {
+async fn a_change_to_unread_data_does_not_abort(client: &Client) {
     let name = unique("held");
     let kv = client.kv(&name);
     kv.set_many(vec![set("x", 0), set("y", 0)]).await.unwrap();
@@ -342,7 +342,7 @@ async fn what_was_not_read_does_not_abort(client: &Client) {
 
 /// With read-committed, a transaction sees commits of others, and updates can be lost. Conditions of writes are still checked at
 /// the commit.
-async fn read_committed_checks_what_writes_were_decided_on(client: &Client) {
+async fn read_committed_checks_the_reads_that_writes_depend_on(client: &Client) {
     for isolation in [Isolation::ReadCommitted, Isolation::ReadUncommitted] {
         let name = unique("held");
         let kv = client.kv(&name);
@@ -417,7 +417,7 @@ async fn a_rollback_leaves_nothing(client: &Client) {
 }
 
 /// Errors distinguish finished transactions, unknown ids, and malformed ids.
-async fn names_that_mean_nothing_are_refused(client: &Client) {
+async fn finished_unknown_and_malformed_transaction_ids_are_refused(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
     let id = open.id().to_owned();
@@ -433,25 +433,25 @@ async fn names_that_mean_nothing_are_refused(client: &Client) {
 
     let other = format!("{}{}", &id[..id.len() - 4], if id.ends_with("0000") { "1111" } else { "0000" });
     for id in [other.as_str(), "nothing", "", "tx-1-1-xyz"] {
-        for answer in [
+        for result in [
             client.commit_interactive(id).await.map(drop),
             client.rollback_interactive(id).await,
             client.inside(id).unwrap().state().put(&name, "x").await.map(drop),
         ] {
-            assert!(no_transaction(answer).starts_with("Invalid transaction id"), "{id}");
+            assert!(no_transaction(result).starts_with("Invalid transaction id"), "{id}");
         }
     }
     assert_missing(client.state().get(&name).await, "state", &name);
     let mut storage = StorageClient::new(leader(client).await);
-    let unknown = opened(storage.begin_transaction(BeginTransactionRequest { isolation: 9, timeout_ms: 0 }).await);
+    let unknown = into_result(storage.begin_transaction(BeginTransactionRequest { isolation: 9, timeout_ms: 0 }).await);
     assert_eq!(invalid_field(unknown), "isolation");
     let long = limits::TRANSACTION_TIMEOUT_MAX_MS + 1;
-    let long = opened(storage.begin_transaction(BeginTransactionRequest { isolation: 0, timeout_ms: long }).await);
+    let long = into_result(storage.begin_transaction(BeginTransactionRequest { isolation: 0, timeout_ms: long }).await);
     assert_eq!(invalid_field(long), "timeout_ms");
 }
 
 /// Calls that cannot be part of a transaction are refused, and not executed outside of it. The transaction stays open.
-async fn calls_that_cannot_belong_are_refused_by_name(client: &Client) {
+async fn non_transactional_calls_are_refused_with_a_specific_error(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
     open.kv(&name).set(set("x", 1)).await.unwrap();
@@ -467,8 +467,8 @@ async fn calls_that_cannot_belong_are_refused_by_name(client: &Client) {
             inside.commit(meshstore::client::Transaction::default().put_state(&name, "x")).await.map(drop),
         ),
     ];
-    for (call, answer) in refusals {
-        assert_eq!(answer, Err(Error::Refused(format!("{call} cannot be part of a transaction"))));
+    for (call, result) in refusals {
+        assert_eq!(result, Err(Error::Refused(format!("{call} cannot be part of a transaction"))));
     }
     let stale = inside.clone().with_read(ReadMode::Stale(Duration::from_secs(5)));
     assert_eq!(invalid_field(stale.kv(&name).get("x").await), "read.mode");
@@ -479,20 +479,20 @@ async fn calls_that_cannot_belong_are_refused_by_name(client: &Client) {
 }
 
 /// A transaction ends after its timeout, and writes nothing then.
-async fn a_transaction_ends_when_its_time_is_over(client: &Client) {
+async fn a_transaction_ends_at_its_timeout(client: &Client) {
     let name = unique("held");
     let open = client.begin_interactive_for(Isolation::Serializable, Duration::from_millis(100)).await.unwrap();
     assert_eq!(open.expires_in(), Duration::from_millis(100));
-    let why = loop {
+    let reason = loop {
         match open.state().put(&name, "x").await {
             Ok(_) => {}
-            Err(Error::TransactionAborted(why)) => break why,
+            Err(Error::TransactionAborted(reason)) => break reason,
             Err(error) => panic!("{error}"),
         }
     };
-    assert_eq!(why, "it timed out after 100 ms; nothing of it was written");
-    assert_eq!(aborted(open.state().get(&name).await), why);
-    assert_eq!(aborted(open.clone().commit_strict().await), why);
+    assert_eq!(reason, "it timed out after 100 ms; nothing of it was written");
+    assert_eq!(aborted(open.state().get(&name).await), reason);
+    assert_eq!(aborted(open.clone().commit_strict().await), reason);
     assert_missing(client.state().get(&name).await, "state", &name);
     assert_eq!(begin(client).await.expires_in(), Duration::from_secs(30));
 }
@@ -501,23 +501,23 @@ async fn a_transaction_ends_when_its_time_is_over(client: &Client) {
 async fn open_transactions_are_bounded(client: &Client) {
     let mut storage = StorageClient::new(leader(client).await);
     let mut ids = Vec::new();
-    let why = loop {
+    let message = loop {
         let request = BeginTransactionRequest { isolation: 1, timeout_ms: 60_000 };
-        match opened(storage.begin_transaction(request).await) {
+        match into_result(storage.begin_transaction(request).await) {
             Ok(begun) => ids.push(begun.transaction),
             Err(Error::ResourceExhausted { reason, .. }) => break reason,
             Err(error) => panic!("{error}"),
         }
     };
-    assert!(ids.len() <= limits::OPEN_TRANSACTIONS_PER_PRINCIPAL && why.contains("256 transactions"), "{why}");
+    assert!(ids.len() <= limits::OPEN_TRANSACTIONS_PER_PRINCIPAL && message.contains("256 transactions"), "{message}");
     for transaction in ids {
-        opened(storage.rollback(RollbackTransactionRequest { transaction }).await).unwrap();
+        into_result(storage.rollback(RollbackTransactionRequest { transaction }).await).unwrap();
     }
     begin(client).await.rollback().await.unwrap();
 }
 
 /// The size of a transaction is limited. The call that exceeds it is refused; the earlier ones can still be committed.
-async fn what_a_transaction_holds_is_bounded(client: &Client) {
+async fn the_size_of_a_transaction_is_bounded(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
     let kv = open.kv(&name);
@@ -529,7 +529,7 @@ async fn what_a_transaction_holds_is_bounded(client: &Client) {
     kv.set(Set::new("4", Value::Bytes(vec![7; limits::VALUE_BYTES - 8_000].into()))).await.unwrap();
     assert_eq!(invalid_field(kv.set(Set::new("5", large())).await), "transaction");
     let by_accident = open.clone().commit_strict().await;
-    assert!(matches!(&by_accident, Err(Error::Refused(why)) if why.contains("Storage/Set")), "{by_accident:?}");
+    assert!(matches!(&by_accident, Err(Error::Refused(reason)) if reason.contains("Storage/Set")), "{by_accident:?}");
     open.commit().await.unwrap();
     assert_eq!(client.kv(&name).count().await.unwrap(), 4);
     let open = begin(client).await;
@@ -552,12 +552,12 @@ async fn what_a_transaction_holds_is_bounded(client: &Client) {
             }
         }
     }
-    assert!(matches!(refused, Some(Error::Refused(why)) if why.contains("has read more than can be checked")));
+    assert!(matches!(refused, Some(Error::Refused(reason)) if reason.contains("has read more than can be checked")));
 }
 
-/// A repeated commit gets the same answer as the first, even if the leader does not know the transaction any more. If the first
+/// A repeated commit gets the same response as the first, even if the leader does not know the transaction any more. If the first
 /// one wrote nothing, no repetition can.
-async fn a_repeated_commit_answers_as_the_first(client: &Client) {
+async fn a_repeated_commit_returns_the_first_result(client: &Client) {
     let name = unique("held");
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -565,7 +565,7 @@ async fn a_repeated_commit_answers_as_the_first(client: &Client) {
     let mut commit = async |sequence, attempt, transaction: &str| {
         let attempt = Some(Attempt { session, sequence, answered_below: 1, attempt });
         let request = CommitTransactionRequest { attempt, transaction: transaction.into(), despite_refusals: false };
-        opened(storage.commit(request).await).map(|written| written.revision)
+        into_result(storage.commit(request).await).map(|written| written.revision)
     };
     let open = begin(client).await;
     open.kv(&name).set(set("x", 1)).await.unwrap();
@@ -585,11 +585,11 @@ async fn a_repeated_commit_answers_as_the_first(client: &Client) {
     assert!(aborted(commit(3, 1, &of_another).await).contains("lost with its leader; nothing of it was written"));
     assert!(aborted(commit(4, 2, &of_another).await).contains("lost with its leader; nothing of it was written"));
     // The call number was used for another transaction, so this call is refused. Shortly after the start of a cluster, before all
-    // members are known to support that check, it still gets the answer of the first call.
+    // members are known to support that check, it still gets the response of the first call.
     let other = commit(1, 4, &of_another).await;
     assert!(other == Ok(first) || invalid_field(other) == "attempt.sequence");
-    let why = aborted(client.inside(&of_another).unwrap().state().get("x").await);
-    assert!(why.contains("lost with its leader"), "{why}");
+    let reason = aborted(client.inside(&of_another).unwrap().state().get("x").await);
+    assert!(reason.contains("lost with its leader"), "{reason}");
 
     let racing = begin(client).await;
     let reading = begin(client).await;
@@ -597,15 +597,15 @@ async fn a_repeated_commit_answers_as_the_first(client: &Client) {
     racing.kv(&name).set(set("x", before + 1)).await.unwrap();
     number(&reading.kv(&name), "x").await;
     client.kv(&name).set(set("x", 5)).await.unwrap();
-    let why = aborted(commit(5, 1, racing.id()).await);
-    assert_eq!(aborted(commit(5, 2, racing.id()).await), why);
+    let reason = aborted(commit(5, 1, racing.id()).await);
+    assert_eq!(aborted(commit(5, 2, racing.id()).await), reason);
     let at = commit(6, 1, reading.id()).await.unwrap();
     assert_eq!(commit(6, 2, reading.id()).await, Ok(at));
     assert_eq!(number(&client.kv(&name), "x").await, 5);
 }
 
 /// A repeated call in a transaction is executed once.
-async fn a_repeated_call_in_a_transaction_is_done_once(client: &Client) {
+async fn a_repeated_call_in_a_transaction_is_executed_once(client: &Client) {
     let name = unique("held");
     let wire = leader(client).await;
     let session = session(&wire).await;
@@ -617,7 +617,7 @@ async fn a_repeated_call_in_a_transaction_is_done_once(client: &Client) {
         let request = meshstore::proto::v1::StorageSetRequest { attempt, namespace: name.clone(), set };
         let mut request = tonic::Request::new(request);
         request.metadata_mut().insert("meshstore-transaction", open.id().parse().unwrap());
-        opened(storage.set(request).await)
+        into_result(storage.set(request).await)
     };
     let first = create(1, 1).await.unwrap();
     assert_eq!(create(1, 2).await, Ok(first));
@@ -646,7 +646,7 @@ async fn a_transaction_is_reached_through_every_node(client: &Client) {
 }
 
 /// For other principals, a transaction does not exist.
-async fn a_transaction_is_whose_it_is(client: &Client) {
+async fn a_transaction_is_restricted_to_its_owner(client: &Client) {
     let address = client.cluster().status(false).await.unwrap().members[0].client_address.clone();
     // Without TLS, all callers are the same principal.
     let Some(stranger) = harness::stranger(&address).await else { return };
@@ -655,16 +655,17 @@ async fn a_transaction_is_whose_it_is(client: &Client) {
     open.state().put(&name, "x").await.unwrap();
     let mut storage = StorageClient::new(stranger);
     let transaction = open.id().to_owned();
-    let rolled = opened(storage.rollback(RollbackTransactionRequest { transaction: transaction.clone() }).await);
+    let rolled = into_result(storage.rollback(RollbackTransactionRequest { transaction: transaction.clone() }).await);
     assert!(no_transaction(rolled).contains("names no open transaction of yours"));
-    let committed =
-        opened(storage.commit(CommitTransactionRequest { attempt: None, transaction, despite_refusals: false }).await);
+    let committed = into_result(
+        storage.commit(CommitTransactionRequest { attempt: None, transaction, despite_refusals: false }).await,
+    );
     assert!(no_transaction(committed).contains("names no open transaction of yours"));
     open.commit().await.unwrap();
 }
 
 /// Concurrent transfers between accounts keep the total, and every reader sees that total.
-async fn many_transfers_at_once_keep_the_sum(client: &Client) {
+async fn concurrent_transfers_preserve_the_sum(client: &Client) {
     const ACCOUNTS: usize = 4;
     let name = unique("held");
     let account = |n: usize| format!("account/{}", n % ACCOUNTS);
@@ -728,7 +729,7 @@ async fn calls_of_one_transaction_wait_for_each_other(client: &Client) {
 }
 
 /// A query includes the uncommitted writes of the transaction, also if it uses an index. New matches by others are a conflict.
-async fn queries_see_what_waits_and_are_checked(client: &Client) {
+async fn queries_see_uncommitted_writes_and_detect_phantoms(client: &Client) {
     let name = unique("held");
     let kv = client.kv(&name);
     let person = |key: &str, age: u32| Set::new(key, Value::Json(json!({ "age": age }).to_string()));
@@ -748,7 +749,7 @@ async fn queries_see_what_waits_and_are_checked(client: &Client) {
 }
 
 /// A commit with a fencing token is refused after the lock was lost, even if the transaction is empty.
-async fn a_commit_heeds_its_fence(client: &Client) {
+async fn a_commit_checks_its_fence(client: &Client) {
     let lock = unique("lock");
     let key = unique("held");
     let held = client.lock(&lock).acquire(Duration::from_secs(60)).await.unwrap();
@@ -770,30 +771,30 @@ async fn a_commit_heeds_its_fence(client: &Client) {
 
 cases! {
     real_time:
-    its_own_writes_are_read_and_committed_at_one_revision,
-    writes_follow_each_other_as_outside,
+    a_transaction_reads_its_own_writes_and_commits_at_one_revision,
+    writes_build_on_each_other_as_outside_a_transaction,
     namespaces_are_created_in_a_transaction,
     a_namespace_that_others_filled_refuses_the_commit,
-    a_serializable_one_reads_one_revision,
-    what_others_changed_aborts_by_name,
-    what_was_not_read_does_not_abort,
-    read_committed_checks_what_writes_were_decided_on,
+    a_serializable_transaction_reads_one_revision,
+    a_concurrent_change_aborts_the_commit_and_names_the_conflict,
+    a_change_to_unread_data_does_not_abort,
+    read_committed_checks_the_reads_that_writes_depend_on,
     a_rollback_leaves_nothing,
-    names_that_mean_nothing_are_refused,
-    calls_that_cannot_belong_are_refused_by_name,
+    finished_unknown_and_malformed_transaction_ids_are_refused,
+    non_transactional_calls_are_refused_with_a_specific_error,
     open_transactions_are_bounded,
-    what_a_transaction_holds_is_bounded,
-    a_repeated_commit_answers_as_the_first,
-    a_repeated_call_in_a_transaction_is_done_once,
+    the_size_of_a_transaction_is_bounded,
+    a_repeated_commit_returns_the_first_result,
+    a_repeated_call_in_a_transaction_is_executed_once,
     a_transaction_is_reached_through_every_node,
-    a_transaction_is_whose_it_is,
-    many_transfers_at_once_keep_the_sum,
+    a_transaction_is_restricted_to_its_owner,
+    concurrent_transfers_preserve_the_sum,
     calls_of_one_transaction_wait_for_each_other,
-    queries_see_what_waits_and_are_checked,
-    a_commit_heeds_its_fence,
+    queries_see_uncommitted_writes_and_detect_phantoms,
+    a_commit_checks_its_fence,
 }
 
 cases! {
     simulated_time:
-    a_transaction_ends_when_its_time_is_over,
+    a_transaction_ends_at_its_timeout,
 }

@@ -15,9 +15,9 @@ use crate::contract::cases::{broker::documents::service, cases};
 
 const LEVELS: [Isolation; 3] = [Isolation::Serializable, Isolation::ReadCommitted, Isolation::ReadUncommitted];
 
-fn aborted<T: Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::TransactionAborted(why)) => why,
+fn aborted<T: Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::TransactionAborted(reason)) => reason,
         other => panic!("not aborted: {other:?}"),
     }
 }
@@ -92,12 +92,12 @@ async fn documents_of_several_collections_are_written_together(client: &Client) 
 }
 
 /// `find_and_update` returns the document before or after the change, including earlier changes of the same transaction.
-async fn a_document_is_changed_and_shown_in_a_transaction(client: &Client) {
+async fn a_document_is_updated_and_returned_in_a_transaction(client: &Client) {
     let accounts = Accounts::new(client).await;
     accounts.users.insert(&json!({"_id": "a", "email": "a", "n": 1})).await.unwrap();
     let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
     let (users, _) = accounts.inside(&open);
-    let wanted = |filter: Json, before: bool, upsert: bool| {
+    let request = |filter: Json, before: bool, upsert: bool| {
         let filter = filter.to_string();
         let update = json!({"$inc": {"n": 1}}).to_string();
         FindAndUpdate {
@@ -107,7 +107,7 @@ async fn a_document_is_changed_and_shown_in_a_transaction(client: &Client) {
         }
     };
     let n = async |filter: Json, before, upsert| {
-        let shown = users.find_and_update(wanted(filter, before, upsert)).await.unwrap();
+        let shown = users.find_and_update(request(filter, before, upsert)).await.unwrap();
         shown.map(|shown| (shown.version, shown.parse::<Json>().unwrap()["n"].as_i64().unwrap()))
     };
     assert_eq!(n(json!({"_id": "a"}), true, false).await, Some((1, 1)));
@@ -122,7 +122,7 @@ async fn a_document_is_changed_and_shown_in_a_transaction(client: &Client) {
     assert_eq!(accounts.users.count(&json!({"email": "new", "n": 2})).await.unwrap(), 1);
 }
 
-/// A rollback leaves no document, but the operations are in the audit trail, since their answers may have revealed data.
+/// A rollback leaves no document, but the operations are in the audit trail, since their responses may have revealed data.
 async fn a_rollback_leaves_no_document(client: &Client) {
     let accounts = Accounts::new(client).await;
     accounts.users.insert(&json!({"_id": "old", "email": "old"})).await.unwrap();
@@ -135,14 +135,14 @@ async fn a_rollback_leaves_no_document(client: &Client) {
     assert_eq!(ids(&accounts.users, &json!({})).await, ["old"]);
     assert!(ids(&accounts.profiles, &json!({})).await.is_empty());
     accounts.users.insert(&json!({"_id": "b", "email": "a"})).await.expect("the address is free");
-    let of = AuditFilter {
+    let filter = AuditFilter {
         collection: format!("{}.users", accounts.service),
         outcome: Some(AuditOutcome::Failed),
         ..AuditFilter::default()
     };
     loop {
         // The trail is written with a short delay.
-        let tried = client.audit().last(&of, 10).await.unwrap();
+        let tried = client.audit().last(&filter, 10).await.unwrap();
         let operations: Vec<&str> = tried.iter().map(|one| one.entry.operation.as_str()).collect();
         if operations.len() >= 2 {
             assert_eq!(operations, ["insert", "delete"]);
@@ -153,7 +153,7 @@ async fn a_rollback_leaves_no_document(client: &Client) {
 }
 
 /// A transaction is aborted if others changed a document that it read or that its filter matches. The error names the document.
-async fn what_others_changed_of_documents_aborts(client: &Client) {
+async fn a_concurrent_document_change_aborts_the_commit(client: &Client) {
     let accounts = Accounts::new(client).await;
     let users = &accounts.users;
     let service = &accounts.service;
@@ -166,8 +166,8 @@ async fn what_others_changed_of_documents_aborts(client: &Client) {
         let (inside, _) = accounts.inside(&open);
         inside.update(&json!({"_id": "a"}), &add).await.unwrap();
         users.update(&json!({"_id": "a"}), &add).await.unwrap();
-        let why = aborted(open.commit().await);
-        assert!(why.contains(&format!("the document a in {service}.users was changed by others")), "{why}");
+        let reason = aborted(open.commit().await);
+        assert!(reason.contains(&format!("the document a in {service}.users was changed by others")), "{reason}");
     }
     // Changes of other documents cause no conflict, even if they are in the same indexes.
     let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
@@ -185,21 +185,21 @@ async fn what_others_changed_of_documents_aborts(client: &Client) {
     aborted(open.commit().await);
     assert_eq!(users.count(&json!({"found": true})).await.unwrap(), 0);
     // A revoked grant, and a changed declaration of the collection.
-    let reader = service_of_another(&accounts).await;
+    let reader = other_service(&accounts).await;
     let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
-    let theirs = open.client().broker(&reader).collection(format!("{service}.users"));
-    theirs.update(&json!({"_id": "a"}), &add).await.unwrap();
+    let foreign = open.client().broker(&reader).collection(format!("{service}.users"));
+    foreign.update(&json!({"_id": "a"}), &add).await.unwrap();
     users.revoke(&reader).await.unwrap();
     aborted(open.commit().await);
     let open = client.begin_interactive(Isolation::ReadCommitted).await.unwrap();
     accounts.inside(&open).0.update(&json!({"_id": "a"}), &add).await.unwrap();
     users.declare(Declaration::new().index(IndexSpec::ascending("n"))).await.unwrap();
-    let why = aborted(open.commit().await);
-    assert!(why.contains(&format!("the collection {service}.users")), "{why}");
+    let reason = aborted(open.commit().await);
+    assert!(reason.contains(&format!("the collection {service}.users")), "{reason}");
     assert_eq!(read(users, "a").await["n"], 2);
 }
 
-async fn service_of_another(accounts: &Accounts) -> String {
+async fn other_service(accounts: &Accounts) -> String {
     let other = service();
     accounts.users.grant_access(&other, Permission::Write, "", None).await.unwrap();
     other
@@ -248,14 +248,14 @@ async fn constraints_hold_across_collections(client: &Client) {
     assert_eq!(data.query("users", DataQuery::default()).await.unwrap().len(), 2);
     let refused = open.client().broker(&accounts.service).collection("users").declare(Declaration::new()).await;
     assert!(
-        matches!(&refused, Err(Error::Refused(why)) if why.contains("cannot be part of a transaction")),
+        matches!(&refused, Err(Error::Refused(reason)) if reason.contains("cannot be part of a transaction")),
         "{refused:?}"
     );
     open.rollback().await.unwrap();
 }
 
 /// A cascade must not delete a document that was changed to refer to another one before the commit.
-async fn a_document_that_belongs_to_another_by_now_stays(client: &Client) {
+async fn a_cascade_conflicts_with_a_concurrently_changed_reference(client: &Client) {
     for isolation in LEVELS {
         let accounts = Accounts::new(client).await;
         accounts
@@ -275,7 +275,7 @@ async fn a_document_that_belongs_to_another_by_now_stays(client: &Client) {
 }
 
 /// An error about an existing document counts as a read of it: the commit fails if that document was deleted meanwhile.
-async fn what_a_refusal_has_shown_must_still_be_so(client: &Client) {
+async fn a_duplicate_error_counts_as_a_read_of_the_existing_document(client: &Client) {
     for each in [true, false] {
         let accounts = Accounts::new(client).await;
         accounts
@@ -286,8 +286,8 @@ async fn what_a_refusal_has_shown_must_still_be_so(client: &Client) {
         let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
         let (users, profiles) = accounts.inside(&open);
         if each {
-            let told = users.insert_each([json!({"_id": "a"}), json!({"_id": "c", "email": "c"})]).await.unwrap();
-            assert!(!told[0].error.is_empty() && told[1].error.is_empty(), "{told:?}");
+            let results = users.insert_each([json!({"_id": "a"}), json!({"_id": "c", "email": "c"})]).await.unwrap();
+            assert!(!results[0].error.is_empty() && results[1].error.is_empty(), "{results:?}");
         } else {
             let taken = users.replace("b", &json!({"email": "e"})).await;
             assert!(matches!(taken, Err(Error::AlreadyExists { .. })), "{taken:?}");
@@ -323,8 +323,8 @@ async fn a_search_conflicts_only_within_its_index_range(client: &Client) {
         inside.update(&json!({"_id": "a"}), &json!({"plan": "paid"})).await.unwrap();
         users.insert(&other).await.unwrap();
         match open.commit().await {
-            Err(Error::TransactionAborted(why)) => {
-                assert!(conflicts && why.contains("of the index"), "{filter}: {why}")
+            Err(Error::TransactionAborted(reason)) => {
+                assert!(conflicts && reason.contains("of the index"), "{filter}: {reason}")
             }
             committed => assert!(!conflicts && committed.is_ok(), "{filter} beside {other}: {committed:?}"),
         }
@@ -347,7 +347,7 @@ async fn writes_conflict_only_with_those_of_the_same_rows(client: &Client) {
             accounts.users.insert(&json!({"_id": other, "email": other})).await.unwrap();
             accounts.profiles.insert(&json!({"user": other})).await.unwrap();
             match open.commit().await {
-                Err(Error::TransactionAborted(why)) => assert!(conflicts, "{level:?}: {why}"),
+                Err(Error::TransactionAborted(reason)) => assert!(conflicts, "{level:?}: {reason}"),
                 committed => assert!(!conflicts && committed.is_ok(), "{level:?}: {committed:?}"),
             }
         }
@@ -386,10 +386,10 @@ cases! {
     an_upsert_conflicts_with_a_document_that_begins_to_match,
     concurrent_upserts_insert_once,
     documents_of_several_collections_are_written_together,
-    a_document_is_changed_and_shown_in_a_transaction,
+    a_document_is_updated_and_returned_in_a_transaction,
     a_rollback_leaves_no_document,
-    what_others_changed_of_documents_aborts,
+    a_concurrent_document_change_aborts_the_commit,
     constraints_hold_across_collections,
-    a_document_that_belongs_to_another_by_now_stays,
-    what_a_refusal_has_shown_must_still_be_so,
+    a_cascade_conflicts_with_a_concurrently_changed_reference,
+    a_duplicate_error_counts_as_a_read_of_the_existing_document,
 }

@@ -30,16 +30,16 @@ fn with_status(status: &str) -> Filter {
     Filter::of("status", Operator::Eq, status).unwrap()
 }
 
-fn aborted<T: Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::TransactionAborted(why)) => why,
+fn aborted<T: Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::TransactionAborted(reason)) => reason,
         other => panic!("not aborted: {other:?}"),
     }
 }
 
-fn refused<T: Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::Refused(why)) => why,
+fn refused<T: Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::Refused(reason)) => reason,
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -53,7 +53,7 @@ async fn indexed(client: &Client, name: &str) {
 }
 
 /// A transaction reads an older revision, so it can still use an index that was dropped after it began.
-async fn an_index_that_is_dropped_meanwhile_harms_nobody(client: &Client) {
+async fn a_concurrently_dropped_index_is_harmless(client: &Client) {
     let name = unique("hazard");
     let kv = client.kv(&name);
     kv.set_many(vec![job("a", "new"), job("b", "new")]).await.unwrap();
@@ -76,7 +76,7 @@ async fn an_index_that_is_dropped_meanwhile_harms_nobody(client: &Client) {
     assert_eq!(kv.query(with_status("new")).all().await.unwrap().len(), 2, "the node lives");
 }
 
-async fn a_namespace_that_others_change_ends_what_stands_on_it(client: &Client) {
+async fn a_concurrent_namespace_change_aborts_dependent_transactions(client: &Client) {
     let name = unique("hazard");
     client.kv(&name).set(job("a", "new")).await.unwrap();
     indexed(client, &name).await;
@@ -84,8 +84,8 @@ async fn a_namespace_that_others_change_ends_what_stands_on_it(client: &Client) 
     let change = NamespaceChange { max_entries: Some(100), ..NamespaceChange::default() };
     open.namespaces().modify(&name, change).await.unwrap();
     client.kv(&name).drop_index("status").await.unwrap();
-    let why = aborted(open.kv(&name).query(with_status("new")).all().await);
-    assert!(why.contains(&format!("namespace {name} was changed by others")), "{why}");
+    let reason = aborted(open.kv(&name).query(with_status("new")).all().await);
+    assert!(reason.contains(&format!("namespace {name} was changed by others")), "{reason}");
     aborted(open.commit().await);
     // Two transactions that create a namespace are given the same internal number for it; only one can be committed.
     let mine = unique("hazard");
@@ -98,7 +98,7 @@ async fn a_namespace_that_others_change_ends_what_stands_on_it(client: &Client) 
 }
 
 /// A transaction that changes the results of a query while it pages through them sees each result exactly once.
-async fn pages_go_on_behind_what_was_changed(client: &Client) {
+async fn pages_continue_after_changed_keys(client: &Client) {
     for (isolation, index) in LEVELS.into_iter().flat_map(|level| [(level, false), (level, true)]) {
         let name = unique("hazard");
         client.kv(&name).set_many((0..25).map(|n| job(&format!("{n:02}"), "new")).collect()).await.unwrap();
@@ -167,7 +167,7 @@ async fn a_late_attempt_overwrites_nothing(client: &Client) {
 }
 
 /// A value that is deleted and written again has no attributes. If others set attributes meanwhile, the transaction is aborted.
-async fn attributes_of_what_was_deleted_do_not_come_back(client: &Client) {
+async fn attributes_of_a_deleted_value_do_not_reappear(client: &Client) {
     for isolation in LEVELS {
         let name = unique("hazard");
         let kv = client.kv(&name);
@@ -189,7 +189,7 @@ async fn attributes_of_what_was_deleted_do_not_come_back(client: &Client) {
     }
 }
 
-async fn what_is_not_committed_was_at_no_revision(client: &Client) {
+async fn historical_reads_do_not_see_uncommitted_writes(client: &Client) {
     let name = unique("hazard");
     let settings = NamespaceSettings { history: 3, ..NamespaceSettings::default() };
     client.namespaces().create(&name, "{}", settings).await.unwrap();
@@ -207,7 +207,7 @@ async fn what_is_not_committed_was_at_no_revision(client: &Client) {
 }
 
 /// Fences are checked against the current locks, not against the revision that the transaction reads.
-async fn fences_are_looked_at_when_the_call_is_made(client: &Client) {
+async fn fences_are_checked_when_the_call_is_made(client: &Client) {
     for isolation in LEVELS {
         let lock = unique("lock");
         let key = unique("hazard");
@@ -224,7 +224,7 @@ async fn fences_are_looked_at_when_the_call_is_made(client: &Client) {
         }
         first.commit().await.unwrap();
         held.release().await.unwrap();
-        let lost = |answer: Result<()>| assert!(matches!(answer, Err(Error::Fenced { .. })), "{answer:?}");
+        let lost = |result: Result<()>| assert!(matches!(result, Err(Error::Fenced { .. })), "{result:?}");
         let fenced = second.client().with_fence(fence.clone());
         lost(fenced.state().put(&key, "y").await.map(drop));
         lost(fenced.kv(&key).set(set("x", 2)).await.map(drop));
@@ -238,7 +238,7 @@ async fn fences_are_looked_at_when_the_call_is_made(client: &Client) {
 }
 
 /// For a long list, the commit only checks whether the namespace was changed, instead of reading the list again.
-async fn a_long_list_counts_as_its_namespace(client: &Client) {
+async fn a_long_list_conflicts_with_any_change_in_its_namespace(client: &Client) {
     let name = unique("hazard");
     let kv = client.kv(&name);
     for part in 0..3 {
@@ -262,7 +262,7 @@ async fn a_long_list_counts_as_its_namespace(client: &Client) {
 
 /// The limit of deleted records applies to the whole transaction. The call that exceeds it is refused; the earlier ones can be
 /// committed.
-async fn what_could_not_be_committed_is_refused_before(client: &Client) {
+async fn a_call_that_would_exceed_a_commit_limit_is_refused_early(client: &Client) {
     let name = unique("hazard");
     let kv = client.kv(&name);
     let keys = |part: usize| (0..1_024).map(move |n| format!("{part}/{n:04}"));
@@ -274,9 +274,9 @@ async fn what_could_not_be_committed_is_refused_before(client: &Client) {
     for part in 0..3 {
         assert_eq!(open.kv(&name).delete_many(keys(part).collect()).await.unwrap().len(), 1_024);
     }
-    let why = refused(open.kv(&name).delete_many(keys(3).collect()).await);
-    assert!(why.starts_with("deleting the value 3/"), "{why}");
-    assert!(why.contains("too many records at once: one transaction deletes at most 4096"), "{why}");
+    let reason = refused(open.kv(&name).delete_many(keys(3).collect()).await);
+    assert!(reason.starts_with("deleting the value 3/"), "{reason}");
+    assert!(reason.contains("too many records at once: one transaction deletes at most 4096"), "{reason}");
     open.commit().await.unwrap();
     assert_eq!(kv.count().await.unwrap(), 1_024);
     // A read that exceeds the limit is refused, and the transaction can continue.
@@ -298,13 +298,13 @@ async fn what_could_not_be_committed_is_refused_before(client: &Client) {
 
 cases! {
     real_time:
-    an_index_that_is_dropped_meanwhile_harms_nobody,
-    a_namespace_that_others_change_ends_what_stands_on_it,
-    pages_go_on_behind_what_was_changed,
+    a_concurrently_dropped_index_is_harmless,
+    a_concurrent_namespace_change_aborts_dependent_transactions,
+    pages_continue_after_changed_keys,
     a_late_attempt_overwrites_nothing,
-    attributes_of_what_was_deleted_do_not_come_back,
-    what_is_not_committed_was_at_no_revision,
-    fences_are_looked_at_when_the_call_is_made,
-    a_long_list_counts_as_its_namespace,
-    what_could_not_be_committed_is_refused_before,
+    attributes_of_a_deleted_value_do_not_reappear,
+    historical_reads_do_not_see_uncommitted_writes,
+    fences_are_checked_when_the_call_is_made,
+    a_long_list_conflicts_with_any_change_in_its_namespace,
+    a_call_that_would_exceed_a_commit_limit_is_refused_early,
 }

@@ -37,14 +37,14 @@ async fn begin(client: &Client, isolation: Isolation) -> InteractiveTransaction 
     client.begin_interactive(isolation).await.unwrap()
 }
 
-fn refusal<T: std::fmt::Debug>(answer: Result<T>) -> String {
-    match answer {
-        Err(Error::Refused(why)) => why,
+fn refusal<T: std::fmt::Debug>(result: Result<T>) -> String {
+    match result {
+        Err(Error::Refused(reason)) => reason,
         other => panic!("not refused: {other:?}"),
     }
 }
 
-async fn changes_of_the_topology_go_with_other_records(client: &Client) {
+async fn topology_changes_commit_together_with_other_records(client: &Client) {
     for isolation in LEVELS {
         let transaction = begin(client, isolation).await;
         let topology = transaction.topology().by("ops", "together");
@@ -69,8 +69,8 @@ async fn changes_of_the_topology_go_with_other_records(client: &Client) {
         assert_eq!(client.state().get(&name).await.unwrap().mod_revision, revision);
         assert_eq!(client.kv(&name).get("k").await.unwrap().metadata.mod_revision, revision);
         assert_eq!(outside.show(&mesh_id).await.unwrap().nodes, shown.nodes);
-        let told: Vec<HistoryEntry> = history(&outside, revision - 1).await;
-        let of_it: Vec<_> = told.iter().filter(|entry| entry.revision == revision).collect();
+        let reported: Vec<HistoryEntry> = history(&outside, revision - 1).await;
+        let of_it: Vec<_> = reported.iter().filter(|entry| entry.revision == revision).collect();
         assert_eq!(of_it.len(), 3, "one for each change");
         assert!(of_it.iter().all(|entry| entry.change.author == "ops" && entry.change.reason == "together"));
         assert_eq!(outside.diff(revision - 1, revision).await.unwrap().len(), 4);
@@ -92,8 +92,8 @@ async fn changes_follow_each_other_in_a_transaction(client: &Client) {
     assert_missing(topology.node(&second).await, "node", &second);
     assert!(topology.routes_for_node(&first).await.unwrap().is_empty(), "its routes went with it");
     let third = topology.join_mesh(&mesh_id, None, node(&name)).await.expect("the name is free again");
-    let why = refusal(topology.join_mesh(&mesh_id, None, node(&name)).await);
-    assert!(why.contains("already exists"), "{why}");
+    let reason = refusal(topology.join_mesh(&mesh_id, None, node(&name)).await);
+    assert!(reason.contains("already exists"), "{reason}");
     topology.modify_node(&mesh_id, &third, NodeChange { port: Some(7), ..NodeChange::default() }).await.unwrap();
     topology.add_route(&mesh_id, &third, &first, RouteChange::default()).await.unwrap();
     topology
@@ -120,19 +120,19 @@ async fn changes_follow_each_other_in_a_transaction(client: &Client) {
             change: RouteChange { cost: Some(cost), ..RouteChange::default() },
         }],
     };
-    let wanted = spec(5);
-    assert_eq!(topology.apply(wanted.clone(), None).await.unwrap().edits.len(), 4);
-    assert!(topology.apply(wanted.clone(), None).await.unwrap().edits.is_empty(), "it is so");
-    let cheaper = Spec { routes: spec(4).routes, ..wanted };
+    let desired = spec(5);
+    assert_eq!(topology.apply(desired.clone(), None).await.unwrap().edits.len(), 4);
+    assert!(topology.apply(desired.clone(), None).await.unwrap().edits.is_empty(), "it is so");
+    let cheaper = Spec { routes: spec(4).routes, ..desired };
     assert_eq!(topology.apply(cheaper, None).await.unwrap().edits.len(), 1, "those of this change alone");
     let revision = transaction.commit().await.unwrap().revision;
-    let there = outside.node_by_name(&name).await.unwrap();
-    assert_eq!((there.value.id.as_str(), there.value.port, there.version), (third.as_str(), 7, 1), "written once");
+    let stored = outside.node_by_name(&name).await.unwrap();
+    assert_eq!((stored.value.id.as_str(), stored.value.port, stored.version), (third.as_str(), 7, 1), "written once");
     assert_missing(outside.node(&second).await, "node", &second);
     assert_eq!(outside.routes_for_node(&first).await.unwrap()[0].value.target_node_id, third);
     let diff = outside.diff(revision - 1, revision).await.unwrap();
-    let gone = |edit: &&Edit| edit.after.is_none();
-    assert_eq!(diff.iter().filter(gone).count(), 2, "a node and its route: {diff:?}");
+    let is_deletion = |edit: &&Edit| edit.after.is_none();
+    assert_eq!(diff.iter().filter(is_deletion).count(), 2, "a node and its route: {diff:?}");
     let cost = diff.iter().find_map(|edit| match &edit.after {
         Some(Item::Route(route)) if route.target_node_id != third => Some(route.cost),
         _ => None,
@@ -142,7 +142,7 @@ async fn changes_follow_each_other_in_a_transaction(client: &Client) {
     assert_eq!(outside.routes_for_node(&first).await.unwrap()[0].value.target_node_id, second, "all of it went back");
 }
 
-async fn who_was_faster_aborts_it_by_name(client: &Client) {
+async fn a_concurrent_topology_change_aborts_the_commit_and_is_named(client: &Client) {
     let outside = client.topology();
     let (mesh_id, _) = seeded(&outside).await;
     let transaction = begin(client, Isolation::Serializable).await;
@@ -151,7 +151,9 @@ async fn who_was_faster_aborts_it_by_name(client: &Client) {
     transaction.topology().join_mesh(&mesh_id, None, node(&unique("node"))).await.unwrap();
     outside.join_mesh(&mesh_id, None, node(&unique("node"))).await.unwrap();
     match transaction.commit().await {
-        Err(Error::TransactionAborted(why)) => assert!(why.contains("the topology was changed by others"), "{why}"),
+        Err(Error::TransactionAborted(reason)) => {
+            assert!(reason.contains("the topology was changed by others"), "{reason}")
+        }
         other => panic!("not aborted: {other:?}"),
     }
     assert_missing(client.state().get(&key).await, "state", &key);
@@ -163,22 +165,22 @@ async fn who_was_faster_aborts_it_by_name(client: &Client) {
     assert!(matches!(transaction.commit().await, Err(Error::TransactionAborted(_))));
 }
 
-async fn what_cannot_wait_for_a_commit_is_refused(client: &Client) {
+async fn non_transactional_topology_calls_are_refused(client: &Client) {
     let outside = client.topology();
     let (mesh_id, node_id) = seeded(&outside).await;
     let transaction = begin(client, Isolation::Serializable).await;
     let topology = transaction.topology();
     let spec = Spec { mesh: unique("mesh"), mesh_change: open(), regions: vec![], nodes: vec![], routes: vec![] };
-    let why = refusal(topology.apply_to_confirm(spec, None, Duration::from_secs(60)).await);
-    assert!(why.contains("cannot be part of a transaction"), "{why}");
+    let reason = refusal(topology.apply_to_confirm(spec, None, Duration::from_secs(60)).await);
+    assert!(reason.contains("cannot be part of a transaction"), "{reason}");
     let calls = [
         topology.confirm(0).await.map(drop),
         topology.rollback(1).await.map(drop),
         topology.history(0, PageRequest::default()).await.map(drop),
         topology.diff(0, 0).await.map(drop),
     ];
-    for answer in calls {
-        assert!(refusal(answer).contains("cannot be part of a transaction"));
+    for result in calls {
+        assert!(refusal(result).contains("cannot be part of a transaction"));
     }
     topology.report_applied(&node_id, 1).await.unwrap();
     topology.by("ops", "over").evict_node(&mesh_id, &node_id).await.unwrap();
@@ -188,8 +190,8 @@ async fn what_cannot_wait_for_a_commit_is_refused(client: &Client) {
 
 cases! {
     real_time:
-    changes_of_the_topology_go_with_other_records,
+    topology_changes_commit_together_with_other_records,
     changes_follow_each_other_in_a_transaction,
-    who_was_faster_aborts_it_by_name,
-    what_cannot_wait_for_a_commit_is_refused,
+    a_concurrent_topology_change_aborts_the_commit_and_is_named,
+    non_transactional_topology_calls_are_refused,
 }

@@ -53,8 +53,8 @@ async fn a_transaction_changes_all_kinds_at_one_revision(client: &Client) {
     assert_eq!(client.messages().list_all(from()).await.unwrap(), []);
 }
 
-/// If a condition fails, the transaction changes nothing, and the answer says so.
-async fn a_precondition_that_does_not_hold_changes_nothing(client: &Client) {
+/// If a condition fails, the transaction changes nothing, and the response says so.
+async fn a_failed_precondition_changes_nothing(client: &Client) {
     let a = unique("a");
     let b = unique("b");
     let first = client.state().put(&a, "1").await.unwrap();
@@ -85,7 +85,7 @@ async fn a_precondition_that_does_not_hold_changes_nothing(client: &Client) {
 }
 
 /// Compare-and-set: of many callers that expect the same revision, one succeeds.
-async fn one_of_many_wins(client: &Client) {
+async fn one_of_many_concurrent_transactions_wins(client: &Client) {
     let key = unique("race");
     let created = client.state().put(&key, "0").await.unwrap();
     let tries = (0..8).map(|n| {
@@ -100,7 +100,7 @@ async fn one_of_many_wins(client: &Client) {
 }
 
 /// The error for invalid input names the change, and nothing is written.
-async fn bad_changes_are_refused_with_their_place(client: &Client) {
+async fn bad_changes_are_refused_with_their_position(client: &Client) {
     assert!(client.commit(Transaction::default()).await.unwrap().succeeded, "an empty one is no mistake");
     let key = unique("bad");
     let one = || Transaction::default().put_state(&key, "1");
@@ -122,7 +122,7 @@ async fn bad_changes_are_refused_with_their_place(client: &Client) {
 cases! {
     real_time:
     a_transaction_changes_all_kinds_at_one_revision,
-    a_precondition_that_does_not_hold_changes_nothing,
-    one_of_many_wins,
-    bad_changes_are_refused_with_their_place,
+    a_failed_precondition_changes_nothing,
+    one_of_many_concurrent_transactions_wins,
+    bad_changes_are_refused_with_their_position,
 }

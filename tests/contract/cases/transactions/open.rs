@@ -14,12 +14,12 @@ fn message(id: &str, from: &str, timestamp: i64) -> Message {
     Message { id: id.into(), from: from.into(), to: "b".into(), content: "hello".into(), timestamp, large: None }
 }
 
-fn is_conflict<T>(answer: Result<T, Error>) -> bool {
-    matches!(answer, Err(Error::Conflict(_)))
+fn is_conflict<T>(result: Result<T, Error>) -> bool {
+    matches!(result, Err(Error::Conflict(_)))
 }
 
 /// The first read fixes the revision of the transaction, also if that is 0, in an empty store.
-async fn the_first_read_decides_what_it_sees(client: &Client) {
+async fn the_first_read_fixes_the_revision(client: &Client) {
     let name = unique("first");
     let open = client.begin();
     assert_eq!(open.get_state(&name).await.unwrap(), None);
@@ -27,8 +27,8 @@ async fn the_first_read_decides_what_it_sees(client: &Client) {
     client.messages().store(message(&name, &name, 5)).await.unwrap();
     assert_eq!(open.get_route(&name).await.unwrap(), None);
     assert_eq!(open.list_routes(&name).await.unwrap().len(), 0);
-    let of = MessageFilter { from: Some(name.clone()), ..MessageFilter::default() };
-    assert_eq!(open.list_messages(&of).await.unwrap(), []);
+    let filter = MessageFilter { from: Some(name.clone()), ..MessageFilter::default() };
+    assert_eq!(open.list_messages(&filter).await.unwrap(), []);
     open.put_state(&name, "1").unwrap();
     assert!(is_conflict(open.commit().await));
 }
@@ -36,19 +36,19 @@ async fn the_first_read_decides_what_it_sees(client: &Client) {
 /// A transaction reads its own writes, others do not see them before the commit, and all appear at one revision.
 async fn a_transaction_reads_its_own_writes(client: &Client) {
     let name = unique("own");
-    let gone = unique("gone");
-    client.state().put(&gone, "x").await.unwrap();
+    let deleted = unique("gone");
+    client.state().put(&deleted, "x").await.unwrap();
     let open = client.begin();
     open.put_state(&name, "1").unwrap();
     open.save_node_state(&name, &json!({ "up": true })).unwrap();
     open.save_route(&name, &7).unwrap();
     open.save_config(&name, "text").unwrap();
     open.store_message(message(&name, &name, 5)).unwrap();
-    assert!(open.delete_state(&gone).await.unwrap());
-    assert!(!open.delete_state(&gone).await.unwrap());
+    assert!(open.delete_state(&deleted).await.unwrap());
+    assert!(!open.delete_state(&deleted).await.unwrap());
 
     assert_eq!(open.get_state(&name).await.unwrap().unwrap(), "1");
-    assert_eq!(open.get_state(&gone).await.unwrap(), None);
+    assert_eq!(open.get_state(&deleted).await.unwrap(), None);
     assert_eq!(open.get_node_state(&name).await.unwrap().unwrap().raw(), r#"{"up":true}"#);
     assert_eq!(open.get_route(&name).await.unwrap().unwrap().raw(), "7");
     assert_eq!(open.get_config(&name).await.unwrap().unwrap().raw(), "\"text\"");
@@ -61,7 +61,7 @@ async fn a_transaction_reads_its_own_writes(client: &Client) {
     assert_eq!(client.routes().get(&name).await.unwrap().mod_revision, revision);
     assert_eq!(client.config().get(&name).await.unwrap().mod_revision, revision);
     assert_eq!(client.messages().get(&name).await.unwrap().mod_revision, revision);
-    assert!(matches!(client.state().get(&gone).await, Err(Error::NotFound { .. })));
+    assert!(matches!(client.state().get(&deleted).await, Err(Error::NotFound { .. })));
 }
 
 /// Lists include the writes of the transaction.
@@ -121,7 +121,7 @@ async fn reads_show_one_revision(client: &Client) {
 }
 
 /// A transaction has a conflict if others changed what it read: no lost updates, write skew or phantoms.
-async fn what_others_changed_is_a_conflict(client: &Client) {
+async fn a_concurrent_change_is_a_conflict(client: &Client) {
     let name = unique("race");
     let x = format!("{name}/x");
     let y = format!("{name}/y");
@@ -178,7 +178,7 @@ async fn what_others_changed_is_a_conflict(client: &Client) {
 }
 
 /// A transaction that is dropped, rolled back or refused changes nothing. Calls after its end are errors.
-async fn one_that_does_not_commit_changes_nothing(client: &Client) {
+async fn an_uncommitted_transaction_changes_nothing(client: &Client) {
     let key = unique("undone");
     let open = client.begin();
     open.put_state(&key, "1").unwrap();
@@ -208,7 +208,7 @@ async fn one_that_does_not_commit_changes_nothing(client: &Client) {
 }
 
 /// `transact` runs a transaction again after a conflict, so that concurrent increments are not lost.
-async fn a_lost_race_is_run_again(client: &Client) {
+async fn a_conflicting_transaction_is_retried(client: &Client) {
     let key = unique("counter");
     let runs = AtomicU32::new(0);
     let increments = (0..8).map(|_| {
@@ -235,11 +235,11 @@ async fn a_lost_race_is_run_again(client: &Client) {
 
 cases! {
     real_time:
-    the_first_read_decides_what_it_sees,
+    the_first_read_fixes_the_revision,
     a_transaction_reads_its_own_writes,
     lists_show_what_was_written,
     reads_show_one_revision,
-    what_others_changed_is_a_conflict,
-    one_that_does_not_commit_changes_nothing,
-    a_lost_race_is_run_again,
+    a_concurrent_change_is_a_conflict,
+    an_uncommitted_transaction_changes_nothing,
+    a_conflicting_transaction_is_retried,
 }

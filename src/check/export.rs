@@ -23,10 +23,10 @@ pub struct Export {
 /// For Elle's `list-append`.
 pub fn elle(workload: &str, history: &[Operation<append::Call, append::Reply>]) -> Export {
     let text = edn(history, |event| {
-        let actions = event.operation.call.iter().enumerate().map(|(place, action)| match action {
+        let actions = event.operation.call.iter().enumerate().map(|(position, action)| match action {
             append::Action::Append { key, element } => format!("[:append {key} {element}]"),
             append::Action::Read { key } => {
-                let list = event.reply.and_then(|reply| reply[place].as_ref()).filter(|list| !list.is_empty());
+                let list = event.reply.and_then(|reply| reply[position].as_ref()).filter(|list| !list.is_empty());
                 format!("[:r {key} {}]", list.map_or("nil".into(), |list| vector(list.iter().map(u64::to_string))))
             }
         });

@@ -25,18 +25,18 @@ const CLIENTS: u64 = 6;
 /// Time limits of the clients. Those with a short one often do not learn the outcome of their calls.
 const DEADLINES_MS: [u64; 3] = [3_000, 600, 1_500];
 /// Time limit of the calls before and after the faults.
-const CALM_DEADLINE: Duration = Duration::from_secs(20);
+const HEALTHY_DEADLINE: Duration = Duration::from_secs(20);
 /// Longest pause of a client between two calls.
 const PAUSE: Duration = Duration::from_millis(40);
 /// A step that takes longer than this on a healthy cluster counts as a violation.
-const LIMIT: Duration = Duration::from_secs(120);
+const STEP_LIMIT: Duration = Duration::from_secs(120);
 /// The process number of the last reads.
 const LAST_READER: u64 = 100;
 
 /// The clock of histories: the time since the first call of this function.
 pub fn now_ns() -> u64 {
-    static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    u64::try_from(BEGAN.elapsed().as_nanos()).unwrap_or(u64::MAX)
+    static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+    u64::try_from(STARTED.elapsed().as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Clients that are making calls.
@@ -58,7 +58,7 @@ impl Run {
     ) -> Result<Self> {
         let stage = Stage::new(now_ns, endpoints, channel, PAUSE, u64::MAX);
         for workload in &workloads {
-            let client = client(&stage.endpoints, CALM_DEADLINE)?;
+            let client = client(&stage.endpoints, HEALTHY_DEADLINE)?;
             retry(|| Arc::clone(workload).prepare(client.clone())).await?;
         }
         let begin_ns = now_ns();
@@ -80,18 +80,18 @@ impl Run {
         self.stage.close();
         let mut violations = self.join_clients().await;
         for workload in &self.workloads {
-            let client = client(&self.stage.endpoints, CALM_DEADLINE)?;
+            let client = client(&self.stage.endpoints, HEALTHY_DEADLINE)?;
             let rng = StdRng::seed_from_u64(self.seed);
             let worker = Worker { client, process: LAST_READER, rng, stage: Arc::clone(&self.stage) };
             let mut reader = JoinSet::new();
             reader.spawn(Arc::clone(workload).conclude(worker));
-            let why = match timeout(LIMIT, reader.join_next()).await.ok().flatten() {
+            let reason = match timeout(STEP_LIMIT, reader.join_next()).await.ok().flatten() {
                 Some(Ok(Ok(()))) => continue,
                 Some(Ok(Err(error))) => error.to_string(),
                 Some(Err(panic)) => panic.to_string(),
-                None => format!("no response within {LIMIT:?}"),
+                None => format!("no response within {STEP_LIMIT:?}"),
             };
-            violations.push(format!("{}: the last reads failed: {why}", workload.name()));
+            violations.push(format!("{}: the last reads failed: {reason}", workload.name()));
         }
         violations.extend(compare_replicas(&self.stage.endpoints).await.err());
         Ok(self.check(violations, end_ns).await)
@@ -114,12 +114,12 @@ impl Run {
     async fn join_clients(&mut self) -> Vec<String> {
         let mut violations = Vec::new();
         loop {
-            match timeout(LIMIT, self.clients.join_next()).await {
+            match timeout(STEP_LIMIT, self.clients.join_next()).await {
                 Ok(Some(Ok(()))) => {}
                 Ok(Some(Err(panic))) => violations.push(format!("a client met what it never wrote: {panic}")),
                 Ok(None) => return violations,
                 Err(_) => {
-                    violations.push(format!("a client has not ended {LIMIT:?} after the last fault"));
+                    violations.push(format!("a client has not ended {STEP_LIMIT:?} after the last fault"));
                     self.clients.shutdown().await;
                 }
             }
@@ -133,30 +133,31 @@ pub async fn compare_replicas(endpoints: &[String]) -> Result<Vec<Status>, Strin
     let status = async |endpoint: &String| client.clone().pin(endpoint)?.cluster().status(true).await;
     let caught_up = || async {
         let statuses = try_join_all(endpoints.iter().map(&status)).await.map_err(|error| error.to_string())?;
-        let one = &statuses[0];
+        let first = &statuses[0];
         let agrees = |status: &Status| {
-            status.applied_index == one.last_log_index
-                && status.last_log_index == one.last_log_index
-                && status.leader_id == one.leader_id
+            status.applied_index == first.last_log_index
+                && status.last_log_index == first.last_log_index
+                && status.leader_id == first.leader_id
         };
         if statuses.iter().all(agrees) {
             Ok(statuses)
         } else {
-            Err(statuses.iter().map(brief).collect::<Vec<_>>().join("; "))
+            Err(statuses.iter().map(summarize_status).collect::<Vec<_>>().join("; "))
         }
     };
-    let statuses = retry(caught_up).await.map_err(|why| format!("the nodes do not agree after {LIMIT:?}: {why}"))?;
-    let one = &statuses[0];
+    let statuses =
+        retry(caught_up).await.map_err(|reason| format!("the nodes do not agree after {STEP_LIMIT:?}: {reason}"))?;
+    let first = &statuses[0];
     let differs = |other: &&Status| {
-        other.revision != one.revision || other.state_hash != one.state_hash || other.keyspaces != one.keyspaces
+        other.revision != first.revision || other.state_hash != first.state_hash || other.keyspaces != first.keyspaces
     };
     match statuses.iter().find(differs) {
         None => Ok(statuses),
-        Some(other) => Err(format!("replicas differ: {} and {}", brief(one), brief(other))),
+        Some(other) => Err(format!("replicas differ: {} and {}", summarize_status(first), summarize_status(other))),
     }
 }
 
-fn brief(status: &Status) -> String {
+fn summarize_status(status: &Status) -> String {
     let Status { node_id, role, term, leader_id, last_log_index, applied_index, revision, state_hash, .. } = status;
     format!(
         "node {node_id} ({role}, term {term}, leader {leader_id}, log {last_log_index}, applied {applied_index}, revision \
@@ -164,9 +165,9 @@ fn brief(status: &Status) -> String {
     )
 }
 
-/// Repeats an attempt until it succeeds, or [`LIMIT`] is over. It polls, since nodes do not announce that they have caught up.
+/// Repeats an attempt until it succeeds, or [`STEP_LIMIT`] is over. It polls, since nodes do not announce that they have caught up.
 async fn retry<T, E, F: Future<Output = Result<T, E>>>(attempt: impl Fn() -> F) -> Result<T, E> {
-    let end = Instant::now() + LIMIT;
+    let end = Instant::now() + STEP_LIMIT;
     loop {
         match attempt().await {
             Err(_) if Instant::now() < end => sleep(Duration::from_millis(20)).await,

@@ -34,18 +34,19 @@ struct Envelope {
 pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Answer> {
     let announcement = Announcement::find(directory)?;
     let contact = &announcement.contact;
-    let silent = |error| Error::Failed(format!("the supervisor at {} has not answered: {error}", contact.url));
+    let no_response = |error| Error::Failed(format!("the supervisor at {} has not answered: {error}", contact.url));
     let is_stop = matches!(request, Request::Stop);
     // reqwest wants its TLS set up even for plain text. An error means that it is set up already.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(TIMEOUT).build().map_err(silent)?;
+    let client =
+        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(TIMEOUT).build().map_err(no_response)?;
     let body = channel::line(&Envelope { key: contact.key.clone(), request });
     if body.len() > MAX_REQUEST_BYTES {
         return Err(Error::Invalid(format!("the arguments are longer than {} KiB", MAX_REQUEST_BYTES >> 10)));
     }
-    let response = client.post(&contact.url).body(body).send().await.map_err(silent)?;
+    let response = client.post(&contact.url).body(body).send().await.map_err(no_response)?;
     let is_done = response.status().is_success();
-    let body = response.bytes().await.map_err(silent)?;
+    let body = response.bytes().await.map_err(no_response)?;
     let unreadable =
         |error| Error::Failed(format!("the supervisor's response cannot be read ({error}); is it of another version?"));
     if !is_done {
@@ -64,12 +65,12 @@ pub(crate) async fn serve(
     supervisor: Arc<Supervisor>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) {
-    let router = Router::new().route("/", post(answer)).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES));
+    let router = Router::new().route("/", post(handle_request)).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES));
     // It never fails: it waits out errors of the listener.
     let _ = axum::serve(listener, router.with_state(supervisor)).with_graceful_shutdown(stop).await;
 }
 
-async fn answer(State(supervisor): State<Arc<Supervisor>>, body: Bytes) -> Response {
+async fn handle_request(State(supervisor): State<Arc<Supervisor>>, body: Bytes) -> Response {
     let refuse = |code: StatusCode, error: Error| (code, Json(error)).into_response();
     let response = match serde_json::from_slice(&body) {
         Err(error) => refuse(StatusCode::BAD_REQUEST, Error::Invalid(format!("the request cannot be read: {error}"))),
@@ -80,7 +81,7 @@ async fn answer(State(supervisor): State<Arc<Supervisor>>, body: Bytes) -> Respo
         }
         // In a task, so that a caller who hangs up leaves nothing half done.
         Ok(Envelope { request, .. }) => match tokio::spawn(supervisor.handle(request)).await {
-            Ok(Ok(answer)) => Json(answer).into_response(),
+            Ok(Ok(reply)) => Json(reply).into_response(),
             Ok(Err(error)) => refuse(StatusCode::CONFLICT, error),
             Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, Error::Failed(error.to_string())),
         },

@@ -40,18 +40,18 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Opens `kept`, or makes a temporary directory, and announces the supervisor in it.
-    pub(crate) fn open(kept: Option<&Path>, url: &str, key: &str) -> Result<Self> {
+    /// Opens `persistent`, or makes a temporary directory, and announces the supervisor in it.
+    pub(crate) fn open(persistent: Option<&Path>, url: &str, key: &str) -> Result<Self> {
         sweep();
         let mut temporary = None;
-        let path = match kept {
+        let path = match persistent {
             Some(path) => {
                 fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(cannot("create", path))?;
                 path
             }
             None => {
-                let made = Builder::new().prefix(PREFIX).permissions(Permissions::from_mode(0o700)).tempdir();
-                temporary.insert(made.map_err(cannot("create a directory in", &env::temp_dir()))?).path()
+                let created = Builder::new().prefix(PREFIX).permissions(Permissions::from_mode(0o700)).tempdir();
+                temporary.insert(created.map_err(cannot("create a directory in", &env::temp_dir()))?).path()
             }
         };
         let path = path.canonicalize().map_err(cannot("open", path))?;
@@ -61,10 +61,11 @@ impl Directory {
                 path.display()
             )));
         }
-        let contact = Contact { url: url.into(), key: key.into(), temporary: kept.is_none().then(|| path.clone()) };
+        let contact =
+            Contact { url: url.into(), key: key.into(), temporary: persistent.is_none().then(|| path.clone()) };
         let lock = announce(&path, &contact)?;
         // Without the link, commands need --cluster.
-        let link = kept.and_then(|_| Builder::new().prefix(PREFIX).make(|link| symlink(&path, link)).ok());
+        let link = persistent.and_then(|_| Builder::new().prefix(PREFIX).make(|link| symlink(&path, link)).ok());
         Ok(Self { path, _link: link.map(|link| link.into_temp_path()), _temporary: temporary, _lock: lock })
     }
 }

@@ -2,11 +2,11 @@
 //!
 //! | in its directory | what |
 //! |---|---|
-//! | `dev.toml` | the configuration, unless the user has given one |
+//! | `dev.toml` | the configuration, unless the user provided one |
 //! | `tls/` | what `meshstore security init` makes |
 //! | `node-N/`, `node-N.log` | the data and the log of a node |
 //! | `node-N.added` | the addresses of a node that is not in the configuration. If empty, the default ports of its id |
-//! | `node-N.removed` | says that the node is no member any more |
+//! | `node-N.removed` | marks the node as no longer a member |
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ use toml::{Table, Value};
 
 use crate::{Error, Port, Result, cannot, channel};
 
-/// The most nodes that a new cluster may have.
+/// The maximum number of nodes in a new cluster.
 pub const MAX_NODES: u8 = 9;
 const DEFAULT_NODES: u8 = 3;
 /// The highest id of a node that is added: beyond it, default ports would collide.
@@ -73,7 +73,7 @@ impl Addresses {
         Self { client, peer, http }
     }
 
-    fn by_default(id: u64) -> Self {
+    fn default_for(id: u64) -> Self {
         Self::at([7_400 + id, 7_500 + id, 7_600 + id])
     }
 
@@ -97,7 +97,7 @@ pub(crate) struct Layout {
     /// The configuration, as its first node reads it.
     pub(crate) config: Config,
     /// Whether the configuration is the user's.
-    is_given: bool,
+    is_user_config: bool,
 }
 
 impl Layout {
@@ -106,7 +106,7 @@ impl Layout {
         let generated = directory.join("dev.toml");
         let config_file = options.config.clone().unwrap_or_else(|| generated.clone());
         let exists = generated.exists();
-        let refuse = |why: &str| Err(Error::Invalid(format!("{} {why}", directory.display())));
+        let refuse = |reason: &str| Err(Error::Invalid(format!("{} {reason}", directory.display())));
         if options.tls && has_entries(&directory.join("tls")) && !directory.join("tls/ca.key").exists() {
             return refuse("has a folder tls without a ca.key; move it away");
         }
@@ -135,7 +135,12 @@ impl Layout {
         // The nodes decide themselves whether their addresses are allowed.
         let flags = Flags { node, data_dir: Some(directory.into()), insecure: true, ..Flags::default() };
         let config = Settings::load(file, &flags).map_err(invalid)?.config;
-        Ok(Self { directory: directory.into(), config_file: file.into(), config, is_given: options.config.is_some() })
+        Ok(Self {
+            directory: directory.into(),
+            config_file: file.into(),
+            config,
+            is_user_config: options.config.is_some(),
+        })
     }
 
     fn check_size(&self, options: &Options) -> Result<()> {
@@ -159,7 +164,8 @@ impl Layout {
         for id in (1..=MAX_ID).filter(|id| self.is_added(*id)) {
             let path = self.file(id, "added");
             let text = fs::read(&path).map_err(cannot("read", &path))?;
-            let addresses = if text.is_empty() { Ok(Addresses::by_default(id)) } else { serde_json::from_slice(&text) };
+            let addresses =
+                if text.is_empty() { Ok(Addresses::default_for(id)) } else { serde_json::from_slice(&text) };
             members.insert(id, addresses.map_err(|error| cannot("read", &path)(error.into()))?);
         }
         members.retain(|id, _| !self.is_removed(*id));
@@ -168,8 +174,8 @@ impl Layout {
 
     /// Records a new node. With the user's configuration it takes the default ports of its id, if they are free.
     pub(crate) fn add(&self, id: u64, claims: &mut Vec<Port>) -> Result<Addresses> {
-        let mut addresses = Addresses::by_default(id);
-        let free: Vec<Port> = addresses.claim().filter(|port| self.is_given && port.is_free()).collect();
+        let mut addresses = Addresses::default_for(id);
+        let free: Vec<Port> = addresses.claim().filter(|port| self.is_user_config && port.is_free()).collect();
         match <[Port; 3]>::try_from(free) {
             Ok(ports) => claims.extend(ports),
             Err(_) => addresses = Addresses::free(claims)?,
@@ -201,7 +207,7 @@ impl Layout {
     }
 
     pub(crate) fn has_users_certificates(&self) -> bool {
-        self.config.tls.is_some() && self.is_given
+        self.config.tls.is_some() && self.is_user_config
     }
 
     pub(crate) fn log(&self, id: u64) -> PathBuf {
@@ -210,7 +216,7 @@ impl Layout {
 
     /// The directory of certificates, if the supervisor makes them.
     pub(crate) fn tls(&self) -> Option<PathBuf> {
-        (self.config.tls.is_some() && !self.is_given).then(|| self.directory.join("tls"))
+        (self.config.tls.is_some() && !self.is_user_config).then(|| self.directory.join("tls"))
     }
 
     fn file(&self, id: u64, extension: &str) -> PathBuf {
@@ -224,9 +230,9 @@ fn has_entries(directory: &Path) -> bool {
 
 fn new_table(options: &Options, claims: &mut Vec<Port>) -> Result<Table> {
     // A backup becomes one node, which the others join.
-    let founders = if options.backup.is_some() { 1 } else { options.size() };
+    let initial_nodes = if options.backup.is_some() { 1 } else { options.size() };
     let mut text = DEFAULTS.to_owned();
-    for id in 1..=founders {
+    for id in 1..=initial_nodes {
         let Addresses { client, peer, http } = Addresses::free(claims)?;
         text += &format!("\n[[node]]\nid = {id}\nclient = '{client}'\npeer = '{peer}'\nhttp = '{http}'");
     }

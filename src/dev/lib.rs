@@ -54,7 +54,7 @@ pub enum Error {
 /// The result of this crate's functions.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// For `map_err`: says what could not be done to which file.
+/// For `map_err`: names the failed action and the file.
 fn cannot(verb: &str, path: &Path) -> impl Fn(io::Error) -> Error {
     move |error| Error::Failed(format!("cannot {verb} {}: {error}", path.display()))
 }

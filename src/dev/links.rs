@@ -62,9 +62,9 @@ impl Links {
 
     /// Each node reaches only its two neighbours. Among three nodes all are neighbours, so there the ring is left open.
     pub fn ring(&mut self, nodes: &[Party]) {
-        for (place, one) in nodes.iter().enumerate() {
-            let closes_ring = place == 0 && nodes.len() > 3;
-            self.cut(&[*one], nodes.get(place + 2..nodes.len() - usize::from(closes_ring)).unwrap_or_default());
+        for (position, one) in nodes.iter().enumerate() {
+            let closes_ring = position == 0 && nodes.len() > 3;
+            self.cut(&[*one], nodes.get(position + 2..nodes.len() - usize::from(closes_ring)).unwrap_or_default());
         }
     }
 
@@ -75,7 +75,7 @@ impl Links {
     }
 
     /// Puts a new node on the same side of every partition as another.
-    pub(crate) fn place_beside(&mut self, new: u64, other: u64) {
+    pub(crate) fn copy_partitions(&mut self, new: u64, other: u64) {
         let replace = |party| if party == Party::Node(other) { Party::Node(new) } else { party };
         let cuts: Vec<_> = self.cuts().map(|(from, to)| (replace(from), replace(to))).collect();
         self.cuts.extend(cuts);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_leave_the_links_that_they_name() {
+    fn partition_shapes_keep_the_expected_links() {
         assert_eq!(connected(5, Links::ring), "12 15 23 34 45");
         assert_eq!(connected(3, Links::ring), "12 23");
         assert_eq!(connected(5, Links::bridge), "12 13 23 34 35 45");

@@ -38,12 +38,12 @@ impl Process {
         faults: NodeFaults,
         supervisor_url: Option<String>,
     ) -> io::Result<Self> {
-        let (ours, theirs) = unix::net::UnixStream::pair()?;
-        ours.set_nonblocking(true)?;
-        let socket = UnixStream::from_std(ours)?;
+        let (supervisor_end, node_end) = unix::net::UnixStream::pair()?;
+        supervisor_end.set_nonblocking(true)?;
+        let socket = UnixStream::from_std(supervisor_end)?;
         // In a group of its own, Ctrl-C does not reach it. And if the supervisor dies, the kernel wakes a paused node in that
         // orphaned group, which then sees its channel close.
-        let process = Self::of(serve.arg("--supervised").stdin(OwnedFd::from(theirs)).process_group(0).spawn()?);
+        let process = Self::of(serve.arg("--supervised").stdin(OwnedFd::from(node_end)).process_group(0).spawn()?);
         process.order.send_replace(Order { number: 1, faults, supervisor_url });
         tokio::spawn(exchange(socket, process.order.subscribe(), process.report.clone()));
         Ok(process)

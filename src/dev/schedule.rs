@@ -1,4 +1,4 @@
-//! The faults that a seed stands for.
+//! The fault schedule that a seed generates.
 //!
 //! A schedule is a series of episodes, each healed before the next. They are dealt like cards, so every kind comes up once in each
 //! round of about half a minute. An episode is short against the default deadline of a client, so that a correct program gets
@@ -57,7 +57,7 @@ impl Schedule {
         Ok(Self { rng: StdRng::seed_from_u64(seed), nodes, allowed: faults, outage, round: Vec::new() })
     }
 
-    fn deal(&mut self) {
+    fn generate_round(&mut self) {
         let leader = || "leader".to_owned();
         let all = || "all".to_owned();
         let skew_ms = self.rng.random_range(1..=30) * if self.rng.random() { 60_000 } else { -60_000 };
@@ -81,7 +81,7 @@ impl Schedule {
             self.round.push(vec![partition(&["all", "clients"], false)]);
             self.round.push(vec![Fault::Skew { nodes: leader(), ms: YEAR_MS }]);
         }
-        self.deal_lasting_faults();
+        self.add_lasting_faults();
         let is_allowed =
             |fault: &Fault| self.allowed.is_empty() || self.allowed.iter().any(|name| name == fault.name());
         self.round.iter_mut().for_each(|faults| faults.retain(is_allowed));
@@ -89,23 +89,23 @@ impl Schedule {
         self.round.shuffle(&mut self.rng);
     }
 
-    fn deal_lasting_faults(&mut self) {
-        let is_wanted = |schedule: &Self, name: &str| {
+    fn add_lasting_faults(&mut self) {
+        let is_enabled = |schedule: &Self, name: &str| {
             schedule.outage.is_some() || schedule.allowed.iter().any(|allowed| allowed == name)
         };
-        if is_wanted(self, "throttle") {
+        if is_enabled(self, "throttle") {
             let bits_per_second = self.rng.random_range(1..=20) * 1_000_000;
             self.round.push(vec![Fault::Throttle { nodes: "all".into(), bits_per_second }]);
         }
-        if is_wanted(self, "drop-packets") {
+        if is_enabled(self, "drop-packets") {
             let fault = Fault::DropPackets { nodes: self.victim(), larger_than: self.rng.random_range(500..=1_400) };
             self.round.push(vec![fault]);
         }
-        if is_wanted(self, "hang-disk") {
+        if is_enabled(self, "hang-disk") {
             let fault = Fault::HangDisk { nodes: self.victim() };
             self.round.push(vec![fault]);
         }
-        if is_wanted(self, "shrink-disk") {
+        if is_enabled(self, "shrink-disk") {
             let fault = Fault::ShrinkDisk { nodes: self.victim(), free_mib: self.rng.random_range(0..=16) };
             self.round.push(vec![fault]);
         }
@@ -144,7 +144,7 @@ impl Iterator for Schedule {
 
     fn next(&mut self) -> Option<Episode> {
         if self.round.is_empty() {
-            self.deal();
+            self.generate_round();
         }
         let faults = self.round.pop()?;
         let calm = Duration::from_millis(self.rng.random_range(200..700));

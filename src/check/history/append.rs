@@ -27,12 +27,12 @@ pub type Call = Vec<Action>;
 pub type Reply = Vec<Option<Vec<u64>>>;
 
 /// Time limit of the search, for each set of transactions that depend on each other.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn check(history: &[Operation<Call, Reply>]) -> Verdict {
-    let options = Opts { timeout: PATIENCE, ..Opts::default() };
+    let options = Opts { timeout: SEARCH_TIMEOUT, ..Opts::default() };
     let report = adya::check(&translate(history), Workload::ListAppend, &options);
-    let told = || {
+    let describe_anomalies = || {
         let anomalies = report.anomalies.iter().flat_map(|(kind, all)| all.iter().take(2).map(move |one| (kind, one)));
         let lines: Vec<String> = anomalies.map(|(kind, one)| format!("{kind}: {}", one.explanation)).collect();
         format!("{:?}\n{}", report.anomaly_types, lines.join("\n"))
@@ -41,8 +41,8 @@ pub fn check(history: &[Operation<Call, Reply>]) -> Verdict {
         Valid::True => Verdict::Valid,
         // Fewer than two transactions succeeded, so none can contradict another.
         Valid::Unknown if history.iter().filter(|operation| operation.is_ok()).count() < 2 => Verdict::Valid,
-        Valid::False => Verdict::Invalid(told()),
-        Valid::Unknown => Verdict::Unknown(told()),
+        Valid::False => Verdict::Invalid(describe_anomalies()),
+        Valid::Unknown => Verdict::Unknown(describe_anomalies()),
     }
 }
 
@@ -57,10 +57,10 @@ fn translate(history: &[Operation<Call, Reply>]) -> History {
             Outcome::Failed => (OpType::Fail, operation.end.order),
             Outcome::Unknown => (OpType::Info, u64::MAX),
         };
-        let asked = actions(operation, false, &mut interner);
-        let told = actions(operation, true, &mut interner);
-        events.push((operation.start.order, number, OpType::Invoke, asked, operation.start.ns));
-        events.push((end, number, kind, told, operation.end.ns));
+        let invocation = actions(operation, false, &mut interner);
+        let completion = actions(operation, true, &mut interner);
+        events.push((operation.start.order, number, OpType::Invoke, invocation, operation.start.ns));
+        events.push((end, number, kind, completion, operation.end.ns));
     }
     events.sort_by_key(|(order, number, ..)| (*order, *number));
     let ops = events.into_iter().zip(0..).map(|((_, number, kind, value, ns), index)| Op {
@@ -73,9 +73,9 @@ fn translate(history: &[Operation<Call, Reply>]) -> History {
     History::from_ops(ops.collect(), interner)
 }
 
-fn actions(operation: &Operation<Call, Reply>, told: bool, interner: &mut Interner) -> Vec<Mop> {
+fn actions(operation: &Operation<Call, Reply>, with_reply: bool, interner: &mut Interner) -> Vec<Mop> {
     let mut id = |number: u64| interner.intern(Scalar::Int(number as i64));
-    let reply = operation.reply().filter(|_| told);
+    let reply = operation.reply().filter(|_| with_reply);
     let actions = operation.call.iter().enumerate().map(|(place, action)| match *action {
         Action::Append { key, element } => Mop::Append { key: id(key), value: id(element) },
         Action::Read { key } => {

@@ -41,10 +41,10 @@ pub fn check(history: &[Op], begin: &BTreeMap<u64, i64>) -> Verdict {
             if *balance < 0 {
                 problems.add(|| format!("negative: account {account} holds {balance}, {}", place(operation)));
             }
-            let (least, most) = bounds(history, operation, *account, begin[account]);
-            if *balance < least || *balance > most {
+            let (min, max) = bounds(history, operation, *account, begin[account]);
+            if *balance < min || *balance > max {
                 problems.add(|| {
-                    let allowed = format!("from {least} to {most}");
+                    let allowed = format!("from {min} to {max}");
                     format!("account {account} holds {balance}, but may hold {allowed}, {}", place(operation))
                 });
             }
@@ -55,24 +55,24 @@ pub fn check(history: &[Op], begin: &BTreeMap<u64, i64>) -> Verdict {
 
 /// The lowest and highest balance that `read` may show for the account.
 fn bounds(history: &[Op], read: &Op, account: u64, begin: i64) -> (i64, i64) {
-    let mut least = begin;
-    let mut most = begin;
+    let mut min = begin;
+    let mut max = begin;
     for operation in history {
         let Call::Transfer { from, to, amount } = operation.call else { continue };
         let refused = matches!(operation.reply(), Some(Reply::Refused));
         if from == to || refused || !operation.may_have_applied() {
             continue;
         }
-        let surely = operation.is_ok() && operation.latest() < read.earliest();
-        let perhaps = operation.earliest() < read.latest();
+        let is_certain = operation.is_ok() && operation.latest() < read.earliest();
+        let is_possible = operation.earliest() < read.latest();
         if to == account {
-            least += if surely { amount } else { 0 };
-            most += if perhaps { amount } else { 0 };
+            min += if is_certain { amount } else { 0 };
+            max += if is_possible { amount } else { 0 };
         }
         if from == account {
-            least -= if perhaps { amount } else { 0 };
-            most -= if surely { amount } else { 0 };
+            min -= if is_possible { amount } else { 0 };
+            max -= if is_certain { amount } else { 0 };
         }
     }
-    (least, most)
+    (min, max)
 }

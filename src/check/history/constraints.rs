@@ -96,8 +96,8 @@ fn check_read(
     problems: &mut Problems,
 ) {
     let mut seats = BTreeMap::new();
-    for shown in people {
-        let Person { person, team, guest_of, seat } = shown;
+    for listed in people {
+        let Person { person, team, guest_of, seat } = listed;
         if let Some(other) = seats.insert(seat, person) {
             problems.add(|| format!("not unique: {person} and {other} have seat {seat}, {}", place(read)));
         }
@@ -105,9 +105,10 @@ fn check_read(
             problems.add(|| format!("invented: {person} is there, {}", place(read)));
             continue;
         };
-        let let_go = || guest_of.is_none() && joined.guest_of.is_some_and(|team| removals.possible(team, join, read));
-        if (*team, *seat) != (joined.team, joined.seat) || (*guest_of != joined.guest_of && !let_go()) {
-            problems.add(|| format!("changed: {joined:?} became {shown:?}, {}", place(read)));
+        let was_cleared =
+            || guest_of.is_none() && joined.guest_of.is_some_and(|team| removals.possible(team, join, read));
+        if (*team, *seat) != (joined.team, joined.seat) || (*guest_of != joined.guest_of && !was_cleared()) {
+            problems.add(|| format!("changed: {joined:?} became {listed:?}, {}", place(read)));
         }
         if removals.certain(*team, join, read) {
             problems.add(|| format!("left behind: {person} is there without team {team}, {}", place(read)));
@@ -116,10 +117,10 @@ fn check_read(
             problems.add(|| format!("left behind: {person} is a guest of {team}, which was removed, {}", place(read)));
         }
     }
-    let shown: BTreeSet<u64> = people.iter().map(|shown| shown.person).collect();
+    let listed: BTreeSet<u64> = people.iter().map(|listed| listed.person).collect();
     for (person, (join, joined)) in joins {
         let is_due = join.reply() == Some(&Reply::Done) && join.latest() < read.earliest();
-        if is_due && !shown.contains(person) && !removals.possible(joined.team, join, read) {
+        if is_due && !listed.contains(person) && !removals.possible(joined.team, join, read) {
             problems.add(|| format!("lost: {person} is not there, {}", place(read)));
         }
     }

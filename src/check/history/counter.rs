@@ -41,13 +41,13 @@ pub fn check(history: &[Op]) -> Verdict {
         };
         // The value that an addition returns includes the addition itself, which its times alone would not show.
         let own = |add: &Op| std::ptr::eq(add, *read);
-        let least = sum(&|add| own(add) || (add.is_ok() && add.latest() < read.earliest()));
-        let most = sum(&|add| add.earliest() < read.latest());
-        if *value < least {
-            problems.add(|| format!("lost: {value} was read, but {least} was acknowledged, {}", place(read)));
+        let min = sum(&|add| own(add) || (add.is_ok() && add.latest() < read.earliest()));
+        let max = sum(&|add| add.earliest() < read.latest());
+        if *value < min {
+            problems.add(|| format!("lost: {value} was read, but {min} was acknowledged, {}", place(read)));
         }
-        if *value > most {
-            problems.add(|| format!("too much: {value} was read, but only {most} was attempted, {}", place(read)));
+        if *value > max {
+            problems.add(|| format!("too much: {value} was read, but only {max} was attempted, {}", place(read)));
         }
     }
     reads.sort_by_key(|(read, _)| read.earliest());

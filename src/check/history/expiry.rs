@@ -22,21 +22,21 @@ pub enum Reply {
 type Op = Operation<Call, Reply>;
 
 /// Log time counts whole milliseconds, so a lifetime may appear shorter by one.
-const GRAIN_NS: u64 = 1_000_000;
+const RESOLUTION_NS: u64 = 1_000_000;
 
 pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
     let mut ttl_ms = BTreeMap::new();
     // The calls that kept each session alive, and those that found it expired.
-    let mut signs: BTreeMap<u64, Vec<&Op>> = BTreeMap::new();
+    let mut proofs_of_life: BTreeMap<u64, Vec<&Op>> = BTreeMap::new();
     let mut ends: BTreeMap<u64, Vec<&Op>> = BTreeMap::new();
     for operation in history {
         match (operation.call, operation.reply().copied()) {
             (_, Some(Reply::Opened { session, ttl_ms: lives })) => {
                 ttl_ms.insert(session, lives);
-                signs.entry(session).or_default().push(operation);
+                proofs_of_life.entry(session).or_default().push(operation);
             }
-            (Call::Keep { session }, Some(Reply::Kept)) => signs.entry(session).or_default().push(operation),
+            (Call::Keep { session }, Some(Reply::Kept)) => proofs_of_life.entry(session).or_default().push(operation),
             (Call::Keep { session }, Some(Reply::Expired)) => ends.entry(session).or_default().push(operation),
             _ => {}
         }
@@ -46,18 +46,18 @@ pub fn check(history: &[Op]) -> Verdict {
             problems.add(|| format!("session {session} ended, and was never opened, {}", place(ends[0])));
             continue;
         };
-        for sign in &signs[session] {
+        for proof in &proofs_of_life[session] {
             for end in ends {
-                let needed_ns = (lives_ms * 1_000_000).saturating_sub(GRAIN_NS);
-                if sign.end.order < end.start.order && end.end.ns - sign.start.ns < needed_ns {
+                let needed_ns = (lives_ms * 1_000_000).saturating_sub(RESOLUTION_NS);
+                if proof.end.order < end.start.order && end.end.ns - proof.start.ns < needed_ns {
                     problems.add(|| {
-                        let places = format!("kept {}, ended {}", place(sign), place(end));
-                        format!("session {session} ended before its {lives_ms} ms were over: {places}")
+                        let callers = format!("kept {}, ended {}", place(proof), place(end));
+                        format!("session {session} ended before its {lives_ms} ms were over: {callers}")
                     });
                 }
-                if end.end.order < sign.start.order {
-                    let places = format!("ended {}, kept {}", place(end), place(sign));
-                    problems.add(|| format!("session {session} lived again after its end: {places}"));
+                if end.end.order < proof.start.order {
+                    let callers = format!("ended {}, kept {}", place(end), place(proof));
+                    problems.add(|| format!("session {session} lived again after its end: {callers}"));
                 }
             }
         }

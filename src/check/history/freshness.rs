@@ -25,7 +25,7 @@ pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
     let newest = Newest::of(history);
     for read in history.iter().filter(|operation| operation.is_ok()) {
-        let shown = revision(read);
+        let observed = revision(read);
         let mode = read.call;
         let earlier = match mode {
             Call::Write => continue,
@@ -34,25 +34,25 @@ pub fn check(history: &[Op]) -> Verdict {
                 let since = read.start.ns.saturating_sub(max_age_ms * 1_000_000);
                 newest.among(|earlier| earlier.end.ns < since)
             }
-            Call::AtLeast(least) => {
-                if shown < least {
-                    problems.add(|| format!("stale: {mode:?} showed revision {shown}, {}", place(read)));
+            Call::AtLeast(min_revision) => {
+                if observed < min_revision {
+                    problems.add(|| format!("stale: {mode:?} showed revision {observed}, {}", place(read)));
                 }
                 continue;
             }
         };
-        if let Some(earlier) = earlier.filter(|earlier| shown < revision(earlier)) {
+        if let Some(earlier) = earlier.filter(|earlier| observed < revision(earlier)) {
             problems.add(|| {
                 let before = format!("{:?} had shown {}, {}", earlier.call, revision(earlier), place(earlier));
-                format!("went back: {mode:?} showed revision {shown}, {}; {before}", place(read))
+                format!("went back: {mode:?} showed revision {observed}, {}; {before}", place(read))
             });
         }
     }
     problems.verdict()
 }
 
-fn revision(answered: &Op) -> u64 {
-    answered.reply().map_or(0, |reply| reply.revision)
+fn revision(operation: &Op) -> u64 {
+    operation.reply().map_or(0, |reply| reply.revision)
 }
 
 /// The successful calls in order of completion, each with the call that had shown the highest revision until then.
@@ -60,14 +60,14 @@ struct Newest<'h>(Vec<(&'h Op, &'h Op)>);
 
 impl<'h> Newest<'h> {
     fn of(history: &'h [Op]) -> Self {
-        let mut answered: Vec<&Op> = history.iter().filter(|operation| operation.is_ok()).collect();
-        answered.sort_by_key(|operation| operation.end);
+        let mut succeeded: Vec<&Op> = history.iter().filter(|operation| operation.is_ok()).collect();
+        succeeded.sort_by_key(|operation| operation.end);
         let mut newest: Option<&Op> = None;
         let with_newest = |operation: &'h Op| {
             newest = newest.filter(|newest| revision(newest) >= revision(operation));
             (operation, *newest.get_or_insert(operation))
         };
-        Self(answered.into_iter().map(with_newest).collect())
+        Self(succeeded.into_iter().map(with_newest).collect())
     }
 
     /// The call with the highest revision, of those that ended early enough.

@@ -65,7 +65,7 @@ pub fn check(history: &[Op]) -> Verdict {
     }
     for take in takes.values() {
         if let Some(Reply::Taken(None)) = take.reply() {
-            check_none(take, &adds, &takes, &takers, &mut problems);
+            check_empty_take(take, &adds, &takes, &takers, &mut problems);
         }
     }
     problems.verdict()
@@ -94,17 +94,17 @@ fn check_read(
     takers: &mut BTreeMap<u64, u64>,
     problems: &mut Problems,
 ) {
-    let shown: BTreeMap<u64, Option<u64>> = jobs.iter().copied().collect();
-    if shown.len() < jobs.len() {
+    let listed: BTreeMap<u64, Option<u64>> = jobs.iter().copied().collect();
+    if listed.len() < jobs.len() {
         problems.add(|| format!("not unique: a number is there twice, {}", place(read)));
     }
-    for (number, taker) in &shown {
+    for (number, taker) in &listed {
         if !adds.contains_key(number) {
             problems.add(|| format!("invented: job {number} is there, {}", place(read)));
         }
         let Some(taker) = taker else { continue };
-        let told = takes.get(taker).map(|take| take.reply());
-        match told {
+        let taker_reply = takes.get(taker).map(|take| take.reply());
+        match taker_reply {
             None => problems.add(|| format!("invented: {taker} has job {number}, {}", place(read))),
             Some(Some(reply)) if *reply != Reply::Taken(Some(*number)) => {
                 problems.add(|| format!("wrong: {taker} has job {number}, but was told {reply:?}, {}", place(read)));
@@ -117,14 +117,14 @@ fn check_read(
     }
     for (number, tried) in adds {
         let before = |add: &&Op| add.reply() == Some(&Reply::Added) && add.end < read.start;
-        if tried.iter().any(before) && !shown.contains_key(number) {
+        if tried.iter().any(before) && !listed.contains_key(number) {
             problems.add(|| format!("lost: job {number} is not there, {}", place(read)));
         }
     }
     for (taker, take) in takes {
         if let Some(Reply::Taken(Some(number))) = take.reply()
             && take.end < read.start
-            && shown.get(number) != Some(&Some(*taker))
+            && listed.get(number) != Some(&Some(*taker))
         {
             problems.add(|| format!("lost: {taker} had taken job {number}, {}", place(read)));
         }
@@ -132,24 +132,24 @@ fn check_read(
 }
 
 /// Checks a call that found no job: each job certainly added before may have been taken by then.
-fn check_none(
-    none: &Op,
+fn check_empty_take(
+    empty_take: &Op,
     adds: &BTreeMap<u64, Vec<&Op>>,
     takes: &BTreeMap<u64, &Op>,
     takers: &BTreeMap<u64, u64>,
     problems: &mut Problems,
 ) {
-    let unknown = takes.values().any(|take| take.reply().is_none() && take.start < none.end);
+    let unknown = takes.values().any(|take| take.reply().is_none() && take.start < empty_take.end);
     for (number, tried) in adds {
-        if !tried.iter().any(|add| add.reply() == Some(&Reply::Added) && add.end < none.start) {
+        if !tried.iter().any(|add| add.reply() == Some(&Reply::Added) && add.end < empty_take.start) {
             continue;
         }
-        let by_then = match takers.get(number).and_then(|taker| takes.get(taker)) {
-            Some(take) => take.start < none.end,
+        let may_be_taken = match takers.get(number).and_then(|taker| takes.get(taker)) {
+            Some(take) => take.start < empty_take.end,
             None => unknown,
         };
-        if !by_then {
-            problems.add(|| format!("overlooked: job {number} was there, {}", place(none)));
+        if !may_be_taken {
+            problems.add(|| format!("overlooked: job {number} was there, {}", place(empty_take)));
         }
     }
 }

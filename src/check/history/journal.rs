@@ -28,36 +28,36 @@ type Op = Operation<Call, Reply>;
 
 pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
-    let mut truth = BTreeMap::new();
+    let mut known = BTreeMap::new();
     for operation in history {
         match (&operation.call, operation.reply()) {
             (Call::Append(value), Some(Reply::Appended { number, .. })) => {
-                hold(&mut truth, *number, *value, operation, &mut problems);
+                check_same_value(&mut known, *number, *value, operation, &mut problems);
             }
             (Call::Read, Some(Reply::Read { last, log, messages, .. })) => {
-                whole(operation, *last, log, messages, &mut problems);
+                check_atomic(operation, *last, log, messages, &mut problems);
                 for (number, value) in log {
-                    hold(&mut truth, *number, *value, operation, &mut problems);
+                    check_same_value(&mut known, *number, *value, operation, &mut problems);
                 }
             }
             _ => {}
         }
     }
-    origins(history, &truth, &mut problems);
-    revisions(history, &mut problems);
+    check_origins(history, &known, &mut problems);
+    check_revisions(history, &mut problems);
     problems.verdict()
 }
 
 /// Checks that a number always has the same value.
-fn hold(truth: &mut BTreeMap<u64, u64>, number: u64, value: u64, operation: &Op, problems: &mut Problems) {
-    let held = *truth.entry(number).or_insert(value);
-    if held != value {
-        problems.add(|| format!("number {number} is {held} and {value}, {}", place(operation)));
+fn check_same_value(known: &mut BTreeMap<u64, u64>, number: u64, value: u64, operation: &Op, problems: &mut Problems) {
+    let first = *known.entry(number).or_insert(value);
+    if first != value {
+        problems.add(|| format!("number {number} is {first} and {value}, {}", place(operation)));
     }
 }
 
 /// Checks that the three places agree within one read.
-fn whole(operation: &Op, last: u64, log: &Items, messages: &Items, problems: &mut Problems) {
+fn check_atomic(operation: &Op, last: u64, log: &Items, messages: &Items, problems: &mut Problems) {
     if log != messages {
         problems.add(|| format!("half a transaction: log {log:?}, messages {messages:?}, {}", place(operation)));
     }
@@ -70,7 +70,7 @@ fn whole(operation: &Op, last: u64, log: &Items, messages: &Items, problems: &mu
 }
 
 /// Checks that each value was appended by a call, and only once.
-fn origins(history: &[Op], truth: &BTreeMap<u64, u64>, problems: &mut Problems) {
+fn check_origins(history: &[Op], known: &BTreeMap<u64, u64>, problems: &mut Problems) {
     let appended = history.iter().filter(|operation| operation.may_have_applied());
     let appended: BTreeSet<u64> = appended
         .filter_map(|operation| match operation.call {
@@ -79,7 +79,7 @@ fn origins(history: &[Op], truth: &BTreeMap<u64, u64>, problems: &mut Problems) 
         })
         .collect();
     let mut seen = BTreeMap::new();
-    for (number, value) in truth {
+    for (number, value) in known {
         if !appended.contains(value) {
             problems.add(|| format!("nobody appended {value}, which is number {number}"));
         }
@@ -90,7 +90,7 @@ fn origins(history: &[Op], truth: &BTreeMap<u64, u64>, problems: &mut Problems) 
 }
 
 /// Checks that a read shows exactly the appends up to its revision, and all that were acknowledged before it began.
-fn revisions(history: &[Op], problems: &mut Problems) {
+fn check_revisions(history: &[Op], problems: &mut Problems) {
     let appends = || {
         history.iter().filter_map(|operation| match operation.reply() {
             Some(Reply::Appended { number, revision }) => Some((operation, *number, *revision)),
@@ -98,11 +98,14 @@ fn revisions(history: &[Op], problems: &mut Problems) {
         })
     };
     for read in history {
-        let Some(Reply::Read { revision: shown, last, .. }) = read.reply() else { continue };
+        let Some(Reply::Read { revision: read_revision, last, .. }) = read.reply() else { continue };
         for (append, number, revision) in appends() {
-            if (number <= *last) != (revision <= *shown) {
+            if (number <= *last) != (revision <= *read_revision) {
                 problems.add(|| {
-                    format!("number {number} came at {revision}, but {last} is the last at {shown}, {}", place(read))
+                    format!(
+                        "number {number} came at {revision}, but {last} is the last at {read_revision}, {}",
+                        place(read)
+                    )
                 });
             }
             if append.latest() < read.earliest() && number > *last {

@@ -47,11 +47,11 @@ pub enum Reply {
 type Op = Operation<Call, Reply>;
 
 /// Log time counts whole milliseconds, so a lifetime may appear shorter by one.
-const GRAIN_NS: u64 = 1_000_000;
+const RESOLUTION_NS: u64 = 1_000_000;
 
 /// The evidence about one lease.
 #[derive(Default)]
-struct Life<'a> {
+struct Evidence<'a> {
     ttl_ms: Option<u64>,
     /// Calls that gave it its full lifetime.
     renewed: Vec<&'a Op>,
@@ -62,78 +62,78 @@ struct Life<'a> {
     /// Calls that may have revoked it.
     revokes: Vec<&'a Op>,
     attached: Option<&'a Op>,
-    looks: Vec<(&'a Op, u64)>,
+    key_counts: Vec<(&'a Op, u64)>,
 }
 
 pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
-    let mut lives = BTreeMap::<u64, Life<'_>>::new();
+    let mut leases = BTreeMap::<u64, Evidence<'_>>::new();
     for operation in history {
         if let Call::Revoke { lease } = operation.call
             && operation.may_have_applied()
         {
-            lives.entry(lease).or_default().revokes.push(operation);
+            leases.entry(lease).or_default().revokes.push(operation);
         }
         match (operation.call, operation.reply().copied()) {
             (_, Some(Reply::Granted { lease, ttl_ms })) => {
-                let life = lives.entry(lease).or_default();
-                if life.ttl_ms.replace(ttl_ms).is_some() {
+                let evidence = leases.entry(lease).or_default();
+                if evidence.ttl_ms.replace(ttl_ms).is_some() {
                     problems.add(|| format!("lease {lease} was granted twice, {}", place(operation)));
                 }
-                life.renewed.push(operation);
-                life.alive.push(operation);
+                evidence.renewed.push(operation);
+                evidence.alive.push(operation);
             }
             (Call::Attach { lease }, Some(Reply::Attached)) => {
-                let life = lives.entry(lease).or_default();
-                life.attached = Some(operation);
-                life.alive.push(operation);
+                let evidence = leases.entry(lease).or_default();
+                evidence.attached = Some(operation);
+                evidence.alive.push(operation);
             }
             (Call::Keep { lease }, Some(Reply::Kept)) => {
-                let life = lives.entry(lease).or_default();
-                life.renewed.push(operation);
-                life.alive.push(operation);
+                let evidence = leases.entry(lease).or_default();
+                evidence.renewed.push(operation);
+                evidence.alive.push(operation);
             }
             (Call::Look { lease }, Some(Reply::KeyCount { keys })) => {
-                lives.entry(lease).or_default().looks.push((operation, keys));
+                leases.entry(lease).or_default().key_counts.push((operation, keys));
             }
             (Call::Revoke { lease }, Some(Reply::Revoked))
             | (Call::Attach { lease } | Call::Keep { lease } | Call::Revoke { lease }, Some(Reply::Gone)) => {
-                lives.entry(lease).or_default().gone.push(operation);
+                leases.entry(lease).or_default().gone.push(operation);
             }
             _ => {}
         }
     }
-    for (lease, mut life) in lives {
-        for (look, keys) in std::mem::take(&mut life.looks) {
+    for (lease, mut evidence) in leases {
+        for (read, keys) in std::mem::take(&mut evidence.key_counts) {
             match keys {
-                KEYS => life.alive.push(look),
+                KEYS => evidence.alive.push(read),
                 // No keys may also mean that they were not attached yet.
-                0 if life.attached.is_some_and(|attached| attached.end.order < look.start.order) => {
-                    life.gone.push(look)
+                0 if evidence.attached.is_some_and(|attached| attached.end.order < read.start.order) => {
+                    evidence.gone.push(read)
                 }
                 0 => {}
-                keys => problems.add(|| format!("lease {lease} had {keys} of its {KEYS} keys, {}", place(look))),
+                keys => problems.add(|| format!("lease {lease} had {keys} of its {KEYS} keys, {}", place(read))),
             }
         }
-        judge(lease, &life, &mut problems);
+        check_lease(lease, &evidence, &mut problems);
     }
     problems.verdict()
 }
 
-fn judge(lease: u64, life: &Life<'_>, problems: &mut Problems) {
-    let ttl_ns = life.ttl_ms.unwrap_or(0) * 1_000_000;
-    for gone in &life.gone {
-        for alive in life.alive.iter().filter(|alive| gone.end.order < alive.start.order) {
+fn check_lease(lease: u64, evidence: &Evidence<'_>, problems: &mut Problems) {
+    let ttl_ns = evidence.ttl_ms.unwrap_or(0) * 1_000_000;
+    for gone in &evidence.gone {
+        for alive in evidence.alive.iter().filter(|alive| gone.end.order < alive.start.order) {
             problems.add(|| format!("lease {lease} was gone {}, and lived {}", place(gone), place(alive)));
         }
-        if life.revokes.iter().any(|revoke| revoke.start.order < gone.end.order) {
+        if evidence.revokes.iter().any(|revoke| revoke.start.order < gone.end.order) {
             continue;
         }
-        for renewed in life.renewed.iter().filter(|renewed| renewed.end.order < gone.start.order) {
-            if gone.end.ns - renewed.start.ns < ttl_ns.saturating_sub(GRAIN_NS) {
-                let places = format!("renewed {}, gone {}", place(renewed), place(gone));
+        for renewed in evidence.renewed.iter().filter(|renewed| renewed.end.order < gone.start.order) {
+            if gone.end.ns - renewed.start.ns < ttl_ns.saturating_sub(RESOLUTION_NS) {
+                let callers = format!("renewed {}, gone {}", place(renewed), place(gone));
                 problems
-                    .add(|| format!("lease {lease} ended before its {} ms were over: {places}", ttl_ns / 1_000_000));
+                    .add(|| format!("lease {lease} ended before its {} ms were over: {callers}", ttl_ns / 1_000_000));
             }
         }
     }

@@ -17,7 +17,7 @@ use serde::Serialize;
 use super::{Operation, Problems, Verdict, place};
 
 /// How many states are cached for one key before the search gives up.
-const MEMORY: usize = 2_000_000;
+const MAX_STATES: usize = 2_000_000;
 
 /// Content of a register: nothing, or a number.
 pub type Value = Option<u64>;
@@ -59,8 +59,8 @@ pub fn check(history: &[Operation<Call, Reply>]) -> Verdict {
     for (key, operations) in keys {
         match check_key(&operations) {
             Verdict::Valid => {}
-            Verdict::Invalid(why) => problems.add(|| format!("key {key}: {why}")),
-            Verdict::Unknown(why) => undecided.push(format!("key {key}: {why}")),
+            Verdict::Invalid(reason) => problems.add(|| format!("key {key}: {reason}")),
+            Verdict::Unknown(reason) => undecided.push(format!("key {key}: {reason}")),
         }
     }
     match problems.verdict() {
@@ -82,7 +82,7 @@ struct Step<'a> {
 
 impl Step<'_> {
     /// The value after this operation, if its reply tells.
-    fn leaves(&self) -> Option<Value> {
+    fn value_after(&self) -> Option<Value> {
         match self.reply? {
             Reply::Read(value) => Some(value),
             Reply::Written | Reply::Swapped(_) => writes(self.operation),
@@ -159,7 +159,7 @@ fn sees(operation: &Operation<Call, Reply>, value: Value) -> bool {
 }
 
 /// A node of the search tree: the current value, and the operations that can be next.
-struct Point {
+struct Frame {
     value: Value,
     candidates: Vec<usize>,
     next: usize,
@@ -172,7 +172,7 @@ struct Search<'a> {
     taken: Vec<u64>,
     /// How many definite operations are not yet placed.
     left: usize,
-    tried: HashSet<(Box<[u64]>, Value)>,
+    visited: HashSet<(Box<[u64]>, Value)>,
     /// The deepest node reached, for the explanation: definite operations left, value, and the candidates that did not fit.
     furthest: (usize, Value, Vec<usize>),
 }
@@ -181,29 +181,29 @@ impl<'a> Search<'a> {
     fn new(steps: &'a [Step<'a>]) -> Self {
         let left = steps.iter().filter(|step| step.definite).count();
         let taken = vec![0; steps.len().div_ceil(64)];
-        Self { steps, taken, left, tried: HashSet::new(), furthest: (usize::MAX, None, Vec::new()) }
+        Self { steps, taken, left, visited: HashSet::new(), furthest: (usize::MAX, None, Vec::new()) }
     }
 
     fn run(mut self) -> Verdict {
-        let mut path = vec![self.point(None, None)];
+        let mut path = vec![self.frame(None, None)];
         while self.left > 0 {
-            let Some(point) = path.last_mut() else { return Verdict::Invalid(self.explain()) };
-            let Some(candidate) = point.candidates.get(point.next).copied() else {
-                if let Some(taken) = path.pop().and_then(|point| point.taken) {
-                    self.put_back(taken);
+            let Some(frame) = path.last_mut() else { return Verdict::Invalid(self.explain()) };
+            let Some(candidate) = frame.candidates.get(frame.next).copied() else {
+                if let Some(taken) = path.pop().and_then(|frame| frame.taken) {
+                    self.undo(taken);
                 }
                 continue;
             };
-            point.next += 1;
-            let Some(value) = self.steps[candidate].apply(point.value) else { continue };
+            frame.next += 1;
+            let Some(value) = self.steps[candidate].apply(frame.value) else { continue };
             self.take(candidate);
-            if self.tried.len() >= MEMORY {
-                return Verdict::Unknown(format!("{} operations, gave up after {MEMORY} states", self.steps.len()));
+            if self.visited.len() >= MAX_STATES {
+                return Verdict::Unknown(format!("{} operations, gave up after {MAX_STATES} states", self.steps.len()));
             }
-            if self.tried.insert((self.taken.clone().into(), value)) {
-                path.push(self.point(Some(candidate), value));
+            if self.visited.insert((self.taken.clone().into(), value)) {
+                path.push(self.frame(Some(candidate), value));
             } else {
-                self.put_back(candidate);
+                self.undo(candidate);
             }
         }
         Verdict::Valid
@@ -214,14 +214,14 @@ impl<'a> Search<'a> {
         self.left -= usize::from(self.steps[step].definite);
     }
 
-    fn put_back(&mut self, step: usize) {
+    fn undo(&mut self, step: usize) {
         self.taken[step / 64] &= !(1 << (step % 64));
         self.left += usize::from(self.steps[step].definite);
     }
 
     /// Makes the node for the current state. Candidates start before the first end among the operations not yet placed; definite
     /// operations come first, then those that end first.
-    fn point(&mut self, taken: Option<usize>, value: Value) -> Point {
+    fn frame(&mut self, taken: Option<usize>, value: Value) -> Frame {
         let mut candidates = Vec::new();
         let mut first_end = u64::MAX;
         for (number, step) in self.steps.iter().enumerate() {
@@ -239,7 +239,7 @@ impl<'a> Search<'a> {
         if self.left < self.furthest.0 {
             self.furthest = (self.left, value, candidates.clone());
         }
-        Point { value, candidates, next: 0, taken }
+        Frame { value, candidates, next: 0, taken }
     }
 
     fn explain(&self) -> String {
@@ -250,7 +250,7 @@ impl<'a> Search<'a> {
         let (left, value, candidates) = &self.furthest;
         let all = self.steps.iter().filter(|step| step.definite).count();
         let mut text = format!("no order explains its {all} operations; at best {} of them, ", all - left);
-        text += &format!("after which the value is {} and none of these can be next:", shown(*value));
+        text += &format!("after which the value is {} and none of these can be next:", format_value(*value));
         for step in candidates.iter().take(12).map(|candidate| &self.steps[*candidate]) {
             text += &format!("\n    {step}");
         }
@@ -261,18 +261,18 @@ impl<'a> Search<'a> {
 /// The smallest contradiction: three operations, one after the other, that show a value, another value, and the first again,
 /// although that was written only once.
 fn stale_read<'a>(steps: &'a [Step<'a>]) -> Option<[&'a Step<'a>; 3]> {
-    let answered = || steps.iter().filter(|step| step.operation.is_ok());
-    answered().find_map(|read| {
+    let succeeded = || steps.iter().filter(|step| step.operation.is_ok());
+    succeeded().find_map(|read| {
         let Some(Reply::Read(value @ Some(_))) = read.reply else { return None };
         let writers = steps.iter().filter(|step| writes(step.operation) == Some(value)).count();
-        let first = answered().filter(|step| step.leaves() == Some(value)).min_by_key(|step| step.end)?;
+        let first = succeeded().filter(|step| step.value_after() == Some(value)).min_by_key(|step| step.end)?;
         let is_between = |step: &&Step<'_>| first.end < step.begin && step.end < read.begin;
-        let other = answered().filter(is_between).find(|step| step.leaves().is_some_and(|left| left != value))?;
+        let other = succeeded().filter(is_between).find(|step| step.value_after().is_some_and(|left| left != value))?;
         (writers == 1).then_some([first, other, read])
     })
 }
 
-fn shown(value: Value) -> String {
+fn format_value(value: Value) -> String {
     value.map_or("nothing".into(), |value| value.to_string())
 }
 
@@ -282,10 +282,10 @@ impl fmt::Display for Step<'_> {
             Action::Read => "read".into(),
             Action::Write(None) => "delete".into(),
             Action::Write(Some(value)) => format!("write {value}"),
-            Action::Swap { from, to } => format!("swap {} for {}", shown(from), shown(to)),
+            Action::Swap { from, to } => format!("swap {} for {}", format_value(from), format_value(to)),
         };
         let reply = match self.operation.reply() {
-            Some(Reply::Read(value)) => shown(*value),
+            Some(Reply::Read(value)) => format_value(*value),
             Some(Reply::Written | Reply::Swapped(true)) => "done".into(),
             Some(Reply::Swapped(false)) => "refused".into(),
             None => "no answer".into(),

@@ -47,7 +47,7 @@ pub enum Reply {
 type Op = Operation<Call, Reply>;
 
 /// Evidence that a number was written under a token at some revision.
-struct Sign<'a> {
+struct Evidence<'a> {
     token: u64,
     number: u64,
     of: &'a Op,
@@ -56,7 +56,7 @@ struct Sign<'a> {
 pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
     let mut acquired = BTreeMap::<u64, Vec<(u64, &Op)>>::new();
-    let mut written = BTreeMap::<u64, BTreeMap<u64, Vec<Sign<'_>>>>::new();
+    let mut written = BTreeMap::<u64, BTreeMap<u64, Vec<Evidence<'_>>>>::new();
     // Writes that certainly did not happen.
     let mut refused = BTreeMap::new();
     for operation in history {
@@ -67,25 +67,25 @@ pub fn check(history: &[Op]) -> Verdict {
         }
     }
     for operation in history {
-        let mut sign = |lock, revision, token, number| {
-            let signs = written.entry(lock).or_default().entry(revision).or_default();
-            signs.push(Sign { token, number, of: operation });
+        let mut add_evidence = |lock, revision, token, number| {
+            let observed = written.entry(lock).or_default().entry(revision).or_default();
+            observed.push(Evidence { token, number, of: operation });
         };
         match (operation.call, operation.reply().copied()) {
             (Call::Acquire { lock }, Some(Reply::Acquired { token })) => {
                 acquired.entry(lock).or_default().push((token, operation));
             }
             (Call::Write { lock, token, number }, Some(Reply::Written { revision })) => {
-                sign(lock, revision, token, number);
+                add_evidence(lock, revision, token, number);
             }
             (Call::Write { token, .. }, Some(Reply::Fenced { newest })) if newest > 0 && newest <= token => {
                 problems.add(|| format!("token {token} was refused for {newest}, {}", place(operation)));
             }
             (Call::Read { lock }, Some(Reply::Found { token, number, revision })) => {
-                sign(lock, revision, token, number);
+                add_evidence(lock, revision, token, number);
                 if let Some(refused) = refused.get(&number) {
-                    let places = format!("refused {}, read {}", place(refused), place(operation));
-                    problems.add(|| format!("number {number} was written though it was refused: {places}"));
+                    let callers = format!("refused {}, read {}", place(refused), place(operation));
+                    problems.add(|| format!("number {number} was written though it was refused: {callers}"));
                 }
             }
             _ => {}
@@ -99,26 +99,28 @@ pub fn check(history: &[Op]) -> Verdict {
                 problems.add(|| format!("lock {lock}: token {before} {}, and again {}", place(earlier), place(later)));
             }
             if later.end.order < earlier.start.order {
-                let places = format!("{before} {}, {after} {}", place(earlier), place(later));
-                problems.add(|| format!("lock {lock}: a token is smaller than an earlier one: {places}"));
+                let callers = format!("{before} {}, {after} {}", place(earlier), place(later));
+                problems.add(|| format!("lock {lock}: a token is smaller than an earlier one: {callers}"));
             }
         }
     }
     for (lock, revisions) in written {
-        let mut last: Option<&Sign<'_>> = None;
-        for (revision, signs) in &revisions {
-            for sign in signs {
-                if let Some(last) = last.filter(|last| last.token > sign.token) {
-                    let places = format!("{} {}, {} {}", last.token, place(last.of), sign.token, place(sign.of));
+        let mut last: Option<&Evidence<'_>> = None;
+        for (revision, observed) in &revisions {
+            for evidence in observed {
+                if let Some(last) = last.filter(|last| last.token > evidence.token) {
+                    let callers =
+                        format!("{} {}, {} {}", last.token, place(last.of), evidence.token, place(evidence.of));
                     problems
-                        .add(|| format!("lock {lock}: written under an older token at revision {revision}: {places}"));
+                        .add(|| format!("lock {lock}: written under an older token at revision {revision}: {callers}"));
                 }
-                if signs.iter().any(|other| (other.token, other.number) != (sign.token, sign.number)) {
-                    problems
-                        .add(|| format!("lock {lock}: revision {revision} shows several things, {}", place(sign.of)));
+                if observed.iter().any(|other| (other.token, other.number) != (evidence.token, evidence.number)) {
+                    problems.add(|| {
+                        format!("lock {lock}: revision {revision} shows several things, {}", place(evidence.of))
+                    });
                 }
             }
-            last = signs.first();
+            last = observed.first();
         }
     }
     problems.verdict()

@@ -14,8 +14,8 @@ use super::{Operation, Problems, Verdict, place};
 
 /// A receive that took longer may have been attempted several times, in nanoseconds.
 const ONE_ATTEMPT_NS: u64 = 400_000_000;
-/// For so long a node may still work on a receive that its client has given up, in nanoseconds.
-const GIVEN_UP_NS: u64 = 10_000_000_000;
+/// How long a node may still work on a receive that its client has abandoned, in nanoseconds.
+const ABANDONED_NS: u64 = 10_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Stage {
@@ -103,7 +103,7 @@ fn check_claims(history: &[Op], problems: &mut Problems) {
 
 /// What is known of the message of a packet in one mailbox.
 #[derive(Default)]
-struct Fate {
+struct PacketState {
     /// The calls that put it there: whether one may have, and the revision if one certainly did.
     may_have_arrived: bool,
     arrived_at: Option<u64>,
@@ -115,51 +115,52 @@ struct Fate {
 }
 
 fn check_packets(history: &[Op], remaining: &[Letter], problems: &mut Problems) {
-    let mut fates: BTreeMap<(u64, Stage), Fate> = BTreeMap::new();
+    let mut states: BTreeMap<(u64, Stage), PacketState> = BTreeMap::new();
     for operation in history.iter().filter(|operation| operation.may_have_applied()) {
         let arrival = match &operation.call {
             Call::Send { packet } => Some((*packet, Stage::First)),
             Call::Ack(Delivered { letter, .. }) => {
-                let fate = fates.entry((letter.packet, letter.stage)).or_default();
-                fate.may_be_acknowledged = true;
-                fate.is_acknowledged |= operation.is_ok();
+                let state = states.entry((letter.packet, letter.stage)).or_default();
+                state.may_be_acknowledged = true;
+                state.is_acknowledged |= operation.is_ok();
                 (letter.stage == Stage::First).then_some((letter.packet, Stage::Last))
             }
             _ => None,
         };
         if let Some(arrival) = arrival {
-            let fate = fates.entry(arrival).or_default();
-            fate.may_have_arrived = true;
+            let state = states.entry(arrival).or_default();
+            state.may_have_arrived = true;
             if let Some(Reply::Done { revision }) = operation.reply() {
-                fate.arrived_at = Some(*revision);
+                state.arrived_at = Some(*revision);
             }
         }
     }
     let seen = history.iter().flat_map(delivered).map(|delivery| &delivery.letter);
     for letter in seen.chain(remaining) {
-        fates.entry((letter.packet, letter.stage)).or_default().positions.insert(letter.position);
+        states.entry((letter.packet, letter.stage)).or_default().positions.insert(letter.position);
     }
     for letter in remaining {
-        fates.entry((letter.packet, letter.stage)).or_default().remains = true;
+        states.entry((letter.packet, letter.stage)).or_default().remains = true;
     }
-    for ((packet, stage), fate) in &fates {
-        let mut problem = |what: &str| problems.add(|| format!("packet {packet} in the mailbox {stage:?} {what}"));
-        let was_there = fate.arrived_at.is_some() || !fate.positions.is_empty();
-        let went_on = fates.get(&(*packet, Stage::Last)).is_some_and(|last| !last.positions.is_empty());
-        let is_settled = if *stage == Stage::First { went_on } else { fate.may_be_acknowledged };
-        if was_there && !fate.may_have_arrived {
+    for ((packet, stage), state) in &states {
+        let mut problem =
+            |description: &str| problems.add(|| format!("packet {packet} in the mailbox {stage:?} {description}"));
+        let was_present = state.arrived_at.is_some() || !state.positions.is_empty();
+        let was_forwarded = states.get(&(*packet, Stage::Last)).is_some_and(|last| !last.positions.is_empty());
+        let is_settled = if *stage == Stage::First { was_forwarded } else { state.may_be_acknowledged };
+        if was_present && !state.may_have_arrived {
             problem("was never sent there");
         }
-        if fate.positions.len() > 1 {
-            problem(&format!("arrived more than once, at {:?}", fate.positions));
+        if state.positions.len() > 1 {
+            problem(&format!("arrived more than once, at {:?}", state.positions));
         }
-        if fate.arrived_at.is_some_and(|revision| fate.positions.iter().any(|position| *position != revision)) {
-            problem(&format!("was sent at {:?}, but stands at {:?}", fate.arrived_at, fate.positions));
+        if state.arrived_at.is_some_and(|revision| state.positions.iter().any(|position| *position != revision)) {
+            problem(&format!("was sent at {:?}, but stands at {:?}", state.arrived_at, state.positions));
         }
-        if was_there && !fate.remains && !is_settled {
+        if was_present && !state.remains && !is_settled {
             problem("is lost");
         }
-        if fate.remains && (fate.is_acknowledged || (*stage == Stage::First && went_on)) {
+        if state.remains && (state.is_acknowledged || (*stage == Stage::First && was_forwarded)) {
             problem("is still there, although it was acknowledged");
         }
     }
@@ -175,7 +176,8 @@ fn check_order(history: &[Op], stage: Stage, problems: &mut Problems) {
             problems.add(|| format!("{} got messages out of order: {:?}", place(receive), delivered(receive)));
         }
         let overlaps = |other: &Op| {
-            let is_over = other.end < receive.start && (other.is_ok() || other.end.ns + GIVEN_UP_NS < receive.start.ns);
+            let is_over =
+                other.end < receive.start && (other.is_ok() || other.end.ns + ABANDONED_NS < receive.start.ns);
             other.start < receive.end && !is_over
         };
         let is_alone = receive.end.ns - receive.start.ns < ONE_ATTEMPT_NS

@@ -84,10 +84,10 @@ pub fn check(history: &[Op]) -> Verdict {
             (Call::List(filter), Some(Reply::Listed { revision, listed })) => {
                 let list = List { operation, filter: *filter, revision: *revision, listed };
                 list.check_items(&stores, &mut problems);
-                list.check_whole(&stored_at, &mut problems);
+                list.check_complete(&stored_at, &mut problems);
             }
             (Call::Get(id), Some(Reply::Got(found))) => {
-                check_got(operation, *id, found.as_ref(), &stores, &mut problems);
+                check_get(operation, *id, found.as_ref(), &stores, &mut problems);
             }
             _ => {}
         }
@@ -117,12 +117,12 @@ fn revisions<'a>(
         }
     }
     for operation in history {
-        let shown = match operation.reply() {
+        let items = match operation.reply() {
             Some(Reply::Listed { listed, .. }) => &listed[..],
             Some(Reply::Got(found)) => found.as_slice(),
             Some(Reply::Stored { .. }) | None => &[],
         };
-        for item in shown {
+        for item in items {
             learn(&item.message, item.revision, operation);
         }
     }
@@ -131,11 +131,11 @@ fn revisions<'a>(
 
 /// Checks that revisions never go back: an operation that starts after another has ended reports no lower revision.
 fn check_order(history: &[Op], problems: &mut Problems) {
-    let shown = |operation: &Op| match operation.reply() {
+    let revision_of = |operation: &Op| match operation.reply() {
         Some(Reply::Stored { revision } | Reply::Listed { revision, .. }) => Some(*revision),
         Some(Reply::Got(_)) | None => None,
     };
-    let mut by_start: Vec<(&Op, u64)> = history.iter().filter_map(|op| Some((op, shown(op)?))).collect();
+    let mut by_start: Vec<(&Op, u64)> = history.iter().filter_map(|op| Some((op, revision_of(op)?))).collect();
     let mut by_end = by_start.clone();
     by_start.sort_by_key(|(operation, _)| operation.earliest());
     by_end.sort_by_key(|(operation, _)| operation.latest());
@@ -161,7 +161,7 @@ fn check_order(history: &[Op], problems: &mut Problems) {
 }
 
 /// Checks a read of one message: it returns the right one, and finds it if its store was acknowledged before.
-fn check_got(operation: &Op, id: u64, found: Option<&Listed>, stores: &BTreeMap<u64, &Op>, problems: &mut Problems) {
+fn check_get(operation: &Op, id: u64, found: Option<&Listed>, stores: &BTreeMap<u64, &Op>, problems: &mut Problems) {
     let Some(item) = found else {
         let before = |store: &&Op| store.is_ok() && store.latest() < operation.earliest();
         if let Some(store) = stores.get(&id).copied().filter(before) {
@@ -186,21 +186,21 @@ struct List<'a> {
 impl List<'_> {
     /// Checks each message by itself, and their order.
     fn check_items(&self, stores: &BTreeMap<u64, &Op>, problems: &mut Problems) {
-        let place = || place(self.operation);
+        let caller = || place(self.operation);
         for pair in self.listed.windows(2) {
             let key = |item: &Listed| (item.message.timestamp, text(item.message.id));
             if key(&pair[0]) >= key(&pair[1]) {
                 let ids = (pair[0].message.id, pair[1].message.id);
-                problems.add(|| format!("out of order or doubled: {ids:?} follow each other, {}", place()));
+                problems.add(|| format!("out of order or doubled: {ids:?} follow each other, {}", caller()));
             }
         }
         for item in self.listed {
             let id = item.message.id;
             if item.version != 1 || !item.whole {
                 problems
-                    .add(|| format!("message {id} has version {}, whole: {}, {}", item.version, item.whole, place()));
+                    .add(|| format!("message {id} has version {}, whole: {}, {}", item.version, item.whole, caller()));
             }
-            let why = match stores.get(&id) {
+            let reason = match stores.get(&id) {
                 None => "nobody stored it",
                 Some(store) if !store.may_have_applied() => "its store had failed",
                 Some(store) if store.earliest() > self.operation.latest() => "its store had not begun",
@@ -209,20 +209,20 @@ impl List<'_> {
                 Some(_) if item.revision > self.revision => "its revision is above the list's",
                 Some(_) => continue,
             };
-            problems.add(|| format!("phantom: message {id} is listed, but {why}, {}", place()));
+            problems.add(|| format!("phantom: message {id} is listed, but {reason}, {}", caller()));
         }
     }
 
     /// Checks that no message is missing which existed at the revision of the list.
-    fn check_whole(&self, stored_at: &BTreeMap<u64, (u64, &Message)>, problems: &mut Problems) {
+    fn check_complete(&self, stored_at: &BTreeMap<u64, (u64, &Message)>, problems: &mut Problems) {
         let listed: BTreeMap<u64, u64> = self.listed.iter().map(|item| (item.message.id, item.revision)).collect();
         for (id, (revision, message)) in stored_at {
             if *revision <= self.revision && self.filter.admits(message) && !listed.contains_key(id) {
                 problems.add(|| {
                     let filter = self.filter;
                     let at = self.revision;
-                    let place = place(self.operation);
-                    format!("lost: message {id} of revision {revision} is not in {filter:?} at revision {at}, {place}")
+                    let caller = place(self.operation);
+                    format!("lost: message {id} of revision {revision} is not in {filter:?} at revision {at}, {caller}")
                 });
             }
         }

@@ -183,7 +183,7 @@ impl Verdict {
     pub fn why(&self) -> Option<&str> {
         match self {
             Self::Valid => None,
-            Self::Invalid(why) | Self::Unknown(why) => Some(why),
+            Self::Invalid(reason) | Self::Unknown(reason) => Some(reason),
         }
     }
 
@@ -200,8 +200,8 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Valid => f.write_str("valid"),
-            Self::Invalid(why) => write!(f, "INVALID: {why}"),
-            Self::Unknown(why) => write!(f, "UNKNOWN: {why}"),
+            Self::Invalid(reason) => write!(f, "INVALID: {reason}"),
+            Self::Unknown(reason) => write!(f, "UNKNOWN: {reason}"),
         }
     }
 }
@@ -212,15 +212,15 @@ const MAX_REPORTED: usize = 8;
 /// Collects problems, and describes the first few.
 #[derive(Default)]
 pub struct Problems {
-    told: Vec<String>,
+    reported: Vec<String>,
     count: usize,
 }
 
 impl Problems {
     pub fn add(&mut self, problem: impl FnOnce() -> String) {
         self.count += 1;
-        if self.told.len() < MAX_REPORTED {
-            self.told.push(problem());
+        if self.reported.len() < MAX_REPORTED {
+            self.reported.push(problem());
         }
     }
 
@@ -228,9 +228,9 @@ impl Problems {
         if self.count == 0 {
             return Verdict::Valid;
         }
-        let more = self.count - self.told.len();
+        let more = self.count - self.reported.len();
         let rest = if more == 0 { String::new() } else { format!("\nand {more} more") };
-        Verdict::Invalid(self.told.join("\n") + &rest)
+        Verdict::Invalid(self.reported.join("\n") + &rest)
     }
 }
 

@@ -51,7 +51,7 @@ pub fn check(history: &[Operation<Call, Reply>]) -> Verdict {
                 }
             }
             (Call::Recall(revision), Reply::TooOld)
-                if !compactions.iter().any(|(began, until)| until > revision && *began <= operation.end) =>
+                if !compactions.iter().any(|(started, until)| until > revision && *started <= operation.end) =>
             {
                 return Verdict::Invalid(format!("revision {revision} is gone, although nobody has compacted it"));
             }

@@ -109,13 +109,13 @@ pub fn check(history: &[Op]) -> Verdict {
 }
 
 fn contradiction(ends: &Ends<'_>, operation: &Op) -> Option<String> {
-    let ended_by = |token, revision, what: &str| {
+    let ended_by = |token, revision, description: &str| {
         let (at, end) = ends.of(token).find(|(at, _)| *at <= revision)?;
-        Some(format!("token {token} ended at revision {at} ({}), and {what} at {revision}", place(end)))
+        Some(format!("token {token} ended at revision {at} ({}), and {description} at {revision}", place(end)))
     };
-    let ended_before = |token, what: &str| {
+    let ended_before = |token, description: &str| {
         let (at, end) = ends.of(token).find(|(_, end)| end.end.order < operation.start.order)?;
-        Some(format!("token {token} ended at revision {at} ({}), and {what} afterwards", place(end)))
+        Some(format!("token {token} ended at revision {at} ({}), and {description} afterwards", place(end)))
     };
     match (operation.call, *operation.reply()?) {
         (Call::Join { .. }, Reply::Joined { token }) => ended_before(token, "was given"),

@@ -38,7 +38,7 @@ pub struct Row {
 type Op = Operation<Call, Reply>;
 
 /// A query with its parameters, and the rows that it found at a revision.
-struct Answer<'h> {
+struct QueryResult<'h> {
     query: &'h Op,
     group: u64,
     least: u64,
@@ -46,8 +46,8 @@ struct Answer<'h> {
     rows: &'h [Row],
 }
 
-/// With how many scans before a query, and how many after it, the query is compared.
-const NEXT: usize = 4;
+/// How many scans before a query, and how many after it, it is compared with.
+const NEARBY_SCANS: usize = 4;
 
 pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
@@ -58,15 +58,15 @@ pub fn check(history: &[Op]) -> Verdict {
         }
     }
     for operation in history {
-        if let (Call::Query { group, least }, Some(Reply::Found { revision, rows })) =
+        if let (Call::Query { group, least: min }, Some(Reply::Found { revision, rows })) =
             (&operation.call, operation.reply())
         {
-            let answer = Answer { query: operation, group: *group, least: *least, revision: *revision, rows };
-            check_rows(&answer, &mut problems);
-            let before = scans.range(..*revision).rev().take(NEXT);
-            for (scanned, all) in before.chain(scans.range(revision..).take(NEXT)) {
-                for everything in all {
-                    compare(&answer, *scanned, everything, &mut problems);
+            let result = QueryResult { query: operation, group: *group, least: *min, revision: *revision, rows };
+            check_rows(&result, &mut problems);
+            let before = scans.range(..*revision).rev().take(NEARBY_SCANS);
+            for (scanned, all) in before.chain(scans.range(revision..).take(NEARBY_SCANS)) {
+                for all_rows in all {
+                    compare(&result, *scanned, all_rows, &mut problems);
                 }
             }
         }
@@ -75,10 +75,10 @@ pub fn check(history: &[Op]) -> Verdict {
 }
 
 /// Checks that the rows match the query, and are sorted.
-fn check_rows(answer: &Answer<'_>, problems: &mut Problems) {
-    let Answer { query, group, least, rows, .. } = *answer;
+fn check_rows(result: &QueryResult<'_>, problems: &mut Problems) {
+    let QueryResult { query, group, least: min, rows, .. } = *result;
     for row in rows {
-        if row.group != group || row.number < least {
+        if row.group != group || row.number < min {
             problems.add(|| format!("unasked: {row:?} was answered, {}", place(query)));
         }
     }
@@ -91,12 +91,12 @@ fn check_rows(answer: &Answer<'_>, problems: &mut Problems) {
 }
 
 /// Compares the result of a query with a full scan at the revision `scanned`.
-fn compare(answer: &Answer<'_>, scanned: u64, everything: &[Row], problems: &mut Problems) {
-    let Answer { query, group, least, revision: at, rows } = *answer;
-    for row in everything.iter().filter(|row| row.written <= at && scanned >= at) {
+fn compare(result: &QueryResult<'_>, scanned: u64, all_rows: &[Row], problems: &mut Problems) {
+    let QueryResult { query, group, least: min, revision: at, rows } = *result;
+    for row in all_rows.iter().filter(|row| row.written <= at && scanned >= at) {
         // Written before the query and still there after it: so it was there at the query's revision, too.
-        let wanted = row.group == group && row.number >= least;
-        if wanted && !rows.contains(row) {
+        let is_match = row.group == group && row.number >= min;
+        if is_match && !rows.contains(row) {
             problems.add(|| format!("missed: {row:?} was there at {scanned}, but not found at {at}, {}", place(query)));
         }
         if let Some(other) = rows.iter().find(|found| found.key == row.key && *found != row) {
@@ -105,7 +105,7 @@ fn compare(answer: &Answer<'_>, scanned: u64, everything: &[Row], problems: &mut
     }
     for row in rows.iter().filter(|row| row.written <= scanned && scanned <= at) {
         // Written before the scan and still there at the query: so the scan must show it, too.
-        if !everything.contains(row) {
+        if !all_rows.contains(row) {
             problems.add(|| {
                 format!("phantom: {row:?} was found at {at}, but was not there at {scanned}, {}", place(query))
             });

@@ -34,7 +34,7 @@ type Op = Operation<Call, Reply>;
 
 pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
-    let mut answers: BTreeMap<(u64, u64), (u64, &Op)> = BTreeMap::new();
+    let mut replies: BTreeMap<(u64, u64), (u64, &Op)> = BTreeMap::new();
     let mut revisions: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
     for operation in history {
         let (Call::Attempt { session, sequence }, Some(Reply::Written { revision })) =
@@ -42,11 +42,13 @@ pub fn check(history: &[Op]) -> Verdict {
         else {
             continue;
         };
-        let (first, other) = *answers.entry((*session, *sequence)).or_insert((*revision, operation));
+        let (first, other) = *replies.entry((*session, *sequence)).or_insert((*revision, operation));
         if first != *revision {
             problems.add(|| {
-                let places = format!("{} and {}", place(other), place(operation));
-                format!("executed twice: {sequence} of session {session} at revisions {first} and {revision}, {places}")
+                let callers = format!("{} and {}", place(other), place(operation));
+                format!(
+                    "executed twice: {sequence} of session {session} at revisions {first} and {revision}, {callers}"
+                )
             });
         }
         let owner = *revisions.entry(*revision).or_insert((*session, *sequence));
@@ -57,20 +59,22 @@ pub fn check(history: &[Op]) -> Verdict {
     for operation in history {
         if let (Call::Read { session }, Some(Reply::Read { version, .. })) = (&operation.call, operation.reply()) {
             let attempts = |holds: &dyn Fn(&Op) -> bool| {
-                let of = history.iter().filter(|attempt| holds(attempt));
-                let sequences: BTreeSet<u64> = of
+                let attempts_of_session = history.iter().filter(|attempt| holds(attempt));
+                let sequences: BTreeSet<u64> = attempts_of_session
                     .filter_map(|attempt| match attempt.call {
-                        Call::Attempt { session: of, sequence } if of == *session => Some(sequence),
+                        Call::Attempt { session: attempts_of_session, sequence } if attempts_of_session == *session => {
+                            Some(sequence)
+                        }
                         _ => None,
                     })
                     .collect();
                 sequences.len() as u64
             };
-            let least = attempts(&|attempt| attempt.is_ok() && attempt.latest() < operation.earliest());
-            let most = attempts(&|attempt| attempt.may_have_applied() && attempt.earliest() < operation.latest());
-            if !(least..=most).contains(version) {
+            let min = attempts(&|attempt| attempt.is_ok() && attempt.latest() < operation.earliest());
+            let max = attempts(&|attempt| attempt.may_have_applied() && attempt.earliest() < operation.latest());
+            if !(min..=max).contains(version) {
                 problems.add(|| {
-                    let allowed = format!("from {least} to {most}");
+                    let allowed = format!("from {min} to {max}");
                     format!("session {session} wrote {version} times, not {allowed}, {}", place(operation))
                 });
             }

@@ -44,7 +44,9 @@ pub fn check(history: &[Op]) -> Verdict {
             (Call::Read, Some(Reply::Read(elements))) => {
                 let set: BTreeSet<u64> = elements.iter().copied().collect();
                 if set.len() < elements.len() {
-                    let twice = elements.iter().find(|one| elements.iter().filter(|other| other == one).count() > 1);
+                    let twice = elements
+                        .iter()
+                        .find(|candidate| elements.iter().filter(|other| other == candidate).count() > 1);
                     problems.add(|| format!("duplicate: {twice:?} is listed twice, {}", place(operation)));
                 }
                 reads.push(Read { operation, elements: set });
@@ -52,14 +54,14 @@ pub fn check(history: &[Op]) -> Verdict {
             _ => {}
         }
     }
-    // Reads of equal size may stand in any order; the order of their starts is always possible.
+    // Reads of equal size may be in any order; the order of their starts is always possible.
     reads.sort_by_key(|read| (read.elements.len(), read.operation.start.order));
-    check_back(&reads, &adds, &mut problems);
-    check_line(&reads, &adds, &mut problems);
+    check_no_phantoms(&reads, &adds, &mut problems);
+    check_no_losses(&reads, &adds, &mut problems);
     problems.verdict()
 }
 
-fn check_back(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &mut Problems) {
+fn check_no_phantoms(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &mut Problems) {
     // A read, and the adds that it shows, must start before the first end among this read and all larger ones.
     let mut first_end = u64::MAX;
     for read in reads.iter().rev() {
@@ -68,18 +70,18 @@ fn check_back(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &mut Prob
         }
         first_end = first_end.min(read.operation.latest());
         for element in &read.elements {
-            let why = match adds.get(element) {
+            let reason = match adds.get(element) {
                 None => "nobody added it",
                 Some(add) if !add.may_have_applied() => "its add had failed",
                 Some(add) if add.earliest() > first_end => "its add had not begun",
                 Some(_) => continue,
             };
-            problems.add(|| format!("phantom: {element} was read, but {why}, {}", place(read.operation)));
+            problems.add(|| format!("phantom: {element} was read, but {reason}, {}", place(read.operation)));
         }
     }
 }
 
-fn check_line(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &mut Problems) {
+fn check_no_losses(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &mut Problems) {
     let mut acknowledged: Vec<(u64, u64)> =
         adds.iter().filter(|(_, add)| add.is_ok()).map(|(element, add)| (add.latest(), *element)).collect();
     acknowledged.sort_unstable();
@@ -87,16 +89,17 @@ fn check_line(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &mut Prob
     let mut before: Option<&Read<'_>> = None;
     for read in reads {
         if let Some(before) = before
-            && let Some(gone) = before.elements.difference(&read.elements).next()
+            && let Some(missing) = before.elements.difference(&read.elements).next()
         {
             problems.add(|| {
                 let read = place(read.operation);
                 let before = place(before.operation);
-                format!("vanished: {gone} was read by {before}, but not in the larger answer to {read}")
+                format!("vanished: {missing} was read by {before}, but not in the larger answer to {read}")
             });
         }
-        let begun = read.elements.iter().filter_map(|element| adds.get(element)).map(|add| add.earliest()).max();
-        last_start = last_start.max(read.operation.earliest()).max(begun.unwrap_or(0));
+        let latest_add_start =
+            read.elements.iter().filter_map(|element| adds.get(element)).map(|add| add.earliest()).max();
+        last_start = last_start.max(read.operation.earliest()).max(latest_add_start.unwrap_or(0));
         for (end, element) in acknowledged.iter().take_while(|(end, _)| *end < last_start) {
             if !read.elements.contains(element) {
                 problems.add(|| {

@@ -125,7 +125,8 @@ fn check_fan_out(history: &[Op], mailbox: u64, problems: &mut Problems) {
     for operation in history {
         let Call::Publish { packet } = operation.call else { continue };
         let arrivals = messages.remove(&packet).unwrap_or_default();
-        let mut problem = |what: &str| problems.add(|| format!("packet {packet} {what} the mailbox {mailbox}"));
+        let mut problem =
+            |description: &str| problems.add(|| format!("packet {packet} {description} the mailbox {mailbox}"));
         if arrivals.len() > 1 {
             problem("arrived more than once in");
         }

@@ -39,12 +39,12 @@ pub fn check(history: &[Op]) -> Verdict {
         })
         .collect();
     for read in history {
-        let Some(Reply::Read { changes: kept, problem }) = read.reply() else { continue };
+        let Some(Reply::Read { changes: recorded, problem }) = read.reply() else { continue };
         if let Some(problem) = problem {
             problems.add(|| format!("{problem}, {}", place(read)));
         }
         let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
-        for (revision, reason) in kept {
+        for (revision, reason) in recorded {
             if let Some(first) = seen.insert(reason, *revision) {
                 problems
                     .add(|| format!("{reason:?} was done twice, at revisions {first} and {revision}, {}", place(read)));
@@ -53,8 +53,8 @@ pub fn check(history: &[Op]) -> Verdict {
                 Some((Outcome::Failed, change)) => {
                     problems.add(|| format!("{reason:?} was refused ({}), and is there", place(change)));
                 }
-                Some((Outcome::Ok(Reply::Changed { revision: told }), change)) if told != revision => {
-                    problems.add(|| format!("{reason:?} is at revision {revision}, not {told}, {}", place(change)));
+                Some((Outcome::Ok(Reply::Changed { revision: reported }), change)) if reported != revision => {
+                    problems.add(|| format!("{reason:?} is at revision {revision}, not {reported}, {}", place(change)));
                 }
                 _ => {}
             }

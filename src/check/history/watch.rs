@@ -4,7 +4,7 @@
 //! the checker keeps a mirror for each watcher, and checks that
 //! * events arrive in the order of their revisions, and their old values match the mirror;
 //! * each transaction arrives whole, and none that was acknowledged is missing, except where a reset announced a gap;
-//! * all watchers are told the same about a revision;
+//! * all watchers receive the same changes for a revision;
 //! * the mirror equals what a read at the same revision shows.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,7 +65,7 @@ struct Watcher {
     /// The revision up to which it knows everything.
     at: u64,
     /// The revision of its initial content.
-    began: Option<u64>,
+    initial_revision: Option<u64>,
     /// Ranges of revisions, from (exclusive) to (inclusive), of which it knows only the total difference, because of a reset.
     gaps: Vec<(u64, u64)>,
     /// Set between a reset and the end of the difference that follows: the revision that it knew before.
@@ -74,19 +74,19 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// Whether it must have been told of this revision.
+    /// Whether it must have received this revision.
     fn covers(&self, revision: u64) -> bool {
         let in_gap = self.gaps.iter().any(|(from, until)| (from + 1..=*until).contains(&revision));
-        self.began.is_some_and(|began| began < revision) && revision <= self.at && !in_gap
+        self.initial_revision.is_some_and(|initial| initial < revision) && revision <= self.at && !in_gap
     }
 
-    fn take(&mut self, event: &Event, operation: &Op, problems: &mut Problems) {
+    fn handle_event(&mut self, event: &Event, operation: &Op, problems: &mut Problems) {
         match event {
             Event::Content(values) => self.mirror.extend(values),
             Event::Current(revision) => {
                 match self.lost.take() {
-                    Some(from) if self.began.is_some() => self.gaps.push((from, *revision)),
-                    _ => self.began = Some(*revision),
+                    Some(from) if self.initial_revision.is_some() => self.gaps.push((from, *revision)),
+                    _ => self.initial_revision = Some(*revision),
                 }
                 self.at = *revision;
             }
@@ -98,7 +98,7 @@ impl Watcher {
             }
             Event::Until(revision) => self.at = self.at.max(*revision),
             Event::Changes { changes, resynced: true, .. } => {
-                if self.lost.is_none() && self.began.is_some() {
+                if self.lost.is_none() && self.initial_revision.is_some() {
                     problems.add(|| format!("a difference without a reset, {}", place(operation)));
                 }
                 changes.iter().for_each(|change| self.apply(change));
@@ -108,12 +108,12 @@ impl Watcher {
                     problems.add(|| format!("{revision} comes after {}, {}", self.at, place(operation)));
                 }
                 for change in changes {
-                    let held = self.mirror.get(&change.key).copied();
-                    if change.before != held {
+                    let mirrored = self.mirror.get(&change.key).copied();
+                    if change.before != mirrored {
                         let Change { key, before, .. } = change;
                         problems.add(|| {
                             format!(
-                                "at {revision} {key} was {held:?}, and is told to have been {before:?}, {}",
+                                "at {revision} {key} was {mirrored:?}, and is told to have been {before:?}, {}",
                                 place(operation)
                             )
                         });
@@ -139,16 +139,16 @@ pub fn check(history: &[Op]) -> Verdict {
     let mut watchers = BTreeMap::<u64, Watcher>::new();
     for operation in history {
         if let (Call::Watch(number), Some(Reply::Event(event))) = (&operation.call, operation.reply()) {
-            watchers.entry(*number).or_default().take(event, operation, &mut problems);
+            watchers.entry(*number).or_default().handle_event(event, operation, &mut problems);
         }
     }
-    agree(&watchers, &mut problems);
-    origins(history, &watchers, &mut problems);
+    check_agreement(&watchers, &mut problems);
+    check_origins(history, &watchers, &mut problems);
     for operation in history {
         match (&operation.call, operation.reply()) {
             (Call::Write(write), Some(Reply::Written(revision))) => {
                 for (number, watcher) in watchers.iter().filter(|(_, watcher)| watcher.covers(*revision)) {
-                    whole(write, *revision, watcher.seen.get(revision), *number, operation, &mut problems);
+                    check_complete(write, *revision, watcher.seen.get(revision), *number, operation, &mut problems);
                 }
             }
             (Call::Read, Some(Reply::Read { revision, values })) => {
@@ -165,20 +165,21 @@ pub fn check(history: &[Op]) -> Verdict {
     problems.verdict()
 }
 
-/// Checks that all watchers were told the same about each revision.
-fn agree(watchers: &BTreeMap<u64, Watcher>, problems: &mut Problems) {
-    let mut truth = BTreeMap::new();
+/// Checks that all watchers received the same changes for each revision.
+fn check_agreement(watchers: &BTreeMap<u64, Watcher>, problems: &mut Problems) {
+    let mut first_reports = BTreeMap::new();
     for (number, watcher) in watchers {
         for (revision, changes) in &watcher.seen {
-            let (first, told) = truth.entry(*revision).or_insert((*number, changes));
-            if *told != changes {
-                problems
-                    .add(|| format!("at {revision} watcher {first} was told {told:?}, watcher {number} {changes:?}"));
+            let (first, reported) = first_reports.entry(*revision).or_insert((*number, changes));
+            if *reported != changes {
+                problems.add(|| {
+                    format!("at {revision} watcher {first} was told {reported:?}, watcher {number} {changes:?}")
+                });
             }
         }
     }
     let covered = |revision: u64| watchers.iter().filter(move |(_, watcher)| watcher.covers(revision));
-    for (revision, (first, _)) in &truth {
+    for (revision, (first, _)) in &first_reports {
         for (number, _) in covered(*revision).filter(|(_, watcher)| !watcher.seen.contains_key(revision)) {
             problems.add(|| format!("watcher {first} was told of {revision}, watcher {number} was not"));
         }
@@ -186,7 +187,7 @@ fn agree(watchers: &BTreeMap<u64, Watcher>, problems: &mut Problems) {
 }
 
 /// Checks that each value was written by a call, and appeared at one revision only.
-fn origins(history: &[Op], watchers: &BTreeMap<u64, Watcher>, problems: &mut Problems) {
+fn check_origins(history: &[Op], watchers: &BTreeMap<u64, Watcher>, problems: &mut Problems) {
     let mut written = BTreeSet::new();
     for operation in history.iter().filter(|operation| operation.may_have_applied()) {
         if let Call::Write(write) = &operation.call {
@@ -194,13 +195,15 @@ fn origins(history: &[Op], watchers: &BTreeMap<u64, Watcher>, problems: &mut Pro
         }
     }
     for (number, watcher) in watchers {
-        let mut shown = BTreeMap::new();
-        for (revision, change) in watcher.seen.iter().flat_map(|(at, changes)| changes.iter().map(move |it| (at, it))) {
+        let mut first_seen = BTreeMap::new();
+        for (revision, change) in
+            watcher.seen.iter().flat_map(|(at, changes)| changes.iter().map(move |item| (at, item)))
+        {
             let Some(value) = change.now else { continue };
             if !written.contains(&(change.key, value)) {
                 problems.add(|| format!("watcher {number}: nobody wrote {value} to {}", change.key));
             }
-            if let Some(other) = shown.insert((change.key, value), revision) {
+            if let Some(other) = first_seen.insert((change.key, value), revision) {
                 problems.add(|| {
                     format!("watcher {number}: {value} was written to {} at {other} and {revision}", change.key)
                 });
@@ -210,7 +213,7 @@ fn origins(history: &[Op], watchers: &BTreeMap<u64, Watcher>, problems: &mut Pro
 }
 
 /// Checks that an acknowledged transaction was reported, and completely.
-fn whole(
+fn check_complete(
     write: &BTreeMap<u64, Option<u64>>,
     revision: u64,
     seen: Option<&Vec<Change>>,
@@ -221,10 +224,14 @@ fn whole(
     let Some(seen) = seen else {
         return problems.add(|| format!("lost: watcher {watcher} was not told of {revision}, {}", place(operation)));
     };
-    let told: BTreeMap<u64, Option<u64>> = seen.iter().map(|change| (change.key, change.now)).collect();
+    let reported: BTreeMap<u64, Option<u64>> = seen.iter().map(|change| (change.key, change.now)).collect();
     // Deleting a key that does not exist changes nothing, so it need not be reported.
-    let is_told = |(key, value): (&u64, &Option<u64>)| told.get(key).map_or(value.is_none(), |now| now == value);
-    if told.len() != seen.len() || !write.iter().all(is_told) || told.keys().any(|key| !write.contains_key(key)) {
+    let is_reported =
+        |(key, value): (&u64, &Option<u64>)| reported.get(key).map_or(value.is_none(), |now| now == value);
+    if reported.len() != seen.len()
+        || !write.iter().all(is_reported)
+        || reported.keys().any(|key| !write.contains_key(key))
+    {
         problems
             .add(|| format!("at {revision} watcher {watcher} was told {seen:?} of {write:?}, {}", place(operation)));
     }

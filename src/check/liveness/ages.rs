@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::retry;
 
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
-const MOMENT: Duration = Duration::from_secs(2);
+const SHORT_AGE: Duration = Duration::from_secs(2);
 /// How many writes are made at the start of the phase, one per second. They may get a wrong time, and so need not expire.
 const EARLY_WRITES: u64 = 8;
 /// How many writes are made before the phase, and again after it.
@@ -25,9 +25,9 @@ const EXPIRY_LIMIT: Duration = Duration::from_secs(30);
 /// Data with age limits, written before the first fault.
 pub struct AgeLimits {
     week: Aged,
-    moment: Aged,
+    short_lived: Aged,
     /// What was kept for a week at the start.
-    kept: Counts,
+    initial_counts: Counts,
 }
 
 /// A mailbox, and a namespace with a history, of the same name.
@@ -46,11 +46,11 @@ impl AgeLimits {
     /// Needs a cluster without faults.
     pub async fn prepare(client: &Client) -> Result<Self> {
         let week = Aged::create(client, "liveness-week", WEEK).await?;
-        let moment = Aged::create(client, "liveness-moment", MOMENT).await?;
+        let short_lived = Aged::create(client, "liveness-moment", SHORT_AGE).await?;
         for _ in 0..WRITES {
             week.write().await?;
         }
-        Ok(Self { kept: week.counts().await?, week, moment })
+        Ok(Self { initial_counts: week.counts().await?, week, short_lived })
     }
 
     pub(super) async fn write_for_a_while(&self, limit: Duration) -> Result<(), String> {
@@ -64,25 +64,25 @@ impl AgeLimits {
     pub(super) async fn check(&self, limit: Duration) -> Result<(), String> {
         let count = async |aged: &Aged| retry("a read has not succeeded", limit, async || aged.counts().await).await;
         let left = count(&self.week).await?;
-        if left != self.kept {
+        if left != self.initial_counts {
             return Err(format!(
                 "deleted by age too early: of {} messages and {} changes that are kept for a week, {} and {} are left",
-                self.kept.messages, self.kept.changes, left.messages, left.changes
+                self.initial_counts.messages, self.initial_counts.changes, left.messages, left.changes
             ));
         }
-        let early = count(&self.moment).await?;
+        let early = count(&self.short_lived).await?;
         for _ in 0..WRITES {
             self.write(limit).await?;
         }
-        let has_expired = async || match count(&self.moment).await? {
+        let has_expired = async || match count(&self.short_lived).await? {
             left if left.messages <= early.messages && left.changes <= early.changes => Ok(()),
             Counts { messages, changes } => Err(format!("{messages} messages and {changes} changes are left")),
         };
-        retry(&format!("what is kept for {} s has not expired", MOMENT.as_secs()), EXPIRY_LIMIT, has_expired).await
+        retry(&format!("what is kept for {} s has not expired", SHORT_AGE.as_secs()), EXPIRY_LIMIT, has_expired).await
     }
 
     async fn write(&self, limit: Duration) -> Result<(), String> {
-        retry("a small write has not committed", limit, async || self.moment.write().await).await
+        retry("a small write has not committed", limit, async || self.short_lived.write().await).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Whether memory and disk level off under a load that only overwrites and deletes.
 //!
-//! Usage rises and falls with flushes and compactions, so the peaks of the two halves of the load are compared. Whatever retains
-//! what is written grows by all that the second half wrote. Growth by more than half of that is a violation.
+//! Usage rises and falls with flushes and compactions, so the peaks of the two halves of the load are compared. A leak of
+//! written data grows by as much as the second half wrote. Growth by more than half of that is a violation.
 
 use std::collections::BTreeMap;
 
@@ -27,8 +27,8 @@ pub(super) fn check(samples: &[Sample]) -> Result<(), String> {
     let (first, second) = samples.split_at(samples.partition_point(|sample| sample.written <= half));
     for late in second.iter().flat_map(|sample| &sample.usage) {
         let earlier = first.iter().flat_map(|sample| &sample.usage);
-        let alike = earlier.filter(|early| early.node == late.node && early.resource == late.resource);
-        if let Some(peak) = alike.map(|early| early.bytes).max().filter(|peak| late.bytes > peak + half / 2) {
+        let same_resource = earlier.filter(|early| early.node == late.node && early.resource == late.resource);
+        if let Some(peak) = same_resource.map(|early| early.bytes).max().filter(|peak| late.bytes > peak + half / 2) {
             return Err(format!(
                 "the {} of node {} does not level off: at most {:.1} MiB while the first {:.1} MiB were written, then {:.1} MiB",
                 late.resource,
@@ -42,7 +42,7 @@ pub(super) fn check(samples: &[Sample]) -> Result<(), String> {
     Ok(())
 }
 
-/// The most that any node has used of each resource, in words.
+/// The peak usage of each resource on any node, as text.
 pub(super) fn peaks(samples: &[Sample]) -> String {
     let mut peaks = BTreeMap::new();
     for usage in samples.iter().flat_map(|sample| &sample.usage) {

@@ -21,14 +21,14 @@ pub(super) const LARGE_VALUE_BYTES: usize = 900 << 10;
 const VALUE_BYTES: usize = 128 << 10;
 /// The size of each value that the large deletion removes.
 const SMALL_VALUE_BYTES: usize = 500;
-/// The most operations in a transaction of etcd's API.
+/// The maximum number of operations in an etcd transaction.
 const TRANSACTION_KEYS: u64 = 128;
 const NAMESPACE: &str = "liveness-load";
-/// The keys of the large deletion begin with this, and sort before [`DOOMED_END`].
-const DOOMED: &str = "liveness/";
-const DOOMED_END: &str = "liveness0";
-/// How long one attempt through etcd's API may take, which has no client here that would try another node.
-const ATTEMPT_TIME: Duration = Duration::from_secs(5);
+/// The keys of the large deletion begin with this, and sort before [`DELETED_RANGE_END`].
+const DELETED_PREFIX: &str = "liveness/";
+const DELETED_RANGE_END: &str = "liveness0";
+/// Timeout of one attempt through etcd's API. No client here fails over to another node for it.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How much is written.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,7 @@ pub(super) struct Writer<'a> {
     /// How long a write may take, with all its attempts.
     limit: Duration,
     written: &'a Cell<u64>,
-    began: Instant,
+    started_at: Instant,
     /// Bytes that do not compress.
     noise: Bytes,
     channels: Vec<Channel>,
@@ -68,13 +68,21 @@ impl<'a> Writer<'a> {
         let mut noise = vec![0; LARGE_VALUE_BYTES];
         StdRng::seed_from_u64(0).fill_bytes(&mut noise);
         let channels = phase.healthy.iter().map(|endpoint| (phase.channel)(endpoint)).collect();
-        Self { phase, limit, written, began: Instant::now(), noise: noise.into(), channels, attempts: Cell::new(0) }
+        Self {
+            phase,
+            limit,
+            written,
+            started_at: Instant::now(),
+            noise: noise.into(),
+            channels,
+            attempts: Cell::new(0),
+        }
     }
 
     /// Errors: a write has not committed in time.
     pub(super) async fn run(&self) -> Result<(), String> {
         let Load { overwritten_bytes, total_bytes, .. } = self.phase.load;
-        while self.written.get() < total_bytes && self.began.elapsed() < LOAD_TIME {
+        while self.written.get() < total_bytes && self.started_at.elapsed() < LOAD_TIME {
             self.set("large", LARGE_VALUE_BYTES).await?;
             for number in 0..overwritten_bytes / VALUE_BYTES as u64 {
                 self.set(&number.to_string(), VALUE_BYTES).await?;
@@ -97,7 +105,11 @@ impl<'a> Writer<'a> {
         let put = |number: u64| {
             let offset = number as usize * SMALL_VALUE_BYTES % (LARGE_VALUE_BYTES - SMALL_VALUE_BYTES);
             let value = self.noise.slice(offset..offset + SMALL_VALUE_BYTES);
-            RequestOp::from(PutRequest { key: format!("{DOOMED}{number}").into(), value, ..PutRequest::default() })
+            RequestOp::from(PutRequest {
+                key: format!("{DELETED_PREFIX}{number}").into(),
+                value,
+                ..PutRequest::default()
+            })
         };
         let keys = self.phase.load.deleted_keys;
         for first in (0..keys).step_by(TRANSACTION_KEYS as usize) {
@@ -107,7 +119,11 @@ impl<'a> Writer<'a> {
             retry("a transaction has not committed", self.limit, commit).await?;
             self.pace(transaction.encoded_len() as u64).await;
         }
-        let range = DeleteRangeRequest { key: DOOMED.into(), range_end: DOOMED_END.into(), ..Default::default() };
+        let range = DeleteRangeRequest {
+            key: DELETED_PREFIX.into(),
+            range_end: DELETED_RANGE_END.into(),
+            ..Default::default()
+        };
         let delete = async || self.attempt::<DeleteRangeResponse>(path::DELETE_RANGE, range.clone()).await;
         let deleted = retry(&format!("a deletion of {keys} keys has not committed"), self.limit, delete).await?;
 
@@ -133,7 +149,7 @@ impl<'a> Writer<'a> {
             grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
             grpc.unary(Request::new(message), path.parse().unwrap(), ProstCodec::default()).await
         };
-        let response = timeout(ATTEMPT_TIME, call).await.map_err(|_| Status::deadline_exceeded("no response"))??;
+        let response = timeout(ATTEMPT_TIMEOUT, call).await.map_err(|_| Status::deadline_exceeded("no response"))??;
         Ok(response.into_inner())
     }
 
@@ -141,6 +157,6 @@ impl<'a> Writer<'a> {
     async fn pace(&self, bytes: u64) {
         self.written.set(self.written.get() + bytes);
         let seconds = self.written.get() as f64 / self.phase.load.bytes_per_second as f64;
-        sleep_until(self.began + Duration::from_secs_f64(seconds)).await;
+        sleep_until(self.started_at + Duration::from_secs_f64(seconds)).await;
     }
 }

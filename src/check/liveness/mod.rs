@@ -70,7 +70,7 @@ impl Phase {
             Probe::start(&self.client, &self.healthy, stall_limit, self.now_ns).map_err(|error| error.to_string())?;
         let written = Cell::new(0);
         let mut samples = Vec::new();
-        let began = Instant::now();
+        let started = Instant::now();
         let work = async {
             let writer = Writer::new(self, write_limit, &written);
             tokio::try_join!(writer.run(), ages.write_for_a_while(write_limit))
@@ -81,8 +81,8 @@ impl Phase {
                 sleep(SAMPLE_INTERVAL).await;
                 // By now a node whose disk was full before the phase has noticed that it has free space.
                 if !self.has_small_disks
-                    && began.elapsed() > self.recovery
-                    && let Some(violation) = self.shortage().await
+                    && started.elapsed() > self.recovery
+                    && let Some(violation) = self.space_shortage().await
                 {
                     return violation;
                 }
@@ -94,7 +94,7 @@ impl Phase {
             worked = work => worked,
             violation = sample => Err(violation),
         };
-        let progress = format!("{:.1} MiB in {:.1} s", mib(written.get()), began.elapsed().as_secs_f64());
+        let progress = format!("{:.1} MiB in {:.1} s", mib(written.get()), started.elapsed().as_secs_f64());
         outcome.map_err(|violation| format!("after {progress}: {violation}"))?;
         let longest_stall = probe.longest_stall().as_secs_f64();
         drop(probe);
@@ -120,7 +120,7 @@ impl Phase {
 
     /// A healthy node that is short of disk space, although the load leaves it plenty. Leaders that hand over to each other can keep
     /// writes going on such disks, so the probe does not notice them.
-    async fn shortage(&self) -> Option<String> {
+    async fn space_shortage(&self) -> Option<String> {
         for endpoint in &self.healthy {
             let client = self.client.clone().with_deadline(SAMPLE_INTERVAL).pin(endpoint).ok()?;
             let disk = client.cluster().status(false).await.ok().and_then(|status| status.disk);

@@ -20,7 +20,7 @@ pub(super) const KEY: &str = "liveness/probe";
 /// Writes to each node in turn, until it is dropped.
 pub struct Probe {
     now_ns: fn() -> u64,
-    began_ns: u64,
+    started_ns: u64,
     results: Arc<Mutex<Results>>,
     _writer: JoinSet<()>,
 }
@@ -39,8 +39,8 @@ impl Probe {
         let clients = endpoints.iter().map(pinned).collect::<Result<_>>()?;
         let results = Arc::default();
         let mut writer = JoinSet::new();
-        writer.spawn(write_in_turn(clients, Arc::clone(&results), now_ns));
-        Ok(Self { now_ns, began_ns: now_ns(), results, _writer: writer })
+        writer.spawn(write_round_robin(clients, Arc::clone(&results), now_ns));
+        Ok(Self { now_ns, started_ns: now_ns(), results, _writer: writer })
     }
 
     /// Returns when its writes were acknowledged.
@@ -49,7 +49,7 @@ impl Probe {
     }
 
     pub(super) fn longest_stall(&self) -> Duration {
-        longest_stall(&self.results.lock().unwrap().commits_ns, self.began_ns, (self.now_ns)())
+        longest_stall(&self.results.lock().unwrap().commits_ns, self.started_ns, (self.now_ns)())
     }
 
     /// Returns a violation once no write has committed for `limit`. The first write has `recovery` more.
@@ -58,7 +58,7 @@ impl Probe {
             sleep(PAUSE).await;
             let results = self.results.lock().unwrap();
             let (since_ns, limit) =
-                results.commits_ns.last().map_or((self.began_ns, limit + recovery), |ns| (*ns, limit));
+                results.commits_ns.last().map_or((self.started_ns, limit + recovery), |ns| (*ns, limit));
             if Duration::from_nanos((self.now_ns)() - since_ns) > limit {
                 let error = results.error.as_deref().unwrap_or("no response");
                 return format!(
@@ -70,7 +70,7 @@ impl Probe {
     }
 }
 
-async fn write_in_turn(clients: Vec<Client>, results: Arc<Mutex<Results>>, now_ns: fn() -> u64) {
+async fn write_round_robin(clients: Vec<Client>, results: Arc<Mutex<Results>>, now_ns: fn() -> u64) {
     let mut writes = JoinSet::new();
     for client in clients.into_iter().cycle() {
         let results = Arc::clone(&results);

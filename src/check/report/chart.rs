@@ -78,7 +78,7 @@ fn bands(svg: &mut String, faults: &[Fault], x: &impl Fn(u64) -> f64) {
     for fault in faults {
         let from = x(fault.from_ns);
         let until = x(fault.until_ns);
-        // Names of concurrent faults stand next to each other.
+        // Names of concurrent faults are drawn side by side.
         let name = f64::max(from + 4.0, free);
         free = name + 13.0;
         let width = (until - from).max(1.5);
@@ -126,14 +126,14 @@ fn latency_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
     for (colour, part) in [("#8fb8de", 0.99), ("#1f4e79", 0.5)] {
         // The line has a gap where no call succeeded.
         let mut path = String::new();
-        let mut pen = 'M';
+        let mut path_command = 'M';
         for (number, slot) in slots.iter().enumerate() {
             match quantile(&slot.latencies_ns, part) {
                 Some(ns) => {
-                    let _ = write!(path, "{pen}{:.1} {:.1}", x(number), y(ns as f64 / 1e6));
-                    pen = 'L';
+                    let _ = write!(path, "{path_command}{:.1} {:.1}", x(number), y(ns as f64 / 1e6));
+                    path_command = 'L';
                 }
-                None => pen = 'M',
+                None => path_command = 'M',
             }
         }
         let _ = writeln!(
@@ -146,16 +146,16 @@ fn latency_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
 fn count_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
     let top = TOP + PANEL + GAP;
     frame(svg, top, "requests per second: succeeded (green), failed or unknown (red)");
-    let most = slots.iter().map(|slot| slot.latencies_ns.len() + slot.failed).max().unwrap_or(1).max(1);
+    let max = slots.iter().map(|slot| slot.latencies_ns.len() + slot.failed).max().unwrap_or(1).max(1);
     let each_second = 1_000_000_000 / SLOT_NS;
     let _ = writeln!(
         svg,
         "<text x=\"{}\" y=\"{}\" text-anchor=\"end\" fill=\"#555\">{}</text>",
         LEFT - 5.0,
         top + 10.0,
-        most as u64 * each_second
+        max as u64 * each_second
     );
-    let scale = (PANEL - 20.0) / most as f64;
+    let scale = (PANEL - 20.0) / max as f64;
     for (number, slot) in slots.iter().enumerate() {
         let from = x(number);
         let width = (x(number + 1) - x(number) - 0.3).max(0.3);

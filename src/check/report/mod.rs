@@ -89,8 +89,8 @@ impl Report {
         for History { workload, verdict, .. } in &self.histories {
             match verdict {
                 Verdict::Valid => {}
-                Verdict::Invalid(why) => contradictions.push(format!("{}: {why}", workload.name())),
-                Verdict::Unknown(why) => undecided.push(format!("{}: {why}", workload.name())),
+                Verdict::Invalid(reason) => contradictions.push(format!("{}: {reason}", workload.name())),
+                Verdict::Unknown(reason) => undecided.push(format!("{}: {reason}", workload.name())),
             }
         }
         contradictions.extend(self.violations.iter().cloned());
@@ -99,14 +99,14 @@ impl Report {
             Verdict::Invalid(contradictions.join("\n\n"))
         } else if !undecided.is_empty() {
             Verdict::Unknown(undecided.join("\n\n"))
-        } else if !self.has_answer_before_last_reads() {
+        } else if !self.has_reply_before_final_reads() {
             Verdict::Unknown("no call of a client succeeded, so the run proves nothing; try a longer one".into())
         } else {
             Verdict::Valid
         }
     }
 
-    fn has_answer_before_last_reads(&self) -> bool {
+    fn has_reply_before_final_reads(&self) -> bool {
         self.histories
             .iter()
             .flat_map(|history| &history.calls)
@@ -159,7 +159,7 @@ mod tests {
     use crate::workloads;
 
     #[test]
-    fn a_run_is_valid_only_if_a_client_had_an_answer() {
+    fn a_run_is_valid_only_if_a_client_got_a_reply() {
         let verdict = |outcome, start_ns| {
             let calls = vec![Timing { outcome, start_ns, end_ns: start_ns + 20 }];
             let history = History { workload: workloads::all().remove(0), verdict: Verdict::Valid, calls };

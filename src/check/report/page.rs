@@ -16,8 +16,10 @@ th, td { padding: 0.3rem 0.75rem; text-align: left; border-bottom: 1px solid #dd
 pub(super) fn html(report: &Report) -> String {
     let verdict = report.verdict();
     let word = verdict.word();
-    let why =
-        verdict.why().map(|why| format!("<h2>Why it is {word}</h2>\n<pre>{}</pre>", escape(why))).unwrap_or_default();
+    let reason = verdict
+        .why()
+        .map(|reason| format!("<h2>Why it is {word}</h2>\n<pre>{}</pre>", escape(reason)))
+        .unwrap_or_default();
     let calls: Vec<_> = report.calls().cloned().collect();
     format!(
         r#"<!doctype html>
@@ -35,7 +37,7 @@ pub(super) fn html(report: &Report) -> String {
 {workloads}</table>
 <p>A failed call certainly changed nothing, such as a transaction with a conflict. An unknown one may have been executed. Latencies
 are those of the calls that succeeded.</p>
-{why}
+{reason}
 <h2>Latencies and faults</h2>
 {chart}
 <table class="faults">

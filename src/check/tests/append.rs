@@ -57,21 +57,21 @@ fn appends() {
     );
 }
 
-/// Finds reads of lists with at least `least` elements, as (operation, action).
-fn reads(history: &[Op], least: usize) -> Vec<(usize, usize)> {
+/// Finds reads of lists with at least `min` elements, as (operation, action).
+fn reads(history: &[Op], min: usize) -> Vec<(usize, usize)> {
     let mut found = Vec::new();
     for (at, operation) in history.iter().enumerate() {
-        for (place, read) in operation.reply().into_iter().flatten().enumerate() {
-            if read.as_ref().is_some_and(|list| list.len() >= least) {
-                found.push((at, place));
+        for (position, read) in operation.reply().into_iter().flatten().enumerate() {
+            if read.as_ref().is_some_and(|list| list.len() >= min) {
+                found.push((at, position));
             }
         }
     }
     found
 }
 
-fn list(history: &mut [Op], (at, place): (usize, usize)) -> &mut Vec<u64> {
-    reply_mut(&mut history[at]).unwrap()[place].as_mut().unwrap()
+fn list(history: &mut [Op], (at, position): (usize, usize)) -> &mut Vec<u64> {
+    reply_mut(&mut history[at]).unwrap()[position].as_mut().unwrap()
 }
 
 fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
@@ -84,9 +84,9 @@ fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 /// nothing would contradict it.
 fn reordered(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let read = choose(&reads(history, 3), rng)?;
-    let shown = list(history, read).clone();
-    let others = reads(history, shown.len()).into_iter().filter(|other| *other != read);
-    let another = others.filter(|other| list(&mut history.clone(), *other).starts_with(&shown)).count();
+    let original = list(history, read).clone();
+    let others = reads(history, original.len()).into_iter().filter(|other| *other != read);
+    let another = others.filter(|other| list(&mut history.clone(), *other).starts_with(&original)).count();
     list(history, read).swap(0, 1);
     (another > 0).then_some(())
 }
@@ -129,7 +129,8 @@ fn aborted(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
         }));
     }
     let (key, element) = choose(&found, rng)?;
-    let of_key = reads(history, 0).into_iter().filter(|(at, place)| history[*at].call[*place] == Action::Read { key });
+    let of_key =
+        reads(history, 0).into_iter().filter(|(at, position)| history[*at].call[*position] == Action::Read { key });
     let read = choose(&of_key.collect::<Vec<_>>(), rng)?;
     list(history, read).push(element);
     Some(())

@@ -49,7 +49,7 @@ fn banks() {
         make,
         |history| check(history, &begin()),
         &[
-            ("half a transfer", half),
+            ("half a transfer", half_transfer),
             ("an account below zero", negative),
             ("an account missing", gap),
             ("a transfer forgotten", forgotten),
@@ -69,7 +69,7 @@ fn a_read(history: &[Op], rng: &mut StdRng) -> Option<usize> {
     choose(&reads.collect::<Vec<_>>(), rng)
 }
 
-fn half(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+fn half_transfer(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let read = a_read(history, rng)?;
     *balances(&mut history[read]).get_mut(&rng.random_range(0..4))? += rng.random_range(1..12);
     Some(())
@@ -78,9 +78,9 @@ fn half(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 fn negative(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let read = a_read(history, rng)?;
     let balances = balances(&mut history[read]);
-    let much = balances[&0] + 1;
-    *balances.get_mut(&0)? -= much;
-    *balances.get_mut(&1)? += much;
+    let excess = balances[&0] + 1;
+    *balances.get_mut(&0)? -= excess;
+    *balances.get_mut(&1)? += excess;
     Some(())
 }
 
@@ -95,18 +95,18 @@ fn gap(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 fn forgotten(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let read = a_read(history, rng)?;
     let account = rng.random_range(0..4);
-    let mut least = begin()[&account];
+    let mut min = begin()[&account];
     for other in history.iter().filter(|other| other.may_have_applied() && other.reply() != Some(&Reply::Refused)) {
         let Call::Transfer { from, to, amount } = other.call else { continue };
         if to == account && before(other, &history[read]) {
-            least += amount;
+            min += amount;
         }
         if from == account && other.start.order < history[read].end.order {
-            least -= amount;
+            min -= amount;
         }
     }
     let balances = balances(&mut history[read]);
-    let less = least - 1 - balances[&account];
+    let less = min - 1 - balances[&account];
     *balances.get_mut(&account)? += less;
     *balances.get_mut(&((account + 1) % 4))? -= less;
     Some(())

@@ -49,9 +49,9 @@ fn make(seed: u64) -> Vec<Op> {
             Reply::Done
         }
         Call::Join(person) => {
-            let there = |team: &u64| teams.contains(team);
+            let exists = |team: &u64| teams.contains(team);
             let is_taken = people.values().any(|other| other.seat == person.seat);
-            if is_taken || !there(&person.team) || !person.guest_of.iter().all(there) {
+            if is_taken || !exists(&person.team) || !person.guest_of.iter().all(exists) {
                 return Reply::Refused;
             }
             people.insert(person.person, person.clone());
@@ -124,9 +124,9 @@ fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
             found.push((read, person.person));
         }
     }
-    let (read, gone) = choose(&found, rng)?;
+    let (read, missing) = choose(&found, rng)?;
     match reply_mut(&mut history[read]) {
-        Some(Reply::People { people, .. }) => people.retain(|person| person.person != gone),
+        Some(Reply::People { people, .. }) => people.retain(|person| person.person != missing),
         _ => unreachable!("a read was chosen"),
     }
     Some(())
@@ -136,11 +136,11 @@ fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 fn left_behind(history: &mut Vec<Op>, _: &mut StdRng) -> Option<()> {
     let last = reads(history).into_iter().next_back()?;
     let start = history[last].start;
-    let done = |op: &&Op| op.reply() == Some(&Reply::Done) && op.end < start;
-    let found = history.iter().filter(done).find_map(|join| {
+    let is_done = |op: &&Op| op.reply() == Some(&Reply::Done) && op.end < start;
+    let found = history.iter().filter(is_done).find_map(|join| {
         let Call::Join(person) = &join.call else { return None };
         let removes = |op: &&Op| op.call == Call::Remove(person.team) && op.start > join.end;
-        history.iter().filter(done).find(removes).map(|_| person.clone())
+        history.iter().filter(is_done).find(removes).map(|_| person.clone())
     })?;
     if let Some(Reply::People { people, .. }) = reply_mut(&mut history[last]) {
         people.push(Person { seat: 1_000, ..found });

@@ -18,11 +18,11 @@ fn make(seed: u64) -> Vec<Op> {
     let mut rng = StdRng::seed_from_u64(seed);
     let recorder = Recorder::default();
     let mut now_ms = 0;
-    let mut call = |rng: &mut StdRng, call: Call, told: &mut dyn FnMut(u64) -> Reply| {
+    let mut call = |rng: &mut StdRng, call: Call, reply_at: &mut dyn FnMut(u64) -> Reply| {
         let number = recorder.invoke(1, call, now_ms * MS);
         let at_ms = now_ms + rng.random_range(0..15);
         now_ms = at_ms + rng.random_range(0..15);
-        let reply = told(at_ms);
+        let reply = reply_at(at_ms);
         let outcome = if rng.random_bool(0.05) { Outcome::Unknown } else { Outcome::Ok(reply) };
         recorder.complete(number, outcome, now_ms * MS);
         now_ms += rng.random_range(0..800);
@@ -69,9 +69,9 @@ fn set(
     rng: &mut StdRng,
     from: Reply,
     to: Reply,
-    places: impl Fn(&[Op], usize) -> bool,
+    fits: impl Fn(&[Op], usize) -> bool,
 ) -> Option<()> {
-    let fitting = |at: &usize| history[*at].reply() == Some(&from) && places(history, *at);
+    let fitting = |at: &usize| history[*at].reply() == Some(&from) && fits(history, *at);
     let at = choose(&(0..history.len()).filter(fitting).collect::<Vec<_>>(), rng)?;
     history[at].outcome = Outcome::Ok(to);
     Some(())
@@ -82,11 +82,7 @@ fn expiry() {
     accepts_and_rejects(
         make,
         check,
-        &[
-            ("ended too early", ended_too_early),
-            ("lived again", lived_again),
-            ("a lifetime longer than it was", longer),
-        ],
+        &[("ended too early", ended_too_early), ("lived again", revived), ("a lifetime longer than it was", longer)],
     );
 }
 
@@ -100,7 +96,7 @@ fn ended_too_early(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     set(history, rng, Reply::Kept, Reply::Expired, soon)
 }
 
-fn lived_again(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+fn revived(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let second = |history: &[Op], at: usize| {
         history[at - 1].reply() == Some(&Reply::Expired) && history[at - 1].call == history[at].call
     };
@@ -108,12 +104,12 @@ fn lived_again(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 }
 
 fn longer(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let ended = |of: u64| {
+    let ended = |id: u64| {
         let ends = |other: &&Op| other.reply() == Some(&Reply::Expired);
-        history.iter().filter(ends).any(|other| other.call == Call::Keep { session: of })
+        history.iter().filter(ends).any(|other| other.call == Call::Keep { session: id })
     };
-    let places: Vec<usize> = (0..history.len()).filter(|at| opened(&history[*at]).is_some_and(ended)).collect();
-    let at = choose(&places, rng)?;
+    let candidates: Vec<usize> = (0..history.len()).filter(|at| opened(&history[*at]).is_some_and(ended)).collect();
+    let at = choose(&candidates, rng)?;
     let session = opened(&history[at])?;
     history[at].outcome = Outcome::Ok(Reply::Opened { session, ttl_ms: 3_600_000 });
     Some(())

@@ -1,4 +1,4 @@
-//! What other checkers are given, and what a reader is told of a stale read.
+//! Histories exported for other checkers, and the explanation of a stale read.
 
 use meshstore_check::{
     export,
@@ -10,7 +10,7 @@ use meshstore_check::{
 use serde_json::{Value, json};
 
 /// Calls of one process, one after the other.
-fn in_turn<C: Clone, R: Clone>(calls: impl IntoIterator<Item = (C, Outcome<R>)>) -> Vec<Operation<C, R>> {
+fn sequential<C: Clone, R: Clone>(calls: impl IntoIterator<Item = (C, Outcome<R>)>) -> Vec<Operation<C, R>> {
     let recorder = Recorder::default();
     for (call, outcome) in calls {
         recorder.complete(recorder.invoke(3, call, 5), outcome, 6);
@@ -24,7 +24,7 @@ fn on_key(action: Action) -> Call {
 
 #[test]
 fn registers_are_written_for_knossos_and_porcupine() {
-    let history = in_turn([
+    let history = sequential([
         (on_key(Action::Write(Some(1))), Outcome::Unknown),
         (on_key(Action::Swap { from: Some(7), to: Some(2) }), Outcome::Ok(Reply::Swapped(false))),
         (on_key(Action::Read), Outcome::Ok(Reply::Read(None))),
@@ -62,7 +62,7 @@ fn registers_are_written_for_knossos_and_porcupine() {
 fn transactions_are_written_for_elle() {
     let call = vec![append::Action::Append { key: 1, element: 9 }, append::Action::Read { key: 1 }];
     assert_eq!(
-        export::elle("append", &in_turn([(call, Outcome::Ok(vec![None, Some(vec![8, 9])]))])).text,
+        export::elle("append", &sequential([(call, Outcome::Ok(vec![None, Some(vec![8, 9])]))])).text,
         "[
 {:index 0, :time 5, :process 3, :type :invoke, :f :txn, :value [[:append 1 9] [:r 1 nil]]}
 {:index 1, :time 6, :process 3, :type :ok, :f :txn, :value [[:append 1 9] [:r 1 [8 9]]]}
@@ -72,10 +72,10 @@ fn transactions_are_written_for_elle() {
 }
 
 #[test]
-fn a_stale_read_is_shown_with_the_two_writes_that_it_contradicts() {
+fn a_stale_read_is_reported_with_the_two_writes_that_it_contradicts() {
     let writes = (1..=20).map(|value| (on_key(Action::Write(Some(value))), Outcome::Ok(Reply::Written)));
     let verdict =
-        linearizable::check(&in_turn(writes.chain([(on_key(Action::Read), Outcome::Ok(Reply::Read(Some(7))))])));
-    let shown: Vec<_> = verdict.why().unwrap().lines().skip(1).map(|line| line.split_once(": ").unwrap().1).collect();
-    assert_eq!(shown, ["write 7 -> done", "write 8 -> done", "read -> 7"]);
+        linearizable::check(&sequential(writes.chain([(on_key(Action::Read), Outcome::Ok(Reply::Read(Some(7))))])));
+    let lines: Vec<_> = verdict.why().unwrap().lines().skip(1).map(|line| line.split_once(": ").unwrap().1).collect();
+    assert_eq!(lines, ["write 7 -> done", "write 8 -> done", "read -> 7"]);
 }

@@ -40,39 +40,39 @@ fn reads_of_all_modes() {
             ("a linearizable read behind a read", |history, rng| behind_a_read(history, Call::Linearizable, rng)),
             ("a stale read too far behind a write", |history, rng| behind_a_write(history, FRESH, rng)),
             ("a stale read too far behind a read", |history, rng| behind_a_read(history, FRESH, rng)),
-            ("less than the least revision", less_than_least),
+            ("less than the least revision", below_min_revision),
         ],
     );
 }
 
-fn answered(history: &[Op], call: Call) -> Vec<usize> {
+fn succeeded(history: &[Op], call: Call) -> Vec<usize> {
     (0..history.len()).filter(|at| history[*at].call == call && history[*at].is_ok()).collect()
 }
 
 /// The highest revision of the writes, or else of the reads, that ended before a read began.
-fn shown_before(history: &[Op], read: usize, by_writes: bool) -> u64 {
+fn highest_revision_before(history: &[Op], read: usize, by_writes: bool) -> u64 {
     let earlier = history.iter().filter(|other| (other.call == Call::Write) == by_writes);
     let earlier = earlier.filter(|other| before(other, &history[read]));
     earlier.map(|other| other.reply().unwrap().revision).max().unwrap_or(0)
 }
 
 fn behind_a_write(history: &mut Vec<Op>, mode: Call, rng: &mut StdRng) -> Option<()> {
-    let read = choose(&answered(history, mode), rng)?;
-    reply_mut(&mut history[read])?.revision = shown_before(history, read, true).checked_sub(1)?;
+    let read = choose(&succeeded(history, mode), rng)?;
+    reply_mut(&mut history[read])?.revision = highest_revision_before(history, read, true).checked_sub(1)?;
     Some(())
 }
 
 /// The read shows all acknowledged writes, but not one that another read has shown before it was acknowledged.
 fn behind_a_read(history: &mut Vec<Op>, mode: Call, rng: &mut StdRng) -> Option<()> {
-    let mut reads = answered(history, mode);
-    reads.retain(|read| shown_before(history, *read, false) > shown_before(history, *read, true));
+    let mut reads = succeeded(history, mode);
+    reads.retain(|read| highest_revision_before(history, *read, false) > highest_revision_before(history, *read, true));
     let read = choose(&reads, rng)?;
-    reply_mut(&mut history[read])?.revision = shown_before(history, read, true);
+    reply_mut(&mut history[read])?.revision = highest_revision_before(history, read, true);
     Some(())
 }
 
-fn less_than_least(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let read = choose(&answered(history, Call::AtLeast(5)), rng)?;
+fn below_min_revision(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+    let read = choose(&succeeded(history, Call::AtLeast(5)), rng)?;
     reply_mut(&mut history[read])?.revision = 4;
     Some(())
 }

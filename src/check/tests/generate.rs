@@ -36,22 +36,22 @@ pub fn history<C: Clone, R: Clone>(
     let mut rng = StdRng::seed_from_u64(seed);
     let recorder = Recorder::default();
     let mut open: Vec<Option<Open<C, R>>> = (0..plan.processes).map(|_| None).collect();
-    let mut adrift: Vec<Open<C, R>> = Vec::new();
+    let mut abandoned_calls: Vec<Open<C, R>> = Vec::new();
     let mut process = plan.processes;
-    let mut begun = 0;
+    let mut started = 0;
     let mut ns = 0;
     let mut names: Vec<u64> = (0..plan.processes).collect();
-    while begun < plan.operations || open.iter().any(Option::is_some) {
+    while started < plan.operations || open.iter().any(Option::is_some) {
         ns += rng.random_range(1..1_000);
         let client = rng.random_range(0..open.len());
-        if !adrift.is_empty() && rng.random_bool(0.05) {
+        if !abandoned_calls.is_empty() && rng.random_bool(0.05) {
             // The call is executed long after its client gave up.
-            let late = adrift.swap_remove(rng.random_range(0..adrift.len()));
+            let late = abandoned_calls.swap_remove(rng.random_range(0..abandoned_calls.len()));
             apply(&late.call);
         }
         match &mut open[client] {
-            None if begun < plan.operations => {
-                begun += 1;
+            None if started < plan.operations => {
+                started += 1;
                 let call = next(&mut rng);
                 let number = recorder.invoke(names[client], call.clone(), ns);
                 let chance = rng.random_range(0..1_000);
@@ -66,7 +66,7 @@ pub fn history<C: Clone, R: Clone>(
             }
             Some(call) if call.abandoned => {
                 recorder.complete(call.number, Outcome::Unknown, ns);
-                adrift.extend(open[client].take());
+                abandoned_calls.extend(open[client].take());
                 // A client that does not know the outcome of its call continues under a new process number.
                 names[client] = process;
                 process += 1;
@@ -84,8 +84,8 @@ pub fn history<C: Clone, R: Clone>(
 }
 
 /// Chooses one of these positions, if there is any.
-pub fn choose<T: Copy>(places: &[T], rng: &mut StdRng) -> Option<T> {
-    if places.is_empty() { None } else { Some(places[rng.random_range(0..places.len())]) }
+pub fn choose<T: Copy>(candidates: &[T], rng: &mut StdRng) -> Option<T> {
+    if candidates.is_empty() { None } else { Some(candidates[rng.random_range(0..candidates.len())]) }
 }
 
 /// The reply of an operation, to change it.

@@ -62,8 +62,8 @@ fn jobs() {
     );
 }
 
-fn with(history: &[Op], wanted: impl Fn(&Reply) -> bool) -> Vec<usize> {
-    (0..history.len()).filter(|at| history[*at].reply().is_some_and(&wanted)).collect()
+fn with(history: &[Op], predicate: impl Fn(&Reply) -> bool) -> Vec<usize> {
+    (0..history.len()).filter(|at| history[*at].reply().is_some_and(&predicate)).collect()
 }
 
 fn doubled(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
@@ -96,8 +96,8 @@ fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     Some(())
 }
 
-fn read_of_some(history: &mut Vec<Op>, rng: &mut StdRng, wanted: fn(&(u64, Option<u64>)) -> bool) -> Option<usize> {
-    let reads = with(history, |reply| matches!(reply, Reply::Jobs(jobs) if jobs.iter().any(wanted)));
+fn read_of_some(history: &mut Vec<Op>, rng: &mut StdRng, predicate: fn(&(u64, Option<u64>)) -> bool) -> Option<usize> {
+    let reads = with(history, |reply| matches!(reply, Reply::Jobs(jobs) if jobs.iter().any(predicate)));
     choose(&reads, rng)
 }
 

@@ -48,7 +48,7 @@ fn journals() {
         make,
         check,
         &[
-            ("a message without its entry", half),
+            ("a message without its entry", half_transaction),
             ("a number that is behind", behind),
             ("an entry missing in the middle", gap),
             ("another value", changed),
@@ -60,9 +60,9 @@ fn journals() {
     );
 }
 
-/// A random read with at least `least` items.
-fn a_read(history: &[Op], least: usize, rng: &mut StdRng) -> Option<usize> {
-    let shows = |at: &usize| matches!(history[*at].reply(), Some(Reply::Read { log, .. }) if log.len() >= least);
+/// A random read with at least `min` items.
+fn a_read(history: &[Op], min: usize, rng: &mut StdRng) -> Option<usize> {
+    let shows = |at: &usize| matches!(history[*at].reply(), Some(Reply::Read { log, .. }) if log.len() >= min);
     choose(&(0..history.len()).filter(shows).collect::<Vec<_>>(), rng)
 }
 
@@ -74,7 +74,7 @@ fn both(operation: &mut Op, change: impl Fn(&mut Items)) {
     }
 }
 
-fn half(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+fn half_transaction(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let read = a_read(history, 1, rng)?;
     let Some(Reply::Read { log, .. }) = reply_mut(&mut history[read]) else { return None };
     let first = log.remove(0);
@@ -141,12 +141,12 @@ fn stale(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 }
 
 fn late(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let shown = |number: u64, from: u64| {
+    let contains = |number: u64, from: u64| {
         let shows = |op: &Op| matches!(op.reply(), Some(Reply::Read { last, revision, .. }) if number <= *last && *revision < from);
         history.iter().any(shows)
     };
     let appends = (0..history.len()).filter(|at| match history[*at].reply() {
-        Some(Reply::Appended { number, revision }) => shown(*number, revision + 50),
+        Some(Reply::Appended { number, revision }) => contains(*number, revision + 50),
         _ => false,
     });
     let append = choose(&appends.collect::<Vec<_>>(), rng)?;

@@ -22,11 +22,11 @@ fn leases(seed: u64) -> Vec<LeaseOp> {
     let mut rng = StdRng::seed_from_u64(seed);
     let recorder = Recorder::default();
     let mut now_ms = 0;
-    let mut call = |rng: &mut StdRng, call: Call, told: &mut dyn FnMut(u64) -> Reply| {
+    let mut call = |rng: &mut StdRng, call: Call, reply_at: &mut dyn FnMut(u64) -> Reply| {
         let number = recorder.invoke(rng.random_range(0..3), call, now_ms * MS);
         let at_ms = now_ms + rng.random_range(0..15);
         now_ms = at_ms + rng.random_range(0..15);
-        let reply = told(at_ms);
+        let reply = reply_at(at_ms);
         let first = matches!(reply, Reply::Granted { .. } | Reply::Attached);
         let outcome = if !first && rng.random_bool(0.05) { Outcome::Unknown } else { Outcome::Ok(reply) };
         recorder.complete(number, outcome, now_ms * MS);
@@ -57,9 +57,9 @@ fn leases(seed: u64) -> Vec<LeaseOp> {
                     Reply::Kept
                 }),
                 3 if step > 15 => call(&mut rng, Call::Revoke { lease }, &mut |at_ms| {
-                    let gone = at_ms >= ends_ms;
+                    let is_gone = at_ms >= ends_ms;
                     ends_ms = ends_ms.min(at_ms);
-                    if gone { Reply::Gone } else { Reply::Revoked }
+                    if is_gone { Reply::Gone } else { Reply::Revoked }
                 }),
                 _ => call(&mut rng, Call::Look { lease }, &mut |at_ms| Reply::KeyCount {
                     keys: if at_ms < ends_ms { KEYS } else { 0 },
@@ -70,14 +70,14 @@ fn leases(seed: u64) -> Vec<LeaseOp> {
     recorder.history()
 }
 
-fn answer<C, R: PartialEq>(
+fn replace_reply<C, R: PartialEq>(
     history: &mut [Operation<C, R>],
     rng: &mut StdRng,
     to: R,
     fits: impl Fn(&[Operation<C, R>], usize) -> bool,
 ) -> Option<()> {
-    let places: Vec<usize> = (0..history.len()).filter(|at| fits(history, *at)).collect();
-    let at = choose(&places, rng)?;
+    let candidates: Vec<usize> = (0..history.len()).filter(|at| fits(history, *at)).collect();
+    let at = choose(&candidates, rng)?;
     history[at].outcome = Outcome::Ok(to);
     Some(())
 }
@@ -89,20 +89,20 @@ fn leases_and_their_keys() {
         lease::check,
         &[
             ("some of the keys", some_keys),
-            ("keys gone too early", gone_early),
-            ("keys that stay", keys_stay),
-            ("a lease that is kept after its end", kept_after),
+            ("keys gone too early", expired_early),
+            ("keys that stay", keys_outlive_lease),
+            ("a lease that is kept after its end", renewed_after_end),
         ],
     );
 }
 
 fn some_keys(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
     let seen = |history: &[LeaseOp], at: usize| history[at].reply() == Some(&lease::Reply::KeyCount { keys: KEYS });
-    answer(history, rng, lease::Reply::KeyCount { keys: KEYS - 1 }, seen)
+    replace_reply(history, rng, lease::Reply::KeyCount { keys: KEYS - 1 }, seen)
 }
 
 /// The keys are gone right after the lease was renewed.
-fn gone_early(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
+fn expired_early(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
     let early = |history: &[LeaseOp], at: usize| {
         let seen = history[at].reply() == Some(&lease::Reply::KeyCount { keys: KEYS });
         let before = at.checked_sub(1).map(|before| &history[before]);
@@ -110,10 +110,10 @@ fn gone_early(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
             before.reply() == Some(&lease::Reply::Kept) && history[at].end.ns - before.start.ns < 250 * MS
         })
     };
-    answer(history, rng, lease::Reply::KeyCount { keys: 0 }, early)
+    replace_reply(history, rng, lease::Reply::KeyCount { keys: 0 }, early)
 }
 
-fn of(call: lease::Call) -> Option<u64> {
+fn lease_of(call: lease::Call) -> Option<u64> {
     use lease::Call;
     match call {
         Call::Attach { lease } | Call::Keep { lease } | Call::Revoke { lease } | Call::Look { lease } => Some(lease),
@@ -123,25 +123,25 @@ fn of(call: lease::Call) -> Option<u64> {
 
 /// Whether an earlier reply says that the lease was gone.
 fn was_gone(history: &[LeaseOp], at: usize) -> bool {
-    let lease = of(history[at].call);
-    let gone = |before: &LeaseOp| matches!(before.reply(), Some(lease::Reply::Gone | lease::Reply::Revoked));
-    history[..at].iter().any(|before| of(before.call) == lease && gone(before))
+    let lease = lease_of(history[at].call);
+    let is_gone = |before: &LeaseOp| matches!(before.reply(), Some(lease::Reply::Gone | lease::Reply::Revoked));
+    history[..at].iter().any(|before| lease_of(before.call) == lease && is_gone(before))
 }
 
-fn keys_stay(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
+fn keys_outlive_lease(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
     let late = |history: &[LeaseOp], at: usize| {
         history[at].reply() == Some(&lease::Reply::KeyCount { keys: 0 }) && was_gone(history, at)
     };
-    answer(history, rng, lease::Reply::KeyCount { keys: KEYS }, late)
+    replace_reply(history, rng, lease::Reply::KeyCount { keys: KEYS }, late)
 }
 
-fn kept_after(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
+fn renewed_after_end(history: &mut Vec<LeaseOp>, rng: &mut StdRng) -> Option<()> {
     let late = |history: &[LeaseOp], at: usize| {
         history[at].reply() == Some(&lease::Reply::Gone)
             && matches!(history[at].call, lease::Call::Keep { .. })
             && was_gone(history, at)
     };
-    answer(history, rng, lease::Reply::Kept, late)
+    replace_reply(history, rng, lease::Reply::Kept, late)
 }
 
 type LockOp = Operation<lock::Call, lock::Reply>;
@@ -156,7 +156,7 @@ fn locks(seed: u64) -> Vec<LockOp> {
     let mut revision = 0;
     let mut number = 0;
     let mut held = 0;
-    let mut there = None;
+    let mut stored = None;
     let mut old = Vec::new();
     let lock = 1;
     let mut next = 0;
@@ -180,10 +180,10 @@ fn locks(seed: u64) -> Vec<LockOp> {
             Call::Write { token, .. } if token != held => Reply::Fenced { newest: held },
             Call::Write { token, .. } => {
                 revision += 1;
-                there = Some((token, number, revision));
+                stored = Some((token, number, revision));
                 Reply::Written { revision }
             }
-            Call::Read { .. } => match there {
+            Call::Read { .. } => match stored {
                 Some((token, number, revision)) => Reply::Found { token, number, revision },
                 None => Reply::Nothing,
             },
@@ -202,8 +202,8 @@ fn locks_and_their_tokens() {
         locks,
         lock::check,
         &[
-            ("a write under an older token", under_older),
-            ("a write that was refused", refused_and_there),
+            ("a write under an older token", written_under_older_token),
+            ("a write that was refused", refused_but_written),
             ("one token for two", shared_token),
             ("a token that is smaller than one before", smaller_token),
         ],
@@ -211,7 +211,7 @@ fn locks_and_their_tokens() {
 }
 
 /// Turns a refused write of a former holder into a successful one, after the newer holder has written.
-fn under_older(history: &mut Vec<LockOp>, rng: &mut StdRng) -> Option<()> {
+fn written_under_older_token(history: &mut Vec<LockOp>, rng: &mut StdRng) -> Option<()> {
     let written = |history: &[LockOp], until: usize, token: u64| {
         history[..until].iter().rev().find_map(|before| match (before.call, before.reply()) {
             (lock::Call::Write { token: newer, .. }, Some(lock::Reply::Written { revision })) if newer > token => {
@@ -220,7 +220,7 @@ fn under_older(history: &mut Vec<LockOp>, rng: &mut StdRng) -> Option<()> {
             _ => None,
         })
     };
-    let places: Vec<(usize, u64)> = (0..history.len())
+    let candidates: Vec<(usize, u64)> = (0..history.len())
         .filter_map(|at| match (history[at].call, history[at].reply()) {
             (lock::Call::Write { token, .. }, Some(lock::Reply::Fenced { .. })) => {
                 Some((at, written(history, at, token)?))
@@ -228,18 +228,18 @@ fn under_older(history: &mut Vec<LockOp>, rng: &mut StdRng) -> Option<()> {
             _ => None,
         })
         .collect();
-    let (at, revision) = choose(&places, rng)?;
+    let (at, revision) = choose(&candidates, rng)?;
     // Uses a new revision, since a revision used twice would be another error.
     let last = history.iter().filter_map(|other| match other.reply() {
         Some(lock::Reply::Written { revision } | lock::Reply::Acquired { token: revision }) => Some(*revision),
         _ => None,
     });
-    let behind = last.max().unwrap_or(revision) + 1;
-    history[at].outcome = Outcome::Ok(lock::Reply::Written { revision: behind });
+    let next_revision = last.max().unwrap_or(revision) + 1;
+    history[at].outcome = Outcome::Ok(lock::Reply::Written { revision: next_revision });
     Some(())
 }
 
-fn refused_and_there(history: &mut Vec<LockOp>, rng: &mut StdRng) -> Option<()> {
+fn refused_but_written(history: &mut Vec<LockOp>, rng: &mut StdRng) -> Option<()> {
     let found: Vec<u64> = history
         .iter()
         .filter_map(|other| match other.reply() {
@@ -248,8 +248,8 @@ fn refused_and_there(history: &mut Vec<LockOp>, rng: &mut StdRng) -> Option<()> 
         })
         .collect();
     let read = |call| matches!(call, lock::Call::Write { number, .. } if found.contains(&number));
-    let places: Vec<usize> = (0..history.len()).filter(|at| read(history[*at].call)).collect();
-    let at = choose(&places, rng)?;
+    let candidates: Vec<usize> = (0..history.len()).filter(|at| read(history[*at].call)).collect();
+    let at = choose(&candidates, rng)?;
     history[at].outcome = Outcome::Failed;
     Some(())
 }
@@ -273,8 +273,8 @@ fn shared_token(history: &mut Vec<LockOp>, rng: &mut StdRng) -> Option<()> {
 fn smaller_token(history: &mut Vec<LockOp>, rng: &mut StdRng) -> Option<()> {
     let acquired = acquired(history);
     let pairs: Vec<((usize, u64), (usize, u64))> = acquired.windows(2).map(|pair| (pair[0], pair[1])).collect();
-    let ((first, small), (second, great)) = choose(&pairs, rng)?;
-    history[first].outcome = Outcome::Ok(lock::Reply::Acquired { token: great });
+    let ((first, small), (second, large)) = choose(&pairs, rng)?;
+    history[first].outcome = Outcome::Ok(lock::Reply::Acquired { token: large });
     history[second].outcome = Outcome::Ok(lock::Reply::Acquired { token: small });
     Some(())
 }

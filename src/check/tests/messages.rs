@@ -66,15 +66,14 @@ fn messages() {
             ("a stale list", stale),
             ("an acknowledged message in no list", lost),
             ("an acknowledged message that is not found", not_found),
-            ("another message than was asked for", another),
+            ("another message than was asked for", wrong_message),
             ("a message that was read in part", read_in_part),
         ],
     );
 }
 
-fn lists(history: &[Op], least: usize) -> Vec<usize> {
-    let shows =
-        |at: &usize| matches!(history[*at].reply(), Some(Reply::Listed { listed, .. }) if listed.len() >= least);
+fn lists(history: &[Op], min: usize) -> Vec<usize> {
+    let shows = |at: &usize| matches!(history[*at].reply(), Some(Reply::Listed { listed, .. }) if listed.len() >= min);
     (0..history.len()).filter(shows).collect()
 }
 
@@ -97,8 +96,8 @@ fn item<'a>(history: &'a mut [Op], rng: &mut StdRng) -> Option<&'a mut Listed> {
 fn gap(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let list = choose(&lists(history, 1), rng)?;
     let items = listed(&mut history[list]);
-    let gone = items.remove(rng.random_range(0..items.len()));
-    let stored = history.iter().any(|other| other.is_ok() && other.call == Call::Store(gone.message.clone()));
+    let removed = items.remove(rng.random_range(0..items.len()));
+    let stored = history.iter().any(|other| other.is_ok() && other.call == Call::Store(removed.message.clone()));
     stored.then_some(())
 }
 
@@ -116,8 +115,8 @@ fn phantom(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 }
 
 fn failed(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let shown = item(history, rng)?.message.clone();
-    let store = history.iter_mut().find(|operation| operation.call == Call::Store(shown.clone()))?;
+    let listed_message = item(history, rng)?.message.clone();
+    let store = history.iter_mut().find(|operation| operation.call == Call::Store(listed_message.clone()))?;
     store.outcome = Outcome::Failed;
     Some(())
 }
@@ -161,10 +160,10 @@ fn stale(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 }
 
 fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let shown = item(history, rng)?.message.clone();
-    let stored = history.iter().any(|other| other.is_ok() && other.call == Call::Store(shown.clone()));
+    let listed_message = item(history, rng)?.message.clone();
+    let stored = history.iter().any(|other| other.is_ok() && other.call == Call::Store(listed_message.clone()));
     for list in lists(history, 0) {
-        listed(&mut history[list]).retain(|item| item.message != shown);
+        listed(&mut history[list]).retain(|item| item.message != listed_message);
     }
     stored.then_some(())
 }
@@ -185,8 +184,9 @@ fn got<'a>(history: &'a mut [Op], rng: &mut StdRng) -> Option<&'a mut Option<Lis
 
 fn not_found(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let acknowledged = |read: &Op| {
-        let of = |store: &Op| matches!((&store.call, &read.call), (Call::Store(m), Call::Get(id)) if m.id == *id);
-        history.iter().any(|store| of(store) && store.is_ok() && before(store, read))
+        let stores_it =
+            |store: &Op| matches!((&store.call, &read.call), (Call::Store(m), Call::Get(id)) if m.id == *id);
+        history.iter().any(|store| stores_it(store) && store.is_ok() && before(store, read))
     };
     let reads: Vec<usize> = found(history).into_iter().filter(|at| acknowledged(&history[*at])).collect();
     let at = choose(&reads, rng)?;
@@ -194,7 +194,7 @@ fn not_found(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     Some(())
 }
 
-fn another(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+fn wrong_message(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let other = item(history, rng)?.clone();
     let got = got(history, rng)?;
     let changed = got.as_ref().is_some_and(|got| got.message.id != other.message.id);

@@ -17,12 +17,12 @@ type Op = Operation<Call, Reply>;
 
 fn make(seed: u64) -> Vec<Op> {
     let mut value = 0;
-    let tells = seed.is_multiple_of(2);
+    let reports_value = seed.is_multiple_of(2);
     let next = |rng: &mut StdRng| if rng.random_bool(0.3) { Call::Read } else { Call::Add(rng.random_range(1..4)) };
     let apply = |call: &Call| match call {
         Call::Add(amount) => {
             value += amount;
-            Reply::Added(tells.then_some(value))
+            Reply::Added(reports_value.then_some(value))
         }
         Call::Read => Reply::Read(value),
     };
@@ -58,21 +58,21 @@ fn bounds(history: &[Op], read: usize) -> (u64, u64) {
         });
         amounts.sum()
     };
-    let begun = |add: &Op| add.may_have_applied() && add.start.order < history[read].end.order;
-    (sum(&|add| before(add, &history[read])), sum(&begun))
+    let has_started = |add: &Op| add.may_have_applied() && add.start.order < history[read].end.order;
+    (sum(&|add| before(add, &history[read])), sum(&has_started))
 }
 
 fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let read = choose(&reads(history), rng)?;
-    let (least, _) = bounds(history, read);
-    *value(&mut history[read]) = least.checked_sub(1)?;
+    let (min, _) = bounds(history, read);
+    *value(&mut history[read]) = min.checked_sub(1)?;
     Some(())
 }
 
 fn doubled(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let read = choose(&reads(history), rng)?;
-    let (_, most) = bounds(history, read);
-    *value(&mut history[read]) = most + 1;
+    let (_, max) = bounds(history, read);
+    *value(&mut history[read]) = max + 1;
     Some(())
 }
 

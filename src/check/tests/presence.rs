@@ -71,7 +71,7 @@ fn presences() {
         &[
             ("a replaced process has written", written_late),
             ("a replaced process has renewed its lease", renewed_late),
-            ("a replaced process is shown", shown_late),
+            ("a replaced process is shown", observed_late),
             ("a report has outlived its presence", report_left),
         ],
     );
@@ -107,7 +107,7 @@ fn renewed_late(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     })
 }
 
-fn shown_late(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+fn observed_late(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     replace(history, rng, |history, operation| match *operation.reply()? {
         Reply::Observed { revision, .. } if was_replaced(history, 1, operation) => {
             Some(Reply::Observed { revision, token: Some(1), reported_by: None })

@@ -33,16 +33,16 @@ fn make(seed: u64) -> Vec<Op> {
     };
     let apply = |call: &Call| {
         match call {
-            Call::Query { group, least } => {
+            Call::Query { group, least: min } => {
                 let mut rows: Vec<Row> = store.values().cloned().collect();
-                rows.retain(|row| row.group == *group && row.number >= *least);
+                rows.retain(|row| row.group == *group && row.number >= *min);
                 rows.sort_by_key(|row| (std::cmp::Reverse(row.number), row.key.clone()));
                 return Reply::Found { revision, rows };
             }
             Call::Scan => return Reply::Found { revision, rows: store.values().cloned().collect() },
-            Call::Change(what) => {
+            Call::Change(description) => {
                 revision += 1;
-                let words: Vec<&str> = what.split(' ').collect();
+                let words: Vec<&str> = description.split(' ').collect();
                 let key = words[1].to_owned();
                 if words[0] == "delete" {
                     store.remove(&key);
@@ -67,7 +67,7 @@ fn queries() {
             ("a value that was missed", missed),
             ("a value that is not there", phantom),
             ("a value as it was before", stale),
-            ("a value that was not asked for", unasked),
+            ("a value that was not asked for", non_matching),
             ("the wrong order", disordered),
         ],
     );
@@ -82,7 +82,7 @@ fn compared(history: &[Op]) -> Vec<usize> {
     };
     let scans: Vec<u64> = history.iter().filter_map(|operation| at(operation, true)).collect();
     (0..history.len())
-        .filter(|place| at(&history[*place], false).is_some_and(|revision| scans.contains(&revision)))
+        .filter(|index| at(&history[*index], false).is_some_and(|revision| scans.contains(&revision)))
         .collect()
 }
 
@@ -93,40 +93,40 @@ fn rows(operation: &mut Op) -> &mut Vec<Row> {
     }
 }
 
-/// A random one of those queries, with at least `least` rows.
-fn one(history: &mut Vec<Op>, rng: &mut StdRng, least: usize) -> Option<usize> {
-    let mut places = compared(history);
-    places.retain(|place| rows(&mut history[*place]).len() >= least);
-    choose(&places, rng)
+/// A random one of those queries, with at least `min` rows.
+fn one(history: &mut Vec<Op>, rng: &mut StdRng, min: usize) -> Option<usize> {
+    let mut candidates = compared(history);
+    candidates.retain(|index| rows(&mut history[*index]).len() >= min);
+    choose(&candidates, rng)
 }
 
 fn missed(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let place = one(history, rng, 1)?;
-    rows(&mut history[place]).pop();
+    let index = one(history, rng, 1)?;
+    rows(&mut history[index]).pop();
     Some(())
 }
 
 fn phantom(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let place = one(history, rng, 0)?;
-    let Call::Query { group, .. } = history[place].call else { return None };
-    rows(&mut history[place]).insert(0, Row { key: "x".into(), written: 0, group, number: 99 });
+    let index = one(history, rng, 0)?;
+    let Call::Query { group, .. } = history[index].call else { return None };
+    rows(&mut history[index]).insert(0, Row { key: "x".into(), written: 0, group, number: 99 });
     Some(())
 }
 
 fn stale(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let place = one(history, rng, 1)?;
-    rows(&mut history[place]).last_mut()?.written -= 1;
+    let index = one(history, rng, 1)?;
+    rows(&mut history[index]).last_mut()?.written -= 1;
     Some(())
 }
 
-fn unasked(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let place = one(history, rng, 1)?;
-    rows(&mut history[place]).first_mut()?.group += 1;
+fn non_matching(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+    let index = one(history, rng, 1)?;
+    rows(&mut history[index]).first_mut()?.group += 1;
     Some(())
 }
 
 fn disordered(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let place = one(history, rng, 2)?;
-    rows(&mut history[place]).reverse();
+    let index = one(history, rng, 2)?;
+    rows(&mut history[index]).reverse();
     Some(())
 }

@@ -3,7 +3,7 @@
 use meshstore_check::history::{Outcome, Recorder, Verdict, json_lines, linearizable, set};
 
 #[test]
-fn a_history_is_a_line_for_each_event_in_order() {
+fn a_history_is_exported_as_one_line_per_event_in_order() {
     let recorder = Recorder::default();
     let add = recorder.invoke(1, set::Call::Add(7), 10);
     let read = recorder.invoke(2, set::Call::Read, 20);
@@ -27,7 +27,7 @@ fn a_history_is_a_line_for_each_event_in_order() {
 }
 
 #[test]
-fn an_explanation_says_who_when_and_what() {
+fn an_explanation_names_the_process_the_times_and_the_call() {
     use linearizable::{Action, Call, Reply};
     let recorder = Recorder::default();
     let call = |action| Call { key: 3, action };

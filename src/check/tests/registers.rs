@@ -72,7 +72,7 @@ fn registers() {
 }
 
 /// Finds reads after two successive writes of the same key: (read, older write, newer write).
-fn places(history: &[Op]) -> Vec<(usize, usize, usize)> {
+fn reads_after_two_writes(history: &[Op]) -> Vec<(usize, usize, usize)> {
     let writes: Vec<usize> =
         (0..history.len()).filter(|at| matches!(history[*at].call.action, Action::Write(_))).collect();
     let reads = (0..history.len()).filter(|at| history[*at].is_ok() && history[*at].call.action == Action::Read);
@@ -96,21 +96,21 @@ fn written(operation: &Op) -> Value {
 }
 
 fn stale(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let (read, older, _) = choose(&places(history), rng)?;
+    let (read, older, _) = choose(&reads_after_two_writes(history), rng)?;
     let value = written(&history[older]);
     *reply_mut(&mut history[read])? = Reply::Read(value);
     Some(())
 }
 
 fn phantom(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let (read, ..) = choose(&places(history), rng)?;
+    let (read, ..) = choose(&reads_after_two_writes(history), rng)?;
     *reply_mut(&mut history[read])? = Reply::Read(Some(1_000_000));
     Some(())
 }
 
 /// From some moment on the key reads as if it had never been written.
 fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let (read, ..) = choose(&places(history), rng)?;
+    let (read, ..) = choose(&reads_after_two_writes(history), rng)?;
     let key = history[read].call.key;
     let from = history[read].start.order;
     for operation in history.iter_mut().filter(|operation| operation.call.key == key && operation.start.order >= from) {
@@ -131,9 +131,9 @@ fn doubled(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
         let b = &history[late];
         let Action::Swap { from, to } = a.call.action else { continue };
         let same = a.call.key == b.call.key && from.is_some() && from != to;
-        let wants = matches!(b.call.action, Action::Swap { from: wanted, .. } if wanted == from);
-        let told = a.reply() == Some(&Reply::Swapped(true)) && b.reply() == Some(&Reply::Swapped(false));
-        if same && wants && told {
+        let expects_same = matches!(b.call.action, Action::Swap { from: wanted, .. } if wanted == from);
+        let one_succeeded = a.reply() == Some(&Reply::Swapped(true)) && b.reply() == Some(&Reply::Swapped(false));
+        if same && expects_same && one_succeeded {
             found.push(late);
         }
     }
@@ -158,7 +158,7 @@ fn doubled(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 
 /// Swaps the results of two successive reads, which saw two successive writes.
 fn reordered(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let all = places(history);
+    let all = reads_after_two_writes(history);
     let value = |at: usize| match history[at].reply() {
         Some(Reply::Read(value)) => *value,
         _ => None,
@@ -197,7 +197,7 @@ fn extend(open: &[&Op], value: Value) -> bool {
             (Action::Read, Some(Reply::Read(seen))) if *seen != value => None,
             (Action::Read, _) => Some(value),
             (Action::Write(written), _) => Some(written),
-            (Action::Swap { from, .. }, Some(Reply::Swapped(told))) if *told != (from == value) => None,
+            (Action::Swap { from, .. }, Some(Reply::Swapped(swapped))) if *swapped != (from == value) => None,
             (Action::Swap { from, to }, _) => Some(if from == value { to } else { value }),
         };
         let mut rest = open.to_vec();

@@ -64,9 +64,9 @@ fn sessions() {
 
 fn executed_twice(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let again = |at: &usize| {
-        let answered = |other: &Op| other.is_ok() && other.call == history[*at].call;
+        let is_successful_attempt = |other: &Op| other.is_ok() && other.call == history[*at].call;
         let attempt = matches!(history[*at].call, Call::Attempt { .. });
-        attempt && history[*at].is_ok() && history.iter().filter(|other| answered(other)).count() > 1
+        attempt && history[*at].is_ok() && history.iter().filter(|other| is_successful_attempt(other)).count() > 1
     };
     let at = choose(&(0..history.len()).filter(again).collect::<Vec<_>>(), rng)?;
     *reply_mut(&mut history[at])? = Reply::Written { revision: 1_000_000 };
@@ -106,14 +106,14 @@ fn count(history: &[Op], of: u64, holds: impl Fn(&Op) -> bool) -> u64 {
 
 fn one_more(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let (read, session) = a_read(history, rng)?;
-    let begun = |attempt: &Op| attempt.may_have_applied() && attempt.start.order < history[read].end.order;
-    let most = count(history, session, begun);
-    set_version(&mut history[read], most + 1)
+    let has_started = |attempt: &Op| attempt.may_have_applied() && attempt.start.order < history[read].end.order;
+    let max = count(history, session, has_started);
+    set_version(&mut history[read], max + 1)
 }
 
 fn one_less(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let (read, session) = a_read(history, rng)?;
-    let least = count(history, session, |attempt| before(attempt, &history[read]));
-    let less = least.checked_sub(1)?;
+    let min = count(history, session, |attempt| before(attempt, &history[read]));
+    let less = min.checked_sub(1)?;
     set_version(&mut history[read], less)
 }

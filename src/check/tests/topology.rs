@@ -53,21 +53,21 @@ fn topologies() {
 }
 
 /// A random change in a read that was acknowledged before the read.
-fn shown(history: &[Op], rng: &mut StdRng) -> Option<(usize, usize)> {
-    let mut places = Vec::new();
+fn acknowledged_change(history: &[Op], rng: &mut StdRng) -> Option<(usize, usize)> {
+    let mut candidates = Vec::new();
     for (at, read) in history.iter().enumerate() {
         let Some(Reply::Read { changes, .. }) = read.reply() else { continue };
         for (number, (_, reason)) in changes.iter().enumerate() {
             let over = |change: &Op| change.call == Call::Change { reason: reason.clone() } && before(change, read);
             if history.iter().any(over) {
-                places.push((at, number));
+                candidates.push((at, number));
             }
         }
     }
-    choose(&places, rng)
+    choose(&candidates, rng)
 }
 
-fn kept(operation: &mut Op) -> Option<&mut Vec<(u64, String)>> {
+fn changes_mut(operation: &mut Op) -> Option<&mut Vec<(u64, String)>> {
     match reply_mut(operation)? {
         Reply::Read { changes, .. } => Some(changes),
         Reply::Changed { .. } => None,
@@ -75,35 +75,35 @@ fn kept(operation: &mut Op) -> Option<&mut Vec<(u64, String)>> {
 }
 
 fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let (at, number) = shown(history, rng)?;
-    kept(&mut history[at])?.remove(number);
+    let (at, number) = acknowledged_change(history, rng)?;
+    changes_mut(&mut history[at])?.remove(number);
     Some(())
 }
 
 fn twice(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let (at, number) = shown(history, rng)?;
-    let changes = kept(&mut history[at])?;
+    let (at, number) = acknowledged_change(history, rng)?;
+    let changes = changes_mut(&mut history[at])?;
     let (revision, reason) = changes[number].clone();
     changes.push((revision + 1_000, reason));
     Some(())
 }
 
 fn elsewhere(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let (at, number) = shown(history, rng)?;
-    kept(&mut history[at])?[number].0 += 1_000;
+    let (at, number) = acknowledged_change(history, rng)?;
+    changes_mut(&mut history[at])?[number].0 += 1_000;
     Some(())
 }
 
 fn refused(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let (at, number) = shown(history, rng)?;
-    let reason = kept(&mut history[at])?[number].1.clone();
+    let (at, number) = acknowledged_change(history, rng)?;
+    let reason = changes_mut(&mut history[at])?[number].1.clone();
     let change = history.iter_mut().find(|change| change.call == Call::Change { reason: reason.clone() })?;
     change.outcome = Outcome::Failed;
     Some(())
 }
 
 fn seen(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let (at, _) = shown(history, rng)?;
+    let (at, _) = acknowledged_change(history, rng)?;
     match reply_mut(&mut history[at])? {
         Reply::Read { problem, .. } => *problem = Some("a route leads nowhere".into()),
         Reply::Changed { .. } => return None,

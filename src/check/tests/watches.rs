@@ -41,14 +41,14 @@ fn apply(call: &Call, log: &mut Log, values: &mut Values) -> Reply {
 }
 
 /// The events of a watcher that begins at some revision, perhaps with a reset in between.
-fn told(log: &Log, rng: &mut StdRng) -> Vec<Event> {
+fn watcher_events(log: &Log, rng: &mut StdRng) -> Vec<Event> {
     let begin = rng.random_range(0..log.len() / 4);
     let reset = rng.random_bool(0.5).then(|| rng.random_range(log.len() / 3..log.len() * 2 / 3));
     let mut mirror = Values::new();
     let mut events = Vec::new();
     let mut lost = None::<Values>;
     for (at, (revision, changes)) in log.iter().enumerate() {
-        let held = mirror.clone();
+        let snapshot = mirror.clone();
         for change in changes {
             match change.now {
                 Some(value) => mirror.insert(change.key, value),
@@ -59,7 +59,7 @@ fn told(log: &Log, rng: &mut StdRng) -> Vec<Event> {
             events.extend([Event::Content(mirror.clone()), Event::Current(*revision)]);
         } else if reset == Some(at) {
             events.push(Event::Reset(log[at - 1].0));
-            lost = Some(held);
+            lost = Some(snapshot);
         } else if at > begin && lost.is_none() {
             events.push(Event::Changes { revision: *revision, changes: changes.clone(), resynced: false });
         }
@@ -98,7 +98,7 @@ fn make(seed: u64) -> Vec<Op> {
         history.push(Operation { process, call, outcome: Outcome::Ok(reply), error: None, start, end });
     };
     for watcher in 0..3 {
-        for event in told(&log, &mut rng) {
+        for event in watcher_events(&log, &mut rng) {
             add(100 + watcher, Call::Watch(watcher), Reply::Event(event));
         }
     }
@@ -116,27 +116,27 @@ fn watches() {
             ("a change that is lost", lost),
             ("a change that comes twice", doubled),
             ("two changes in the wrong order", swapped),
-            ("another value before", before),
-            ("half a transaction", half),
-            ("another value now", now),
+            ("another value before", wrong_old_value),
+            ("half a transaction", half_transaction),
+            ("another value now", wrong_new_value),
             ("a change of a write that had failed", failed),
             ("a change that is too much", invented),
             ("a part of the content that is missing", content),
             ("a difference that leaves something out", difference),
-            ("a difference without a reset", silent),
-            ("a reset that goes back", back),
+            ("a difference without a reset", missing_reset),
+            ("a reset that goes back", reset_too_early),
         ],
     );
 }
 
 /// Events that fulfil a condition.
-fn events(history: &[Op], wanted: impl Fn(&Event) -> bool) -> Vec<usize> {
-    let is = |at: &usize| matches!(history[*at].reply(), Some(Reply::Event(event)) if wanted(event));
-    (0..history.len()).filter(is).collect()
+fn events(history: &[Op], predicate: impl Fn(&Event) -> bool) -> Vec<usize> {
+    let is_match = |at: &usize| matches!(history[*at].reply(), Some(Reply::Event(event)) if predicate(event));
+    (0..history.len()).filter(is_match).collect()
 }
 
-fn transactions(history: &[Op], least: usize) -> Vec<usize> {
-    events(history, |event| matches!(event, Event::Changes { changes, resynced: false, .. } if changes.len() >= least))
+fn transactions(history: &[Op], min: usize) -> Vec<usize> {
+    events(history, |event| matches!(event, Event::Changes { changes, resynced: false, .. } if changes.len() >= min))
 }
 
 fn changes(operation: &mut Op) -> &mut Vec<Change> {
@@ -166,34 +166,35 @@ fn swapped(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     Some(())
 }
 
-fn before(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+fn wrong_old_value(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let at = choose(&transactions(history, 1), rng)?;
     let change = &mut changes(&mut history[at])[0];
     change.before = change.before.map_or(Some(7_777), |_| None);
     Some(())
 }
 
-fn half(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+fn half_transaction(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let at = choose(&transactions(history, 2), rng)?;
     changes(&mut history[at]).pop();
     Some(())
 }
 
-fn now(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+fn wrong_new_value(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let at = choose(&transactions(history, 1), rng)?;
     changes(&mut history[at])[0].now = Some(7_777);
     Some(())
 }
 
 fn failed(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
-    let shown = |revision: u64| {
+    let is_reported = |revision: u64| {
         let shows = |op: &Op| match op.reply() {
             Some(Reply::Event(Event::Changes { revision: at, resynced: false, .. })) => *at == revision,
             _ => false,
         };
         history.iter().any(shows)
     };
-    let writes = (0..history.len()).filter(|at| matches!(history[*at].reply(), Some(Reply::Written(at)) if shown(*at)));
+    let writes =
+        (0..history.len()).filter(|at| matches!(history[*at].reply(), Some(Reply::Written(at)) if is_reported(*at)));
     let at = choose(&writes.collect::<Vec<_>>(), rng)?;
     history[at].outcome = Outcome::Failed;
     Some(())
@@ -220,13 +221,13 @@ fn difference(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     Some(())
 }
 
-fn silent(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+fn missing_reset(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let at = choose(&events(history, |event| matches!(event, Event::Reset(_))), rng)?;
     history.remove(at);
     Some(())
 }
 
-fn back(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
+fn reset_too_early(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let at = choose(&events(history, |event| matches!(event, Event::Reset(_))), rng)?;
     let Some(Reply::Event(Event::Reset(after))) = generate::reply_mut(&mut history[at]) else { return None };
     *after -= 1;

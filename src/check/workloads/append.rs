@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Lists in use at a time.
-const LIVE: u64 = 3;
+const LIVE_LISTS: u64 = 3;
 /// Transactions on them until new lists replace them, which keeps the checker's work small.
 const TRANSACTIONS: u64 = 150;
 
@@ -45,7 +45,7 @@ pub(super) enum Kind {
 pub(super) struct Append {
     kind: Kind,
     recorder: Recorder<Call, Reply>,
-    begun: AtomicU64,
+    started: AtomicU64,
     elements: AtomicU64,
 }
 
@@ -101,7 +101,7 @@ fn elements(broker: Broker) -> Documents {
 }
 
 async fn find_elements(open: &InteractiveTransaction, key: u64) -> Result<Vec<u64>> {
-    let filter = match key % LIVE {
+    let filter = match key % LIVE_LISTS {
         0 => json!({"list": key}),
         1 => json!({"list": {"$gte": key, "$lt": key + 1}}),
         _ => json!({"list": key, "position": {"$gt": 0}}),
@@ -120,8 +120,8 @@ fn interactive_name(key: u64) -> String {
 async fn get_interactive(open: &InteractiveTransaction, key: u64) -> Result<Vec<u64>> {
     let name = interactive_name(key);
     let values = open.kv(NAMESPACE);
-    match key % LIVE {
-        0 if (key / LIVE).is_multiple_of(2) => {
+    match key % LIVE_LISTS {
+        0 if (key / LIVE_LISTS).is_multiple_of(2) => {
             let listed = values.list(KeyFilter { pattern: name.clone(), ..KeyFilter::default() }).await?;
             if listed.items.is_empty() { Ok(Vec::new()) } else { values.get(&name).await?.value.parse() }
         }
@@ -133,7 +133,7 @@ async fn get_interactive(open: &InteractiveTransaction, key: u64) -> Result<Vec<
 
 async fn put_interactive(open: &InteractiveTransaction, key: u64, list: &[u64]) -> Result<()> {
     let name = interactive_name(key);
-    match key % LIVE {
+    match key % LIVE_LISTS {
         0 => open.kv(NAMESPACE).set(Set::new(name, Value::json(list)?)).await.map(drop),
         1 => open.config().save(&name, list).await.map(drop),
         _ => open.routes().save(&name, list).await.map(drop),
@@ -143,8 +143,8 @@ async fn put_interactive(open: &InteractiveTransaction, key: u64, list: &[u64]) 
 async fn get(open: &OpenTransaction, key: u64) -> Result<Vec<u64>> {
     let name = name(key);
     let written = "a list that was written";
-    let list = match key % LIVE {
-        0 if (key / LIVE).is_multiple_of(2) => {
+    let list = match key % LIVE_LISTS {
+        0 if (key / LIVE_LISTS).is_multiple_of(2) => {
             let listed = open.list_state(&name).await?;
             listed.first().map(|(_, list)| serde_json::from_slice(list).expect(written))
         }
@@ -156,7 +156,7 @@ async fn get(open: &OpenTransaction, key: u64) -> Result<Vec<u64>> {
 }
 
 fn put(open: &OpenTransaction, key: u64, list: &[u64]) -> Result<()> {
-    match key % LIVE {
+    match key % LIVE_LISTS {
         0 => open.put_state(&name(key), serde_json::to_vec(list).expect("numbers")),
         1 => open.save_config(&name(key), list),
         _ => open.save_route(&name(key), list),
@@ -205,7 +205,7 @@ impl Append {
     }
 
     fn generation(&self) -> u64 {
-        self.begun.load(Ordering::SeqCst) / TRANSACTIONS
+        self.started.load(Ordering::SeqCst) / TRANSACTIONS
     }
 }
 
@@ -232,10 +232,10 @@ impl Workload for Append {
         Box::pin(async move {
             while worker.next().await {
                 let generation = self.generation();
-                self.begun.fetch_add(1, Ordering::SeqCst);
+                self.started.fetch_add(1, Ordering::SeqCst);
                 let actions = (0..worker.rng.random_range(1..=4))
                     .map(|_| {
-                        let key = generation * LIVE + worker.rng.random_range(0..LIVE);
+                        let key = generation * LIVE_LISTS + worker.rng.random_range(0..LIVE_LISTS);
                         match worker.rng.random_bool(0.5) {
                             true => Action::Append { key, element: self.elements.fetch_add(1, Ordering::SeqCst) },
                             false => Action::Read { key },
@@ -250,7 +250,7 @@ impl Workload for Append {
     fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             for generation in 0..=self.generation() {
-                let keys = generation * LIVE..(generation + 1) * LIVE;
+                let keys = generation * LIVE_LISTS..(generation + 1) * LIVE_LISTS;
                 let actions: Call = keys.map(|key| Action::Read { key }).collect();
                 while self.transact(&worker, actions.clone()).await.is_none() {}
             }

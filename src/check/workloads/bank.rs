@@ -14,7 +14,7 @@ use crate::history::{
 };
 
 const ACCOUNTS: u64 = 6;
-const BEGIN: i64 = 100;
+const INITIAL_BALANCE: i64 = 100;
 
 #[derive(Default)]
 pub(super) struct Bank {
@@ -65,7 +65,8 @@ impl Workload for Bank {
     fn prepare(self: Arc<Self>, client: Client) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let open = Transaction::default().require(RecordId::State(name(0)), Condition::Missing);
-            let open = (0..ACCOUNTS).fold(open, |open, account| open.put_state(name(account), BEGIN.to_string()));
+            let open =
+                (0..ACCOUNTS).fold(open, |open, account| open.put_state(name(account), INITIAL_BALANCE.to_string()));
             client.commit(open).await.map(drop)
         })
     }
@@ -95,7 +96,7 @@ impl Workload for Bank {
     }
 
     fn verdict(&self) -> Verdict {
-        let begin = (0..ACCOUNTS).map(|account| (account, BEGIN)).collect();
+        let begin = (0..ACCOUNTS).map(|account| (account, INITIAL_BALANCE)).collect();
         bank::check(&self.recorder.history(), &begin)
     }
 

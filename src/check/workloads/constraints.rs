@@ -58,8 +58,8 @@ fn person(document: &Document) -> Result<(Person, BTreeSet<u64>)> {
 }
 
 /// A violated constraint is an expected reply; the write was certainly not done.
-fn done<T>(answer: Result<T>) -> Result<Option<Reply>> {
-    match answer {
+fn write_reply<T>(result: Result<T>) -> Result<Option<Reply>> {
+    match result {
         Ok(_) => Ok(Some(Reply::Done)),
         Err(Error::InvalidArgument { .. } | Error::AlreadyExists { .. }) => Ok(Some(Reply::Refused)),
         Err(error) => Err(error),
@@ -70,13 +70,13 @@ impl Constraints {
     async fn step(&self, worker: &mut Worker) {
         let client = worker.client.clone();
         let team = worker.rng.random_range(0..TEAMS);
-        let (call, answer): (Call, BoxFuture<'_, Result<Option<Reply>>>) = match worker.rng.random_range(0..100) {
+        let (call, result): (Call, BoxFuture<'_, Result<Option<Reply>>>) = match worker.rng.random_range(0..100) {
             0..20 => {
-                let found = async move { done(teams(&client).insert(&json!({"_id": id(team)})).await) };
+                let found = async move { write_reply(teams(&client).insert(&json!({"_id": id(team)})).await) };
                 (Call::Found(team), Box::pin(found))
             }
             20..30 => {
-                let remove = async move { done(teams(&client).delete(&json!({"_id": id(team)})).await) };
+                let remove = async move { write_reply(teams(&client).delete(&json!({"_id": id(team)})).await) };
                 (Call::Remove(team), Box::pin(remove))
             }
             30..70 => {
@@ -85,11 +85,11 @@ impl Constraints {
                 let joins = Person { person, team, guest_of, seat: worker.rng.random_range(0..SEATS) };
                 let Person { seat, .. } = joins;
                 let document = json!({"person": person, "team": id(team), "guest_of": guest_of.map(id), "seat": seat});
-                (Call::Join(joins), Box::pin(async move { done(people(&client).insert(&document).await) }))
+                (Call::Join(joins), Box::pin(async move { write_reply(people(&client).insert(&document).await) }))
             }
             _ => return drop(self.read(worker).await),
         };
-        worker.record(&self.recorder, call, answer).await;
+        worker.record(&self.recorder, call, result).await;
     }
 
     async fn read(&self, worker: &Worker) -> Option<Reply> {

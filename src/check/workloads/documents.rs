@@ -99,8 +99,8 @@ impl Documents {
                 self.change(worker, "delete", async { changed(things.delete(&json!({"_id": id})).await) }).await
             }
             650..690 => {
-                let wanted = indexes().into_iter().filter(|_| worker.rng.random_bool(0.5)).collect();
-                let declaration = Declaration { indexes: Some(wanted), ..Declaration::default() };
+                let declared = indexes().into_iter().filter(|_| worker.rng.random_bool(0.5)).collect();
+                let declaration = Declaration { indexes: Some(declared), ..Declaration::default() };
                 self.change(worker, "declare", async { changed(things.declare(declaration).await) }).await;
             }
             690..693 => self.change(worker, "drop", async { changed(things.drop().await) }).await,
@@ -110,19 +110,19 @@ impl Documents {
         }
     }
 
-    async fn change(&self, worker: &Worker, what: &str, answer: impl Future<Output = Result<Option<Reply>>>) {
-        worker.record(&self.rows, Call::Change(what.into()), answer).await;
+    async fn change(&self, worker: &Worker, description: &str, result: impl Future<Output = Result<Option<Reply>>>) {
+        worker.record(&self.rows, Call::Change(description.into()), result).await;
     }
 
     async fn query(&self, worker: &mut Worker) -> Option<Reply> {
         let group = worker.rng.random_range(0..GROUPS);
-        let least = worker.rng.random_range(0..NUMBERS);
+        let min = worker.rng.random_range(0..NUMBERS);
         let things = things(&worker.client);
         let query = async {
-            let filter = json!({"group": group, "number": {"$gte": least}});
+            let filter = json!({"group": group, "number": {"$gte": min}});
             found(things.find(&filter)?.sort_by_descending("number").limit(1_000).page().await?)
         };
-        worker.record(&self.rows, Call::Query { group, least }, query).await
+        worker.record(&self.rows, Call::Query { group, least: min }, query).await
     }
 
     async fn scan(&self, worker: &Worker) -> Option<Reply> {
@@ -153,9 +153,9 @@ impl Documents {
             update: json!({"state": "taken", "by": taker}).to_string(),
             ..Modification::default()
         };
-        let wanted = FindAndUpdate { modification, sort: vec![SortField::ascending("number")], before: false };
+        let request = FindAndUpdate { modification, sort: vec![SortField::ascending("number")], before: false };
         let take = async {
-            let job = queue.find_and_update(wanted).await?;
+            let job = queue.find_and_update(request).await?;
             let number = job.map(|job| job.parse::<Json>()).transpose()?.and_then(|job| job["number"].as_u64());
             Ok(Some(jobs::Reply::Taken(number)))
         };
@@ -194,7 +194,9 @@ impl Documents {
             flaws.push(format!("{writes} writes of jobs, and {audited} in the audit trail"));
         }
         let found = client.audit().verify("", |_| ()).await?;
-        flaws.extend(found.flaws.into_iter().map(|flaw| format!("audit record {}: {}", flaw.record, flaw.what)));
+        flaws.extend(
+            found.flaws.into_iter().map(|problem| format!("audit record {}: {}", problem.record, problem.what)),
+        );
         *self.flaws.lock().unwrap() = flaws;
         Ok(())
     }

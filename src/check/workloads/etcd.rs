@@ -15,7 +15,7 @@ use tonic_prost::ProstCodec;
 
 use super::{
     number,
-    wire::{PATIENCE, request},
+    wire::{ATTEMPT_TIMEOUT, request},
 };
 use crate::history::linearizable::Value;
 
@@ -25,13 +25,13 @@ async fn call<A: Message + Default + 'static>(
     path: &'static str,
     message: impl Message + 'static,
 ) -> Result<A> {
-    let answer = async {
+    let result = async {
         let mut grpc = Grpc::new(channel);
         grpc.ready().await.map_err(|error| tonic::Status::unknown(error.to_string()))?;
         grpc.unary(request(message), path.parse().unwrap(), ProstCodec::default()).await
     };
-    match tokio::time::timeout(PATIENCE * 2, answer).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
+    match tokio::time::timeout(ATTEMPT_TIMEOUT * 2, result).await {
+        Ok(Ok(result)) => Ok(result.into_inner()),
         Ok(Err(status)) if NO_LEADER.is(&status) => {
             Err(Error::Unavailable { reason: "no leader".into(), leader: None })
         }

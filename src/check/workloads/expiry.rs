@@ -28,7 +28,7 @@ pub(super) struct Expiry {
 
 impl Expiry {
     fn client(worker: &mut Worker) -> SessionClient<tonic::transport::Channel> {
-        SessionClient::new((worker.stage.channel)(&worker.somewhere()))
+        SessionClient::new((worker.stage.channel)(&worker.random_endpoint()))
     }
 
     async fn open(&self, worker: &mut Worker) -> Option<Reply> {
@@ -41,16 +41,16 @@ impl Expiry {
         worker.record(&self.recorder, Call::Open, open).await
     }
 
-    async fn keep(&self, worker: &mut Worker, session: u64) -> Option<Reply> {
+    async fn keep_alive(&self, worker: &mut Worker, session: u64) -> Option<Reply> {
         let mut client = Self::client(worker);
-        let keep = async {
+        let keep_alive = async {
             match opened(client.keep_session(request(KeepSessionRequest { session }))).await {
                 Ok(_) => Ok(Some(Reply::Kept)),
                 Err(Error::SessionExpired { .. }) => Ok(Some(Reply::Expired)),
                 Err(error) => Err(error),
             }
         };
-        worker.record(&self.recorder, Call::Keep { session }, keep).await
+        worker.record(&self.recorder, Call::Keep { session }, keep_alive).await
     }
 }
 
@@ -67,7 +67,7 @@ impl Workload for Expiry {
                     // Usually in time, sometimes a little too late.
                     let wait_ms = worker.rng.random_range(0..ttl_ms * 5 / 4);
                     tokio::time::sleep(Duration::from_millis(wait_ms)).await;
-                    if self.keep(&mut worker, session).await == Some(Reply::Expired) {
+                    if self.keep_alive(&mut worker, session).await == Some(Reply::Expired) {
                         break;
                     }
                 }
@@ -89,12 +89,12 @@ impl Workload for Expiry {
                 wait *= 2;
                 let mut left = Vec::new();
                 for session in alive {
-                    let answer = loop {
-                        if let Some(answer) = self.keep(&mut worker, session).await {
-                            break answer;
+                    let result = loop {
+                        if let Some(result) = self.keep_alive(&mut worker, session).await {
+                            break result;
                         }
                     };
-                    if answer != Reply::Expired {
+                    if result != Reply::Expired {
                         left.push(session);
                     }
                 }

@@ -17,7 +17,7 @@ pub(super) const NAME: &str = "journal";
 const TERM: u64 = 1;
 const ALL: Indexes = Indexes { first: 0, last: 0 };
 /// At this many items the older half is deleted.
-const MOST: usize = 16;
+const MAX_ITEMS: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Journal {
@@ -49,8 +49,8 @@ async fn append(client: &Client, value: u64) -> Result<Option<Reply>> {
     let timestamp = i64::try_from(next).unwrap();
     open.store_message(Message { id: id(next), from, to, content, timestamp, large: None })?;
     open.put_state(NAME, next.to_string())?;
-    if log.len() >= MOST {
-        let until = log[MOST / 2].0;
+    if log.len() >= MAX_ITEMS {
+        let until = log[MAX_ITEMS / 2].0;
         open.delete_entries(NAME, Indexes { first: 0, last: until }).await?;
         for (old, _) in log.iter().take_while(|(old, _)| *old <= until) {
             open.delete_message(&id(*old)).await?;

@@ -32,8 +32,8 @@ fn prefix(lease: u64) -> String {
 }
 
 /// "Not found" is an expected reply: the lease may be gone.
-fn or_gone<T>(answer: Result<T>, reply: Reply) -> Result<Option<Reply>> {
-    match answer {
+fn reply_or_gone<T>(result: Result<T>, reply: Reply) -> Result<Option<Reply>> {
+    match result {
         Ok(_) => Ok(Some(reply)),
         Err(Error::NotFound { .. }) => Ok(Some(Reply::Gone)),
         Err(error) => Err(error),
@@ -56,41 +56,41 @@ impl Leases {
             let put = Change::PutState { key: format!("{}{key}", prefix(lease)), value: "1".into() };
             attach = attach.change(put.attached_to(lease));
         }
-        let attach = async { or_gone(client.commit(attach).await, Reply::Attached) };
+        let attach = async { reply_or_gone(client.commit(attach).await, Reply::Attached) };
         worker.record(&self.recorder, Call::Attach { lease }, attach).await;
         self.granted.lock().unwrap().push(lease);
     }
 
-    fn some(&self, worker: &mut Worker) -> Option<u64> {
+    fn random_lease(&self, worker: &mut Worker) -> Option<u64> {
         let granted = self.granted.lock().unwrap();
         let newest = &granted[granted.len().saturating_sub(NEWEST)..];
         (!newest.is_empty()).then(|| newest[worker.rng.random_range(0..newest.len())])
     }
 
-    async fn keep(&self, worker: &Worker, lease: u64) -> Option<Reply> {
-        let keep = async { or_gone(worker.client.leases().keep_alive(lease).await, Reply::Kept) };
-        worker.record(&self.recorder, Call::Keep { lease }, keep).await
+    async fn renew(&self, worker: &Worker, lease: u64) -> Option<Reply> {
+        let renew = async { reply_or_gone(worker.client.leases().keep_alive(lease).await, Reply::Kept) };
+        worker.record(&self.recorder, Call::Keep { lease }, renew).await
     }
 
-    async fn look(&self, worker: &Worker, lease: u64) -> Option<Reply> {
+    async fn count_keys(&self, worker: &Worker, lease: u64) -> Option<Reply> {
         let state = worker.client.state().with_read(ReadMode::Linearizable);
-        let look = async {
+        let count = async {
             let page = state.list(&prefix(lease), PageRequest::default()).await?;
             Ok(Some(Reply::KeyCount { keys: page.items.len() as u64 }))
         };
-        worker.record(&self.recorder, Call::Look { lease }, look).await
+        worker.record(&self.recorder, Call::Look { lease }, count).await
     }
 
     async fn step(&self, worker: &mut Worker) {
-        let Some(lease) = self.some(worker) else { return self.grant(worker).await };
+        let Some(lease) = self.random_lease(worker) else { return self.grant(worker).await };
         match worker.rng.random_range(0..100) {
             0..12 => self.grant(worker).await,
-            12..50 => drop(self.keep(worker, lease).await),
+            12..50 => drop(self.renew(worker, lease).await),
             50..55 => {
-                let revoke = async { or_gone(worker.client.leases().revoke(lease).await, Reply::Revoked) };
+                let revoke = async { reply_or_gone(worker.client.leases().revoke(lease).await, Reply::Revoked) };
                 worker.record(&self.recorder, Call::Revoke { lease }, revoke).await;
             }
-            _ => drop(self.look(worker, lease).await),
+            _ => drop(self.count_keys(worker, lease).await),
         }
     }
 }
@@ -116,18 +116,18 @@ impl Workload for Leases {
             while !left.is_empty() {
                 tokio::time::sleep(wait).await;
                 wait *= 2;
-                let mut stay = Vec::new();
+                let mut remaining = Vec::new();
                 for lease in left {
                     let seen = loop {
-                        if let Some(seen) = self.look(&worker, lease).await {
+                        if let Some(seen) = self.count_keys(&worker, lease).await {
                             break seen;
                         }
                     };
                     if seen != (Reply::KeyCount { keys: 0 }) {
-                        stay.push(lease);
+                        remaining.push(lease);
                     }
                 }
-                left = stay;
+                left = remaining;
             }
             Ok(())
         })

@@ -23,7 +23,7 @@ const LOCKS: u64 = 2;
 /// Lifetime of the holders' leases; the server allows none shorter than a second.
 const TTL: Duration = Duration::from_secs(1);
 /// How long a client waits for a lock.
-const PATIENCE: Duration = Duration::from_secs(3);
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Locks {
@@ -74,7 +74,7 @@ impl Locks {
         let client = worker.client.clone();
         let mut held = None;
         let acquire = async {
-            let guard = client.lock(name(lock)).with_ttl(TTL).acquire(PATIENCE).await?;
+            let guard = client.lock(name(lock)).with_ttl(TTL).acquire(ACQUIRE_TIMEOUT).await?;
             let token = guard.token();
             held = Some(guard);
             Ok(Some(Reply::Acquired { token }))

@@ -46,16 +46,17 @@ fn content(id: u64, large: bool) -> Bytes {
 }
 
 fn listed(stored: &Stored<client::Message>) -> Listed {
-    let client::Message { id, from, to, content: shown, timestamp, large } = &stored.value;
+    let client::Message { id, from, to, content: listed_content, timestamp, large } = &stored.value;
     let number = |name: &str| number(name.trim_start_matches(char::is_alphabetic).as_bytes());
     let message = Message { id: number(id), from: number(from), to: number(to), timestamp: *timestamp };
-    let expected = content(message.id, large.is_some() || shown.len() >= LARGE_BYTES / 2);
+    let expected = content(message.id, large.is_some() || listed_content.len() >= LARGE_BYTES / 2);
     let whole = match large {
         // A list omits large contents, and shows their size and checksum instead.
         Some(large) => {
-            shown.is_empty() && (large.size, large.crc32c) == (expected.len() as u64, crc32c::crc32c(&expected))
+            listed_content.is_empty()
+                && (large.size, large.crc32c) == (expected.len() as u64, crc32c::crc32c(&expected))
         }
-        None => *shown == expected,
+        None => *listed_content == expected,
     };
     Listed { message, revision: stored.mod_revision, version: stored.version, whole }
 }
@@ -87,13 +88,13 @@ impl Messages {
 
     /// Reads a message whose store has at least begun, if there is any; half of the time a large one.
     async fn get(&self, worker: &mut Worker) {
-        let begun = self.next.load(Ordering::SeqCst);
-        if begun == 0 {
+        let started = self.next.load(Ordering::SeqCst);
+        if started == 0 {
             return;
         }
-        let mut id = worker.rng.random_range(0..begun);
+        let mut id = worker.rng.random_range(0..started);
         if worker.rng.random_bool(0.5) {
-            id = (id - id % LARGE_EVERY + LARGE_EVERY / 2).min(begun - 1);
+            id = (id - id % LARGE_EVERY + LARGE_EVERY / 2).min(started - 1);
         }
         let messages = worker.client.messages();
         let get = async {
@@ -109,15 +110,15 @@ impl Messages {
     async fn list(&self, worker: &Worker, filter: Filter) -> Option<Reply> {
         let messages = worker.client.messages();
         let name = |node: Option<u64>| node.map(|node| format!("n{node}"));
-        let of = MessageFilter { from: name(filter.from), to: name(filter.to), ..MessageFilter::default() };
+        let message_filter = MessageFilter { from: name(filter.from), to: name(filter.to), ..MessageFilter::default() };
         let list = async {
             let mut all = Vec::new();
             let mut page = PageRequest { limit: 1_000, cursor: String::new() };
             loop {
-                let next = messages.list(of.clone(), page).await?;
+                let next = messages.list(message_filter.clone(), page).await?;
                 // Other workloads store messages, too.
-                let ours = next.items.iter().filter(|stored| stored.value.id.starts_with(ID_PREFIX));
-                all.extend(ours.map(listed));
+                let own_messages = next.items.iter().filter(|stored| stored.value.id.starts_with(ID_PREFIX));
+                all.extend(own_messages.map(listed));
                 if next.next_cursor.is_empty() {
                     return Ok(Some(Reply::Listed { revision: next.revision, listed: all }));
                 }

@@ -62,7 +62,7 @@ pub struct Stage {
     /// How many calls of all clients together may begin in each [`TURN`].
     pub calls: u64,
     /// Number of the current turn, and how many calls have begun in it.
-    begun: Mutex<(u64, u64)>,
+    started: Mutex<(u64, u64)>,
     closed: AtomicBool,
 }
 
@@ -80,9 +80,9 @@ impl Stage {
         pause: Duration,
         calls: u64,
     ) -> Arc<Self> {
-        let begun = Mutex::default();
+        let started = Mutex::default();
         let closed = AtomicBool::new(false);
-        Arc::new(Self { now_ns, endpoints, channel, pause, calls, begun, closed })
+        Arc::new(Self { now_ns, endpoints, channel, pause, calls, started, closed })
     }
 
     /// Waits until the rate limit admits another call.
@@ -91,12 +91,12 @@ impl Stage {
         loop {
             let now = (self.now_ns)();
             {
-                let mut begun = self.begun.lock().unwrap();
-                if begun.0 != now / length {
-                    *begun = (now / length, 0);
+                let mut started = self.started.lock().unwrap();
+                if started.0 != now / length {
+                    *started = (now / length, 0);
                 }
-                if begun.1 < self.calls {
-                    begun.1 += 1;
+                if started.1 < self.calls {
+                    started.1 += 1;
                     return;
                 }
             }
@@ -121,14 +121,14 @@ pub struct Worker {
 impl Worker {
     /// Waits for a random pause and the rate limit. Returns whether to make another call.
     async fn next(&mut self) -> bool {
-        let most_us = u64::try_from(self.stage.pause.as_micros()).unwrap().max(1);
-        tokio::time::sleep(Duration::from_micros(self.rng.random_range(0..most_us))).await;
+        let max_us = u64::try_from(self.stage.pause.as_micros()).unwrap().max(1);
+        tokio::time::sleep(Duration::from_micros(self.rng.random_range(0..max_us))).await;
         self.stage.turn().await;
         !self.stage.closed.load(Ordering::SeqCst)
     }
 
     /// A random endpoint. Its node may be down, or removed from the cluster.
-    fn somewhere(&mut self) -> String {
+    fn random_endpoint(&mut self) -> String {
         let at = self.rng.random_range(0..self.stage.endpoints.len());
         self.stage.endpoints[at].clone()
     }
@@ -147,10 +147,10 @@ impl Worker {
         &self,
         recorder: &Recorder<C, R>,
         call: C,
-        answer: impl Future<Output = Result<Option<R>>>,
+        result: impl Future<Output = Result<Option<R>>>,
     ) -> Option<R> {
         let number = recorder.invoke(self.process, call, (self.stage.now_ns)());
-        let outcome = match answer.await {
+        let outcome = match result.await {
             Ok(Some(reply)) => Outcome::Ok(reply),
             Ok(None) => Outcome::Failed,
             Err(error) => {
@@ -166,7 +166,7 @@ impl Worker {
     }
 }
 
-/// Calls that test one guarantee, and the check of what they were told; see the module's text.
+/// Calls that test one guarantee, and the check of their replies; see the module docs.
 pub trait Workload: Send + Sync + 'static {
     fn name(&self) -> &'static str;
     /// Writes the initial data before the clients begin. Repeated until it succeeds.

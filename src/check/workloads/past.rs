@@ -34,7 +34,7 @@ struct State {
 #[derive(Default)]
 pub(super) struct Past {
     recorder: Recorder<Call, Reply>,
-    noted: Mutex<Vec<State>>,
+    recorded_states: Mutex<Vec<State>>,
 }
 
 async fn read(client: Client) -> Result<Option<Reply>> {
@@ -84,16 +84,16 @@ impl Past {
         worker.record(&self.recorder, Call::Write, write).await;
     }
 
-    async fn note(&self, worker: &Worker) {
+    async fn record_state(&self, worker: &Worker) {
         let reply = worker.record(&self.recorder, Call::ReadPresent, read(worker.client.clone())).await;
         if let Some(Reply::State { revision, values }) = reply {
-            self.noted.lock().unwrap().push(State { revision, values });
+            self.recorded_states.lock().unwrap().push(State { revision, values });
         }
     }
 
     async fn compact(&self, worker: &Worker) {
-        let oldest_quarter = |noted: &[State]| noted.get(noted.len() / 4).map(|state| state.revision);
-        let Some(revision) = oldest_quarter(&self.noted.lock().unwrap()) else { return };
+        let oldest_quarter = |states: &[State]| states.get(states.len() / 4).map(|state| state.revision);
+        let Some(revision) = oldest_quarter(&self.recorded_states.lock().unwrap()) else { return };
         let history = worker.client.history(&HistoryTarget::Routes);
         let compact = async { history.compact(revision).await.map(|_| Some(Reply::Done)) };
         worker.record(&self.recorder, Call::Compact(revision), compact).await;
@@ -101,12 +101,12 @@ impl Past {
 
     /// A noted state, and a revision that was noted soon after it.
     fn choose(&self, worker: &mut Worker) -> Option<(State, u64)> {
-        let noted = self.noted.lock().unwrap();
-        let later = noted.get(worker.rng.random_range(0..noted.len().max(1))..)?;
+        let states = self.recorded_states.lock().unwrap();
+        let later = states.get(worker.rng.random_range(0..states.len().max(1))..)?;
         Some((later.first()?.clone(), later.iter().take(WATCHED_STATES).map(|state| state.revision).max()?))
     }
 
-    async fn recall(&self, worker: &mut Worker) {
+    async fn read_past(&self, worker: &mut Worker) {
         let Some((from, until)) = self.choose(worker) else { return };
         let call = Call::Recall(from.revision);
         for client in worker.each_node() {
@@ -142,8 +142,8 @@ impl Workload for Past {
             while worker.next().await {
                 match worker.rng.random_range(0..100) {
                     0..60 => self.write(&mut worker).await,
-                    60..85 => self.note(&worker).await,
-                    85..98 => self.recall(&mut worker).await,
+                    60..85 => self.record_state(&worker).await,
+                    85..98 => self.read_past(&mut worker).await,
                     _ => self.compact(&worker).await,
                 }
             }
@@ -152,9 +152,9 @@ impl Workload for Past {
 
     fn conclude(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            self.note(&worker).await;
+            self.record_state(&worker).await;
             for _ in 0..5 {
-                self.recall(&mut worker).await;
+                self.read_past(&mut worker).await;
             }
             Ok(())
         })

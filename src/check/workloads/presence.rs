@@ -34,18 +34,18 @@ fn name(node: u64) -> String {
     format!("engine-{}", node % NODES)
 }
 
-fn written(answer: Result<u64>) -> Result<Option<Reply>> {
-    match answer {
+fn written(result: Result<u64>) -> Result<Option<Reply>> {
+    match result {
         Ok(revision) => Ok(Some(Reply::Written { revision })),
         Err(Error::Fenced { newest, .. }) => Ok(Some(Reply::Fenced { newest })),
         Err(error) => Err(error),
     }
 }
 
-fn unless_gone(answer: Result<Reply>) -> Result<Option<Reply>> {
-    match answer {
+fn reply_or_gone(result: Result<Reply>) -> Result<Option<Reply>> {
+    match result {
         Err(Error::NotFound { .. }) => Ok(Some(Reply::Gone)),
-        answer => answer.map(Some),
+        result => result.map(Some),
     }
 }
 
@@ -79,13 +79,14 @@ impl Presences {
     }
 
     /// Joins as a node and acts as it for a while; then leaves, or lets the presence expire.
-    async fn attend(&self, worker: &mut Worker, node: u64) {
+    async fn act_as_node(&self, worker: &mut Worker, node: u64) {
         let Some(presence) = self.join(worker, node).await else { return };
         let token = presence.token();
         let leases = worker.client.leases();
-        // The first report of a presence is always stored. Its latency says whose it is.
+        // The first report of a presence is always stored. Its latency identifies the presence.
         let link = Link { latency_us: Some(low_bits(token)), ..Link::up() };
-        let report = async { written(presence.report_links([(name(node + 1), link)]).await.map(|done| done.revision)) };
+        let report =
+            async { written(presence.report_links([(name(node + 1), link)]).await.map(|changed| changed.revision)) };
         worker.record(&self.recorder, Call::Write { node, token }, report).await;
         for _ in 0..worker.rng.random_range(1..6) {
             if !worker.next().await {
@@ -94,16 +95,16 @@ impl Presences {
             if worker.rng.random_bool(0.5) {
                 let state = presence.client().state();
                 let write =
-                    async { written(state.put(&name(node), token.to_string()).await.map(|done| done.revision)) };
+                    async { written(state.put(&name(node), token.to_string()).await.map(|changed| changed.revision)) };
                 worker.record(&self.recorder, Call::Write { node, token }, write).await;
             } else {
-                let renew = async { unless_gone(leases.keep_alive(presence.lease()).await.map(|_| Reply::Renewed)) };
+                let renew = async { reply_or_gone(leases.keep_alive(presence.lease()).await.map(|_| Reply::Renewed)) };
                 worker.record(&self.recorder, Call::Renew { node, token }, renew).await;
             }
         }
         if worker.rng.random_bool(0.5) {
             let revoke = leases.revoke(presence.lease());
-            let leave = async { unless_gone(revoke.await.map(|done| Reply::Left { revision: done.revision })) };
+            let leave = async { reply_or_gone(revoke.await.map(|changed| Reply::Left { revision: changed.revision })) };
             worker.record(&self.recorder, Call::Leave { node, token }, leave).await;
         }
     }
@@ -138,7 +139,7 @@ impl Workload for Presences {
                     0 => drop(self.observe(&worker, node, None).await),
                     1 if copy.is_none() => copy = worker.client.topology().follow_paths(&name(node)).await.ok(),
                     1 => drop(self.observe(&worker, node, copy.as_ref()).await),
-                    _ => self.attend(&mut worker, node).await,
+                    _ => self.act_as_node(&mut worker, node).await,
                 }
             }
         })

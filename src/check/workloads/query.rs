@@ -59,8 +59,8 @@ fn found(page: Page<Entry>) -> Result<Option<Reply>> {
 }
 
 /// "Not found" and "already exists" are expected: another client was faster.
-pub(super) fn changed<T>(answer: Result<T>) -> Result<Option<Reply>> {
-    match answer {
+pub(super) fn changed<T>(result: Result<T>) -> Result<Option<Reply>> {
+    match result {
         Ok(_) => Ok(Some(Reply::Changed)),
         Err(Error::NotFound { .. } | Error::AlreadyExists { .. }) => Ok(None),
         Err(error) => Err(error),
@@ -103,19 +103,19 @@ impl Queries {
         }
     }
 
-    async fn change(&self, worker: &Worker, what: &str, answer: impl Future<Output = Result<Option<Reply>>>) {
-        worker.record(&self.recorder, Call::Change(what.into()), answer).await;
+    async fn change(&self, worker: &Worker, description: &str, result: impl Future<Output = Result<Option<Reply>>>) {
+        worker.record(&self.recorder, Call::Change(description.into()), result).await;
     }
 
     async fn query(&self, worker: &mut Worker) -> Option<Reply> {
         let group = worker.rng.random_range(0..GROUPS);
-        let least = worker.rng.random_range(0..NUMBERS);
+        let min = worker.rng.random_range(0..NUMBERS);
         let kv = kv(&worker.client);
         let query = async {
-            let filter = Filter::of("group", Operator::Eq, &group)?.and(Filter::of("number", Operator::Gte, &least)?);
+            let filter = Filter::of("group", Operator::Eq, &group)?.and(Filter::of("number", Operator::Gte, &min)?);
             found(kv.query(filter).sort_by_descending("number").limit(1_000).page().await?)
         };
-        worker.record(&self.recorder, Call::Query { group, least }, query).await
+        worker.record(&self.recorder, Call::Query { group, least: min }, query).await
     }
 
     async fn scan(&self, worker: &Worker) -> Option<Reply> {

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Keys in use at a time.
-const LIVE: u64 = 5;
+const LIVE_KEYS: u64 = 5;
 /// Approximate number of operations on a key until another replaces it. More would be too much for the checker.
 const OPERATIONS: u64 = 200;
 
@@ -31,7 +31,7 @@ const OPERATIONS: u64 = 200;
 pub(super) struct Register {
     through_etcd: bool,
     recorder: Recorder<Call, Reply>,
-    begun: AtomicU64,
+    started: AtomicU64,
     written: AtomicU64,
 }
 
@@ -40,7 +40,7 @@ fn name(key: u64) -> String {
 }
 
 fn connected(worker: &mut Worker) -> tonic::transport::Channel {
-    (worker.stage.channel)(&worker.somewhere())
+    (worker.stage.channel)(&worker.random_endpoint())
 }
 
 async fn read(client: &Client, key: u64) -> Result<(Value, Condition)> {
@@ -57,8 +57,8 @@ impl Register {
     }
 
     async fn step(&self, worker: &mut Worker) {
-        let live = self.begun.fetch_add(1, Ordering::SeqCst) / (LIVE * OPERATIONS) * LIVE;
-        let key = live + worker.rng.random_range(0..LIVE);
+        let live = self.started.fetch_add(1, Ordering::SeqCst) / (LIVE_KEYS * OPERATIONS) * LIVE_KEYS;
+        let key = live + worker.rng.random_range(0..LIVE_KEYS);
         let client = worker.client.clone();
         let to = self.written.fetch_add(1, Ordering::SeqCst) + 1;
         match worker.rng.random_range(0..10) {
@@ -71,7 +71,8 @@ impl Register {
             }
             _ if self.through_etcd => {
                 let Ok(from) = etcd::read(connected(worker), name(key)).await else { return };
-                let swap = etcd::swap(connected(worker), name(key), from, to).map_ok(|done| Some(Reply::Swapped(done)));
+                let swap =
+                    etcd::swap(connected(worker), name(key), from, to).map_ok(|swapped| Some(Reply::Swapped(swapped)));
                 worker.record(&self.recorder, Call { key, action: Action::Swap { from, to: Some(to) } }, swap).await;
             }
             4..7 => {
@@ -90,7 +91,7 @@ impl Register {
                 let swap = Transaction::default()
                     .require(RecordId::State(name(key)), condition)
                     .put_state(name(key), to.to_string());
-                let swap = async { client.commit(swap).await.map(|done| Some(Reply::Swapped(done.succeeded))) };
+                let swap = async { client.commit(swap).await.map(|swapped| Some(Reply::Swapped(swapped.succeeded))) };
                 let call = Call { key, action: Action::Swap { from, to: Some(to) } };
                 worker.record(&self.recorder, call, swap).await;
             }
@@ -133,7 +134,7 @@ impl Workload for Register {
 
     fn conclude(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let keys = self.begun.load(Ordering::SeqCst) / (LIVE * OPERATIONS) * LIVE + LIVE;
+            let keys = self.started.load(Ordering::SeqCst) / (LIVE_KEYS * OPERATIONS) * LIVE_KEYS + LIVE_KEYS;
             let client = worker.client.clone();
             for key in 0..keys {
                 while self.read(&mut worker, &client, key).await.is_none() {

@@ -29,7 +29,7 @@ pub(super) struct Sessions {
 
 impl Sessions {
     async fn open(&self, worker: &mut Worker) -> Option<u64> {
-        let mut client = SessionClient::new((worker.stage.channel)(&worker.somewhere()));
+        let mut client = SessionClient::new((worker.stage.channel)(&worker.random_endpoint()));
         let open = request(OpenSessionRequest { ttl_ms: 86_400_000 });
         opened(client.open_session(open)).await.ok().map(|opened| opened.session)
     }
@@ -59,16 +59,17 @@ impl Sessions {
                 }
                 let endpoints = worker.stage.endpoints.clone();
                 let chosen: Vec<_> = endpoints.iter().filter(|_| worker.rng.random_bool(0.6)).collect();
-                let place = &*worker;
-                let attempts =
-                    chosen.iter().map(|endpoint| self.attempt(place, endpoint, session, sequence, answered_below));
+                let shared_worker = &*worker;
+                let attempts = chosen
+                    .iter()
+                    .map(|endpoint| self.attempt(shared_worker, endpoint, session, sequence, answered_below));
                 if join_all(attempts).await.contains(&true) {
                     break;
                 }
             }
             if sequence > 2 && worker.rng.random_bool(0.2) {
                 let late = sequence - worker.rng.random_range(0..3);
-                let endpoint = worker.somewhere();
+                let endpoint = worker.random_endpoint();
                 self.attempt(worker, &endpoint, session, late, answered_below).await;
             }
         }
@@ -76,7 +77,7 @@ impl Sessions {
     }
 
     async fn read(&self, worker: &mut Worker, session: u64) -> Option<Reply> {
-        let mut client = MeshClient::new((worker.stage.channel)(&worker.somewhere()));
+        let mut client = MeshClient::new((worker.stage.channel)(&worker.random_endpoint()));
         let get = GetStateRequest { read: None, key: format!("session/{session}") };
         let read = async {
             match opened(client.get_state(request(get))).await {

@@ -25,7 +25,7 @@ const CLAIM_TIME: Duration = Duration::from_millis(400);
 /// The claims with which mailboxes are emptied at the end. They must last on a slow machine.
 const FINAL_CLAIM_TIME: Duration = Duration::from_secs(3);
 /// A mailbox that delivers nothing for so long will not deliver the rest.
-const PATIENCE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const KEYS: u64 = 4;
 /// The first mailboxes stay subscribed. The others come and go.
 const PERMANENT_MAILBOXES: u64 = 2;
@@ -162,7 +162,7 @@ impl Topics {
             }
             let count = async { Ok(Some(Reply::Left(source.status().await?.depth()))) };
             match worker.record(&self.recorder, Call::Count { mailbox }, count).await {
-                Some(Reply::Left(left)) if left == 0 || idle_since.elapsed() > PATIENCE => return,
+                Some(Reply::Left(left)) if left == 0 || idle_since.elapsed() > IDLE_TIMEOUT => return,
                 // What is left is claimed or delayed, and only time makes it deliverable again.
                 _ => tokio::time::sleep(CLAIM_TIME / 2).await,
             }

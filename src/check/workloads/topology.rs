@@ -110,8 +110,8 @@ impl Topology {
     async fn read(&self, worker: &Worker) -> Option<Reply> {
         let topology = worker.client.topology();
         let read = async {
-            let (entries, shown) = everything(&topology).await?;
-            let problem = problem(&entries, &shown);
+            let (entries, current) = read_history_and_topology(&topology).await?;
+            let problem = problem(&entries, &current);
             let mut changes: Vec<(u64, String)> = Vec::new();
             for entry in entries.into_iter().filter(|entry| !entry.change.reason.is_empty()) {
                 if changes.last().is_none_or(|(revision, _)| *revision != entry.revision) {
@@ -125,7 +125,7 @@ impl Topology {
 }
 
 /// Reads the whole history, and the topology at the revision where the history ends.
-async fn everything(topology: &Handle) -> Result<(Vec<HistoryEntry>, MeshTopology)> {
+async fn read_history_and_topology(topology: &Handle) -> Result<(Vec<HistoryEntry>, MeshTopology)> {
     loop {
         let mut entries = Vec::new();
         let mut page = PageRequest { limit: 1_000, ..PageRequest::default() };
@@ -137,17 +137,17 @@ async fn everything(topology: &Handle) -> Result<(Vec<HistoryEntry>, MeshTopolog
                 break;
             }
         }
-        let shown = topology.show(&topology.mesh_by_name(MESH).await?.value.id).await?;
+        let current = topology.show(&topology.mesh_by_name(MESH).await?.value.id).await?;
         // If the revisions differ, another client changed the mesh between the two reads.
-        if entries.last().is_some_and(|last| last.revision == shown.changed) {
-            return Ok((entries, shown));
+        if entries.last().is_some_and(|last| last.revision == current.changed) {
+            return Ok((entries, current));
         }
     }
 }
 
 /// Looks for a contradiction: an edit that does not follow from the one before, a mesh that differs from its history, a route to
 /// a missing node, or a change while another one waited for its confirmation.
-fn problem(entries: &[HistoryEntry], shown: &MeshTopology) -> Option<String> {
+fn problem(entries: &[HistoryEntry], current: &MeshTopology) -> Option<String> {
     let mut items: BTreeMap<&str, &Item> = BTreeMap::new();
     let mut waits = None;
     let own = entries.iter().filter(|entry| entry.change.author != super::presence::AUTHOR);
@@ -172,14 +172,14 @@ fn problem(entries: &[HistoryEntry], shown: &MeshTopology) -> Option<String> {
         }
     }
     let count = items.len();
-    let there = |item: Item| items.get(item.id()) == Some(&&item);
-    let nodes = shown.nodes.iter().all(|node| there(Item::Node(node.clone())));
-    let routes = shown.routes.iter().all(|route| there(Item::Route(route.clone())));
-    if !nodes || !routes || count != 1 + shown.nodes.len() + shown.routes.len() {
-        return Some(format!("the mesh at revision {} is not what its history says", shown.changed));
+    let exists = |item: Item| items.get(item.id()) == Some(&&item);
+    let nodes = current.nodes.iter().all(|node| exists(Item::Node(node.clone())));
+    let routes = current.routes.iter().all(|route| exists(Item::Route(route.clone())));
+    if !nodes || !routes || count != 1 + current.nodes.len() + current.routes.len() {
+        return Some(format!("the mesh at revision {} is not what its history says", current.changed));
     }
-    let member = |id: &String| shown.nodes.iter().any(|node| node.id == *id);
-    let dangling = shown.routes.iter().find(|route| !member(&route.source_node_id) || !member(&route.target_node_id));
+    let member = |id: &String| current.nodes.iter().any(|node| node.id == *id);
+    let dangling = current.routes.iter().find(|route| !member(&route.source_node_id) || !member(&route.target_node_id));
     dangling.map(|route| format!("{} leads to a node that is not there", route.id))
 }
 

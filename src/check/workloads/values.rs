@@ -27,7 +27,7 @@ const OPERATIONS: u64 = 400;
 #[derive(Default)]
 pub(super) struct Values {
     recorder: Recorder<Call, Reply>,
-    begun: AtomicU64,
+    started: AtomicU64,
     written: AtomicU64,
 }
 
@@ -59,8 +59,8 @@ async fn read(kv: &Kv, key: u64) -> Result<(linearizable::Value, Condition)> {
 }
 
 /// A conditional write; a failed condition is an expected reply.
-fn swapped<T>(answer: Result<T>) -> Result<Option<Reply>> {
-    match answer {
+fn swapped<T>(result: Result<T>) -> Result<Option<Reply>> {
+    match result {
         Ok(_) => Ok(Some(Reply::Swapped(true))),
         Err(Error::ConditionFailed(_) | Error::AlreadyExists { .. }) => Ok(Some(Reply::Swapped(false))),
         Err(error) => Err(error),
@@ -68,8 +68,8 @@ fn swapped<T>(answer: Result<T>) -> Result<Option<Reply>> {
 }
 
 /// Deleting from a namespace that does not exist counts as a deletion.
-fn gone<T>(answer: Result<T>) -> Result<Option<Reply>> {
-    match answer {
+fn deleted<T>(result: Result<T>) -> Result<Option<Reply>> {
+    match result {
         Ok(_) | Err(Error::NotFound { .. }) => Ok(Some(Reply::Written)),
         Err(error) => Err(error),
     }
@@ -77,7 +77,7 @@ fn gone<T>(answer: Result<T>) -> Result<Option<Reply>> {
 
 impl Values {
     async fn step(&self, worker: &mut Worker) {
-        let number = self.begun.fetch_add(1, Ordering::SeqCst) / OPERATIONS;
+        let number = self.started.fetch_add(1, Ordering::SeqCst) / OPERATIONS;
         let key = number * KEYS + worker.rng.random_range(0..KEYS);
         let kv = namespace(&worker.client, number);
         let to = self.written.fetch_add(1, Ordering::SeqCst) + 1;
@@ -93,7 +93,7 @@ impl Values {
                 worker.record(&self.recorder, call(Action::Swap { from: None, to: Some(to) }), create).await;
             }
             65..72 => {
-                let delete = async { gone(kv.delete(&name(key)).await) };
+                let delete = async { deleted(kv.delete(&name(key)).await) };
                 worker.record(&self.recorder, call(Action::Write(None)), delete).await;
             }
             72..87 => {
@@ -109,7 +109,7 @@ impl Values {
             _ => {
                 let namespaces = worker.client.namespaces();
                 let name = format!("values-{number}");
-                let drop = async { gone(namespaces.delete(&name, true).await).map(drop) };
+                let drop = async { deleted(namespaces.delete(&name, true).await).map(drop) };
                 self.record_all(worker, number, None, drop).await;
             }
         }
@@ -121,12 +121,12 @@ impl Values {
         worker: &Worker,
         namespace: u64,
         to: linearizable::Value,
-        answer: impl Future<Output = Result<()>>,
+        result: impl Future<Output = Result<()>>,
     ) {
         let now = worker.stage.now_ns;
         let calls = (0..KEYS).map(|key| Call { key: namespace * KEYS + key, action: Action::Write(to) });
         let numbers: Vec<_> = calls.map(|call| self.recorder.invoke(worker.process, call, now())).collect();
-        let outcome = match answer.await {
+        let outcome = match result.await {
             Ok(()) => Outcome::Ok(Reply::Written),
             Err(error) if error.may_have_applied() => Outcome::Unknown,
             Err(_) => Outcome::Failed,
@@ -158,7 +158,7 @@ impl Workload for Values {
 
     fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let namespaces = self.begun.load(Ordering::SeqCst).div_ceil(OPERATIONS);
+            let namespaces = self.started.load(Ordering::SeqCst).div_ceil(OPERATIONS);
             for key in 0..namespaces * KEYS {
                 while self.read(&worker, key).await.is_none() {}
             }

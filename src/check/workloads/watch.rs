@@ -28,31 +28,31 @@ const KEYS: u64 = 8;
 /// One in this many clients is a watcher.
 const WATCHERS: u64 = 3;
 /// How often a watcher checks whether it should stop.
-const LOOK: Duration = Duration::from_millis(100);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Where the values are stored.
 #[derive(Clone, Copy)]
-enum Home {
+enum KeyStore {
     State,
     Namespace,
 }
 
-/// The keys of one [`Home`], with the history of their writers and watchers.
+/// The keys of one [`KeyStore`], with the history of their writers and watchers.
 struct WatchedKeys {
-    home: Home,
+    key_store: KeyStore,
     recorder: Recorder<Call, Reply>,
     /// Stopped watchers, and the revision up to which each knows everything.
     stopped: Mutex<BTreeMap<u64, u64>>,
 }
 
 pub(super) struct Watch {
-    places: [WatchedKeys; 2],
+    targets: [WatchedKeys; 2],
 }
 
 impl Default for Watch {
     fn default() -> Self {
-        let place = |home| WatchedKeys { home, recorder: Recorder::default(), stopped: Mutex::default() };
-        Self { places: [Home::State, Home::Namespace].map(place) }
+        let target = |key_store| WatchedKeys { key_store, recorder: Recorder::default(), stopped: Mutex::default() };
+        Self { targets: [KeyStore::State, KeyStore::Namespace].map(target) }
     }
 }
 
@@ -96,12 +96,12 @@ fn event(event: client::Event) -> Event {
 }
 
 impl WatchedKeys {
-    fn watching(&self, worker: &Worker) -> WatchBuilder {
-        let target = match self.home {
-            Home::State => Target::State(Keys::Prefix(format!("{NAME}/"))),
-            Home::Namespace => Target::Values { namespace: NAME.into(), keys: Keys::All, attributes: false },
+    fn watch_builder(&self, worker: &Worker) -> WatchBuilder {
+        let target = match self.key_store {
+            KeyStore::State => Target::State(Keys::Prefix(format!("{NAME}/"))),
+            KeyStore::Namespace => Target::Values { namespace: NAME.into(), keys: Keys::All, attributes: false },
         };
-        worker.client.watch(target).progress(LOOK)
+        worker.client.watch(target).progress(STOP_POLL_INTERVAL)
     }
 
     fn record_event(&self, worker: &Worker, watcher: u64, event: Event) {
@@ -112,17 +112,18 @@ impl WatchedKeys {
 
     async fn watch(&self, worker: &mut Worker) {
         while worker.next().await {
-            let Ok(mut watch) = self.watching(worker).current().start().await else { continue };
+            let Ok(mut watch) = self.watch_builder(worker).current().start().await else { continue };
             let mut until = 0;
             let mut whole = false;
             while !worker.stage.closed.load(std::sync::atomic::Ordering::SeqCst) {
-                match tokio::time::timeout(LOOK, watch.next()).await {
+                match tokio::time::timeout(STOP_POLL_INTERVAL, watch.next()).await {
                     // There are many progress events; recording the last is enough.
                     Ok(Ok(client::Event::Progress { revision })) => until = revision,
-                    Ok(Ok(told)) => {
-                        let told = event(told);
-                        whole = !matches!(told, Event::Reset(_)) && (whole || matches!(told, Event::Current(_)));
-                        self.record_event(worker, worker.process, told);
+                    Ok(Ok(received)) => {
+                        let received = event(received);
+                        whole =
+                            !matches!(received, Event::Reset(_)) && (whole || matches!(received, Event::Current(_)));
+                        self.record_event(worker, worker.process, received);
                     }
                     Ok(Err(error)) => panic!("a watch ended: {error}"),
                     Err(_) => {}
@@ -145,9 +146,9 @@ impl WatchedKeys {
             write.insert((first + key) % KEYS, (key == 0 || worker.rng.random_bool(0.7)).then_some(*fresh));
         }
         let written = async {
-            let revision = match self.home {
-                Home::State => write_state(&worker.client, &write).await?,
-                Home::Namespace => write_values(&worker.client, &write).await?,
+            let revision = match self.key_store {
+                KeyStore::State => write_state(&worker.client, &write).await?,
+                KeyStore::Namespace => write_values(&worker.client, &write).await?,
             };
             Ok(Some(Reply::Written(revision)))
         };
@@ -157,9 +158,9 @@ impl WatchedKeys {
     /// Reads all values, after the last write. Returns their revision.
     async fn read(&self, worker: &Worker) -> Option<u64> {
         let read = async {
-            let (revision, values): (u64, Values) = match self.home {
-                Home::State => read_state(&worker.client).await?,
-                Home::Namespace => match worker.client.kv(NAME).query(Filter::default()).page().await {
+            let (revision, values): (u64, Values) = match self.key_store {
+                KeyStore::State => read_state(&worker.client).await?,
+                KeyStore::Namespace => match worker.client.kv(NAME).query(Filter::default()).page().await {
                     // The faults left no write alone, so there is no namespace yet. Nobody writes any more.
                     Err(Error::NotFound { .. }) => (read_state(&worker.client).await?.0, Values::new()),
                     page => {
@@ -179,7 +180,7 @@ impl WatchedKeys {
 
     /// Resumes a stopped watcher, and records its events up to a revision.
     async fn resume(&self, worker: &Worker, watcher: u64, after: u64, until: u64) -> Result<()> {
-        let mut watch = match self.watching(worker).after(after).start().await {
+        let mut watch = match self.watch_builder(worker).after(after).start().await {
             // The nodes restarted meanwhile and no longer keep these changes. A running watch would have received a reset.
             Err(Error::NoLongerCovered { .. }) => return Ok(()),
             started => started?,
@@ -190,7 +191,7 @@ impl WatchedKeys {
                 // The changes were lost after the start, as when the node installs a snapshot. This watch does not know the keys of
                 // the one that it resumes, and says that it cannot report deletions.
                 client::Event::Reset { complete: false, .. } => return Ok(()),
-                told => self.record_event(worker, watcher, event(told)),
+                received => self.record_event(worker, watcher, event(received)),
             }
         }
         // Up to `until` there are no further changes of these values.
@@ -254,7 +255,7 @@ impl Workload for Watch {
 
     fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let [state, namespace] = &self.places;
+            let [state, namespace] = &self.targets;
             if worker.process % WATCHERS == 1 {
                 let client = worker.client.clone();
                 let stage = worker.stage.clone();
@@ -264,27 +265,27 @@ impl Workload for Watch {
             }
             let mut fresh = worker.process << 32;
             while worker.next().await {
-                let place = if worker.rng.random_bool(0.5) { state } else { namespace };
-                place.write(&mut worker, &mut fresh).await;
+                let target = if worker.rng.random_bool(0.5) { state } else { namespace };
+                target.write(&mut worker, &mut fresh).await;
             }
         })
     }
 
     fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            for place in &self.places {
-                place.conclude(&worker).await?;
+            for target in &self.targets {
+                target.conclude(&worker).await?;
             }
             Ok(())
         })
     }
 
     fn verdict(&self) -> Verdict {
-        let verdicts = self.places.iter().map(|place| watch::check(&place.recorder.history()));
+        let verdicts = self.targets.iter().map(|target| watch::check(&target.recorder.history()));
         verdicts.reduce(|first, second| if first.is_valid() { second } else { first }).unwrap()
     }
 
     fn histories(&self) -> Vec<&dyn Recorded> {
-        self.places.iter().map(|place| &place.recorder as &dyn Recorded).collect()
+        self.targets.iter().map(|target| &target.recorder as &dyn Recorded).collect()
     }
 }

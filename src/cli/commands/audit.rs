@@ -190,17 +190,20 @@ async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
     bar.finish_and_clear();
     let Verified { seals, operations, dropped, flaws, unsealed, last_seal, known, revision, .. } = &found;
     let is_seal_missing = !seal.is_empty() && !known;
-    let flaws_json: Vec<Json> = flaws.iter().map(|flaw| json!({ "record": flaw.record, "what": flaw.what })).collect();
+    let problems_json: Vec<Json> =
+        flaws.iter().map(|problem| json!({ "record": problem.record, "what": problem.what })).collect();
     let json = json!({
-        "seals": seals, "operations": operations, "dropped": dropped, "flaws": flaws_json, "unsealed": unsealed,
+        "seals": seals, "operations": operations, "dropped": dropped, "flaws": problems_json, "unsealed": unsealed,
         "last_seal": last_seal, "revision": revision, "seal_found": (!seal.is_empty()).then_some(known),
     });
-    session.out.answer(&json, || {
+    session.out.print(&json, || {
         let mut lines = vec![format!("{operations} operations sealed by {seals} seals, {unsealed} not sealed yet")];
         if *dropped > 0 {
             lines.push(format!("{dropped} older operations are no longer kept"));
         }
-        lines.extend(flaws.iter().map(|flaw| output::visible(&format!("{}: {}", flaw.record, flaw.what)).into_owned()));
+        lines.extend(
+            flaws.iter().map(|problem| output::visible(&format!("{}: {}", problem.record, problem.what)).into_owned()),
+        );
         if is_seal_missing {
             lines.push(format!(
                 "seal {seal} was not found: the trail before it was rewritten, or belongs to another cluster"
@@ -230,7 +233,7 @@ async fn export(session: &Session, file: Option<PathBuf>, filter: AuditFilter) -
     bar.finish_and_clear();
     out.into_inner().map_err(|error| file_error(error.error(), &file))?.commit(|_| Ok(()))?;
     let json = json!({ "file": file, "revision": revision, "operations": count });
-    session.out.answer(&json, || format!("{count} operations as of revision {revision} in {}", file.display()))
+    session.out.print(&json, || format!("{count} operations as of revision {revision} in {}", file.display()))
 }
 
 struct ExportSummary {
@@ -275,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operation_is_known_by_its_names() {
+    fn an_operation_is_parsed_from_any_of_its_names() {
         for (text, name) in
             [("insert", "insert"), ("FIND", "find"), ("query", "find"), ("find_and_update", "find-and-update")]
         {

@@ -61,7 +61,7 @@ impl Command {
                 if let Value::Object(members) = &mut json {
                     members.insert("waiting".into(), waiting.into());
                 }
-                out.answer(&json, || lines(holder.as_ref(), waiting))?;
+                out.print(&json, || lines(holder.as_ref(), waiting))?;
                 if holder.is_some() { Ok(()) } else { Err(Failure::Exit(crate::failure::NOT_FOUND)) }
             }
             Self::Observe { name, lines } => {
@@ -69,7 +69,7 @@ impl Command {
                 let mut left = lines;
                 while left != Some(0) {
                     let holder = observer.next().await?;
-                    out.answer(&object(holder.as_ref()), || line(holder.as_ref()))?;
+                    out.print(&object(holder.as_ref()), || line(holder.as_ref()))?;
                     left = left.map(|left| left - 1);
                 }
                 Ok(())

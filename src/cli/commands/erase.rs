@@ -69,7 +69,8 @@ impl Erase {
         }
         let client = session.writer()?;
         let disk = Environment::real().disk;
-        let places = self.backups.iter().map(|place| Location::open(&disk, place)).collect::<Result<Vec<_>, _>>()?;
+        let locations =
+            self.backups.iter().map(|location| Location::open(&disk, location)).collect::<Result<Vec<_>, _>>()?;
         if self.confirm {
             let written = client.cluster().erase(self.keep, self.audit).await?;
             if self.no_wait {
@@ -80,7 +81,7 @@ impl Erase {
         if erasure.revision == 0 {
             return Err(meshstore_api::Error::Refused("this cluster has had no erasure".into()).into());
         }
-        report(session, &client, &erasure, &places).await
+        report(session, &client, &erasure, &locations).await
     }
 }
 
@@ -102,32 +103,32 @@ async fn stages(client: &Client, erasure: &Erasure) -> Vec<String> {
     if erasure.clean_revision.is_none() {
         return vec![erasure.stage.clone()];
     }
-    let answers = client.cluster().erasure_of_all(false).await;
-    let stage = |node: &u64| match answers.get(node) {
-        Some(answer) if answer.node_stage.is_empty() => format!("node {node}: rewriting its files"),
-        Some(answer) => format!("node {node}: {}", answer.node_stage),
+    let responses = client.cluster().erasure_of_all(false).await;
+    let stage = |node: &u64| match responses.get(node) {
+        Some(response) if response.node_stage.is_empty() => format!("node {node}: rewriting its files"),
+        Some(response) => format!("node {node}: {}", response.node_stage),
         None => format!("node {node} does not answer: start it, or remove it and wipe its disk"),
     };
     erasure.pending_nodes.iter().map(stage).collect()
 }
 
-async fn find_copies(client: &Client, erasure: &Erasure, places: &[Location]) -> Result<Copies, Failure> {
+async fn find_copies(client: &Client, erasure: &Erasure, locations: &[Location]) -> Result<Copies, Failure> {
     let cluster = client.cluster();
     let status = cluster.status(false).await?;
     let mut copies = Copies::default();
     // A directory may be another one on each machine.
-    let mut answers = cluster.erasure_of_all(true).await;
+    let mut responses = cluster.erasure_of_all(true).await;
     for node in status.members.iter().map(|member| member.node_id) {
-        match answers.remove(&node) {
-            Some(answer) if answer.backups_problem.is_empty() => copies.backups.extend(answer.backups),
-            Some(answer) => {
-                copies.problems.push(format!("node {node} cannot list its backups: {}", answer.backups_problem))
+        match responses.remove(&node) {
+            Some(response) if response.backups_problem.is_empty() => copies.backups.extend(response.backups),
+            Some(response) => {
+                copies.problems.push(format!("node {node} cannot list its backups: {}", response.backups_problem))
             }
             None => copies.problems.push(format!("node {node} did not say which backups it has")),
         }
     }
-    for place in places {
-        match place.backups_before(&status.cluster_id, status.revision, erasure.clean_revision).await {
+    for location in locations {
+        match location.backups_before(&status.cluster_id, status.revision, erasure.clean_revision).await {
             Ok(backups) => copies.backups.extend(backups),
             Err(fault) => copies.problems.push(fault.to_string()),
         }
@@ -136,24 +137,24 @@ async fn find_copies(client: &Client, erasure: &Erasure, places: &[Location]) ->
     Ok(copies)
 }
 
-async fn report(session: &Session, client: &Client, erasure: &Erasure, places: &[Location]) -> Result<(), Failure> {
+async fn report(session: &Session, client: &Client, erasure: &Erasure, locations: &[Location]) -> Result<(), Failure> {
     let is_complete = erasure.stage.is_empty();
     let stages = stages(client, erasure).await;
-    let copies = find_copies(client, erasure, places).await?;
+    let copies = find_copies(client, erasure, locations).await?;
     let json = json!({
         "complete": is_complete, "revision": erasure.revision, "at_ms": erasure.at_ms, "by": erasure.by, "keep": erasure.keep,
         "audit": erasure.audit, "clean_revision": erasure.clean_revision, "pending_nodes": erasure.pending_nodes, "stages": stages,
         "backups": copies.backups, "problems": copies.problems, "removed_nodes": copies.removed_nodes,
     });
-    session.out.answer(&json, || {
-        let what = format!("What was deleted before revision {} ({})", erasure.revision, time(erasure.at_ms));
+    session.out.print(&json, || {
+        let subject = format!("What was deleted before revision {} ({})", erasure.revision, time(erasure.at_ms));
         let indented =
             |lines: Vec<String>| lines.iter().map(|line| format!("\n  {}", visible(line))).collect::<String>();
         match is_complete {
             true => {
-                format!("{what} is gone from every node.\nIt may still be in:{}", indented(remains(erasure, copies)))
+                format!("{subject} is gone from every node.\nIt may still be in:{}", indented(remains(erasure, copies)))
             }
-            false => format!("{what} is not erased yet:{}", indented(stages)),
+            false => format!("{subject} is not erased yet:{}", indented(stages)),
         }
     })?;
     if is_complete { Ok(()) } else { Err(Failure::Exit(CONFLICT)) }

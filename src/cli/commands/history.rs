@@ -75,28 +75,28 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::Keep { of, max_age, max_bytes, max_revisions } => {
+            Self::Keep { of: args, max_age, max_bytes, max_revisions } => {
                 let limits = HistoryLimits {
                     max_age_ms: max_age.map_or(0, millis),
                     max_bytes: max_bytes.unwrap_or_default(),
                     max_revisions: max_revisions.unwrap_or_default(),
                 };
-                out.written(session.writer()?.history(&of.target).keep(limits).await?)
+                out.written(session.writer()?.history(&args.target).keep(limits).await?)
             }
-            Self::Show(of) => show(session, session.reader()?.history(&of.target).show().await?),
-            Self::List { of, key, paging } => {
-                let history = session.reader()?.history(&of.target);
+            Self::Show(args) => show(session, session.reader()?.history(&args.target).show().await?),
+            Self::List { of: args, key, paging } => {
+                let history = session.reader()?.history(&args.target);
                 let Listing { items: changes, next_cursor, revision } =
                     paging.fetch(history.all_changes(&key), history.changes(&key, paging.request())).await?;
                 let items = changes.iter().map(object).collect();
                 let rows = changes.iter().map(row).collect();
                 out.list(&["revision", "time", "by", "change", "value"], List { items, rows, next_cursor, revision })
             }
-            Self::Compact { of, oldest } => {
-                let revision = oldest.revision(&session.plain_client()?, &of.target).await?;
-                out.written(session.writer()?.history(&of.target).compact(revision).await?)
+            Self::Compact { of: args, oldest } => {
+                let revision = oldest.revision(&session.plain_client()?, &args.target).await?;
+                out.written(session.writer()?.history(&args.target).compact(revision).await?)
             }
-            Self::Drop(of) => out.written(session.writer()?.history(&of.target).drop().await?),
+            Self::Drop(args) => out.written(session.writer()?.history(&args.target).drop().await?),
         }
     }
 }
@@ -111,7 +111,7 @@ fn show(session: &Session, status: HistoryStatus) -> Result<(), Failure> {
         "limits": limits,
     });
     let limit = |max: u64, unit: &str| if max == 0 { "none".into() } else { format!("{max}{unit}") };
-    session.out.answer(&json, || {
+    session.out.print(&json, || {
         fields(&[
             ("oldest revision", oldest_revision.to_string()),
             ("oldest time", output::time(oldest_at_ms)),
@@ -135,7 +135,7 @@ fn object(PastChange { revision, at_ms, principal, change }: &PastChange) -> Val
 }
 
 fn row(PastChange { revision, at_ms, principal, change }: &PastChange) -> Vec<String> {
-    let by = if principal.is_empty() { "(expiry)".into() } else { cell(principal) };
+    let author = if principal.is_empty() { "(expiry)".into() } else { cell(principal) };
     let value = watch::texts(change).now.unwrap_or_default();
-    vec![revision.to_string(), output::time(*at_ms), by, watch::kind(change, false).0.into(), value]
+    vec![revision.to_string(), output::time(*at_ms), author, watch::kind(change, false).0.into(), value]
 }

@@ -81,10 +81,10 @@ impl Init {
         let mut files = if plan.tls { security::create_for(&cluster, &self.dir.join(TLS))? } else { Vec::new() };
         fs::File::create_new(&path).and_then(|mut file| file.write_all(text.as_bytes())).map_err(write_error)?;
         files.insert(0, path.display().to_string());
-        let earlier = earlier_data(&self.dir);
-        let answer = json!({ "files": files, "earlier_data": earlier.values().collect::<Vec<_>>() });
+        let earlier = leftover_data_dirs(&self.dir);
+        let result = json!({ "files": files, "earlier_data": earlier.values().collect::<Vec<_>>() });
         Output::new(json)
-            .answer(&answer, || plan.next_steps(&cluster, &self.dir) + &plan.warning(&cluster, &self.dir, &earlier))
+            .print(&result, || plan.next_steps(&cluster, &self.dir) + &plan.warning(&cluster, &self.dir, &earlier))
     }
 
     fn plan(&self) -> Result<Plan, Failure> {
@@ -93,17 +93,17 @@ impl Init {
             None => prompt("Name of the cluster", "meshstore", |name| Ok(name.to_owned()))?,
         };
         let hosts = match (&self.hosts, self.nodes) {
-            (Some(listed), _) => hosts(listed).map_err(|why| Failure::usage(format!("--hosts: {why}")))?,
+            (Some(listed), _) => hosts(listed).map_err(|reason| Failure::usage(format!("--hosts: {reason}")))?,
             (None, Some(count)) => vec![LOOPBACK.into(); count.into()],
-            (None, None) => prompt(
-                "Hosts of the nodes, separated by commas, or a number of nodes on this machine",
-                "3",
-                |answer| match answer.parse::<u8>() {
-                    Ok(count @ 1..=MAX_NODES) => Ok(vec![LOOPBACK.into(); count.into()]),
-                    Ok(_) => Err(format!("a cluster has 1 to {MAX_NODES} nodes here; most have 3 or 5")),
-                    Err(_) => hosts(answer),
-                },
-            )?,
+            (None, None) => {
+                prompt("Hosts of the nodes, separated by commas, or a number of nodes on this machine", "3", |reply| {
+                    match reply.parse::<u8>() {
+                        Ok(count @ 1..=MAX_NODES) => Ok(vec![LOOPBACK.into(); count.into()]),
+                        Ok(_) => Err(format!("a cluster has 1 to {MAX_NODES} nodes here; most have 3 or 5")),
+                        Err(_) => hosts(reply),
+                    }
+                })?
+            }
         };
         let is_local = hosts.iter().all(|host| is_loopback(host));
         let tls = match self.tls || self.no_tls {
@@ -115,7 +115,7 @@ impl Init {
 }
 
 /// The data directories that nodes without a configuration file have left in a directory, by node.
-fn earlier_data(dir: &Path) -> BTreeMap<u64, PathBuf> {
+fn leftover_data_dirs(dir: &Path) -> BTreeMap<u64, PathBuf> {
     let has_data = |path: &Path| fs::read_dir(path).is_ok_and(|mut files| files.next().is_some());
     (1..=LAST_ID).map(|id| (id, join_path(dir, built_in_data_dir(id)))).filter(|(_, path)| has_data(path)).collect()
 }
@@ -132,19 +132,19 @@ fn prompt<T>(question: &str, default: &str, parse: impl Fn(&str) -> Result<T, St
     }
     loop {
         write!(io::stderr(), "{question} [{default}]: ")?;
-        let mut answer = String::new();
-        if io::stdin().read_line(&mut answer)? == 0 {
+        let mut reply = String::new();
+        if io::stdin().read_line(&mut reply)? == 0 {
             return Err(Failure::Failed("there was no answer; nothing was written".into()));
         }
-        match parse(Some(answer.trim()).filter(|answer| !answer.is_empty()).unwrap_or(default)) {
+        match parse(Some(reply.trim()).filter(|reply| !reply.is_empty()).unwrap_or(default)) {
             Ok(value) => return Ok(value),
-            Err(why) => writeln!(io::stderr(), "{why}")?,
+            Err(reason) => writeln!(io::stderr(), "{reason}")?,
         }
     }
 }
 
-fn yes_or_no(answer: &str) -> Result<bool, String> {
-    match answer.to_ascii_lowercase().as_str() {
+fn yes_or_no(reply: &str) -> Result<bool, String> {
+    match reply.to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(true),
         "n" | "no" => Ok(false),
         _ => Err("answer yes or no".into()),
@@ -282,15 +282,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_are_read_as_people_type_them() {
+    fn host_lists_are_parsed_or_rejected() {
         assert_eq!(hosts("DB1.example, 10.0.0.2 fd00::3,").unwrap(), ["db1.example", "10.0.0.2", "[fd00::3]"]);
-        for wrong in ["", "a:7401", "0.0.0.0", "localhost,db2.example", "a\"b", "a,b,c,d,e,f,g,h,i,j"] {
-            assert!(hosts(wrong).is_err(), "{wrong}");
+        for invalid in ["", "a:7401", "0.0.0.0", "localhost,db2.example", "a\"b", "a,b,c,d,e,f,g,h,i,j"] {
+            assert!(hosts(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn a_path_stays_one_word() {
+    fn paths_are_quoted_for_the_shell() {
         assert_eq!(shell_quote(Path::new("prod/tls")), "prod/tls");
         assert_eq!(shell_quote(Path::new("it's $HOME")), r"'it'\''s $HOME'");
     }

@@ -78,7 +78,7 @@ impl Command {
         match self {
             Self::Grant { ttl, id } => {
                 let id = session.writer()?.leases().grant_only(ttl, id).await?;
-                out.answer(&json!({ "id": id, "ttl_ms": millis(ttl) }), || id.to_string())
+                out.print(&json!({ "id": id, "ttl_ms": millis(ttl) }), || id.to_string())
             }
             Self::KeepAlive { ids, forever: true, .. } => tokio::select! {
                 failure = keep_alive_forever(session, ids) => Err(failure),
@@ -98,7 +98,7 @@ impl Command {
                 if let Value::Object(members) = &mut object {
                     members.insert("keys".into(), keys.iter().map(AttachedKey::to_string).collect());
                 }
-                out.answer(&object, || lines(&lease, &keys))
+                out.print(&object, || lines(&lease, &keys))
             }
             Self::List { paging } => {
                 let leases = session.reader()?.leases();
@@ -118,7 +118,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Renews leases every third of the shortest TTL. Returns when one has expired, or on an error that is not transient.
 async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         let pause = match keep_alive(session, ids.clone()).await {
             Ok(shortest) => shortest / 3,
             // Retrying is safe: leases expire by log time, which does not advance without a leader.
@@ -130,7 +130,7 @@ async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
             }
             Err(failure) => return failure,
         };
-        tokio::time::sleep_until(began + pause).await;
+        tokio::time::sleep_until(started + pause).await;
     }
 }
 
@@ -147,17 +147,17 @@ fn is_transient(error: &Error) -> bool {
 
 /// Renews leases once. Returns the shortest TTL.
 async fn keep_alive(session: &Session, ids: Vec<u64>) -> Result<Duration, Failure> {
-    let Kept { kept, missing } = session.writer()?.leases().keep_all_alive(ids).await?;
+    let Kept { kept: renewed, missing } = session.writer()?.leases().keep_all_alive(ids).await?;
     let json = json!({
-        "kept": kept.iter().map(|(id, ttl_ms)| json!({ "id": id, "ttl_ms": ttl_ms })).collect::<Vec<_>>(),
+        "kept": renewed.iter().map(|(id, ttl_ms)| json!({ "id": id, "ttl_ms": ttl_ms })).collect::<Vec<_>>(),
         "missing": missing,
     });
-    session.out.answer(&json, || {
-        let kept = kept.iter().map(|(id, ttl_ms)| format!("lease {id} now ends in {ttl_ms} ms"));
+    session.out.print(&json, || {
+        let renewed = renewed.iter().map(|(id, ttl_ms)| format!("lease {id} now ends in {ttl_ms} ms"));
         let missing = missing.iter().map(|id| format!("lease not found: {id}"));
-        kept.chain(missing).collect::<Vec<_>>().join("\n")
+        renewed.chain(missing).collect::<Vec<_>>().join("\n")
     })?;
-    let shortest = kept.iter().map(|(_, ttl_ms)| *ttl_ms).min().filter(|_| missing.is_empty());
+    let shortest = renewed.iter().map(|(_, ttl_ms)| *ttl_ms).min().filter(|_| missing.is_empty());
     shortest.map(Duration::from_millis).ok_or(Failure::Exit(NOT_FOUND))
 }
 
@@ -186,6 +186,6 @@ fn lines(lease: &Lease, keys: &[AttachedKey]) -> String {
 }
 
 fn row(lease: &Lease) -> Vec<String> {
-    let by = output::cell(&output::visible(&lease.principal));
-    vec![lease.id.to_string(), ttl_text(lease), output::time(lease.granted_at_ms), by]
+    let owner = output::cell(&output::visible(&lease.principal));
+    vec![lease.id.to_string(), ttl_text(lease), output::time(lease.granted_at_ms), owner]
 }

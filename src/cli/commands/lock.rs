@@ -70,14 +70,14 @@ impl Lock {
 
 impl LockArgs {
     /// Takes the lock and runs the command.
-    pub(super) async fn run(self, out: &Output, lock: meshstore_client::Lock, what: &str) -> Result<(), Failure> {
+    pub(super) async fn run(self, out: &Output, lock: meshstore_client::Lock, subject: &str) -> Result<(), Failure> {
         // Catch signals first, so that none ends the process before it has released the lock or left the queue.
         let mut signals = Signals::listen()?;
         let guard = if self.wait.is_zero() {
             let guard = lock.try_acquire().await?;
-            guard.ok_or_else(|| Failure::Unmet(format!("{what} is held, or others are already waiting for it")))?
+            guard.ok_or_else(|| Failure::Unmet(format!("{subject} is held, or others are already waiting for it")))?
         } else {
-            print_waiting_note(out, &lock, what).await;
+            print_waiting_note(out, &lock, subject).await;
             let mut received = None;
             let interrupted = async { received = Some(signals.next().await) };
             match lock.acquire_unless(self.wait, interrupted).await? {
@@ -85,22 +85,22 @@ impl LockArgs {
                 None => return Err(Failure::Exit(received.map_or(1, exit_code_of))),
             }
         };
-        run_locked(guard, what, &self.command, self.grace, signals).await
+        run_locked(guard, subject, &self.command, self.grace, signals).await
     }
 }
 
 /// Prints who holds the lock, if anybody. Best effort: errors and slow responses are ignored.
-async fn print_waiting_note(out: &Output, lock: &meshstore_client::Lock, what: &str) {
+async fn print_waiting_note(out: &Output, lock: &meshstore_client::Lock, subject: &str) {
     if out.json {
         return;
     }
     if let Ok(Ok((Some(holder), waiting))) = tokio::time::timeout(Duration::from_secs(2), lock.show()).await {
-        let by = output::visible(&holder.principal);
+        let principal = output::visible(&holder.principal);
         let since = output::time(holder.since_ms);
         let queue = if waiting == 0 { String::new() } else { format!(", behind {waiting} more") };
         out.note(&format!(
-            "waiting for {}{queue}: {by} holds it since {since}, with lease {}",
-            output::visible(what),
+            "waiting for {}{queue}: {principal} holds it since {since}, with lease {}",
+            output::visible(subject),
             holder.lease
         ));
     }
@@ -109,7 +109,7 @@ async fn print_waiting_note(out: &Output, lock: &meshstore_client::Lock, what: &
 /// Runs a command while a lock is held.
 async fn run_locked(
     guard: LockGuard,
-    what: &str,
+    subject: &str,
     command: &[OsString],
     grace: Duration,
     signals: Signals,
@@ -127,7 +127,7 @@ async fn run_locked(
     let released = guard.release().await;
     let status = exit?;
     if was_lost {
-        return Err(Failure::Unmet(format!("{what} was lost while the command ran")));
+        return Err(Failure::Unmet(format!("{subject} was lost while the command ran")));
     }
     match exit_code(status) {
         0 => Ok(released?),

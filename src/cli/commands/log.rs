@@ -89,14 +89,14 @@ impl Command {
             Self::Get { group, index, term } => match group.group {
                 Some(group) => {
                     let entry = session.reader()?.group_log(&group).get(index, term).await?;
-                    session.out.answer(&entry_json(&entry), || entry_text(&entry))
+                    session.out.print(&entry_json(&entry), || entry_text(&entry))
                 }
                 None => {
                     let part = raft(session)?.read(Indexes { first: index, last: index }, 1).await?;
                     let Some(entry) = part.entries.first() else {
                         return Err(Failure::Failed("the node sent no entry".into()));
                     };
-                    session.out.answer(&raft_json(entry), || raft_text(entry))
+                    session.out.print(&raft_json(entry), || raft_text(entry))
                 }
             },
             Self::List { group, first, last, paging } => match group.group {
@@ -132,7 +132,7 @@ async fn append(
             let json = json!({ "term": term, "index": index, "ordinal": ordinal });
             session
                 .out
-                .answer(&json, || format!("appended at index {index}, term {term} (position {ordinal} in that entry)"))
+                .print(&json, || format!("appended at index {index}, term {term} (position {ordinal} in that entry)"))
         }
         (Some(group), Some(term), Some(index)) => {
             session.out.written(client.group_log(&group).append(term, index, &entry).await?)
@@ -170,13 +170,13 @@ async fn list_raft(session: &Session, first: Option<u64>, last: u64, paging: Pag
         "node_id": part.node_id, "first_index": part.first_index, "committed_index": part.committed_index,
         "items": part.entries.iter().map(raft_json).collect::<Vec<_>>(),
     });
-    session.out.answer(&json, || raft_list_text(&part))
+    session.out.print(&json, || raft_list_text(&part))
 }
 
 fn raft_list_text(part: &RaftPart) -> String {
     let rows = part.entries.iter().map(|entry| {
-        let (kind, what) = summary(entry);
-        vec![entry.index.to_string(), entry.term.to_string(), kind.into(), output::cell(&what)]
+        let (kind, description) = summary(entry);
+        vec![entry.index.to_string(), entry.term.to_string(), kind.into(), output::cell(&description)]
     });
     let rows: Vec<_> = rows.collect();
     let range =
@@ -215,7 +215,7 @@ fn operation_text(operation: &RaftOperation) -> String {
 }
 
 fn raft_text(entry: &RaftEntry) -> String {
-    let (kind, what) = summary(entry);
+    let (kind, description) = summary(entry);
     let mut lines = vec![("index", entry.index.to_string()), ("term", entry.term.to_string()), ("kind", kind.into())];
     match &entry.payload {
         Some(RaftPayload::Batch(batch)) => {
@@ -228,15 +228,22 @@ fn raft_text(entry: &RaftEntry) -> String {
                 };
                 let ordinal = proposal.ordinal.to_string();
                 let action = proposal.action.replace('_', " ");
-                let what = output::cell(&proposal_text(proposal));
-                vec![ordinal, output::cell(&proposal.principal), session, action, proposal.compares.to_string(), what]
+                let description = output::cell(&proposal_text(proposal));
+                vec![
+                    ordinal,
+                    output::cell(&proposal.principal),
+                    session,
+                    action,
+                    proposal.compares.to_string(),
+                    description,
+                ]
             });
             let columns = ["place", "principal", "session/call", "action", "compares", "what"];
             format!("{}\n\n{}", output::fields(&lines), table(&columns, rows))
         }
         _ => {
-            if !what.is_empty() {
-                lines.push(("what", what));
+            if !description.is_empty() {
+                lines.push(("what", description));
             }
             output::fields(&lines)
         }

@@ -10,5 +10,5 @@ pub(crate) fn run(dir: &Path, json: bool) -> Result<(), Failure> {
     written.map_err(|error| Failure::Failed(format!("cannot write into {}: {error}", dir.display())))?;
     let first = dir.join("meshstore.1").display().to_string();
     Output::new(json)
-        .answer(&serde_json::json!({ "file": first }), || format!("wrote the manual; read it with: man -l {first}"))
+        .print(&serde_json::json!({ "file": first }), || format!("wrote the manual; read it with: man -l {first}"))
 }

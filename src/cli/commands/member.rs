@@ -81,23 +81,23 @@ impl Command {
         let written = match self {
             Self::List => {
                 let members = cluster.members().await?;
-                return session.out.answer(&members_json(&members), || text(&members));
+                return session.out.print(&members_json(&members), || text(&members));
             }
             Self::Add { id, peer, learner } => cluster.add(id, peer, learner).await?,
             Self::Remove { id } => cluster.remove(id).await?,
             Self::Promote { id } => cluster.promote(id).await?,
             Self::Update { id, peer, client } => cluster.update(id, peer, client).await?,
             Self::FinishUpgrade => {
-                let answers = cluster.status_of_all(false).await;
+                let responses = cluster.status_of_all(false).await;
                 check_leader_is_upgraded(
-                    &answers.into_iter().filter_map(|(_, status)| status.ok()).collect::<Vec<_>>(),
+                    &responses.into_iter().filter_map(|(_, status)| status.ok()).collect::<Vec<_>>(),
                 )?;
                 cluster.finish_upgrade().await?
             }
             Self::Transfer { id } => {
-                let done = cluster.transfer_leadership(id.unwrap_or_default()).await?;
-                let json = json!({ "leader_id": done.leader_id, "revision": done.revision });
-                return session.out.answer(&json, || match done.leader_id {
+                let transferred = cluster.transfer_leadership(id.unwrap_or_default()).await?;
+                let json = json!({ "leader_id": transferred.leader_id, "revision": transferred.revision });
+                return session.out.print(&json, || match transferred.leader_id {
                     0 => "handed over; the new leader is not known yet".into(),
                     leader => format!("node {leader} is the leader"),
                 });
@@ -160,8 +160,8 @@ fn text(members: &Members) -> String {
     let mut parts = vec![table(&["member", "kind", "", "clients", "peers", "behind", "state", "version"], rows)];
     if !members.removed.is_empty() {
         let rows = members.removed.iter().map(|removed| {
-            let by = output::cell(&removed.removed_by);
-            vec![removed.node_id.to_string(), output::time(removed.removed_at_ms), by]
+            let removed_by = output::cell(&removed.removed_by);
+            vec![removed.node_id.to_string(), output::time(removed.removed_at_ms), removed_by]
         });
         parts.push(table(&["removed", "at", "by"], rows));
     }
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_upgrade_is_not_finished_by_a_leader_that_was_not_restarted() {
+    fn an_upgrade_cannot_finish_while_the_leader_runs_the_old_version() {
         let node = |node_id, role: &str, known_feature_level| Status {
             node_id,
             role: role.into(),

@@ -146,7 +146,7 @@ impl QuotaCommand {
                     vec![of.clone(), bound((*calls_per_second).into()), bound(*max_documents), bound(*max_bytes)]
                 };
                 let columns = ["of", "requests per second", "documents", "bytes"];
-                out.answer(&Json::from(quotas.iter().map(object).collect::<Vec<_>>()), || match quotas.is_empty() {
+                out.print(&Json::from(quotas.iter().map(object).collect::<Vec<_>>()), || match quotas.is_empty() {
                     true => "none".into(),
                     false => output::table(&columns, quotas.iter().map(row)),
                 })
@@ -201,7 +201,7 @@ fn principal(text: &str) -> Result<Principal, String> {
 
 impl GrantArgs {
     fn granted(&self) -> Result<Granted, Failure> {
-        format!("{} {}", self.how, self.of).parse().map_err(|why: String| Failure::usage(why))
+        format!("{} {}", self.how, self.of).parse().map_err(|reason: String| Failure::usage(reason))
     }
 }
 
@@ -222,11 +222,11 @@ impl Command {
                 let rows = found.iter().map(row).collect();
                 out.list(&["to", "granted", "by", "at", "until", "reason"], List { items, rows, next_cursor, revision })
             }
-            Self::WhyDenied { who, permission, resource } => {
+            Self::WhyDenied { who: principal, permission, resource } => {
                 let needed: Rule =
-                    format!("{permission} {resource}").parse().map_err(|why: String| Failure::usage(why))?;
-                let explained = explain(&session.reader()?, &who, &needed).await?;
-                out.answer(&explained_object(&explained, &needed), || explained_lines(&explained, &who, &needed))
+                    format!("{permission} {resource}").parse().map_err(|message: String| Failure::usage(message))?;
+                let explained = explain(&session.reader()?, &principal, &needed).await?;
+                out.print(&explained_object(&explained, &needed), || explained_lines(&explained, &principal, &needed))
             }
             Self::Quota(command) => command.run(session).await,
             Self::Role(RoleCommand::Put { name, rules, description }) => {
@@ -248,7 +248,7 @@ impl Command {
                     format!("{}{suffix}: {}\n    {}", role.name, role.description, rules(role).join("\n    "))
                 };
                 let text = || output::visible(&roles.iter().map(line).collect::<Vec<_>>().join("\n")).into_owned();
-                out.answer(&Json::from(roles.iter().map(object).collect::<Vec<_>>()), text)
+                out.print(&Json::from(roles.iter().map(object).collect::<Vec<_>>()), text)
             }
         }
     }
@@ -288,8 +288,8 @@ struct Explanation {
 }
 
 /// The client's own method has no field for the groups.
-async fn explain(client: &Client, who: &Principal, needed: &Rule) -> Result<Explanation, Failure> {
-    let request = v1::ExplainPolicyRequest { read: None, principal: who.to_string(), needed: needed.to_string() };
+async fn explain(client: &Client, principal: &Principal, needed: &Rule) -> Result<Explanation, Failure> {
+    let request = v1::ExplainPolicyRequest { read: None, principal: principal.to_string(), needed: needed.to_string() };
     let response = client.call_encoded("/meshstore.v1.Policy/Explain", request.encode_to_vec().into()).await?;
     let mut response = latest::ExplainPolicyResponse::decode(response)
         .map_err(|error| Failure::Failed(format!("the node's response cannot be read: {error}")))?;
@@ -306,13 +306,17 @@ fn explained_object(Explanation { allowed, held, by_groups }: &Explanation, need
     json!({ "allowed": allowed, "held": held.collect::<Vec<_>>(), "by_groups": by_groups.collect::<Vec<_>>() })
 }
 
-fn explained_lines(Explanation { allowed, held, by_groups }: &Explanation, who: &Principal, needed: &Rule) -> String {
+fn explained_lines(
+    Explanation { allowed, held, by_groups }: &Explanation,
+    principal: &Principal,
+    needed: &Rule,
+) -> String {
     let mut lines = vec![match allowed {
-        true => format!("{who} has this permission: {needed}"),
+        true => format!("{principal} has this permission: {needed}"),
         false if !by_groups.is_empty() => {
-            format!("{who} has this permission only as a member of certain groups: {needed}")
+            format!("{principal} has this permission only as a member of certain groups: {needed}")
         }
-        false => format!("{who} lacks this permission: {needed}"),
+        false => format!("{principal} lacks this permission: {needed}"),
     }];
     let mark = |rule: &Rule| if rule.covers(needed) { '+' } else { ' ' };
     lines.extend(held.iter().map(|Held { rule, through, to }| format!("{} {rule} ({through}, to {to})", mark(rule))));
@@ -323,7 +327,10 @@ fn explained_lines(Explanation { allowed, held, by_groups }: &Explanation, who: 
         let by_group =
             |held: &v1::HeldRule| format!("? {} ({}, if its token has the {})", held.rule, held.through, held.to);
         lines.extend(by_groups.iter().map(by_group));
-        lines.push(format!("to allow it: meshstore policy grant {who} {} '{}'", needed.permission, needed.resource));
+        lines.push(format!(
+            "to allow it: meshstore policy grant {principal} {} '{}'",
+            needed.permission, needed.resource
+        ));
     }
     output::visible(&lines.join("\n")).into_owned()
 }

@@ -76,7 +76,7 @@ impl Command {
         match self {
             Self::Plan { data, keys } => {
                 let survey = recover::survey(&keys.environment()?, &data)?;
-                out.answer(&survey_json(&survey), || survey_text(&survey))?;
+                out.print(&survey_json(&survey), || survey_text(&survey))?;
                 match survey.chosen {
                     Some(_) => Ok(()),
                     None => Err(Failure::Failed("none of these directories can be used".into())),
@@ -213,8 +213,9 @@ fn apply(
     let node = {
         let directory = LockedDirectory::hold(environment, &data)?;
         let Some((node, ..)) = directory.identity() else {
-            let why = directory.damage.map_or_else(|| "its file IDENTITY is missing".into(), |fault| fault.to_string());
-            return Err(Failure::Failed(format!("{} cannot be recovered: {why}", data.display())));
+            let reason =
+                directory.damage.map_or_else(|| "its file IDENTITY is missing".into(), |fault| fault.to_string());
+            return Err(Failure::Failed(format!("{} cannot be recovered: {reason}", data.display())));
         };
         node
     };
@@ -223,20 +224,20 @@ fn apply(
     let config = setup.load(setup.flags())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let epoch = runtime.block_on(recover::apply(environment, &config, cluster));
-    let epoch = owner.hand_over(out, epoch.map_err(Failure::from))?;
-    let made = &epoch.made;
-    check_clock(out, made);
+    let epoch = owner.chown_after(out, epoch.map_err(Failure::from))?;
+    let new_epoch = &epoch.made;
+    check_clock(out, new_epoch);
     let json = json!({
-        "node_id": epoch.node, "old_cluster_id": hex(Some(epoch.old_cluster)), "cluster_id": hex(Some(made.cluster)),
-        "last": { "term": epoch.last.term, "index": epoch.last.index }, "revision": made.revision,
-        "before": made.before,
+        "node_id": epoch.node, "old_cluster_id": hex(Some(epoch.old_cluster)), "cluster_id": hex(Some(new_epoch.cluster)),
+        "last": { "term": epoch.last.term, "index": epoch.last.index }, "revision": new_epoch.revision,
+        "before": new_epoch.before,
     });
-    out.answer(&json, || {
+    out.print(&json, || {
         let mut lines = vec![
-            format!("Node {} is the only voter of the new cluster {}.", epoch.node, hex(Some(made.cluster))),
-            format!("It has all entries up to {}; its revision is {}.", epoch.last, made.revision),
+            format!("Node {} is the only voter of the new cluster {}.", epoch.node, hex(Some(new_epoch.cluster))),
+            format!("It has all entries up to {}; its revision is {}.", epoch.last, new_epoch.revision),
         ];
-        lines.extend(next_steps(&setup, &config, made));
+        lines.extend(next_steps(&setup, &config, new_epoch));
         lines.join("\n")
     })
 }
@@ -280,22 +281,22 @@ fn node(environment: &Environment, out: &Output, data: &std::path::Path, confirm
     let directory = LockedDirectory::hold(environment, data)?;
     let damage = directory.damage.as_ref().map(ToString::to_string);
     let (node, cluster) = directory.identity().map_or((None, None), |(node, _, cluster)| (Some(node), cluster));
-    let aside = confirm.then(|| directory.set_aside(environment.disk.as_ref())).transpose()?;
+    let moved_to = confirm.then(|| directory.set_aside(environment.disk.as_ref())).transpose()?;
     let json = json!({
-        "node_id": node, "cluster_id": cluster.map(|id| hex(Some(id))), "damage": damage, "set_aside": aside,
+        "node_id": node, "cluster_id": cluster.map(|id| hex(Some(id))), "damage": damage, "set_aside": moved_to,
     });
-    out.answer(&json, || {
-        let was = match node {
+    out.print(&json, || {
+        let ownership = match node {
             Some(node) => format!("{} belongs to node {node} of cluster {}.", data.display(), hex(cluster)),
             None => format!("It is not known to which node {} belongs: {}.", data.display(), damage.as_deref().unwrap_or("its file IDENTITY is missing")),
         };
         let old = node.map_or_else(|| "its old id".into(), |node| format!("id {node}"));
-        let done = match &aside {
-            Some(aside) => format!("Its content was moved to {}; nothing was deleted. The directory is free for a new node.", aside.display()),
+        let outcome = match &moved_to {
+            Some(moved_to) => format!("Its content was moved to {}; nothing was deleted. The directory is free for a new node.", moved_to.display()),
             None => "Nothing was changed. With --confirm, its content is moved to a new subdirectory set-aside-N.".into(),
         };
         format!(
-            "{was}\n{done}\n\n\
+            "{ownership}\n{outcome}\n\n\
              A node that has lost its log, vote or identity no longer knows what it promised to the others, and must not come back under {old}.\n\
              1. Keep the other nodes running: they serve as long as they are a majority.\n\
              2. Remove the old node: meshstore member remove {}\n\

@@ -25,20 +25,20 @@ impl Studio {
         if session.options.read.is_some() {
             return Err(Failure::usage("--read does not apply: the console chooses how it reads"));
         }
-        let answers = session.reader()?.cluster().status_of_all(false).await;
-        let mut urls = answers.iter().filter_map(|(_, answer)| Some(answer.as_ref().ok()?.console_url.as_str()));
+        let responses = session.reader()?.cluster().status_of_all(false).await;
+        let mut urls = responses.iter().filter_map(|(_, response)| Some(response.as_ref().ok()?.console_url.as_str()));
         // Only web URLs: with any other text from a node, the opener could run a program or open a local file.
         let Some(url) = urls.find(|url| url.starts_with("http://") || url.starts_with("https://")) else {
-            let answered: Result<Vec<_>, _> = answers.into_iter().map(|(_, answer)| answer).collect();
-            answered?;
+            let statuses: Result<Vec<_>, _> = responses.into_iter().map(|(_, response)| response).collect();
+            statuses?;
             return Err(Failure::Failed("no node serves the console; a node's HTTP address says why".into()));
         };
-        session.out.answer(&json!({ "url": url }), || visible(url).into_owned())?;
+        session.out.print(&json!({ "url": url }), || visible(url).into_owned())?;
         if self.no_open {
             return Ok(());
         }
-        let usual = meshstore_platform::os::URL_OPENER;
-        let opener = env::var_os("BROWSER").filter(|name| !name.is_empty()).unwrap_or_else(|| usual.into());
+        let default_opener = meshstore_platform::os::URL_OPENER;
+        let opener = env::var_os("BROWSER").filter(|name| !name.is_empty()).unwrap_or_else(|| default_opener.into());
         let mut open = Command::new(&opener);
         if let Err(error) = open.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
             session.out.note(&format!("cannot start {}: {error}; open the address in a browser", opener.display()));

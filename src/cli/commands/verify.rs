@@ -40,7 +40,7 @@ impl Verify {
         }
         let items: Vec<Value> = found.iter().map(directory_json).collect();
         let texts: Vec<String> = found.iter().map(text).collect();
-        Output::new(json).answer(&Value::Array(items), || texts.join("\n\n"))?;
+        Output::new(json).print(&Value::Array(items), || texts.join("\n\n"))?;
         match found.iter().filter(|survivor| survivor.damage.is_some()).count() {
             0 => Ok(()),
             damaged => Err(Failure::Failed(format!("{damaged} of {} directories are damaged", found.len()))),

@@ -15,7 +15,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(crate) fn run(output: &Output) -> Result<(), Failure> {
     let json = json!({ "version": VERSION, "data_format": identity::FORMAT, "feature_level": features::LEVEL });
-    output.answer(&json, || {
+    output.print(&json, || {
         output::fields(&[
             ("version", VERSION.to_owned()),
             ("data format", identity::FORMAT.to_string()),

@@ -17,7 +17,7 @@ const GROUPS_OMITTED: &str = "omitted by the issuer, so they give no roles: have
 
 pub(crate) async fn run(session: &Session) -> Result<(), Failure> {
     let caller = session.reader()?.policy().who_am_i().await?;
-    session.out.answer(&object(&caller), || visible(&text(&caller)).into_owned())
+    session.out.print(&object(&caller), || visible(&text(&caller)).into_owned())
 }
 
 fn object(WhoAmI { identity, held }: &WhoAmI) -> Value {

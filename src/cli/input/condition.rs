@@ -8,7 +8,7 @@ use meshstore_client::{Filter, Operator};
 use serde_json::Value as Json;
 
 /// Longer signs come before their own prefixes.
-const SIGNS: [(&str, Operator); 10] = [
+const SYMBOLS: [(&str, Operator); 10] = [
     (">=", Operator::Gte),
     ("<=", Operator::Lte),
     ("!=", Operator::Ne),
@@ -32,15 +32,15 @@ pub(crate) fn parse(text: &str) -> Result<Filter, String> {
     let mut words = text.splitn(3, char::is_whitespace);
     if let Some(field) = words.next()
         && let Some(Ok(operator)) = words.next().map(str::parse)
-        && !SIGNS.iter().any(|(sign, _)| field.contains(sign))
+        && !SYMBOLS.iter().any(|(symbol, _)| field.contains(symbol))
     {
         return build_filter(text, field, operator, words.next().unwrap_or_default());
     }
     // The first sign in the text; if two begin at the same position, the longer one.
-    let found = SIGNS.iter().filter_map(|(sign, operator)| text.find(sign).map(|at| (at, *sign, *operator)));
-    let found = found.min_by_key(|(at, sign, _)| (*at, std::cmp::Reverse(sign.len())));
+    let found = SYMBOLS.iter().filter_map(|(symbol, operator)| text.find(symbol).map(|at| (at, *symbol, *operator)));
+    let found = found.min_by_key(|(at, symbol, _)| (*at, std::cmp::Reverse(symbol.len())));
     let word = text.split_whitespace().nth(1).unwrap_or_default();
-    let Some((at, sign, operator)) = found else {
+    let Some((at, symbol, operator)) = found else {
         return Err(match text.split_whitespace().count() {
             3.. => format!("{word:?} is not an operator in {text:?}; use one of: {OPERATORS}"),
             _ => format!(
@@ -49,12 +49,12 @@ pub(crate) fn parse(text: &str) -> Result<Filter, String> {
         });
     };
     let field = text.get(..at).unwrap_or_default();
-    let value = text.get(at + sign.len()..).unwrap_or_default();
+    let value = text.get(at + symbol.len()..).unwrap_or_default();
     if value.starts_with(['=', '<', '>', '!', '~']) || field.ends_with(['!', '~', '&', '|']) {
         let begin = field.trim_end_matches(|char: char| "=<>!~&|".contains(char)).len();
-        let signs: String = text.chars().skip(text.get(..begin).unwrap_or_default().chars().count()).collect();
-        let signs: String = signs.chars().take_while(|char| "=<>!~&|".contains(*char)).collect();
-        let hint = match signs.as_str() {
+        let symbols: String = text.chars().skip(text.get(..begin).unwrap_or_default().chars().count()).collect();
+        let symbols: String = symbols.chars().take_while(|char| "=<>!~&|".contains(*char)).collect();
+        let hint = match symbols.as_str() {
             "=>" => "; greater or equal is >=",
             "=<" => "; less or equal is <=",
             "!==" | "<>" | "=!" => "; not equal is !=",
@@ -63,7 +63,7 @@ pub(crate) fn parse(text: &str) -> Result<Filter, String> {
             _ => "",
         };
         return Err(format!(
-            "{signs:?} is not an operator in {text:?}{hint}. Put a value that begins with such a sign in quotes, like 'a=\"<b>\"'"
+            "{symbols:?} is not an operator in {text:?}{hint}. Put a value that begins with such a sign in quotes, like 'a=\"<b>\"'"
         ));
     }
     if field.split_whitespace().nth(1).is_some_and(|word| FOREIGN_OPERATORS.contains(&word.to_lowercase().as_str())) {
@@ -139,9 +139,9 @@ fn split_conjunction(value: &str) -> Option<(&str, &str, &str)> {
     let (at, conjunction) = found.min()?;
     let first = value.get(..at)?;
     let second = value.get(at + conjunction.len()..)?.trim();
-    let has_sign = SIGNS.iter().any(|(sign, _)| second.contains(sign));
+    let has_symbol = SYMBOLS.iter().any(|(symbol, _)| second.contains(symbol));
     let has_word = second.split_whitespace().nth(1).is_some_and(|word| word.parse::<Operator>().is_ok());
-    (has_sign || has_word).then_some((first, conjunction.trim(), second))
+    (has_symbol || has_word).then_some((first, conjunction.trim(), second))
 }
 
 #[cfg(test)]
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_condition_is_read_as_people_write_it() {
+    fn conditions_are_parsed_in_all_notations() {
         for (text, field, operator, operand) in [
             ("age>=18", "age", Operator::Gte, "18"),
             ("age >= 18", "age", Operator::Gte, "18"),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_with_and_between_must_all_hold() {
+    fn conditions_joined_by_and_must_all_hold() {
         let expected = [("age", Operator::Gt, "17"), ("age", Operator::Lt, "20"), ("name", Operator::Eq, "\"Ada\"")];
         let expected =
             Filter::All(expected.map(|(field, operator, value)| Filter::field(field, operator, value)).into());
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_refused_with_what_works() {
+    fn an_invalid_condition_is_rejected_with_a_hint() {
         for (text, part) in [
             ("age", "FIELD OPERATOR VALUE"),
             ("age like 18", "\"like\" is not an operator"),
@@ -214,8 +214,8 @@ mod tests {
             ("age in 18", "a list, like"),
             ("", "FIELD OPERATOR VALUE"),
         ] {
-            let why = parse(text).unwrap_err();
-            assert!(why.contains(part), "{text}: {why}");
+            let reason = parse(text).unwrap_err();
+            assert!(reason.contains(part), "{text}: {reason}");
         }
     }
 }

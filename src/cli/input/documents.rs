@@ -50,7 +50,9 @@ impl<'a> DocumentInput<'a> {
         let (head, rest) = split_head(reader).map_err(|error| unreadable(path.unwrap_or_default(), &error))?;
         let has_options = *options != csv::ReadOptions::default();
         let is_table = match path {
-            Some(path) => csv::is_table(path, &head, has_options).map_err(|why| Failure::usage(why).in_file(path))?,
+            Some(path) => {
+                csv::is_table(path, &head, has_options).map_err(|reason| Failure::usage(reason).in_file(path))?
+            }
             None => false,
         };
         if has_options && !is_table {
@@ -64,14 +66,14 @@ impl<'a> DocumentInput<'a> {
     pub(crate) fn read_all(self, each: bool) -> Result<Vec<String>, Failure> {
         let path = self.path.unwrap_or("the argument");
         let text = text_file::text(read(path, self.reader, limits::VALUE_BYTES)?);
-        let text = text.map_err(|why| Failure::usage(why).in_file(path))?;
+        let text = text.map_err(|reason| Failure::usage(reason).in_file(path))?;
         let documents: Vec<Document> = match mongosh::Documents::new(&text).collect() {
             Ok(documents) => documents,
             Err(_) if each => {
                 let mut source = Source::json(Box::new(Cursor::new(text.clone())));
                 std::iter::from_fn(|| source.next_document().transpose()).collect::<Result<_, _>>()?
             }
-            Err(why) => return Err(super::invalid_notation("document", self.path, &why)),
+            Err(reason) => return Err(super::invalid_notation("document", self.path, &reason)),
         };
         // An argument without any document is sent as it is, so that the error says what is wrong with it.
         Ok(if documents.is_empty() {
@@ -90,8 +92,9 @@ impl<'a> DocumentInput<'a> {
     ) -> Result<Source, Failure> {
         let Some(path) = self.path.filter(|_| self.is_table) else { return Ok(Source::json(self.reader)) };
         let table = csv::Sheet::open(read(path, self.reader, TABLE_BYTES)?, options);
-        let table =
-            table.and_then(|sheet| sheet.into_reader(declared)).map_err(|why| Failure::usage(why).in_file(path))?;
+        let table = table
+            .and_then(|sheet| sheet.into_reader(declared))
+            .map_err(|reason| Failure::usage(reason).in_file(path))?;
         for note in &table.notes {
             out.assumption(&format!("{}: {note}", super::name(path)));
         }

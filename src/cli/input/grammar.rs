@@ -11,7 +11,7 @@ use meshstore_api::model::lookalike;
 use super::{command_groups::with_grouped_help, pipe, trailing_options};
 use crate::{Cli, output::lists};
 
-/// The names that people know from shells, `etcdctl` and `consul`, and the commands for which they stand. In each group a name
+/// The names that people know from shells, `etcdctl` and `consul`, and the commands that they alias. In each group a name
 /// goes to the first of these commands that exists, unless the group has a command of that name.
 const ALIASES: [(&str, &[&str]); 5] = [
     ("ls", &["list"]),
@@ -101,9 +101,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_names_work_in_every_group() {
+    fn aliases_work_in_every_command_group() {
         command().debug_assert();
-        for (typed, meant) in [
+        for (typed, expected) in [
             ("state ls", "state list"),
             ("state rm a", "state delete"),
             ("kv put a 1", "kv set"),
@@ -115,7 +115,7 @@ mod tests {
             ("broker rm a.b", "broker drop"),
         ] {
             let matches = parse(format!("meshstore {typed}").split(' ').map(OsString::from)).unwrap();
-            assert_eq!(name(&matches), format!("meshstore {meant}"));
+            assert_eq!(name(&matches), format!("meshstore {expected}"));
         }
     }
 }

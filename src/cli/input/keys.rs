@@ -46,9 +46,9 @@ impl KeysOnly {
         let mut text = String::new();
         for key in keys {
             if key.contains(end) {
-                let shown = crate::output::key(key);
+                let display_key = crate::output::key(key);
                 return Err(Failure::usage(format!(
-                    "the key {shown} contains the separator of the list: use --null, with `xargs -0`"
+                    "the key {display_key} contains the separator of the list: use --null, with `xargs -0`"
                 )));
             }
             text.push_str(key);
@@ -96,7 +96,7 @@ impl DeleteArgs {
 
 /// Prints how many keys were deleted.
 pub(crate) fn print_deleted(out: &Output, count: u64) -> Result<(), Failure> {
-    out.answer(&json!({ "deleted": count }), || match (out.in_transaction, count) {
+    out.print(&json!({ "deleted": count }), || match (out.in_transaction, count) {
         (true, 1..) => format!("{count} will be deleted at the commit"),
         _ => format!("{count} deleted"),
     })

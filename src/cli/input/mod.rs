@@ -104,7 +104,7 @@ pub(crate) fn file(path: &str, max: usize) -> Result<Vec<u8>, Failure> {
 
 /// The text of a file, with a limit in bytes; `-` is standard input.
 pub(crate) fn file_text(path: &str, max: usize) -> Result<String, Failure> {
-    text_file::text(file(path, max)?).map_err(|why| Failure::usage(why).in_file(path))
+    text_file::text(file(path, max)?).map_err(|reason| Failure::usage(reason).in_file(path))
 }
 
 /// The value of an argument that must be text.
@@ -134,29 +134,29 @@ pub(crate) fn json(argument: &str) -> Result<String, Failure> {
     let text = text(argument)?;
     let Err(error) = serde_json::from_str::<IgnoredAny>(&text) else { return Ok(text) };
     if let Some(path) = file_argument(argument)? {
-        let why = if text.trim().is_empty() { "it is empty".into() } else { describe_error_in(&text, &error) };
-        return Err(Failure::usage(format!("is not JSON: {why}")).in_file(path));
+        let reason = if text.trim().is_empty() { "it is empty".into() } else { describe_error_in(&text, &error) };
+        return Err(Failure::usage(format!("is not JSON: {reason}")).in_file(path));
     }
     if Path::new(&text).is_file() {
         return Err(missing_at_sign(&text));
     }
     let escaped = output::cell(&output::visible(&text));
-    let why = match text.trim_start().starts_with(['{', '[', '"']) {
+    let reason = match text.trim_start().starts_with(['{', '[', '"']) {
         true => describe_error_in(&text, &error),
         false => format!("write text as '\"{escaped}\"'"),
     };
-    Err(Failure::usage(format!("{escaped} is not JSON: {why}")))
+    Err(Failure::usage(format!("{escaped} is not JSON: {reason}")))
 }
 
-/// The JSON of an argument in the notation of mongosh. `what` names it in errors, such as `filter`.
-pub(crate) fn mongosh(what: &str, argument: &str) -> Result<String, Failure> {
+/// The JSON of an argument in the notation of mongosh. `subject` names it in errors, such as `filter`.
+pub(crate) fn mongosh(subject: &str, argument: &str) -> Result<String, Failure> {
     let path = file_argument(argument)?;
-    mongosh::to_json(&object(argument)?).map_err(|why| invalid_notation(what, path, &why))
+    mongosh::to_json(&object(argument)?).map_err(|reason| invalid_notation(subject, path, &reason))
 }
 
 /// The kind of error with which a node refuses malformed JSON.
-fn invalid_notation(what: &str, path: Option<&str>, why: &str) -> Failure {
-    let failure = Failure::from(Error::invalid(what, "", why));
+fn invalid_notation(subject: &str, path: Option<&str>, reason: &str) -> Failure {
+    let failure = Failure::from(Error::invalid(subject, "", reason));
     match path {
         Some(path) => failure.in_file(path),
         None => failure,
@@ -204,13 +204,13 @@ fn deserialize_with_location<T: DeserializeOwned>(original: &str, json: &str) ->
             Segment::Map { key } | Segment::Enum { variant: key } => Some(key.clone()),
             Segment::Unknown => None,
         });
-        let place = match error.path().to_string().as_str() {
+        let location = match error.path().to_string().as_str() {
             "." => String::new(),
-            place => format!("{place}: "),
+            location => format!("{location}: "),
         };
         let line = yaml::document(original).ok().map(|document| document.place(path));
         let line = line.map(|(line, column)| format!("line {line}, column {column}: ")).unwrap_or_default();
-        Failure::usage(format!("{line}{place}{}", describe_error_in(json, error.inner())))
+        Failure::usage(format!("{line}{location}{}", describe_error_in(json, error.inner())))
     })
 }
 
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_argument_is_itself_or_names_a_file() {
+    fn an_argument_is_a_literal_or_a_file_reference() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("value");
         std::fs::write(&path, [0, 255, b'\n']).unwrap();
@@ -265,7 +265,7 @@ mod tests {
         assert!(matches!(bytes(&format!("@{}", path.display())), Err(Failure::Usage(_))));
     }
     #[test]
-    fn text_is_the_same_however_its_file_is_saved() {
+    fn file_text_is_the_same_in_every_encoding() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("value");
         let argument = format!("@{}", path.display());
@@ -282,12 +282,12 @@ mod tests {
     }
 
     #[test]
-    fn a_file_in_the_place_of_what_it_holds_is_told() {
+    fn a_file_path_without_an_at_sign_gets_a_hint() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("value");
         std::fs::write(&path, "{}").unwrap();
         let path = path.display().to_string();
-        let assert_hint = |answer: Result<String, Failure>| match answer {
+        let assert_hint = |result: Result<String, Failure>| match result {
             Err(Failure::Usage(message)) => assert!(message.contains(&format!("write @{path}")), "{message}"),
             other => panic!("{other:?}"),
         };
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_says_what_to_write() {
+    fn invalid_json_is_rejected_with_a_hint() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("value");
         std::fs::write(&path, "{\n\"a\": }").unwrap();
@@ -317,8 +317,8 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
-        let wrong = deserialize::<std::collections::BTreeMap<String, u32>>(FileKind::Mesh, "a: 1\nb: x\n");
-        match wrong {
+        let invalid = deserialize::<std::collections::BTreeMap<String, u32>>(FileKind::Mesh, "a: 1\nb: x\n");
+        match invalid {
             Err(Failure::Usage(message)) => {
                 assert_eq!(message, "line 2, column 4: b: must be a whole number, 0 or more, is the string \"x\"");
             }

@@ -155,7 +155,7 @@ impl Options {
     fn token(&self) -> Result<Option<String>, Failure> {
         let Some(path) = &self.token_file else { return Ok(std::env::var(TOKEN).ok()) };
         let text = text_file::text(file("--token-file", path)?);
-        text.map(Some).map_err(|why| Failure::usage(format!("--token-file: {}: {why}", path.display())))
+        text.map(Some).map_err(|reason| Failure::usage(format!("--token-file: {}: {reason}", path.display())))
     }
 }
 
@@ -247,14 +247,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_a_date_or_so_long_ago() {
+    fn a_point_in_time_is_a_date_or_a_duration_ago() {
         assert_eq!(point_in_time("1970-01-02"), Ok(86_400_000));
         assert_eq!(point_in_time("1970-01-01T00:00:01.5Z"), Ok(1_500));
         assert_eq!(point_in_time("1970-01-01 00:00:01Z"), Ok(1_000));
         assert_eq!(point_in_time("1970-01-01T01:00:00+01:00"), Ok(0));
         assert!(point_in_time("1h").unwrap() > point_in_time("30d").unwrap());
-        for wrong in ["", "yesterday", "1969-12-31", "2026-13-01", "12:00"] {
-            assert!(point_in_time(wrong).is_err(), "{wrong}");
+        for invalid in ["", "yesterday", "1969-12-31", "2026-13-01", "12:00"] {
+            assert!(point_in_time(invalid).is_err(), "{invalid}");
         }
         for local in ["2026-12-18T12:00:00", "2026-12-18 12:00", "2026-12-18T12:00:00.123456"] {
             assert!(point_in_time(local).unwrap_err().contains("zone is missing"), "{local}");
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_read_modes_are_understood_or_refused() {
+    fn durations_and_read_modes_are_parsed_or_rejected() {
         for (text, ms) in [
             ("500ms", 500),
             ("10s", 10_000),
@@ -275,19 +275,19 @@ mod tests {
         ] {
             assert_eq!(duration(text), Ok(Duration::from_millis(ms)));
         }
-        for wrong in ["", "10", "s", "-1s", "1.5s", "10 s", "1y", "99999999999999999999s", "9999999999999999999h"] {
-            assert!(duration(wrong).is_err(), "{wrong}");
+        for invalid in ["", "10", "s", "-1s", "1.5s", "10 s", "1y", "99999999999999999999s", "9999999999999999999h"] {
+            assert!(duration(invalid).is_err(), "{invalid}");
         }
         assert_eq!(read_mode("linearizable"), Ok(ReadMode::Linearizable));
         assert_eq!(read_mode("stale"), Ok(ReadMode::Stale(Duration::from_secs(5))));
         assert_eq!(read_mode("stale:200ms"), Ok(ReadMode::Stale(Duration::from_millis(200))));
         assert_eq!(read_mode("at-least:42"), Ok(ReadMode::AtLeast(42)));
         assert_eq!(fence("a:b:7"), Ok(Fence { lock: "a:b".into(), token: 7 }));
-        for wrong in ["", "a", "a:", ":7", "a:0", "a:-1", "a:x", "7"] {
-            assert!(fence(wrong).is_err(), "{wrong}");
+        for invalid in ["", "a", "a:", ":7", "a:0", "a:-1", "a:x", "7"] {
+            assert!(fence(invalid).is_err(), "{invalid}");
         }
-        for wrong in ["", "fresh", "stale:", "stale:5", "at-least", "at-least:x", "linearizable:1"] {
-            assert!(read_mode(wrong).is_err(), "{wrong}");
+        for invalid in ["", "fresh", "stale:", "stale:5", "at-least", "at-least:x", "linearizable:1"] {
+            assert!(read_mode(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) fn settings() -> Result<Vec<u8>, Failure> {
 
 /// Standard input as text, cached like [`settings`].
 pub(crate) fn settings_text() -> Result<String, Failure> {
-    text_file::text(settings()?).map_err(|why| Failure::usage(why).in_file("-"))
+    text_file::text(settings()?).map_err(|reason| Failure::usage(reason).in_file("-"))
 }
 
 /// Errors: `-` is given for a directory; or for the file of an option and for another argument, which would find the pipe empty.
@@ -57,11 +57,11 @@ pub(crate) fn check(command: &Command, matches: &ArgMatches) -> Result<(), clap:
 
 /// The arguments of a command and its subcommands that were given as `-`.
 fn dashes<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a Arg> {
-    let is_given = |argument: &&Arg| {
+    let is_provided = |argument: &&Arg| {
         let values = matches.try_get_raw(argument.get_id().as_str());
         values.ok().flatten().is_some_and(|mut values| values.any(is_dash))
     };
-    let mut found: Vec<_> = command.get_arguments().filter(is_given).collect();
+    let mut found: Vec<_> = command.get_arguments().filter(is_provided).collect();
     if let Some((name, matches)) = matches.subcommand()
         && let Some(command) = command.find_subcommand(name)
     {

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_order_is_read_as_people_write_it() {
+    fn sort_orders_are_parsed_in_all_notations() {
         let both = [SortField::ascending("name"), SortField::descending("age")];
         for text in [
             "name,-age",
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_order_is_refused() {
+    fn an_invalid_sort_order_is_rejected() {
         for text in ["age down", "-age desc", "--limit", "name,:desc", r#"{"age": 2}"#, r#"{"age""#, "[1]"] {
             assert!(matches!(parse_fields(text), Err(Failure::Usage(_))), "{text}");
         }

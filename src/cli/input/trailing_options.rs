@@ -76,13 +76,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_behind_words_are_options() {
+    fn options_after_positional_words_are_recognized() {
         let rearrange = |line: &str| {
             let line = line.split(' ').map(OsString::from);
             let all = move_to_front(&crate::input::grammar::command(), line);
             all.iter().map(|arg| arg.to_str().unwrap()).collect::<Vec<_>>().join(" ")
         };
-        for (typed, meant) in [
+        for (typed, expected) in [
             ("m registry search typed --json", "m registry search --json -- typed"),
             ("m registry search a -b --status active c", "m registry search --status active -- a -b c"),
             (
@@ -96,7 +96,7 @@ mod tests {
             ("m state put search --json", "m state put search --json"),
             ("m --version", "m --version"),
         ] {
-            assert_eq!(rearrange(typed), meant, "{typed}");
+            assert_eq!(rearrange(typed), expected, "{typed}");
         }
     }
 }

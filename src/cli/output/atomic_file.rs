@@ -18,10 +18,13 @@ pub(crate) struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Creates the temporary file. Errors: `Usage` if `file` exists; `what`, such as "a backup", is used in that message.
-    pub(crate) fn create(file: &Path, what: &str) -> Result<Self, Failure> {
+    /// Creates the temporary file. Errors: `Usage` if `file` exists; `subject`, such as "a backup", is used in that message.
+    pub(crate) fn create(file: &Path, subject: &str) -> Result<Self, Failure> {
         if file.exists() {
-            return Err(Failure::usage(format!("{} already exists; {what} does not overwrite files", file.display())));
+            return Err(Failure::usage(format!(
+                "{} already exists; {subject} does not overwrite files",
+                file.display()
+            )));
         }
         Self::begin(file)
     }

@@ -6,12 +6,12 @@ use serde_json::{Value as Json, json};
 use super::Output;
 use crate::{failure::Failure, output};
 
-/// Prints the explanation; `what` is `values` or `documents`.
-pub(crate) fn answer(out: &Output, explanation: &Explanation, what: &str) -> Result<(), Failure> {
-    out.answer(&object(explanation, what), || lines(explanation, what))
+/// Prints the explanation; `noun` is `values` or `documents`.
+pub(crate) fn print(out: &Output, explanation: &Explanation, noun: &str) -> Result<(), Failure> {
+    out.print(&object(explanation, noun), || lines(explanation, noun))
 }
 
-fn object(explanation: &Explanation, what: &str) -> Json {
+fn object(explanation: &Explanation, noun: &str) -> Json {
     let Explanation { access, sorted, keys_examined, values_examined, returned, building } = explanation;
     let access = match access {
         Access::Scan => json!("scan"),
@@ -22,11 +22,11 @@ fn object(explanation: &Explanation, what: &str) -> Json {
     };
     json!({
         "access": access, "sorted_in_memory": sorted, "keys_examined": keys_examined,
-        (format!("{what}_examined")): values_examined, "returned": returned, "building": building,
+        (format!("{noun}_examined")): values_examined, "returned": returned, "building": building,
     })
 }
 
-fn lines(explanation: &Explanation, what: &str) -> String {
+fn lines(explanation: &Explanation, noun: &str) -> String {
     let Explanation { access, sorted, keys_examined, values_examined, returned, building } = explanation;
     let access = match access {
         Access::Scan => "all keys".into(),
@@ -36,7 +36,7 @@ fn lines(explanation: &Explanation, what: &str) -> String {
             format!("index {} (fields used: {fields}, ranges: {ranges}){order}", output::visible(name))
         }
     };
-    let examined = format!("{what} examined");
+    let examined = format!("{noun} examined");
     let mut lines = vec![
         ("reads", access),
         ("sorted in memory", if *sorted { "yes" } else { "no" }.into()),

@@ -14,7 +14,7 @@ use tempfile::SpooledTempFile;
 use super::{Output, time, visible};
 use crate::{failure::Failure, input::table_options::decimal_mark};
 
-/// How many bytes of rows wait in memory, before they go into a file.
+/// How many bytes of rows are buffered in memory before they spill to a file.
 const IN_MEMORY: usize = 16 << 20;
 /// Options that choose another output.
 const OTHER_FORMATS: [&str; 4] = ["raw", "explain", "keys", "null"];
@@ -116,9 +116,9 @@ impl TableFormat {
         })
     }
 
-    /// Prints the list in a result, and says on standard error what it lacks.
-    pub(super) fn print(self, out: &Output, answer: &Value) -> Result<(), Failure> {
-        let items = answer.pointer(self.list_pointer).and_then(Value::as_array);
+    /// Prints the list in a result, and notes on standard error what is missing from it.
+    pub(super) fn print(self, out: &Output, result: &Value) -> Result<(), Failure> {
+        let items = result.pointer(self.list_pointer).and_then(Value::as_array);
         let items = items.ok_or_else(|| Failure::usage("this result is not a list: leave out --csv and --tsv"))?;
         let has_bare_values = self.list_pointer == "/values";
         let writer = Writer::new(self.dialect);
@@ -133,14 +133,14 @@ impl TableFormat {
             printer.print(&placeholder::restore(&row))?;
         }
         printer.finish()?;
-        if let Some(cursor) = answer.get("next_cursor").and_then(Value::as_str).filter(|cursor| !cursor.is_empty()) {
+        if let Some(cursor) = result.get("next_cursor").and_then(Value::as_str).filter(|cursor| !cursor.is_empty()) {
             out.note(&super::more(cursor));
         }
-        if let Some(total) = answer.get("total").and_then(Value::as_u64).filter(|total| *total > items.len() as u64) {
+        if let Some(total) = result.get("total").and_then(Value::as_u64).filter(|total| *total > items.len() as u64) {
             out.note(&format!("{} of {total}; the others with --offset", items.len()));
         }
         for name in ["missing", "unreachable"] {
-            if let Some(list) = answer.get(name).filter(|list| list.get(0).is_some()) {
+            if let Some(list) = result.get(name).filter(|list| list.get(0).is_some()) {
                 out.note(&visible(&format!("{name}: {list}")));
             }
         }
@@ -197,7 +197,7 @@ impl DocumentPrinter {
     }
 }
 
-/// The header of a table depends on all its rows, so they wait in a temporary file.
+/// The header of a table depends on all its rows, so they are spooled to a temporary file.
 pub(crate) struct SpooledTable {
     writer: Writer,
     rows: BufWriter<SpooledTempFile>,
@@ -219,7 +219,7 @@ impl SpooledTable {
     fn finish(self, out: impl Write) -> io::Result<()> {
         let Some(header) = self.writer.header() else { return Ok(()) };
         let mut out = BufWriter::new(out);
-        // Excel reads UTF-8 only after a byte order mark. Other programs stumble over it, so it is left out where possible.
+        // Excel reads UTF-8 only after a byte order mark. It confuses other programs, so it is left out where possible.
         if !self.is_ascii {
             write!(out, "{}", text_file::MARK)?;
         }

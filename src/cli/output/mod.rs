@@ -71,7 +71,7 @@ impl Output {
     }
 
     /// Writes the JSON value, the list in it as a table, or the text, as the user has chosen.
-    pub(crate) fn answer(&self, json: &Value, text: impl FnOnce() -> String) -> Result<(), Failure> {
+    pub(crate) fn print(&self, json: &Value, text: impl FnOnce() -> String) -> Result<(), Failure> {
         match self.table {
             Some(table) => table.print(self, json),
             None => self.line(&if self.json { json.to_string() } else { text() }),
@@ -86,7 +86,7 @@ impl Output {
     /// Writes the result of a write.
     pub(crate) fn written(&self, written: Written) -> Result<(), Failure> {
         let Written { revision, leader_id } = written;
-        self.answer(&json!({ "revision": revision, "leader_id": leader_id }), || match self.in_transaction {
+        self.print(&json!({ "revision": revision, "leader_id": leader_id }), || match self.in_transaction {
             true => Self::pending_commit(revision),
             false => format!("done at revision {revision} (leader: node {leader_id})"),
         })
@@ -101,7 +101,7 @@ impl Output {
     pub(crate) fn list(&self, columns: &[&str], list: List) -> Result<(), Failure> {
         let List { items, rows, next_cursor, revision } = list;
         let json = json!({ "items": items, "next_cursor": next_cursor, "revision": revision });
-        self.answer(&json, || {
+        self.print(&json, || {
             let mut text = if rows.is_empty() { "none".into() } else { table(columns, rows) };
             if !next_cursor.is_empty() {
                 text.push_str(&format!("\n\n{}", more(&next_cursor)));
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_base64_in_json() {
+    fn binary_values_are_base64_in_json() {
         let mut object = Map::new();
         put_bytes(&mut object, "value", b"text");
         put_bytes(&mut object, "content", &[0xff]);

@@ -38,7 +38,7 @@ impl Owner {
     }
 
     /// When run as root, changes the owner of the files that the command wrote. Passes the command's result through.
-    pub(crate) fn hand_over<T>(&self, out: &Output, result: Result<T, Failure>) -> Result<T, Failure> {
+    pub(crate) fn chown_after<T>(&self, out: &Output, result: Result<T, Failure>) -> Result<T, Failure> {
         if !rustix::process::geteuid().is_root() || self.uid == 0 {
             return result;
         }
@@ -61,10 +61,10 @@ impl Owner {
         }
         // A failed command leaves its lock file. It may also have refused a directory that is not a node's, whose files must
         // stay as they are.
-        let is_ours = |path: &&PathBuf| {
+        let is_written_by_us = |path: &&PathBuf| {
             if has_succeeded { !path.ends_with("lost+found") } else { !self.entries_before.contains(*path) }
         };
-        entries(&self.data)?.iter().filter(is_ours).try_for_each(|path| self.chown_tree(path))
+        entries(&self.data)?.iter().filter(is_written_by_us).try_for_each(|path| self.chown_tree(path))
     }
 
     /// Recursively changes the owner of root's files, without following links. A directory is changed after its content,

@@ -18,7 +18,7 @@ struct Collector {
     headers: HeaderMap,
     timeout: Duration,
     /// The CA to trust instead of the system's, as PEM.
-    authority: Option<Vec<u8>>,
+    ca: Option<Vec<u8>>,
     identity: Option<ClientIdentity>,
 }
 
@@ -41,10 +41,10 @@ pub(super) fn build(variables: &mut Variables, runtime: &Runtime) -> Result<Span
         url: if is_grpc { grpc_url(variables) } else { http_url(variables)? },
         headers: headers(variables),
         timeout: timeout(variables),
-        authority: pem(variables, "CERTIFICATE")?,
+        ca: pem(variables, "CERTIFICATE")?,
         identity: identity(variables)?,
     };
-    if !collector.is_secure() && (collector.authority.is_some() || collector.identity.is_some()) {
+    if !collector.is_secure() && (collector.ca.is_some() || collector.identity.is_some()) {
         variables.ignore("OTEL_EXPORTER_OTLP_*CERTIFICATE", "the endpoint does not use https://");
     }
     let exporter = if is_grpc { collector.by_grpc(runtime) } else { collector.by_http() };
@@ -59,8 +59,8 @@ impl Collector {
     fn by_grpc(self, runtime: &Runtime) -> Result<SpanExporter, Box<dyn Error>> {
         let mut exporter = SpanExporter::builder().with_tonic().with_endpoint(&self.url).with_timeout(self.timeout);
         if self.is_secure() {
-            let mut tls = match self.authority {
-                Some(authority) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority)),
+            let mut tls = match self.ca {
+                Some(ca) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)),
                 None => ClientTlsConfig::new().with_enabled_roots(),
             };
             if let Some(ClientIdentity { certificate, key }) = self.identity {
@@ -74,8 +74,8 @@ impl Collector {
 
     fn by_http(self) -> Result<SpanExporter, Box<dyn Error>> {
         let mut client = reqwest::blocking::Client::builder().timeout(self.timeout).default_headers(self.headers);
-        if let Some(authority) = self.authority {
-            client = client.tls_certs_only(reqwest::Certificate::from_pem_bundle(&authority)?);
+        if let Some(ca) = self.ca {
+            client = client.tls_certs_only(reqwest::Certificate::from_pem_bundle(&ca)?);
         }
         if let Some(ClientIdentity { certificate, key }) = self.identity {
             client = client.identity(reqwest::Identity::from_pem(&[certificate, key].join(&b'\n'))?);
@@ -123,7 +123,7 @@ fn timeout(variables: &mut Variables) -> Duration {
     let exporter_variable = variables.exporter_variable("TIMEOUT");
     let mut limit_ms = |name: &str, default_ms| match variables.number(name, 0..=u32::MAX) {
         Some(0) => u32::MAX,
-        given => given.unwrap_or(default_ms),
+        configured => configured.unwrap_or(default_ms),
     };
     Duration::from_millis(limit_ms(&exporter_variable, 10_000).min(limit_ms("OTEL_BSP_EXPORT_TIMEOUT", 30_000)).into())
 }
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shorter_timeout_counts_and_zero_is_none() {
+    fn the_shorter_timeout_wins_and_zero_means_none() {
         let timeout_ms = |export, batch| {
             let set = [("OTEL_EXPORTER_OTLP_TIMEOUT", export), ("OTEL_BSP_EXPORT_TIMEOUT", batch)];
             timeout(&mut Variables::of(&set)).as_millis()

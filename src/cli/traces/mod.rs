@@ -37,7 +37,7 @@ impl Traces {
         let mut variables = Variables::from_env();
         let started = is_enabled(&mut variables).then(|| Self::export(&mut variables, service, attributes));
         variables.warnings.iter().for_each(|warning| warn(warning));
-        started?.inspect_err(|why| warn(&format!("no traces are sent: {why}"))).ok()
+        started?.inspect_err(|reason| warn(&format!("no traces are sent: {reason}"))).ok()
     }
 
     fn export(variables: &mut Variables, service: &'static str, attributes: Vec<KeyValue>) -> Result<Self, String> {

@@ -40,8 +40,8 @@ pub(super) fn build(variables: &mut Variables, exporter: SpanExporter, resource:
 
 /// The binary's own attributes, replaced by those of `OTEL_RESOURCE_ATTRIBUTES`, and those by `OTEL_SERVICE_NAME`.
 pub(super) fn resource(variables: &mut Variables, service: &'static str, attributes: Vec<KeyValue>) -> Resource {
-    let given: Option<Vec<_>> = variables.pairs("OTEL_RESOURCE_ATTRIBUTES").into_iter().collect();
-    if given.is_none() {
+    let attributes_from_env: Option<Vec<_>> = variables.pairs("OTEL_RESOURCE_ATTRIBUTES").into_iter().collect();
+    if attributes_from_env.is_none() {
         variables.ignore("OTEL_RESOURCE_ATTRIBUTES", "it must have the form key=value,key=value; write a comma as %2C");
     }
     Resource::builder_empty()
@@ -49,15 +49,15 @@ pub(super) fn resource(variables: &mut Variables, service: &'static str, attribu
         .with_service_name(service)
         .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
         .with_attributes(attributes)
-        .with_attributes(given.into_iter().flatten().map(|(key, value)| KeyValue::new(key, value)))
+        .with_attributes(attributes_from_env.into_iter().flatten().map(|(key, value)| KeyValue::new(key, value)))
         .with_attributes(variables.get("OTEL_SERVICE_NAME").map(|name| KeyValue::new("service.name", name.to_owned())))
         .build()
 }
 
 fn sampler(variables: &mut Variables) -> Sampler {
     let name = variables.choice("OTEL_TRACES_SAMPLER", &SAMPLERS).unwrap_or("parentbased_always_on");
-    let of_root = name.strip_prefix("parentbased_");
-    let sampler = match of_root.unwrap_or(name) {
+    let root_sampler = name.strip_prefix("parentbased_");
+    let sampler = match root_sampler.unwrap_or(name) {
         "traceidratio" => {
             Sampler::TraceIdRatioBased(variables.number("OTEL_TRACES_SAMPLER_ARG", 0.0..=1.0).unwrap_or(1.0))
         }
@@ -66,7 +66,7 @@ fn sampler(variables: &mut Variables) -> Sampler {
             if always == "always_on" { Sampler::AlwaysOn } else { Sampler::AlwaysOff }
         }
     };
-    if of_root.is_some() { Sampler::ParentBased(Box::new(sampler)) } else { sampler }
+    if root_sampler.is_some() { Sampler::ParentBased(Box::new(sampler)) } else { sampler }
 }
 
 /// The defaults are those of the specification.

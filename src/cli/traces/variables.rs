@@ -29,18 +29,18 @@ impl Variables {
 
     /// The variable with a setting of the exporter: the one for traces if it is set, or else the one for all signals.
     pub(super) fn exporter_variable(&self, setting: &str) -> String {
-        let of_traces = format!("OTEL_EXPORTER_OTLP_TRACES_{setting}");
-        if self.get(&of_traces).is_some() { of_traces } else { format!("OTEL_EXPORTER_OTLP_{setting}") }
+        let traces_variable = format!("OTEL_EXPORTER_OTLP_TRACES_{setting}");
+        if self.get(&traces_variable).is_some() { traces_variable } else { format!("OTEL_EXPORTER_OTLP_{setting}") }
     }
 
     /// Warns that a variable, or a part of it, has no effect.
-    pub(super) fn ignore(&mut self, what: impl Display, why: impl Display) {
-        self.warnings.push(format!("{what} is ignored: {why}"));
+    pub(super) fn ignore(&mut self, subject: impl Display, reason: impl Display) {
+        self.warnings.push(format!("{subject} is ignored: {reason}"));
     }
 
-    pub(super) fn ignore_if_set(&mut self, name: &str, why: &str) {
+    pub(super) fn ignore_if_set(&mut self, name: &str, reason: &str) {
         if self.get(name).is_some() {
-            self.ignore(name, why);
+            self.ignore(name, reason);
         }
     }
 

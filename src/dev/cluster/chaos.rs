@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{task::JoinSet, time::sleep};
 
-use super::{Done, Supervisor};
+use super::{Outcome, Supervisor};
 use crate::{Error, Result, request::time, schedule::Schedule};
 
 /// A schedule that is being followed, until this is dropped.
@@ -19,7 +19,7 @@ impl Supervisor {
         seed: u64,
         faults: Vec<String>,
         outage_ms: Option<u64>,
-    ) -> Result<Done> {
+    ) -> Result<Outcome> {
         let mut state = self.state();
         if let Some(Chaos { seed, .. }) = state.chaos {
             return Err(Error::Invalid(format!("chaos with seed {seed} is running; end it with `meshstore dev heal`")));
@@ -30,9 +30,9 @@ impl Supervisor {
         let mut task = JoinSet::new();
         task.spawn(Arc::clone(self).follow(schedule));
         state.chaos = Some(Chaos { seed, task });
-        let what = format!("began the schedule of seed {seed}");
-        state.record(Some(format!("chaos --seed {seed}{choice}{outage}")), what.clone());
-        Ok(Done { what, nodes: state.ids() })
+        let description = format!("began the schedule of seed {seed}");
+        state.record(Some(format!("chaos --seed {seed}{choice}{outage}")), description.clone());
+        Ok(Outcome { description, nodes: state.ids() })
     }
 
     /// No fault of the schedule is injected after this. The last one is not healed.

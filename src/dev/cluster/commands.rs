@@ -138,17 +138,17 @@ impl Supervisor {
     pub(super) async fn run(&self, command: &mut Command, tolerated: &[i32]) -> Result<()> {
         let output =
             command.stdin(Stdio::null()).kill_on_drop(true).output().await.map_err(cannot("run", &self.binary))?;
-        let said = String::from_utf8_lossy(&[output.stderr, output.stdout].concat())
+        let message = String::from_utf8_lossy(&[output.stderr, output.stdout].concat())
             .trim()
             .trim_start_matches("error: ")
             .to_owned();
         match output.status.code() {
             Some(code) if code == 0 || tolerated.contains(&code) => Ok(()),
-            _ if said.is_empty() => {
+            _ if message.is_empty() => {
                 Err(Error::Failed(format!("{} has ended ({})", self.binary.display(), output.status)))
             }
-            Some(2) => Err(Error::Invalid(said)),
-            _ => Err(Error::Failed(said)),
+            Some(2) => Err(Error::Invalid(message)),
+            _ => Err(Error::Failed(message)),
         }
     }
 }

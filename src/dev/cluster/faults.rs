@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 use rustix::process::Signal;
 
 use super::{
-    Done, PATIENCE, Supervisor,
-    selection::{ids_of, named, named_nodes, parties_of},
+    NODE_TIMEOUT, Outcome, Supervisor,
+    selection::{format_nodes, format_parties, ids_of, parties_of},
     state::{Member, State},
 };
 use crate::{
@@ -25,10 +25,10 @@ const MIN_PACKET_BYTES: u64 = 256;
 const MAX_PACKET_BYTES: u64 = 9_000;
 const MAX_FREE_MIB: u64 = 1 << 20;
 /// How long nodes may take to notice that their free space has changed. They measure it every second.
-const SPACE_TIME: Duration = Duration::from_secs(10);
+const SPACE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Supervisor {
-    pub(super) async fn inject(&self, fault: &Fault) -> Result<Done> {
+    pub(super) async fn inject(&self, fault: &Fault) -> Result<Outcome> {
         check_limits(fault)?;
         let groups = match fault {
             Fault::Partition { groups, .. } if shape_of(groups).is_some() => Vec::new(),
@@ -49,34 +49,34 @@ impl Supervisor {
             | Fault::DropAnswers { nodes, .. } => vec![parties_of(&self.select(nodes).await?)],
         };
         let ids = groups.first().map_or_else(|| self.state().ids(), |first| ids_of(first));
-        let what = strike(&mut self.state(), &self.layout, fault, groups)?;
-        self.enact(fault.to_string(), &what).await?;
+        let description = apply_fault(&mut self.state(), &self.layout, fault, groups)?;
+        self.record_and_confirm(fault.to_string(), &description).await?;
         match fault {
             Fault::Restart { .. } => self.restart(&ids).await?,
             Fault::FillDisk { .. } => self.wait_for_space(&ids, true).await,
             _ => {}
         }
-        Ok(Done { what, nodes: ids })
+        Ok(Outcome { description, nodes: ids })
     }
 
-    pub(super) async fn resume(&self, nodes: &str) -> Result<Done> {
+    pub(super) async fn resume(&self, nodes: &str) -> Result<Outcome> {
         let selected = self.select(nodes).await?;
         let mut ids = self.state().running(&selected)?;
         ids.retain(|id| !self.state().each(&[*id]).any(Member::is_awake));
         if ids.is_empty() {
             return Err(Error::Invalid(format!(
                 "not paused: {}; `meshstore dev resume all` resumes every paused node",
-                named_nodes(&selected)
+                format_nodes(&selected)
             )));
         }
         self.state().signal(&ids, Signal::CONT);
-        let what = format!("resumed {}", named_nodes(&ids));
-        self.enact(format!("resume {nodes}"), &what).await?;
-        Ok(Done { what, nodes: ids })
+        let description = format!("resumed {}", format_nodes(&ids));
+        self.record_and_confirm(format!("resume {nodes}"), &description).await?;
+        Ok(Outcome { description, nodes: ids })
     }
 
     /// Ends all faults, starts the nodes that are down, and waits until all are ready.
-    pub(super) async fn heal(&self) -> Result<Done> {
+    pub(super) async fn heal(&self) -> Result<Outcome> {
         let ids = self.state().ids();
         self.state().clear_faults();
         self.state().record(Some("heal".into()), "ended all faults".into());
@@ -84,10 +84,10 @@ impl Supervisor {
         self.start_nodes(&ids)?;
         self.wait_until_ready(&ids).await?;
         self.wait_for_space(&ids, false).await;
-        Ok(Done { what: "ended all faults; every node is ready".into(), nodes: ids })
+        Ok(Outcome { description: "ended all faults; every node is ready".into(), nodes: ids })
     }
 
-    /// One after the other, as an operator would. Those that are down come first, since the others may need them for a majority.
+    /// Restarts nodes one at a time, as an operator would. Those that are down come first, since the others may need them for a majority.
     async fn restart(&self, ids: &[u64]) -> Result<()> {
         let (down, running): (Vec<u64>, Vec<u64>) = ids.iter().partition(|id| !self.state().runs(**id));
         self.start_nodes(&down)?;
@@ -108,29 +108,29 @@ impl Supervisor {
         self.wait_until_terminated(ids).await;
     }
 
-    /// Waits for those of these nodes that have got SIGTERM, and kills them if they take too long.
+    /// Waits for the nodes among these that were sent SIGTERM, and kills them if they take too long.
     async fn wait_until_terminated(&self, ids: &[u64]) {
-        let lingers = |member: &Member| member.is_terminating && member.process.is_some();
-        self.wait_for(PATIENCE, |state| (!state.each(ids).any(lingers)).then_some(())).await;
-        self.state().each_mut(ids).filter(|member| lingers(member)).for_each(|member| member.process = None);
+        let is_still_running = |member: &Member| member.is_terminating && member.process.is_some();
+        self.wait_for(NODE_TIMEOUT, |state| (!state.each(ids).any(is_still_running)).then_some(())).await;
+        self.state().each_mut(ids).filter(|member| is_still_running(member)).for_each(|member| member.process = None);
     }
 
-    /// Records a change, and waits until every node that is awake has its faults.
-    async fn enact(&self, command: String, what: &str) -> Result<()> {
-        self.state().record(Some(command), what.into());
+    /// Records a change, and waits until every running, unpaused node has confirmed its faults.
+    async fn record_and_confirm(&self, command: String, description: &str) -> Result<()> {
+        self.state().record(Some(command), description.into());
         self.state().send_faults();
         let is_current = |member: &Member| !member.is_awake() || member.report().is_some();
-        let confirmed = self.wait_for(PATIENCE, |state| state.members.values().all(is_current).then_some(())).await;
+        let confirmed = self.wait_for(NODE_TIMEOUT, |state| state.members.values().all(is_current).then_some(())).await;
         confirmed.ok_or_else(|| {
-            Error::Failed(format!("{what}, but a node has not confirmed it; see `meshstore dev status`"))
+            Error::Failed(format!("{description}, but a node has not confirmed it; see `meshstore dev status`"))
         })
     }
 
     /// Gives up without an error: the real disk may be full, too.
-    async fn wait_for_space(&self, ids: &[u64], is_lacking: bool) {
+    async fn wait_for_space(&self, ids: &[u64], lacks_space: bool) {
         let has_noticed =
-            |state: &State| state.each(ids).filter_map(Member::report).all(|report| report.lacks_space == is_lacking);
-        self.wait_for(SPACE_TIME, |state| has_noticed(state).then_some(())).await;
+            |state: &State| state.each(ids).filter_map(Member::report).all(|report| report.lacks_space == lacks_space);
+        self.wait_for(SPACE_CHECK_TIMEOUT, |state| has_noticed(state).then_some(())).await;
     }
 }
 
@@ -159,23 +159,23 @@ fn check_limits(fault: &Fault) -> Result<()> {
     Err(Error::Invalid(format!("{}: {rule}", fault.name())))
 }
 
-/// Changes the state for a fault of these groups, of which only a partition has several, and says what it has done.
-fn strike(state: &mut State, layout: &Layout, fault: &Fault, groups: Vec<Vec<Party>>) -> Result<String> {
+/// Applies a fault to the state, and returns a description of it. Only a partition has more than one group.
+fn apply_fault(state: &mut State, layout: &Layout, fault: &Fault, groups: Vec<Vec<Party>>) -> Result<String> {
     let parties = groups.concat();
     let ids = &ids_of(&parties);
-    let nodes = named_nodes(ids);
+    let nodes = format_nodes(ids);
     let mut change =
         |change: &dyn Fn(&mut NodeFaults)| state.each_mut(ids).for_each(|member| change(&mut member.faults));
     Ok(match *fault {
         Fault::Kill { .. } => {
             let ids = state.running(ids)?;
             state.kill(&ids);
-            format!("killed {}", named_nodes(&ids))
+            format!("killed {}", format_nodes(&ids))
         }
         Fault::Pause { .. } => {
             let ids = state.running(ids)?;
             state.signal(&ids, Signal::STOP);
-            format!("paused {}", named_nodes(&ids))
+            format!("paused {}", format_nodes(&ids))
         }
         Fault::Delay { ms, .. } => {
             ids.iter().for_each(|id| state.links.delay(*id, Duration::from_millis(ms)));
@@ -204,15 +204,18 @@ fn strike(state: &mut State, layout: &Layout, fault: &Fault, groups: Vec<Vec<Par
         Fault::Throttle { bits_per_second, .. } => {
             parties.iter().for_each(|party| state.links.throttle(*party, bits_per_second));
             match bits_per_second {
-                0 => format!("ended the bandwidth limit of {}", named(&parties)),
-                _ => format!("limited each link of {} to {} each way", named(&parties), rate(bits_per_second)),
+                0 => format!("ended the bandwidth limit of {}", format_parties(&parties)),
+                _ => format!("limited each link of {} to {} each way", format_parties(&parties), rate(bits_per_second)),
             }
         }
         Fault::DropPackets { larger_than, .. } => {
             parties.iter().for_each(|party| state.links.drop_packets(*party, larger_than));
             match larger_than {
-                0 => format!("ended the packet size limit of {}", named(&parties)),
-                _ => format!("made the links of {} drop packets larger than {larger_than} bytes", named(&parties)),
+                0 => format!("ended the packet size limit of {}", format_parties(&parties)),
+                _ => format!(
+                    "made the links of {} drop packets larger than {larger_than} bytes",
+                    format_parties(&parties)
+                ),
             }
         }
         Fault::HangDisk { .. } => {
@@ -247,7 +250,7 @@ fn shape_of(lists: &[String]) -> Option<&'static str> {
 
 fn cut_shape(links: &mut Links, shape: &str, all: &[Party], one_way: bool) -> Result<String> {
     let (smaller_half, larger_half) = all.split_at(all.len() / 2);
-    let what = match shape {
+    let description = match shape {
         "halves" => return cut_groups(links, vec![smaller_half.into(), larger_half.into()], all, one_way),
         _ if one_way || all.len() < 3 => {
             return Err(Error::Invalid(format!("a {shape} needs three nodes or more, and cannot be one-way")));
@@ -259,15 +262,20 @@ fn cut_shape(links: &mut Links, shape: &str, all: &[Party], one_way: bool) -> Re
         _ => {
             links.bridge(all);
             let (middle, rest) = larger_half.split_at(1);
-            format!("cut {} off from {}; both reach {}", named(smaller_half), named(rest), named(middle))
+            format!(
+                "cut {} off from {}; both reach {}",
+                format_parties(smaller_half),
+                format_parties(rest),
+                format_parties(middle)
+            )
         }
     };
-    Ok(what)
+    Ok(description)
 }
 
 /// Cuts groups from each other; a single one from the other nodes.
 fn cut_groups(links: &mut Links, mut groups: Vec<Vec<Party>>, all: &[Party], one_way: bool) -> Result<String> {
-    let refuse = |why: &str| Err(Error::Invalid(why.into()));
+    let refuse = |reason: &str| Err(Error::Invalid(reason.into()));
     if let [only] = groups.as_slice() {
         groups.push(all.iter().copied().filter(|node| !only.contains(node)).collect());
     }
@@ -275,22 +283,22 @@ fn cut_groups(links: &mut Links, mut groups: Vec<Vec<Party>>, all: &[Party], one
     if BTreeSet::from_iter(&parties).len() < parties.len() {
         return refuse("the groups of a partition overlap; name each node once");
     }
-    let what = match groups.as_slice() {
+    let description = match groups.as_slice() {
         _ if groups.len() < 2 || groups.iter().any(Vec::is_empty) => {
             return refuse(
                 "nobody is on the other side of this partition; name two groups, like `1 2,3` or `all clients`",
             );
         }
-        [from, to] if one_way => format!("cut the way from {} to {}", named(from), named(to)),
+        [from, to] if one_way => format!("cut the way from {} to {}", format_parties(from), format_parties(to)),
         _ if one_way => {
             return refuse("a one-way partition has at most two groups: who sends, and who does not hear it");
         }
-        [one, other] => format!("cut {} off from {}", named(one), named(other)),
-        _ => format!("cut apart: {}", groups.iter().map(|group| named(group)).collect::<Vec<_>>().join("; ")),
+        [one, other] => format!("cut {} off from {}", format_parties(one), format_parties(other)),
+        _ => format!("cut apart: {}", groups.iter().map(|group| format_parties(group)).collect::<Vec<_>>().join("; ")),
     };
     let senders = if one_way { 1 } else { groups.len() };
     for from in groups.iter().take(senders) {
         groups.iter().filter(|to| *to != from).for_each(|to| links.cut_one_way(from, to));
     }
-    Ok(what)
+    Ok(description)
 }

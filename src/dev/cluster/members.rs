@@ -1,7 +1,7 @@
 //! Adds and removes nodes.
 
 use super::{
-    Done, PATIENCE, Supervisor,
+    NODE_TIMEOUT, Outcome, Supervisor,
     state::{Member, State},
 };
 use crate::{Error, Result, layout::MAX_ID};
@@ -11,8 +11,8 @@ const NOT_FOUND: i32 = 3;
 
 impl Supervisor {
     /// Starts a new node on the side of the leader, and waits until it is a voter.
-    pub(super) async fn add(&self, id: Option<u64>) -> Result<Done> {
-        let id = self.enrol(id, self.leader().await?)?;
+    pub(super) async fn add(&self, id: Option<u64>) -> Result<Outcome> {
+        let id = self.register_member(id, self.leader().await?)?;
         if let Err(error) = self.join(id).await {
             let mut state = self.state();
             if !state.runs(id) && state.members.get(&id).is_some_and(|member| !member.has_joined) {
@@ -20,12 +20,12 @@ impl Supervisor {
             }
             return Err(error);
         }
-        let what = format!("added node {id}");
-        self.state().record(Some(format!("add {id}")), what.clone());
-        Ok(Done { what, nodes: vec![id] })
+        let description = format!("added node {id}");
+        self.state().record(Some(format!("add {id}")), description.clone());
+        Ok(Outcome { description, nodes: vec![id] })
     }
 
-    fn enrol(&self, id: Option<u64>, leader: u64) -> Result<u64> {
+    fn register_member(&self, id: Option<u64>, leader: u64) -> Result<u64> {
         let mut state = self.state();
         let is_used = |id: &u64| state.members.contains_key(id) || self.layout.is_removed(*id);
         let id = id.unwrap_or_else(|| (1..=MAX_ID).rfind(is_used).unwrap_or(0) + 1);
@@ -39,7 +39,7 @@ impl Supervisor {
         }
         let addresses = self.layout.add(id, &mut state.claims)?;
         state.members.insert(id, Member::new(addresses));
-        state.links.place_beside(id, leader);
+        state.links.copy_partitions(id, leader);
         state.send_faults();
         Ok(id)
     }
@@ -47,18 +47,18 @@ impl Supervisor {
     async fn join(&self, id: u64) -> Result<()> {
         self.issue_certificates(&[id]).await?;
         self.start_nodes(&[id])?;
-        let outcome = |state: &State| match state.crash_among(&[id]) {
+        let outcome = |state: &State| match state.first_crash(&[id]) {
             Some(crash) => Some(Err(Error::Failed(crash))),
             None => state.quorum()?.reports.get(&id)?.voters.contains(&id).then_some(Ok(())),
         };
-        self.wait_for(PATIENCE, outcome).await.unwrap_or_else(|| {
+        self.wait_for(NODE_TIMEOUT, outcome).await.unwrap_or_else(|| {
             let log = self.layout.log(id);
             Err(Error::Failed(format!("node {id} is no voter yet, and goes on trying; see {}", log.display())))
         })
     }
 
     /// Removes a node from the cluster permanently, and ends its process. Its data stays.
-    pub(super) async fn remove(&self, node: &str) -> Result<Done> {
+    pub(super) async fn remove(&self, node: &str) -> Result<Outcome> {
         let [id] = self.select(node).await?[..] else {
             return Err(Error::Invalid("nodes are removed one at a time; name one".into()));
         };
@@ -66,17 +66,17 @@ impl Supervisor {
         let set_leaving = |is_leaving| self.state().each_mut(&[id]).for_each(|member| member.is_leaving = is_leaving);
         set_leaving(true);
         let mut command = self.command();
-        let is_gone = |state: &State| (!state.members.contains_key(&id)).then_some(());
+        let is_removed = |state: &State| (!state.members.contains_key(&id)).then_some(());
         let removed = tokio::select! {
             removed = self.run(command.args(["member", "remove", &id.to_string()]), &[NOT_FOUND]) => removed,
             // The response may be dropped.
-            Some(()) = self.wait_for(PATIENCE, is_gone) => Ok(()),
+            Some(()) = self.wait_for(NODE_TIMEOUT, is_removed) => Ok(()),
         };
         set_leaving(false);
         removed.map_err(|error| {
             Error::Failed(format!("{error}\nA removal is a call of a client, so faults hit it, too."))
         })?;
         self.state().forget(id, &self.layout);
-        Ok(Done { what: format!("removed node {id}"), nodes: vec![id] })
+        Ok(Outcome { description: format!("removed node {id}"), nodes: vec![id] })
     }
 }

@@ -30,7 +30,7 @@ use self::state::State;
 use crate::{Answer, Error, Event, Options, Request, Result, Status, control, directory::Directory, layout::Layout};
 
 /// How long nodes have to start, stop, join, or catch up.
-const PATIENCE: Duration = Duration::from_secs(60);
+const NODE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a request checks whether it is done. It polls, because the exit of a process wakes no task here.
 const WAIT_INTERVAL: Duration = Duration::from_millis(5);
 /// How often the nodes are polled between requests.
@@ -42,7 +42,7 @@ pub struct Cluster {
     /// Ends the server of requests when dropped.
     serving: Option<oneshot::Sender<()>>,
     server: JoinSet<()>,
-    is_kept: bool,
+    is_persistent: bool,
     _directory: Directory,
 }
 
@@ -57,8 +57,8 @@ pub(crate) struct Supervisor {
 
 /// What a request has done.
 #[derive(Default)]
-struct Done {
-    what: String,
+struct Outcome {
+    description: String,
     nodes: Vec<u64>,
 }
 
@@ -80,10 +80,10 @@ impl Cluster {
             supervisor: Arc::clone(&supervisor),
             serving: Some(serving),
             server: JoinSet::new(),
-            is_kept: options.data.is_some(),
+            is_persistent: options.data.is_some(),
             _directory: directory,
         };
-        supervisor.bring_up(options).await?;
+        supervisor.start_cluster(options).await?;
         tokio::spawn(Arc::clone(&supervisor).watch());
         cluster.server.spawn(control::serve(listener, supervisor, async { drop(stopped.await) }));
         Ok(cluster)
@@ -123,7 +123,7 @@ impl Cluster {
     pub async fn stop(mut self) {
         self.serving = None;
         self.supervisor.state().begin_stop();
-        if self.is_kept {
+        if self.is_persistent {
             let ids = self.supervisor.state().ids();
             self.supervisor.terminate(&ids).await;
         }
@@ -143,11 +143,11 @@ impl Drop for Cluster {
 
 impl Supervisor {
     pub(crate) async fn handle(self: Arc<Self>, request: Request) -> Result<Answer> {
-        let Done { what, nodes } = match request {
-            Request::Status => Done::default(),
+        let Outcome { description, nodes } = match request {
+            Request::Status => Outcome::default(),
             Request::Leader => {
                 let id = self.leader().await?;
-                Done { what: format!("node {id} leads"), nodes: vec![id] }
+                Outcome { description: format!("node {id} leads"), nodes: vec![id] }
             }
             Request::Inject(fault) => self.inject(&fault).await?,
             Request::Resume { nodes } => self.resume(&nodes).await?,
@@ -160,13 +160,13 @@ impl Supervisor {
             Request::Remove { node } => self.remove(&node).await?,
             Request::Stop => {
                 self.stop_requested.notify_one();
-                Done { what: "the cluster has stopped".into(), nodes: self.state().ids() }
+                Outcome { description: "the cluster has stopped".into(), nodes: self.state().ids() }
             }
         };
-        Ok(Answer { done: what, nodes, status: self.status() })
+        Ok(Answer { done: description, nodes, status: self.status() })
     }
 
-    async fn bring_up(&self, options: &Options) -> Result<()> {
+    async fn start_cluster(&self, options: &Options) -> Result<()> {
         let ids = self.state().ids();
         let is_new = !ids.iter().any(|id| self.layout.has_data(*id));
         self.issue_certificates(&ids).await?;
@@ -214,11 +214,11 @@ impl Supervisor {
         state
     }
 
-    /// Waits until `look` finds something; `None` if it has not within `limit`.
-    async fn wait_for<T>(&self, limit: Duration, look: impl Fn(&State) -> Option<T>) -> Option<T> {
+    /// Waits until `check` finds something; `None` if it has not within `limit`.
+    async fn wait_for<T>(&self, limit: Duration, check: impl Fn(&State) -> Option<T>) -> Option<T> {
         let end = Instant::now() + limit;
         loop {
-            let found = look(&self.state());
+            let found = check(&self.state());
             if found.is_some() || Instant::now() > end {
                 return found;
             }
@@ -228,16 +228,16 @@ impl Supervisor {
 
     /// Waits until these nodes are ready, and follow the same leader. Errors: one has ended, or the time is over.
     async fn wait_until_ready(&self, ids: &[u64]) -> Result<()> {
-        let outcome = self.wait_for(PATIENCE, |state| match state.crash_among(ids) {
+        let outcome = self.wait_for(NODE_TIMEOUT, |state| match state.first_crash(ids) {
             Some(crash) => Some(Err(Error::Failed(crash))),
             None => state.not_ready(ids).is_empty().then_some(Ok(())),
         });
         outcome.await.unwrap_or_else(|| {
-            let late = selection::named_nodes(&self.state().not_ready(ids));
+            let not_ready = selection::format_nodes(&self.state().not_ready(ids));
             let logs = self.layout.directory.display();
             Err(Error::Failed(format!(
-                "not ready after {} s: {late}; see the logs in {logs}, which stay only with --data",
-                PATIENCE.as_secs()
+                "not ready after {} s: {not_ready}; see the logs in {logs}, which stay only with --data",
+                NODE_TIMEOUT.as_secs()
             )))
         })
     }

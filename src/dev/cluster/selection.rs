@@ -17,8 +17,8 @@ impl Supervisor {
             None => Some(Err("no majority of the nodes runs and is connected")),
         });
         let outcome = outcome.await.unwrap_or(Err("no election has succeeded"));
-        outcome.map_err(|why| {
-            Error::Unavailable(format!("there is no leader: {why}; see `meshstore dev status` and `heal`"))
+        outcome.map_err(|reason| {
+            Error::Unavailable(format!("there is no leader: {reason}; see `meshstore dev status` and `heal`"))
         })
     }
 
@@ -53,7 +53,7 @@ impl Supervisor {
                 return Err(Error::Invalid("the leader has no follower".into()));
             }
             if ids.is_empty() {
-                let known = named_nodes(&all);
+                let known = format_nodes(&all);
                 return Err(Error::Invalid(format!(
                     "{word:?} names no node: the cluster has {known}. Write ids, leader, follower, followers or all"
                 )));
@@ -81,15 +81,15 @@ pub(super) fn ids_of(parties: &[Party]) -> Vec<u64> {
 }
 
 /// `node 2`, or `nodes 1, 3`.
-pub(super) fn named_nodes(ids: &[u64]) -> String {
+pub(super) fn format_nodes(ids: &[u64]) -> String {
     let list: Vec<_> = ids.iter().map(u64::to_string).collect();
     format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, list.join(", "))
 }
 
-pub(super) fn named(parties: &[Party]) -> String {
+pub(super) fn format_parties(parties: &[Party]) -> String {
     match (ids_of(parties).as_slice(), parties.contains(&Party::Clients)) {
         ([], _) => "the clients".into(),
-        (ids, true) => format!("{} and the clients", named_nodes(ids)),
-        (ids, false) => named_nodes(ids),
+        (ids, true) => format!("{} and the clients", format_nodes(ids)),
+        (ids, false) => format_nodes(ids),
     }
 }

@@ -12,7 +12,7 @@ use meshstore_api::model::millis;
 use rustix::process::Signal;
 use tokio::{sync::broadcast, time::Instant};
 
-use super::{chaos::Chaos, selection::named_nodes};
+use super::{chaos::Chaos, selection::format_nodes};
 use crate::{
     Error, Event, Link, Links, NodeFaults, Party, Port, Process, Result,
     channel::Report,
@@ -121,7 +121,7 @@ impl State {
     pub(super) fn running(&self, ids: &[u64]) -> Result<Vec<u64>> {
         let running: Vec<u64> = ids.iter().copied().filter(|id| self.runs(*id)).collect();
         if running.is_empty() {
-            return Err(Error::Invalid(format!("not running: {}; see `meshstore dev restart`", named_nodes(ids))));
+            return Err(Error::Invalid(format!("not running: {}; see `meshstore dev restart`", format_nodes(ids))));
         }
         Ok(running)
     }
@@ -195,10 +195,10 @@ impl State {
     fn has_healthy_majority(&self) -> bool {
         let healthy: Vec<u64> =
             self.members.iter().filter(|(_, member)| member.is_healthy()).map(|(id, _)| *id).collect();
-        let is_sound = |id, other| Link { bits_per_second: None, ..self.links.link(id, other) } == Link::default();
+        let is_intact = |id, other| Link { bits_per_second: None, ..self.links.link(id, other) } == Link::default();
         healthy.iter().any(|id| {
-            let reached = healthy.iter().filter(|other| *other == id || is_sound(*id, Party::Node(**other)));
-            is_sound(*id, Party::Clients) && reached.count() > self.members.len() / 2
+            let reached = healthy.iter().filter(|other| *other == id || is_intact(*id, Party::Node(**other)));
+            is_intact(*id, Party::Clients) && reached.count() > self.members.len() / 2
         })
     }
 
@@ -214,7 +214,7 @@ impl State {
         ids.iter().copied().filter(|id| self.reaches_majority(*id) && is_late(id)).collect()
     }
 
-    pub(super) fn crash_among(&self, ids: &[u64]) -> Option<String> {
+    pub(super) fn first_crash(&self, ids: &[u64]) -> Option<String> {
         self.each(ids).find_map(|member| member.crash.clone())
     }
 
@@ -232,7 +232,7 @@ impl State {
             let Some(status) = member.process.as_mut().and_then(Process::exit_status) else { continue };
             member.process = None;
             if !member.is_terminating && !member.is_leaving {
-                member.crash = Some(format!("node {id} has ended ({status}){}", last_words(&layout.log(*id))));
+                member.crash = Some(format!("node {id} has ended ({status}){}", last_logged_error(&layout.log(*id))));
                 crashes.extend(member.crash.clone());
             }
         }
@@ -274,17 +274,17 @@ impl State {
         millis(self.started_at.elapsed())
     }
 
-    pub(super) fn record(&mut self, command: Option<String>, what: String) {
-        self.push(command, what, false);
+    pub(super) fn record(&mut self, command: Option<String>, description: String) {
+        self.push(command, description, false);
     }
 
-    pub(super) fn record_problem(&mut self, what: String) {
-        self.push(None, what, true);
+    pub(super) fn record_problem(&mut self, description: String) {
+        self.push(None, description, true);
     }
 
-    fn push(&mut self, command: Option<String>, what: String, is_problem: bool) {
+    fn push(&mut self, command: Option<String>, description: String, is_problem: bool) {
         let has_healthy_majority = self.has_healthy_majority();
-        let event = Event { at_ms: self.now_ms(), command, what, is_problem, has_healthy_majority };
+        let event = Event { at_ms: self.now_ms(), command, what: description, is_problem, has_healthy_majority };
         if self.timeline.len() == MAX_EVENTS {
             self.timeline.pop_front();
         }
@@ -295,7 +295,7 @@ impl State {
 }
 
 /// The error with which a log ends, after a colon; or nothing.
-fn last_words(log: &Path) -> String {
+fn last_logged_error(log: &Path) -> String {
     let mut end = Vec::new();
     if let Ok(mut file) = File::open(log) {
         // A shorter log is read from its start.

@@ -5,7 +5,7 @@ use meshstore_api::model::millis;
 use super::{
     Supervisor,
     faults::skew,
-    selection::{named, parties_of},
+    selection::{format_parties, parties_of},
     state::{Member, State},
 };
 use crate::{
@@ -29,7 +29,7 @@ impl Supervisor {
             };
             let Addresses { client, peer, http } = member.addresses.clone();
             let pid = member.process.as_ref().map(crate::Process::id);
-            let faults = [cuts(&state, id), link_limits(&state, id), inner_faults(member)].concat();
+            let faults = [cuts(&state, id), link_limits(&state, id), in_process_faults(member)].concat();
             NodeStatus { id, state: condition.into(), pid, client, peer, http, log: self.layout.log(id), faults }
         };
         Status {
@@ -60,7 +60,7 @@ fn cuts(state: &State, id: u64) -> Vec<String> {
             let link = state.links.link(id, *other);
             link.cannot_send == cannot_send && link.cannot_receive == cannot_receive
         });
-        (!others.is_empty()).then(|| format!("{phrase} {}", named(&others)))
+        (!others.is_empty()).then(|| format!("{phrase} {}", format_parties(&others)))
     };
     [
         describe("cut off from", true, true),
@@ -74,16 +74,17 @@ fn cuts(state: &State, id: u64) -> Vec<String> {
 
 fn link_limits(state: &State, id: u64) -> Vec<String> {
     let mut limits = Vec::new();
-    for (party, whom) in [(Party::Node(id), ""), (Party::Clients, " to clients")] {
+    for (party, suffix) in [(Party::Node(id), ""), (Party::Clients, " to clients")] {
         let bandwidth = state.links.bits_per_second.of(party);
-        limits.extend(bandwidth.map(|bits_per_second| format!("bandwidth {}{whom}", rate(bits_per_second))));
-        limits
-            .extend(state.links.max_packet_bytes.of(party).map(|max| format!("drops packets over {max} bytes{whom}")));
+        limits.extend(bandwidth.map(|bits_per_second| format!("bandwidth {}{suffix}", rate(bits_per_second))));
+        limits.extend(
+            state.links.max_packet_bytes.of(party).map(|max| format!("drops packets over {max} bytes{suffix}")),
+        );
     }
     limits
 }
 
-fn inner_faults(member: &Member) -> Vec<String> {
+fn in_process_faults(member: &Member) -> Vec<String> {
     let faults = &member.faults;
     let delays = [("delay", faults.clients.delay), ("slow disk", faults.sync_delay), ("lag", faults.apply_delay)];
     let delays = delays.into_iter().filter(|(_, delay)| !delay.is_zero());

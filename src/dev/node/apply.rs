@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::Orders;
 
-/// How long apply runs between two stops. Long enough to be noticed by the state machine, which polls.
+/// How long apply runs between two stalls. Long enough to be noticed by the state machine, which polls.
 const RUN_MS: u128 = 30;
 
 pub(super) struct SlowApply {
@@ -25,7 +25,7 @@ impl Observer for SlowApply {
     fn committed(&self, _: Position, _: &[Commit]) {}
 
     fn holds_up_apply(&self) -> bool {
-        let stop_ms = self.orders.borrow().faults.apply_delay.as_millis();
-        self.started_at.elapsed().as_millis() % (stop_ms + RUN_MS) < stop_ms
+        let stall_ms = self.orders.borrow().faults.apply_delay.as_millis();
+        self.started_at.elapsed().as_millis() % (stall_ms + RUN_MS) < stall_ms
     }
 }

@@ -49,9 +49,9 @@ impl Device {
 
     fn delay_sync(&self) {
         self.block_while_hung();
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
-            let left = self.orders.borrow().faults.sync_delay.saturating_sub(began.elapsed());
+            let left = self.orders.borrow().faults.sync_delay.saturating_sub(started.elapsed());
             if left.is_zero() {
                 return;
             }

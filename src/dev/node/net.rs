@@ -37,7 +37,7 @@ const MIN_WINDOW_BYTES: usize = 2 * PACKET_BYTES;
 /// How long bytes queue at most in front of a throttled link.
 const QUEUE_TIME: Duration = Duration::from_millis(250);
 /// How long a connection has a throttled link to itself, but at least for one [`SEGMENT_BYTES`].
-const TURN: Duration = Duration::from_millis(5);
+const TIME_SLICE: Duration = Duration::from_millis(5);
 const SEGMENT_BYTES: usize = 1_460;
 
 /// The faults of a node's links to its peers, for a node that runs in the caller's process. Clones are handles of the same faults.
@@ -90,8 +90,8 @@ impl Net for FaultyNet {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Io>> {
         Box::pin(async move {
             let mut route = self.route(Some(address.into()));
-            route.cross(Direction::Out, Instant::now(), 0).await;
-            route.cross(Direction::In, Instant::now(), 0).await;
+            route.wait_for_arrival(Direction::Out, Instant::now(), 0).await;
+            route.wait_for_arrival(Direction::In, Instant::now(), 0).await;
             Ok(route.wrap(self.real.connect(address).await?))
         })
     }
@@ -118,7 +118,7 @@ enum Direction {
     In,
 }
 
-/// Bytes that are in flight. None stand for the end of the stream.
+/// Bytes that are in flight. An empty packet marks the end of the stream.
 struct Packet {
     bytes: Vec<u8>,
     sent_at: Instant,
@@ -149,13 +149,13 @@ impl Route {
 
     /// A connection whose bytes take this route.
     fn wrap(self, real: Io) -> Io {
-        let (near, far) = duplex(2 * PACKET_BYTES);
-        let wrapped = Io::new(near, real.local_address(), real.remote_address());
-        let (from_node, to_node) = split(far);
+        let (local, remote) = duplex(2 * PACKET_BYTES);
+        let wrapped = Io::new(local, real.local_address(), real.remote_address());
+        let (from_node, to_node) = split(remote);
         let (from_other, to_other) = split(real);
         tokio::spawn(async move {
-            let mut incoming = std::pin::pin!(self.clone().carry(Direction::In, from_other, to_node));
-            let mut outgoing = std::pin::pin!(self.carry(Direction::Out, from_node, to_other));
+            let mut incoming = std::pin::pin!(self.clone().forward(Direction::In, from_other, to_node));
+            let mut outgoing = std::pin::pin!(self.forward(Direction::Out, from_node, to_other));
             tokio::select! {
                 _ = &mut incoming => drop(outgoing.await),
                 // The node has closed the connection, or the other end has. What that sent before is still delivered.
@@ -166,7 +166,7 @@ impl Route {
     }
 
     /// Copies one direction until its end. Errors: the receiver is gone.
-    async fn carry(
+    async fn forward(
         mut self,
         direction: Direction,
         from: impl AsyncRead + Unpin,
@@ -177,7 +177,7 @@ impl Route {
         let deliver = async {
             while let Some(packet) = packets.recv().await {
                 let Packet { bytes, sent_at, .. } = &packet;
-                self.cross(direction, *sent_at, bytes.len()).await;
+                self.wait_for_arrival(direction, *sent_at, bytes.len()).await;
                 let mut unsent = bytes.as_slice();
                 while !unsent.is_empty() {
                     let (sent, rest) = unsent.split_at(self.transmit(direction, unsent.len()).await);
@@ -214,7 +214,7 @@ impl Route {
     /// Waits for the connection's turn on a throttled link. Returns how many of these bytes have passed in it.
     async fn transmit(&mut self, direction: Direction, bytes: usize) -> usize {
         let Some(bits_per_second) = self.link().bits_per_second else { return bytes };
-        let bytes = bytes.min(bytes_in(TURN, bits_per_second).max(SEGMENT_BYTES));
+        let bytes = bytes.min(bytes_in(TIME_SLICE, bits_per_second).max(SEGMENT_BYTES));
         let done_at = {
             let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
             let busy_until = match direction {
@@ -223,7 +223,7 @@ impl Route {
             };
             // Timers fire late. A turn may begin in the recent past, so that this costs no bandwidth.
             let now = Instant::now();
-            let start = now.checked_sub(TURN).unwrap_or(now).max(*busy_until);
+            let start = now.checked_sub(TIME_SLICE).unwrap_or(now).max(*busy_until);
             *busy_until = start + Duration::from_secs_f64(bytes as f64 * 8.0 / bits_per_second as f64);
             *busy_until
         };
@@ -232,7 +232,7 @@ impl Route {
     }
 
     /// Waits until a packet of this size that was sent at this time arrives.
-    async fn cross(&mut self, direction: Direction, sent_at: Instant, bytes: usize) {
+    async fn wait_for_arrival(&mut self, direction: Direction, sent_at: Instant, bytes: usize) {
         loop {
             let changed = match self.delay(direction, bytes) {
                 Some(delay) if sent_at.elapsed() >= delay => return,
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_one_way_cut_holds_bytes_and_the_end_until_it_is_healed() {
+    async fn a_one_way_cut_holds_bytes_and_eof_until_it_is_healed() {
         let orders = watch::Sender::default();
         let (mut node, mut client) = connect(&orders, Link { cannot_send: true, ..Link::default() });
         client.write_u8(1).await.unwrap();
@@ -310,14 +310,14 @@ mod tests {
         orders.send_modify(|order| order.faults.clients.bits_per_second = Some(8_000_000));
         let route = Route::new(orders.subscribe(), None);
         // The clock is simulated.
-        let began = Instant::now();
+        let started = Instant::now();
         let send = async |bytes: usize| {
             let (node, mut client) = duplex(PACKET_BYTES);
             let mut node = route.clone().wrap(Io::new(node, None, None));
             let sent = vec![1; bytes];
             let mut received = vec![0; bytes];
             tokio::try_join!(node.write_all(&sent), client.read_exact(&mut received)).unwrap();
-            began.elapsed().as_millis() / 100
+            started.elapsed().as_millis() / 100
         };
         let (large, _, small) = tokio::join!(send(2_020_000), send(1_000_000), send(100));
         assert_eq!((large, small), (30, 0));
@@ -341,14 +341,14 @@ mod tests {
         let orders = watch::Sender::default();
         let (mut node, mut client) = connect(&orders, Link { delay: Duration::from_secs(100), ..Link::default() });
         // The clock is simulated.
-        let began = Instant::now();
+        let started = Instant::now();
         for byte in 0..10 {
             node.write_u8(byte).await.unwrap();
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         for byte in 0..10 {
             assert_eq!(client.read_u8().await.unwrap(), byte);
-            assert_eq!(began.elapsed().as_secs(), 100 + u64::from(byte));
+            assert_eq!(started.elapsed().as_secs(), 100 + u64::from(byte));
         }
     }
 }

@@ -59,7 +59,7 @@ pub(super) async fn create(
     let bytes = out.commit(|file| Ok(std::fs::metadata(file)?.len()))?;
     let recipients = recipients.names();
     let json = json!({ "file": to, "bytes": bytes, "revision": revision, "recipients": recipients });
-    session.out.answer(&json, || {
+    session.out.print(&json, || {
         fields(&[
             ("file", format!("{to}, {bytes} bytes")),
             ("revision", revision.to_string()),
@@ -121,7 +121,7 @@ async fn write_to_location(
     to: &str,
     recipients: &Recipients,
 ) -> Result<(), Failure> {
-    let place = Location::make(&environment.disk, to)?;
+    let location = Location::make(&environment.disk, to)?;
     let backup = request.await?;
     let estimated_bytes = backup.about_bytes();
     let bar = bar(estimated_bytes, "about ");
@@ -131,12 +131,12 @@ async fn write_to_location(
     });
     let chunks = chunks.inspect(|chunk| bar.inc(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64)));
     let now_ms = environment.clock.wall_ms();
-    let (name, description) = backup::upload(&place, recipients, now_ms, estimated_bytes, chunks.boxed()).await?;
+    let (name, description) = backup::upload(&location, recipients, now_ms, estimated_bytes, chunks.boxed()).await?;
     bar.finish_and_clear();
     let json = list::description_json(&name, &description);
-    session.out.answer(&json, || {
+    session.out.print(&json, || {
         let mut lines = vec![
-            ("backup", visible(&format!("{place}/{name}.backup, {} bytes", description.bytes)).into_owned()),
+            ("backup", visible(&format!("{location}/{name}.backup, {} bytes", description.bytes)).into_owned()),
             ("cluster", description.cluster_id.clone()),
             ("revision", format!("{}, log entry {}", description.revision, description.position)),
             ("state hash", description.state_hash.clone()),

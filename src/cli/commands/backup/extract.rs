@@ -52,11 +52,11 @@ impl Extract {
         let backup = self.source.open(&environment, &self.temp_dir).await?;
         with_private_dir(&environment, &self.temp_dir, async |directory: PathBuf| {
             let node = Loopback::restore_temporarily(backup, &directory).await?;
-            let done = match Client::connect([node.endpoint()]).await {
+            let result = match Client::connect([node.endpoint()]).await {
                 Ok(client) => self.extract(session, client).await,
                 Err(error) => Err(error.into()),
             };
-            node.close().await.map_err(Failure::from).and(done)
+            node.close().await.map_err(Failure::from).and(result)
         })
         .await
     }
@@ -247,7 +247,7 @@ impl<'a> Pages<'a> {
 }
 
 fn print_copied(session: &Session, name: &str, to: &str, written: u64) -> Result<(), Failure> {
-    session.out.answer(&json!({ "from": name, "to": to, "written": written }), || {
+    session.out.print(&json!({ "from": name, "to": to, "written": written }), || {
         format!("copied {written} from {} to {}", visible(name), visible(to))
     })
 }
@@ -258,12 +258,12 @@ fn print_difference(session: &Session, name: &str, found: &Difference) -> Result
     let json = json!({
         "name": name, "added": json_of(added), "removed": json_of(removed), "changed": json_of(changed), "equal": equal,
     });
-    session.out.answer(&json, || {
-        let line = |what: &str, keys: &Keys| {
+    session.out.print(&json, || {
+        let line = |label: &str, keys: &Keys| {
             let first: Vec<String> = keys.first.iter().map(|key| visible(key).into_owned()).collect();
             let more = if keys.count > first.len() as u64 { ", ..." } else { "" };
             let colon = if first.is_empty() { "" } else { ": " };
-            format!("{} {what}{colon}{}{more}", keys.count, first.join(", "))
+            format!("{} {label}{colon}{}{more}", keys.count, first.join(", "))
         };
         [
             line("only in the backup", added),

@@ -38,7 +38,7 @@ pub(super) fn print_contents(
             json!({ "name": keyspace::label(*number), "records": records, "bytes": bytes })
         }).collect::<Vec<Value>>(),
     });
-    out.answer(&json, || {
+    out.print(&json, || {
         let ids: Vec<String> = members.iter().map(|(id, ..)| id.to_string()).collect();
         let summary = fields(&[
             ("file", format!("{}, {bytes} bytes, intact", visible(file))),

@@ -20,7 +20,7 @@ pub(super) async fn list(out: &Output, location: &str) -> Result<(), Failure> {
         }
     }
     let json: Vec<Value> = found.iter().map(|(name, description)| description_json(name, description)).collect();
-    out.answer(&json!(json), || {
+    out.print(&json!(json), || {
         let rows = found.iter().map(|(name, description)| {
             vec![
                 format!("{name}.backup"),

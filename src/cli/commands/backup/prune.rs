@@ -15,11 +15,11 @@ pub(super) async fn prune(out: &Output, location: &str, keep: Keep, dry_run: boo
         location.delete(name).await?;
     }
     let files: Vec<String> = expired.iter().map(|name| format!("{name}.backup")).collect();
-    let kept = names.len() - expired.len();
-    out.answer(&json!({ "deleted": files, "kept": kept, "dry_run": dry_run }), || {
+    let retained = names.len() - expired.len();
+    out.print(&json!({ "deleted": files, "kept": retained, "dry_run": dry_run }), || {
         let verb = if dry_run { "would be deleted" } else { "deleted" };
         let mut lines: Vec<String> = files.iter().map(|file| format!("{file} {verb}")).collect();
-        lines.push(format!("{} {verb}, {kept} kept", expired.len()));
+        lines.push(format!("{} {verb}, {retained} kept", expired.len()));
         lines.join("\n")
     })
 }

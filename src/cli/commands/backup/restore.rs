@@ -44,14 +44,14 @@ impl Restore {
             config_marker::set(&environment, data, setup.is_built_in())?;
             Ok(restored)
         };
-        let Restored { contents, made } = owner.hand_over(out, restore.await)?;
+        let Restored { contents, made } = owner.chown_after(out, restore.await)?;
         check_clock(out, &made);
         let json = json!({
             "backup": title, "node_id": config.node.id, "old_cluster_id": format!("{:032x}", contents.cluster),
             "cluster_id": format!("{:032x}", made.cluster), "restored_revision": contents.revision,
             "revision": made.revision, "before": made.before,
         });
-        out.answer(&json, || {
+        out.print(&json, || {
             let node = config.node.id;
             let cluster = made.cluster;
             let old_cluster = contents.cluster;

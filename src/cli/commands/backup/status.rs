@@ -13,7 +13,7 @@ use crate::{
 pub(super) async fn show(session: &Session) -> Result<(), Failure> {
     let status = session.reader()?.cluster().status(false).await?;
     let json = status.backups.as_ref().map_or(Value::Null, scheduled_json);
-    session.out.answer(&json, || match &status.backups {
+    session.out.print(&json, || match &status.backups {
         Some(backups) => text(backups),
         None => "The cluster has made no scheduled backups. Configure them under [backup] in cluster.toml.".into(),
     })?;
@@ -28,8 +28,8 @@ fn text(backups: &ScheduledBackups) -> String {
     if let Some(last) = &backups.last {
         lines.push(("last", visible(&last.backup).into_owned()));
         let at = time(last.at_ms);
-        let took = last.took_ms;
-        lines.push(("", format!("{at}, by node {} in {took} ms: revision {}", last.node_id, last.revision)));
+        let duration_ms = last.took_ms;
+        lines.push(("", format!("{at}, by node {} in {duration_ms} ms: revision {}", last.node_id, last.revision)));
     }
     if let Some(failure) = &backups.failure {
         let times = failure.times;
@@ -37,14 +37,14 @@ fn text(backups: &ScheduledBackups) -> String {
         let node = failure.node_id;
         lines.push(("failed", format!("{times} times, at {at} on node {node}: {}", visible(&failure.reason))));
     }
-    if let Some(trial) = &backups.trial {
-        let what = match (trial.problem.as_str(), trial.restored) {
+    if let Some(test_restore) = &backups.trial {
+        let outcome = match (test_restore.problem.as_str(), test_restore.restored) {
             ("", true) => "test-restored".into(),
             ("", false) => "unchanged since it was written; not restored, because no node has its key".into(),
-            (problem, _) if trial.hindered => format!("could not be tried: {}", visible(problem)),
+            (problem, _) if test_restore.hindered => format!("could not be tried: {}", visible(problem)),
             (problem, _) => format!("NOT RESTORABLE: {}", visible(problem)),
         };
-        lines.push(("trial", format!("{}: {what}", visible(&trial.backup))));
+        lines.push(("trial", format!("{}: {outcome}", visible(&test_restore.backup))));
     }
     fields(&lines)
 }

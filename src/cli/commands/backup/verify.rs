@@ -23,9 +23,9 @@ pub(super) async fn verify(out: &Output, source: &SourceArgs, restore_dir: Optio
         && !description.recipients.is_empty()
     {
         location.compare(&environment.disk, read_progress())?;
-        let what = "unchanged since it was written; pass --identity to check whether it can be restored";
+        let message = "unchanged since it was written; pass --identity to check whether it can be restored";
         let json = json!({ "backup": location.title(), "whole": true, "opened": false, "restored": false });
-        return out.answer(&json, || format!("{}: {what}", visible(&location.title())));
+        return out.print(&json, || format!("{}: {message}", visible(&location.title())));
     }
     let backup = source.open_found(&environment, &location, &restore_dir.clone().unwrap_or_else(std::env::temp_dir))?;
     let title = backup.path.display().to_string();
@@ -42,8 +42,8 @@ pub(super) async fn verify(out: &Output, source: &SourceArgs, restore_dir: Optio
         "backup": title, "whole": true, "opened": true, "restored": restored, "revision": contents.revision,
         "state_hash": hash, "pairs": pairs,
     });
-    out.answer(&json, || {
-        let what = if restored { "intact, and test-restored" } else { "intact" };
-        format!("{}: {what}; revision {}, {pairs} pairs, state hash {hash}", visible(&title), contents.revision)
+    out.print(&json, || {
+        let message = if restored { "intact, and test-restored" } else { "intact" };
+        format!("{}: {message}; revision {}, {pairs} pairs, state hash {hash}", visible(&title), contents.revision)
     })
 }

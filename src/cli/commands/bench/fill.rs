@@ -51,11 +51,11 @@ impl Fill {
         }
         let clients = bench::connect(session, self.connections).await?;
         let value = bench::value(self.value_bytes, 1);
-        let began = Instant::now();
+        let started = Instant::now();
         let key: fn(u64) -> String = |number| format!("fill/{number:010}");
         let last = self.first.saturating_add(self.records);
         write(&clients, self.first..last, self.writers, key, &value).await?;
-        let seconds = began.elapsed().as_secs_f64();
+        let seconds = started.elapsed().as_secs_f64();
         #[expect(clippy::cast_precision_loss, reason = "a rate is shown in few digits")]
         let rate = self.records as f64 / seconds;
         for client in clients {
@@ -63,9 +63,9 @@ impl Fill {
             let _ = client.with_deadline(Duration::from_secs(1)).close_session().await;
         }
         let json = json!({ "records": self.records, "seconds": seconds, "records_per_second": rate });
-        session.out.answer(&json, || {
-            let stay = "they stay in the shared state; `meshstore state delete --prefix fill/` deletes them";
-            format!("{} records in {seconds:.1} s: {rate:.0} per second\n{stay}", self.records)
+        session.out.print(&json, || {
+            let cleanup_hint = "they stay in the shared state; `meshstore state delete --prefix fill/` deletes them";
+            format!("{} records in {seconds:.1} s: {rate:.0} per second\n{cleanup_hint}", self.records)
         })
     }
 }

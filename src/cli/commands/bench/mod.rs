@@ -163,7 +163,7 @@ impl Run {
             results.push(self.measure(*count, clients, value.clone()).await?);
         }
         let json = Value::Array(results.iter().map(|result| self.json(result)).collect());
-        session.out.answer(&json, || self.text(&results))
+        session.out.print(&json, || self.text(&results))
     }
 
     async fn clean_up(&self, session: &Session, clients: &[Client]) -> Result<(), Failure> {
@@ -308,8 +308,8 @@ async fn closed_loop(client: Client, workload: Arc<Workload>, mut rng: StdRng) -
     let mut latency_us = histogram()?;
     let mut errors = BTreeMap::new();
     loop {
-        let began = Instant::now();
-        if began >= workload.end {
+        let started = Instant::now();
+        if started >= workload.end {
             return Ok(ClientStats { latency_us, errors });
         }
         let key = key(rng.random_range(0..workload.keys));
@@ -317,12 +317,12 @@ async fn closed_loop(client: Client, workload: Arc<Workload>, mut rng: StdRng) -
         let result =
             if put { state.put(&key, workload.value.clone()).await.map(drop) } else { state.get(&key).await.map(drop) };
         workload.calls.fetch_add(1, Ordering::Relaxed);
-        if began < workload.measure_from {
+        if started < workload.measure_from {
             continue;
         }
         match result {
             Ok(()) => {
-                let us = u64::try_from(began.elapsed().as_micros()).unwrap_or(MAX_LATENCY_US);
+                let us = u64::try_from(started.elapsed().as_micros()).unwrap_or(MAX_LATENCY_US);
                 latency_us.saturating_record(us.clamp(1, MAX_LATENCY_US));
             }
             Err(error) => *errors.entry(kind(&error)).or_insert(0) += 1,
@@ -340,13 +340,13 @@ fn kind(error: &Error) -> String {
 }
 
 /// Draws a bar until the measurement ends.
-async fn show_progress(workload: &Workload, what: String) {
+async fn show_progress(workload: &Workload, label: String) {
     let total = workload.end.saturating_duration_since(Instant::now());
-    let bar = ProgressBar::new(millis(total)).with_prefix(what);
+    let bar = ProgressBar::new(millis(total)).with_prefix(label);
     bar.set_style(progress::style("{prefix:>14} [{bar:30}] {msg}"));
-    let began = Instant::now();
+    let started = Instant::now();
     while Instant::now() < workload.end {
-        bar.set_position(millis(began.elapsed()));
+        bar.set_position(millis(started.elapsed()));
         let phase = if Instant::now() < workload.measure_from { "warming up" } else { "measuring" };
         bar.set_message(format!("{phase}, {} calls", workload.calls.load(Ordering::Relaxed)));
         sleep_until(workload.end.min(Instant::now() + Duration::from_millis(200))).await;

@@ -67,7 +67,7 @@ pub(super) struct Declare {
 
 /// Parses an index as written on the command line.
 fn parse_index(text: &str) -> Result<IndexSpec, Failure> {
-    let wrong = |why: &str| Failure::usage(format!("{text:?} is not an index: {why}"));
+    let usage_error = |reason: &str| Failure::usage(format!("{text:?} is not an index: {reason}"));
     if text.trim_start().starts_with('{') {
         #[derive(serde::Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -89,7 +89,8 @@ fn parse_index(text: &str) -> Result<IndexSpec, Failure> {
             language: String,
             weights: Vec<u32>,
         }
-        let parsed: Written = serde_json::from_str(text).map_err(|error| wrong(&describe_error_in(text, &error)))?;
+        let parsed: Written =
+            serde_json::from_str(text).map_err(|error| usage_error(&describe_error_in(text, &error)))?;
         let Written { name, fields: columns, unique, filter, text } = parsed;
         let text = text.map(|WrittenText { language, weights }| TextIndex { language, weights });
         let filter = filter.map_or(String::new(), |filter| filter.get().to_owned());
@@ -108,10 +109,10 @@ fn parse_index(text: &str) -> Result<IndexSpec, Failure> {
     }
     let columns = parse_fields(columns)?;
     if columns.is_empty() {
-        return Err(wrong("it names no field"));
+        return Err(usage_error("it names no field"));
     }
-    if columns.iter().any(|by| by.field.contains(char::is_whitespace)) {
-        return Err(wrong("separate fields with commas; only `unique` and `text` may follow them"));
+    if columns.iter().any(|sort_field| sort_field.field.contains(char::is_whitespace)) {
+        return Err(usage_error("separate fields with commas; only `unique` and `text` may follow them"));
     }
     Ok(IndexSpec { unique, text: is_text.then(TextIndex::default), ..IndexSpec::of(columns) })
 }
@@ -145,8 +146,8 @@ impl Declare {
             "collection": response.collection_id, "created": response.created, "changed": response.changed,
             "added_indexes": response.added_indexes, "dropped_indexes": response.dropped_indexes, "revision": response.revision,
         });
-        session.out.answer(&json, || {
-            let what = match (response.created, response.changed) {
+        session.out.print(&json, || {
+            let outcome = match (response.created, response.changed) {
                 (true, _) => "created",
                 (false, true) => "changed",
                 (false, false) if response.added_indexes.is_empty() && response.dropped_indexes.is_empty() => {
@@ -154,7 +155,7 @@ impl Declare {
                 }
                 (false, false) => "indexes changed",
             };
-            let mut lines = vec![format!("{}: {what} (revision {})", response.collection_id, response.revision)];
+            let mut lines = vec![format!("{}: {outcome} (revision {})", response.collection_id, response.revision)];
             let spec =
                 |name: &str| before.indexes.iter().find(|index| index.spec.name == name).map(|index| &index.spec);
             lines.extend(index_changes(&response.added_indexes, &response.dropped_indexes, spec));
@@ -173,8 +174,8 @@ pub(super) fn index_changes<'s>(
 ) -> Vec<String> {
     let line = |sign: &str, name: &String| format!("{sign} index {}", output::visible(name));
     let replaced = |name: &String| {
-        let was = before(name).map(|spec| format!(" (was '{}')", format_index(spec))).unwrap_or_default();
-        format!("{} is rebuilt, because its declaration has changed{}", line("~", name), output::visible(&was))
+        let previous = before(name).map(|spec| format!(" (was '{}')", format_index(spec))).unwrap_or_default();
+        format!("{} is rebuilt, because its declaration has changed{}", line("~", name), output::visible(&previous))
     };
     let removed = dropped.iter().filter(|name| !added.contains(name)).map(|name| line("-", name));
     let new = added.iter().map(|name| if dropped.contains(name) { replaced(name) } else { line("+", name) });
@@ -184,7 +185,7 @@ pub(super) fn index_changes<'s>(
 /// An index in the form of `--index`, without its name and filter.
 fn format_index(spec: &IndexSpec) -> String {
     let flags = [(spec.unique, " unique"), (spec.text.is_some(), " text"), (!spec.filter.is_empty(), " with a filter")];
-    let flags: String = flags.iter().filter(|(is, _)| *is).map(|(_, flag)| *flag).collect();
+    let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag).collect();
     format_fields(&spec.fields) + &flags
 }
 
@@ -212,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_is_read_as_people_write_it() {
+    fn index_specs_are_parsed_or_rejected() {
         let both = IndexSpec::of([SortField::ascending("item"), SortField::descending("at")]);
         assert_eq!(parse_index("item,-at").unwrap(), both);
         assert_eq!(parse_index("item, at desc").unwrap(), both);
@@ -220,8 +221,8 @@ mod tests {
         assert_eq!(parse_index("item, -at unique").unwrap(), both.clone().unique());
         let json = parse_index(r#"{"name": "open", "fields": ["-at"], "filter": {"open": true}}"#).unwrap();
         assert_eq!(json, IndexSpec::descending("at").named("open").only(r#"{"open": true}"#));
-        for wrong in ["", "a sparse", "{\"fields\": [\"a\"], \"sparse\": true}", "{}"] {
-            assert!(matches!(parse_index(wrong), Err(Failure::Usage(_))), "{wrong}");
+        for invalid in ["", "a sparse", "{\"fields\": [\"a\"], \"sparse\": true}", "{}"] {
+            assert!(matches!(parse_index(invalid), Err(Failure::Usage(_))), "{invalid}");
         }
     }
 }

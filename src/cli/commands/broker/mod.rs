@@ -159,7 +159,7 @@ impl Broker {
             }
             Command::Show { collection } => {
                 let collection = read(collection)?.show().await?;
-                out.answer(&object(&collection), || lines(&collection))
+                out.print(&object(&collection), || lines(&collection))
             }
             Command::List { owner, paging } => {
                 let broker = session.reader()?.broker(&service);
@@ -184,7 +184,7 @@ impl Broker {
                 let applied =
                     session.writer()?.broker(&service).apply(&text, ManifestOptions { strict, dry_run }).await;
                 let applied = applied.map_err(|error| Failure::from(error).in_file(&file))?;
-                out.answer(&applied_object(&applied), || applied_lines(&applied, dry_run))?;
+                out.print(&applied_object(&applied), || applied_lines(&applied, dry_run))?;
                 if !dry_run && !no_wait {
                     for entry in applied.collections.iter().filter(|entry| entry.error.is_empty()) {
                         declare::wait_for_indexes(&write(entry.name.clone())?, &entry.added_indexes).await?;
@@ -234,18 +234,18 @@ fn applied_object(applied: &AppliedManifest) -> Json {
 
 fn applied_lines(applied: &AppliedManifest, dry_run: bool) -> String {
     let AppliedManifest { service, collections, requests, warnings } = applied;
-    let done = collections.iter().filter(|entry| entry.error.is_empty()).count();
+    let applied_count = collections.iter().filter(|entry| entry.error.is_empty()).count();
     let verb = if dry_run { "would match the manifest" } else { "match the manifest" };
-    let mut lines = vec![format!("{service}: {done} of {} collections {verb}", collections.len())];
+    let mut lines = vec![format!("{service}: {applied_count} of {} collections {verb}", collections.len())];
     for DeclaredCollection { name, created, changed, added_indexes, dropped_indexes, error } in collections {
-        let what = match (error.as_str(), created, changed) {
+        let outcome = match (error.as_str(), created, changed) {
             ("", true, _) => "+ ",
             ("", false, true) => "~ ",
             ("", false, false) => "  ",
             _ => "! ",
         };
-        let why = if error.is_empty() { String::new() } else { format!(": {error}") };
-        lines.push(format!("{what}collection {name}{why}"));
+        let reason = if error.is_empty() { String::new() } else { format!(": {error}") };
+        lines.push(format!("{outcome}collection {name}{reason}"));
         lines.extend(
             declare::index_changes(added_indexes, dropped_indexes, |_| None).iter().map(|line| format!("  {line}")),
         );
@@ -263,7 +263,7 @@ fn index_object(index: &CollectionIndex) -> Json {
     let (state, failed) = match state {
         IndexState::Ready => ("ready", ""),
         IndexState::Building => ("building", ""),
-        IndexState::Failed(why) => ("failed", why.as_str()),
+        IndexState::Failed(reason) => ("failed", reason.as_str()),
     };
     let fields: Vec<String> = spec.fields.iter().map(|field| format_fields(std::slice::from_ref(field))).collect();
     let mut object = json!({
@@ -296,7 +296,7 @@ fn limits_text(settings: &CollectionSettings) -> String {
     let CollectionSettings { ttl_ms, max_documents, max_bytes } = settings;
     let bounds = [(max_documents, "documents"), (max_bytes, "bytes"), (ttl_ms, "ms after a write")];
     let bounds: Vec<_> =
-        bounds.iter().filter(|(max, _)| **max > 0).map(|(max, what)| format!("{max} {what}")).collect();
+        bounds.iter().filter(|(max, _)| **max > 0).map(|(max, unit)| format!("{max} {unit}")).collect();
     if bounds.is_empty() { "none".into() } else { bounds.join(", ") }
 }
 
@@ -317,7 +317,7 @@ fn lines(collection: &Collection) -> String {
         let state = match state {
             IndexState::Ready => "ready".into(),
             IndexState::Building => format!("building, {built} documents so far"),
-            IndexState::Failed(why) => format!("failed: {why}"),
+            IndexState::Failed(reason) => format!("failed: {reason}"),
         };
         let unique = if spec.unique { "unique, " } else { "" };
         let filter = if spec.filter.is_empty() { String::new() } else { format!("where {}, ", spec.filter) };

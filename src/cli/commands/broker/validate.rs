@@ -15,18 +15,22 @@ pub(super) async fn run(session: &Session, documents: &Documents) -> Result<(), 
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos} of {len} documents, {eta} left") {
         bar.set_style(style);
     }
-    let misfits = documents.misfits(|checked| bar.set_position(checked)).await?;
+    let violations = documents.misfits(|checked| bar.set_position(checked)).await?;
     let checked = bar.position();
     bar.finish_and_clear();
-    let items = misfits.iter().map(|misfit| json!({ "id": misfit.id, "field": misfit.field, "rule": misfit.rule }));
+    let items = violations
+        .iter()
+        .map(|violation| json!({ "id": violation.id, "field": violation.field, "rule": violation.rule }));
     let json = json!({ "checked": checked, "misfits": items.collect::<Vec<_>>() });
     let escape = |text: &str| cell(&visible(text));
-    session.out.answer(&json, || match misfits.is_empty() {
+    session.out.print(&json, || match violations.is_empty() {
         true => format!("all {checked} documents fit"),
         false => table(
             &["id", "field", "what is wrong"],
-            misfits.iter().map(|misfit| vec![escape(&misfit.id), escape(&misfit.field), escape(&misfit.rule)]),
+            violations
+                .iter()
+                .map(|violation| vec![escape(&violation.id), escape(&violation.field), escape(&violation.rule)]),
         ),
     })?;
-    if misfits.is_empty() { Ok(()) } else { Err(Failure::Exit(crate::failure::CONFLICT)) }
+    if violations.is_empty() { Ok(()) } else { Err(Failure::Exit(crate::failure::CONFLICT)) }
 }

@@ -42,7 +42,7 @@ impl Check {
         }
         setup.node_args.config = Some(file.unwrap_or_else(|| setup.file().to_owned()));
         let cluster = load_cluster(setup.file())?;
-        let mut notes = notes_on(&cluster);
+        let mut notes = config_warnings(&cluster);
         if setup.flags().data_dir.is_none() && cluster.nodes.iter().any(|node| node.data_dir.is_none()) {
             notes.push("a node without data_dir in the file must be started with --data or MESHSTORE_DATA".into());
         }
@@ -69,7 +69,7 @@ impl Check {
             }
             let has_key = config.tls.as_ref().is_none_or(|tls| tls.key.exists());
             if has_key || ids.len() == 1 {
-                check_files(&setup, &settings).map_err(|why| Failure::usage(format!("node {id}: {why}")))?;
+                check_files(&setup, &settings).map_err(|reason| Failure::usage(format!("node {id}: {reason}")))?;
             } else {
                 notes.push(format!(
                     "the certificate of node {id} was not checked, since its key is not on this machine"
@@ -77,7 +77,7 @@ impl Check {
             }
         }
         let file = setup.file().display().to_string();
-        out.answer(&json!({ "file": file, "nodes": ids, "notes": notes }), || {
+        out.print(&json!({ "file": file, "nodes": ids, "notes": notes }), || {
             let listed = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let notes: String = notes.iter().map(|note| format!("\nnote: {note}")).collect();
             format!(
@@ -90,7 +90,7 @@ impl Check {
 }
 
 /// Notes on settings that are valid but probably unintended.
-fn notes_on(cluster: &Cluster) -> Vec<String> {
+fn config_warnings(cluster: &Cluster) -> Vec<String> {
     let count = cluster.nodes.len();
     let even = count
         .is_multiple_of(2)

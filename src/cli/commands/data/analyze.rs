@@ -62,30 +62,34 @@ impl Analyze {
         let mut analysis = Analysis { queries, sizes, unused, suggestions };
         analysis.queries.found.shapes.truncate(self.limit);
         let out = Output::new(session.out.json || self.output == Format::Json);
-        out.answer(&analysis.object(), || analysis.text())
+        out.print(&analysis.object(), || analysis.text())
     }
 }
 
 impl Analysis {
     fn object(&self) -> Json {
-        let ClusterWide { found: Queries { since_ms, shapes, forgotten, .. }, nodes, silent } = &self.queries;
-        let silent: Vec<&str> = silent.iter().map(|(address, _)| address.as_str()).collect();
+        let ClusterWide { found: Queries { since_ms, shapes, forgotten, .. }, nodes, silent: unreachable } =
+            &self.queries;
+        let unreachable: Vec<&str> = unreachable.iter().map(|(address, _)| address.as_str()).collect();
         let collections: Vec<Json> = self.sizes.iter().map(size_object).collect();
         let unused = self
             .unused
             .iter()
             .map(|usage| json!({ "collection": usage.collection, "index": usage.index, "since_ms": usage.since_ms }));
-        let suggestions =
-            self.suggestions.iter().map(|Suggestion { what, command }| json!({ "what": what, "command": command }));
+        let suggestions = self
+            .suggestions
+            .iter()
+            .map(|Suggestion { description, command }| json!({ "what": description, "command": command }));
         json!({
-            "since_ms": since_ms, "nodes": nodes, "silent": silent, "forgotten_shapes": forgotten,
+            "since_ms": since_ms, "nodes": nodes, "silent": unreachable, "forgotten_shapes": forgotten,
             "queries": shapes.iter().map(shape_object).collect::<Vec<_>>(), "collections": collections,
             "unused_indexes": unused.collect::<Vec<_>>(), "suggestions": suggestions.collect::<Vec<_>>(),
         })
     }
 
     fn text(&self) -> String {
-        let ClusterWide { found: Queries { since_ms, shapes, forgotten, .. }, nodes, silent } = &self.queries;
+        let ClusterWide { found: Queries { since_ms, shapes, forgotten, .. }, nodes, silent: unreachable } =
+            &self.queries;
         let nodes = if *nodes == 1 { "1 node".into() } else { format!("{nodes} nodes") };
         let mut parts = vec![match shapes.is_empty() {
             true => format!("No queries since {} ({nodes})", time(*since_ms)),
@@ -97,7 +101,7 @@ impl Analysis {
         if *forgotten > 0 {
             parts.push(format!("{forgotten} other shapes were used so rarely that their statistics were dropped"));
         }
-        let missing = silent.iter().map(|(address, error)| {
+        let missing = unreachable.iter().map(|(address, error)| {
             visible(&format!("{address} does not answer, so its queries are missing here: {error}")).into_owned()
         });
         parts.extend(missing);
@@ -112,8 +116,9 @@ impl Analysis {
             let columns = ["collection", "index", "since"];
             parts.push(format!("Indexes that no query has used\n{}", table(&columns, self.unused.iter().map(row))));
         }
-        let suggestion =
-            |Suggestion { what, command }: &Suggestion| format!("* {}\n  {}", visible(what), visible(command));
+        let suggestion = |Suggestion { description, command }: &Suggestion| {
+            format!("* {}\n  {}", visible(description), visible(command))
+        };
         let suggestions: Vec<String> = self.suggestions.iter().map(suggestion).collect();
         parts.push(match suggestions.is_empty() {
             true => "Nothing to suggest".into(),
@@ -210,8 +215,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_short_and_say_their_unit() {
-        let shown = [0, 999, 1_000, 1_260, 999_999, 1_000_000, 61_550_000].map(format_duration);
-        assert_eq!(shown, ["0 us", "999 us", "1.0 ms", "1.2 ms", "999.9 ms", "1.0 s", "61.5 s"]);
+    fn durations_are_formatted_compactly_with_a_unit() {
+        let formatted = [0, 999, 1_000, 1_260, 999_999, 1_000_000, 61_550_000].map(format_duration);
+        assert_eq!(formatted, ["0 us", "999 us", "1.0 ms", "1.2 ms", "999.9 ms", "1.0 s", "61.5 s"]);
     }
 }

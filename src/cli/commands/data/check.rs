@@ -31,7 +31,7 @@ struct Validation {
 
 /// Validates all documents of a service against the schemas of their collections.
 async fn validate_documents(broker: &Broker, service: &str) -> Result<Validation, Failure> {
-    let mut all = Vec::new();
+    let mut violations = Vec::new();
     let mut checked = 0;
     for collection in broker.all_collections(service).await?.into_iter().filter(|entry| !entry.schema.is_empty()) {
         let bar = ProgressBar::new(collection.documents).with_message(collection.name.clone());
@@ -40,15 +40,15 @@ async fn validate_documents(broker: &Broker, service: &str) -> Result<Validation
         }
         let mut scanned = 0;
         let documents = broker.collection(collection.name.as_str());
-        let found = documents.misfits(|done| {
-            scanned = done;
-            bar.set_position(done);
+        let found = documents.misfits(|position| {
+            scanned = position;
+            bar.set_position(position);
         });
-        all.extend(found.await?.into_iter().map(|misfit| (collection.name.clone(), misfit)));
+        violations.extend(found.await?.into_iter().map(|violation| (collection.name.clone(), violation)));
         checked += scanned;
         bar.finish_and_clear();
     }
-    Ok(Validation { checked, violations: all })
+    Ok(Validation { checked, violations })
 }
 
 pub(super) async fn validate(session: &Session, service: &str) -> Result<(), Failure> {
@@ -56,7 +56,7 @@ pub(super) async fn validate(session: &Session, service: &str) -> Result<(), Fai
     let item = |(collection, entry): &(String, Misfit)| json!({ "collection": collection, "id": entry.id, "field": entry.field, "rule": entry.rule });
     let json = json!({ "checked": checked, "misfits": violations.iter().map(item).collect::<Vec<_>>() });
     let escape = |text: &str| cell(&visible(text));
-    session.out.answer(&json, || match violations.is_empty() {
+    session.out.print(&json, || match violations.is_empty() {
         true => format!("all {checked} documents fit"),
         false => table(
             &["collection", "id", "field", "what is wrong"],
@@ -104,7 +104,7 @@ pub(super) async fn run(
             match &index.state {
                 IndexState::Ready => {}
                 IndexState::Building => indexes.push(format!("{name} is being built")),
-                IndexState::Failed(why) => indexes.push(format!("{name} could not be built: {why}")),
+                IndexState::Failed(reason) => indexes.push(format!("{name} could not be built: {reason}")),
             }
         }
     }
@@ -134,7 +134,7 @@ pub(super) async fn run(
         .iter()
         .map(|Check { name, problems }| json!({ "check": name, "ok": problems.is_empty(), "wrong": problems }));
     let passed = checks.iter().all(|check| check.problems.is_empty());
-    session.out.answer(&json!({ "ok": passed, "checks": items.collect::<Vec<_>>() }), || {
+    session.out.print(&json!({ "ok": passed, "checks": items.collect::<Vec<_>>() }), || {
         let line = |Check { name, problems }: &Check| {
             let mark = if problems.is_empty() { "ok " } else { "NOT" };
             let problems: String =

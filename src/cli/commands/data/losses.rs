@@ -1,8 +1,8 @@
-//! What a migration destroys, and what its rollback will not give back. Both are reported before anything is changed.
+//! What a migration destroys, and what its rollback will not restore. Both are reported before anything is changed.
 //!
 //! Each [`Risk`] is a filter for the documents that a change harms, so the cluster counts them and none is downloaded. The counts
 //! are of the data as it is now: names are traced back through the changes that come first. They may be too high, but if all are
-//! zero, a generated migration followed by its rollback gives back the same documents. `generate/round_trip.rs` tests that.
+//! zero, a generated migration followed by its rollback restores the same documents. `generate/round_trip.rs` tests that.
 
 use std::collections::BTreeSet;
 
@@ -30,11 +30,11 @@ pub(super) fn is_within(name: &str, field: &str) -> bool {
 
 /// What a change does to the documents that it harms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Harm {
+enum Impact {
     DestroysDocuments,
     DestroysValues,
     MayOverwrite,
-    /// Nothing is destroyed, but the rollback gives other documents.
+    /// Nothing is destroyed, but the rollback does not restore the documents exactly.
     NotUndone,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct Risk {
     pub(super) filter: Value,
     /// The change, such as "dropping users.mail".
     action: String,
-    harm: Harm,
+    impact: Impact,
 }
 
 /// A risk that applies to some documents.
@@ -64,16 +64,16 @@ impl Loss {
             Ok(count) => format!("{count} {noun}s"),
             Err(error) => format!("an unknown number of {noun}s ({error})"),
         };
-        match self.risk.harm {
-            Harm::DestroysDocuments => format!("{action} destroys {} for good", counted("document")),
-            Harm::DestroysValues => format!("{action} destroys {} for good", counted("value")),
-            Harm::MayOverwrite => format!("{action} may destroy values in {}", counted("document")),
-            Harm::NotUndone => format!("{action} cannot be undone exactly in {}", counted("document")),
+        match self.risk.impact {
+            Impact::DestroysDocuments => format!("{action} destroys {} for good", counted("document")),
+            Impact::DestroysValues => format!("{action} destroys {} for good", counted("value")),
+            Impact::MayOverwrite => format!("{action} may destroy values in {}", counted("document")),
+            Impact::NotUndone => format!("{action} cannot be undone exactly in {}", counted("document")),
         }
     }
 
     pub(super) fn json(&self) -> Value {
-        json!({ "message": self.message(), "count": self.count.as_ref().ok(), "destroys": self.risk.harm != Harm::NotUndone })
+        json!({ "message": self.message(), "count": self.count.as_ref().ok(), "destroys": self.risk.impact != Impact::NotUndone })
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) struct Forecast {
 }
 
 impl Forecast {
-    /// The risks of the next changes. Without changes that undo them, only what they destroy is a risk.
+    /// The risks of the next changes. Without a rollback, only destroyed data counts as a risk.
     pub(super) fn risks(&mut self, changes: &[Change], down: Option<&Down>) -> Vec<Risk> {
         let down = match down {
             Some(Down::Changes(down)) => Some(down.as_slice()),
@@ -118,7 +118,9 @@ impl Forecast {
                     risks: vec![],
                 };
                 analysis.examine(change);
-                risks.extend(analysis.risks.into_iter().filter(|risk| down.is_some() || risk.harm != Harm::NotUndone));
+                risks.extend(
+                    analysis.risks.into_iter().filter(|risk| down.is_some() || risk.impact != Impact::NotUndone),
+                );
             }
             self.earlier.push(change.clone());
         }
@@ -174,7 +176,7 @@ fn converted_type(change: &Change) -> Option<&'static str> {
     }
 }
 
-/// The conditions of which one holds for any value but null. `$ne` alone would miss a list that contains null.
+/// Alternative conditions that together match any value but null. `$ne` alone would miss a list that contains null.
 fn not_null() -> Vec<Value> {
     vec![json!({ "$ne": null }), json!({ "$type": "array" })]
 }
@@ -213,21 +215,23 @@ impl Analysis<'_> {
     fn examine(&mut self, change: &Change) {
         let name = self.name;
         match change {
-            Change::DropCollection(_) => self.add(format!("dropping {name}"), Harm::DestroysDocuments, Some(json!({}))),
+            Change::DropCollection(_) => {
+                self.add(format!("dropping {name}"), Impact::DestroysDocuments, Some(json!({})))
+            }
             Change::DropField { field, .. } => {
-                self.add(format!("dropping {name}.{field}"), Harm::DestroysValues, self.filter(field, &not_null()));
+                self.add(format!("dropping {name}.{field}"), Impact::DestroysValues, self.filter(field, &not_null()));
                 let null = json!({ "$type": "null", "$not": { "$type": "array" } });
                 self.add(
                     format!("dropping {name}.{field} where it is null"),
-                    Harm::NotUndone,
+                    Impact::NotUndone,
                     self.filter(field, &[null]),
                 );
             }
             Change::RenameField { from, to, .. } => {
                 let action = format!("renaming {name}.{from} to {to}");
-                self.add(format!("{action}, which exists already,"), Harm::NotUndone, self.filter(to, &exists()));
+                self.add(format!("{action}, which exists already,"), Impact::NotUndone, self.filter(to, &exists()));
                 if is_within(to, from) {
-                    self.add(action, Harm::NotUndone, self.filter(from, &exists()));
+                    self.add(action, Impact::NotUndone, self.filter(from, &exists()));
                 } else if let Some(moved) = self.filter(from, &exists()) {
                     self.add_created_parents(&action, to, &moved);
                 }
@@ -236,7 +240,7 @@ impl Analysis<'_> {
                 let action = format!("adding {name}.{field}");
                 if self.is_dropped_by_rollback(field) {
                     let action = format!("{action}, which exists already and which the rollback drops,");
-                    self.add(action, Harm::NotUndone, self.filter(field, &exists()));
+                    self.add(action, Impact::NotUndone, self.filter(field, &exists()));
                 }
                 if using.is_some() || rules.default.is_some() {
                     self.add_created_parents(&action, field, &json!({}));
@@ -245,12 +249,14 @@ impl Analysis<'_> {
             Change::ChangeField { field, using, .. } => self.change_field(change, field, using.as_ref()),
             Change::Update { filter, update, .. } => match backfilled_field(filter, update) {
                 Some(field) if self.is_dropped_by_rollback(field) => {}
-                Some(field) => self.add(format!("filling {name}.{field}"), Harm::NotUndone, Some(self.lacks(field))),
+                Some(field) => {
+                    self.add(format!("filling {name}.{field}"), Impact::NotUndone, Some(self.missing_filter(field)))
+                }
                 None => {
                     // The filter is meant for the documents as the earlier changes leave them.
-                    let follows_changes = self.earlier.iter().any(|earlier| self.concerns(earlier));
+                    let follows_changes = self.earlier.iter().any(|earlier| self.affects_collection(earlier));
                     let filter = if follows_changes { json!({}) } else { filter.clone() };
-                    self.add(format!("updating {name}"), Harm::MayOverwrite, Some(filter));
+                    self.add(format!("updating {name}"), Impact::MayOverwrite, Some(filter));
                 }
             },
             _ => {}
@@ -261,40 +267,45 @@ impl Analysis<'_> {
         let path = format!("{}.{field}", self.name);
         match using {
             Some(Using::Value(_) | Using::Template(_)) => {
-                self.add(format!("overwriting {path}"), Harm::DestroysValues, self.filter(field, &not_null()));
+                self.add(format!("overwriting {path}"), Impact::DestroysValues, self.filter(field, &not_null()));
             }
             Some(Using::Values(mapping)) => {
                 if mapping.values().map(Value::to_string).collect::<BTreeSet<_>>().len() < mapping.len() {
-                    self.add(format!("merging values of {path}"), Harm::MayOverwrite, self.filter(field, &not_null()));
+                    self.add(
+                        format!("merging values of {path}"),
+                        Impact::MayOverwrite,
+                        self.filter(field, &not_null()),
+                    );
                 }
             }
             Some(Using::Type(_)) | None => {
                 if let Some(target) = converted_type(change).filter(|_| !self.is_dropped_by_rollback(field)) {
-                    let filter = self.filter(field, &self.not_converted_back(field, target));
-                    self.add(format!("converting {path}"), Harm::NotUndone, filter);
+                    let filter = self.filter(field, &self.lossy_conversions(field, target));
+                    self.add(format!("converting {path}"), Impact::NotUndone, filter);
                 }
             }
         }
     }
 
     /// The conditions for values that are not the same after a conversion to the type `target` and its rollback.
-    fn not_converted_back(&self, field: &str, target: &str) -> Vec<Value> {
+    fn lossy_conversions(&self, field: &str, target: &str) -> Vec<Value> {
         let is_inverse = |change: &&Change| {
-            self.concerns(change) && matches!(change, Change::ChangeField { field: other, .. } if other == field)
+            self.affects_collection(change)
+                && matches!(change, Change::ChangeField { field: other, .. } if other == field)
         };
         let inverse = self.down.iter().find(is_inverse);
-        let back = inverse.and_then(converted_type);
-        let unless_back = |kind: &str, condition: Value| (back != Some(kind)).then_some(condition);
+        let rollback_type = inverse.and_then(converted_type);
+        let unless_restored = |kind: &str, condition: Value| (rollback_type != Some(kind)).then_some(condition);
         let mut conditions: Vec<Value> = match target {
             "string" => {
-                ["number", "bool"].iter().filter_map(|kind| unless_back(kind, json!({ "$type": kind }))).collect()
+                ["number", "bool"].iter().filter_map(|kind| unless_restored(kind, json!({ "$type": kind }))).collect()
             }
-            "number" if back == Some("string") => {
+            "number" if rollback_type == Some("string") => {
                 vec![json!({ "$regex": NUMERIC, "$not": { "$regex": CANONICAL_NUMBER } })]
             }
             "number" => vec![json!({ "$regex": NUMERIC })],
             "bool" => {
-                let words = unless_back("string", json!({ "$in": ["true", "false"] }));
+                let words = unless_restored("string", json!({ "$in": ["true", "false"] }));
                 words.into_iter().chain([json!({ "$in": [0, 1, "0", "1"] })]).collect()
             }
             "array" => vec![json!({ "$ne": null, "$not": { "$type": "array" } })],
@@ -306,7 +317,7 @@ impl Analysis<'_> {
                 condition.insert("$nin".into(), json!(restored));
             }
             conditions.push(json!({ "$type": target, "$nin": restored }));
-        } else if back.is_some_and(|back| back != target) {
+        } else if rollback_type.is_some_and(|rollback_type| rollback_type != target) {
             // The rollback also converts the values that had the new type from the start.
             conditions.push(json!({ "$type": target }));
         }
@@ -316,16 +327,16 @@ impl Analysis<'_> {
     /// Writing `a.b` creates the object `a`, which stays when `a.b` is removed again.
     fn add_created_parents(&mut self, action: &str, field: &str, written: &Value) {
         if let Some((parent, _)) = field.rsplit_once('.').filter(|(parent, _)| !self.is_dropped_by_rollback(parent)) {
-            let filter = json!({ "$and": [written, self.lacks(parent)] });
-            self.add(format!("{action}, which creates the object {parent},"), Harm::NotUndone, Some(filter));
+            let filter = json!({ "$and": [written, self.missing_filter(parent)] });
+            self.add(format!("{action}, which creates the object {parent},"), Impact::NotUndone, Some(filter));
         }
     }
 
-    fn add(&mut self, action: String, harm: Harm, filter: Option<Value>) {
-        self.risks.extend(filter.map(|filter| Risk { collection: self.stored_name.clone(), filter, action, harm }));
+    fn add(&mut self, action: String, impact: Impact, filter: Option<Value>) {
+        self.risks.extend(filter.map(|filter| Risk { collection: self.stored_name.clone(), filter, action, impact }));
     }
 
-    fn concerns(&self, change: &Change) -> bool {
+    fn affects_collection(&self, change: &Change) -> bool {
         let names = [self.name, self.stored_name.as_str()];
         collection_of(change).is_some_and(|other| names.iter().any(|name| is_same_collection(name, other)))
     }
@@ -333,25 +344,27 @@ impl Analysis<'_> {
     fn is_dropped_by_rollback(&self, field: &str) -> bool {
         let drops =
             |change: &Change| matches!(change, Change::DropField { field: dropped, .. } if is_within(field, dropped));
-        self.down.iter().any(|change| self.concerns(change) && drops(change))
+        self.down.iter().any(|change| self.affects_collection(change) && drops(change))
     }
 
     /// The filter for documents in which a field meets one of the conditions; `None` if there can be none.
     fn filter(&self, field: &str, conditions: &[Value]) -> Option<Value> {
         let origins = self.origins(field);
-        let any: Vec<Value> =
-            origins.iter().flat_map(|origin| conditions.iter().map(move |one| json!({ origin: one }))).collect();
+        let any: Vec<Value> = origins
+            .iter()
+            .flat_map(|origin| conditions.iter().map(move |condition| json!({ origin: condition })))
+            .collect();
         (!any.is_empty()).then(|| json!({ "$or": any }))
     }
 
-    fn lacks(&self, field: &str) -> Value {
-        self.filter(field, &not_null()).map_or_else(|| json!({}), |has| json!({ "$nor": [has] }))
+    fn missing_filter(&self, field: &str) -> Value {
+        self.filter(field, &not_null()).map_or_else(|| json!({}), |present| json!({ "$nor": [present] }))
     }
 
     /// The stored fields whose values are in a field after the earlier changes.
     fn origins(&self, field: &str) -> Vec<String> {
         let mut origins = vec![field.to_owned()];
-        for change in self.earlier.iter().rev().filter(|change| self.concerns(change)) {
+        for change in self.earlier.iter().rev().filter(|change| self.affects_collection(change)) {
             match change {
                 Change::DropField { field: dropped, .. } => origins.retain(|origin| !is_within(origin, dropped)),
                 Change::RenameField { from, to, .. } => {

@@ -61,10 +61,10 @@ pub(super) async fn wait_for_completion(
         bar.set_style(style);
     }
     let show = |migration: &Migration| {
-        let (done, all) =
-            migration.work.iter().fold((0, 0), |(done, all), work| (done + work.done, all + work.documents));
-        documents = all.max(documents);
-        bar.set_length(all);
+        let (done, total) =
+            migration.work.iter().fold((0, 0), |(done, total), work| (done + work.done, total + work.documents));
+        documents = total.max(documents);
+        bar.set_length(total);
         bar.set_position(done);
     };
     let migration = migrations.wait(version, show).await;
@@ -197,7 +197,7 @@ pub(super) async fn status(session: &Session, service: &str, directory: &Path) -
         let file = files.iter().find(|file| file.version == migration.version);
         let changed = migration.state == MigrationState::Applied && file.is_some_and(|file| !file.matches(migration));
         let (done, documents) =
-            migration.work.iter().fold((0, 0), |(done, all), work| (done + work.done, all + work.documents));
+            migration.work.iter().fold((0, 0), |(done, total), work| (done + work.done, total + work.documents));
         let note = match (migration.failed.is_empty(), changed, migration.work.is_empty()) {
             (false, ..) => migration.failed.clone(),
             (_, true, _) => "its file was changed afterwards".into(),
@@ -224,7 +224,7 @@ pub(super) async fn status(session: &Session, service: &str, directory: &Path) -
         let name = cell(&visible(&file.name));
         rows.push(vec![file.version.to_string(), name, "waiting".into(), String::new(), String::new(), String::new()]);
     }
-    session.out.answer(&json!({ "service": service, "migrations": items }), || match rows.is_empty() {
+    session.out.print(&json!({ "service": service, "migrations": items }), || match rows.is_empty() {
         true => format!("{service} has no migrations, and neither has {}", directory.display()),
         false => table(&["version", "name", "state", "since", "by", ""], rows),
     })

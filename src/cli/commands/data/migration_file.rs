@@ -112,13 +112,13 @@ pub(super) fn pending(files: Vec<File>, started: &[Migration]) -> Result<Vec<Fil
         }
     }
     let last = applied.last().map_or(0, |migration| migration.version);
-    if let Some(late) = files
+    if let Some(out_of_order) = files
         .iter()
         .find(|file| file.version < last && !applied.iter().any(|migration| migration.version == file.version))
     {
         return Err(Failure::Api(meshstore_api::Error::Refused(format!(
             "{} comes before migration {last}, which is already applied: give it a higher number",
-            late.path.display()
+            out_of_order.path.display()
         ))));
     }
     Ok(files.into_iter().filter(|file| file.version > last).collect())

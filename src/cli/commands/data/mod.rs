@@ -55,8 +55,8 @@ impl Directory {
     fn existing(&self) -> Result<&Path, Failure> {
         match &self.dir {
             Some(dir) if !dir.exists() => {
-                let shown = output::visible(&dir.to_string_lossy()).into_owned();
-                Err(Failure::usage(format!("--dir: there is no directory {shown}")))
+                let display_path = output::visible(&dir.to_string_lossy()).into_owned();
+                Err(Failure::usage(format!("--dir: there is no directory {display_path}")))
             }
             _ => Ok(self.path()),
         }

@@ -108,7 +108,7 @@ impl Command {
             }
             Self::Show { collection } => {
                 let retained = session.reader()?.broker(service).collection(collection).retention().await?;
-                out.answer(&object(&retained), || lines(&retained))
+                out.print(&object(&retained), || lines(&retained))
             }
             Self::Clear { collection } => out.written(write(collection)?.clear_retention().await?),
         }
@@ -129,10 +129,10 @@ fn lines(retained: &Retained) -> String {
     let Retained { collection, retention, deleted, archived, held, held_by, undated, problem } = retained;
     let DocumentRetention { after_ms, field, archive } = retention;
     let since = if field.is_empty() { "they were inserted".into() } else { format!("the date in {field}") };
-    let then = if *archive { "archived and deleted" } else { "deleted" };
+    let action = if *archive { "archived and deleted" } else { "deleted" };
     let mut lines = vec![
         ("collection", visible(collection).into_owned()),
-        ("documents", format!("{then} {} after {}", format_age(*after_ms), visible(&since))),
+        ("documents", format!("{action} {} after {}", format_age(*after_ms), visible(&since))),
         ("deleted", format!("{deleted}, {archived} of them archived")),
     ];
     if *held > 0 {
@@ -153,13 +153,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_understood_and_written() {
+    fn ages_in_days_are_parsed_and_formatted() {
         for (text, ms) in [("365d", 365 * DAY_MS), ("12h", 43_200_000), ("90s", 90_000), ("1500ms", 1_500)] {
             assert_eq!(parse_age(text), Ok(Duration::from_millis(ms)), "{text}");
             assert_eq!(format_age(ms), text);
         }
-        for wrong in ["", "d", "-1d", "1.5d", "365", "1y", "99999999999d"] {
-            assert!(parse_age(wrong).is_err(), "{wrong}");
+        for invalid in ["", "d", "-1d", "1.5d", "365", "1y", "99999999999d"] {
+            assert!(parse_age(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -22,7 +22,7 @@ const REGISTRY_SERVICE: &str = "registry";
 /// A suggestion, with the command that carries it out.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Suggestion {
-    pub(super) what: String,
+    pub(super) description: String,
     pub(super) command: String,
 }
 
@@ -38,14 +38,14 @@ pub(super) struct UnusedIndex {
 /// A number with commas between groups of three digits.
 pub(super) fn group_digits(number: u64) -> String {
     let digits = number.to_string();
-    let mut shown = String::new();
+    let mut formatted = String::new();
     for (at, digit) in digits.chars().enumerate() {
         if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            shown.push(',');
+            formatted.push(',');
         }
-        shown.push(digit);
+        formatted.push(digit);
     }
-    shown
+    formatted
 }
 
 /// The indexes that no query has used, except unique ones, which are useful anyway.
@@ -112,18 +112,18 @@ struct MissingIndex {
 
 impl MissingIndex {
     fn suggestion(self, name: &str, size: &CollectionSize) -> Suggestion {
-        let on: Vec<&str> = self.fields.iter().map(|by| by.field.as_str()).collect();
+        let on: Vec<&str> = self.fields.iter().map(|sort_field| sort_field.field.as_str()).collect();
         let calls = |number| format!("{} {}", group_digits(number), if number == 1 { "call" } else { "calls" });
-        let why = match self.scans {
+        let reason = match self.scans {
             0 => {
-                let each = group_digits(self.examined / self.returned.max(1));
-                format!("{} examined {each} documents per result", calls(self.calls))
+                let per_result = group_digits(self.examined / self.returned.max(1));
+                format!("{} examined {per_result} documents per result", calls(self.calls))
             }
             scans => format!("{} went through all {} documents", calls(scans), group_digits(size.collection.documents)),
         };
-        let what = format!("declare an index on {name}.{}: {why}", on.join(" and "));
+        let description = format!("declare an index on {name}.{}: {reason}", on.join(" and "));
         Suggestion {
-            what,
+            description,
             command: format!("meshstore broker declare {name} {}", index_option(&IndexSpec::of(self.fields))),
         }
     }
@@ -166,12 +166,12 @@ pub(super) fn suggest(
 }
 
 /// Whether there is an index that begins with these fields.
-fn has_index_on(size: &CollectionSize, wanted: &[SortField]) -> bool {
+fn has_index_on(size: &CollectionSize, fields: &[SortField]) -> bool {
     let begins = |spec: &IndexSpec| {
         spec.text.is_none()
             && spec.filter.is_empty()
-            && spec.fields.len() >= wanted.len()
-            && spec.fields.iter().zip(wanted).all(|(entry, other)| entry.field == other.field)
+            && spec.fields.len() >= fields.len()
+            && spec.fields.iter().zip(fields).all(|(entry, other)| entry.field == other.field)
     };
     size.collection.indexes.iter().any(|index| begins(&index.spec))
 }
@@ -181,11 +181,11 @@ fn suggest_drop(size: &CollectionSize, unused: &UnusedIndex, now_ms: u64) -> Opt
     let remaining = size.collection.indexes.iter().filter(|index| index.spec.name != unused.index);
     let remaining: Vec<String> = remaining.map(|index| index_option(&index.spec)).collect();
     let UnusedIndex { collection, index, .. } = unused;
-    let what = format!(
+    let description = format!(
         "drop the index {index} of {collection}: no query has used it for {days} days, and it slows down every write"
     );
     let command = format!("meshstore broker declare {collection} --exactly {}", remaining.join(" "));
-    Some(Suggestion { what, command: command.trim_end().into() })
+    Some(Suggestion { description, command: command.trim_end().into() })
 }
 
 fn suggest_retention(size: &CollectionSize) -> Option<Suggestion> {
@@ -195,10 +195,10 @@ fn suggest_retention(size: &CollectionSize) -> Option<Suggestion> {
     (documents >= FAST_GROWTH_PER_DAY && !bounded && size.collection.owner != REGISTRY_SERVICE).then(|| {
         let name = &size.collection.name;
         let grown = group_digits(documents.unsigned_abs());
-        let what = format!(
+        let description = format!(
             "limit how long the documents of {name} are kept: there are {grown} more each day, and none is ever deleted"
         );
-        Suggestion { what, command: format!("meshstore data retention set {name} --after 365d --archive") }
+        Suggestion { description, command: format!("meshstore data retention set {name} --after 365d --archive") }
     })
 }
 
@@ -230,7 +230,7 @@ mod tests {
         CollectionSize { collection, indexed_at_ms, day_ago: None, week_ago: None, kept_ms: 0 }
     }
 
-    fn scanned(wanted: &[SortField], calls: u64, examined: u64) -> ShapeUse {
+    fn scanned(fields: &[SortField], calls: u64, examined: u64) -> ShapeUse {
         let mut times = Times::default();
         (0..calls).for_each(|_| times.note(1_000));
         let shape = Shape { collection: "shop.orders".into(), ..Shape::default() };
@@ -239,7 +239,7 @@ mod tests {
             times,
             scans: calls,
             examined: examined * calls,
-            wanted: wanted.to_vec(),
+            wanted: fields.to_vec(),
             ..ShapeUse::default()
         }
     }
@@ -251,31 +251,34 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_through_everything_gets_an_index() {
+    fn an_index_is_suggested_for_full_scans() {
         let by_customer = [SortField::ascending("customer_id")];
         let found = suggested(vec![scanned(&by_customer, 1_204, 50_000)], size(vec![]), 10);
-        let [Suggestion { what, command }] = found.as_slice() else { panic!("{found:?}") };
-        assert_eq!(what, "declare an index on shop.orders.customer_id: 1,204 calls went through all 50,000 documents");
+        let [Suggestion { description, command }] = found.as_slice() else { panic!("{found:?}") };
+        assert_eq!(
+            description,
+            "declare an index on shop.orders.customer_id: 1,204 calls went through all 50,000 documents"
+        );
         assert_eq!(command, "meshstore broker declare shop.orders --index=customer_id");
         let newest = [SortField::ascending("a"), SortField::descending("at")];
         let found = suggested(vec![scanned(&newest, 1, 50_000)], size(vec![]), 10);
         assert!(found[0].command.ends_with("--index=a,-at"), "{found:?}");
         let by_other = ShapeUse { scans: 0, returned: 9, index: "at_1".into(), ..scanned(&newest, 3, 1_500) };
         let found = suggested(vec![by_other.clone()], size(vec![]), 10);
-        assert!(found[0].what.ends_with(".a and at: 3 calls examined 500 documents per result"), "{found:?}");
-        let there = vec![IndexSpec::of([by_customer[0].clone(), newest[1].clone()]).named("both")];
-        for none in [
-            suggested(vec![scanned(&by_customer, 9, 50_000)], size(there), 10),
+        assert!(found[0].description.ends_with(".a and at: 3 calls examined 500 documents per result"), "{found:?}");
+        let existing = vec![IndexSpec::of([by_customer[0].clone(), newest[1].clone()]).named("both")];
+        for no_suggestions in [
+            suggested(vec![scanned(&by_customer, 9, 50_000)], size(existing), 10),
             suggested(vec![scanned(&by_customer, 9, 50)], size(vec![]), 10),
             suggested(vec![scanned(&[], 9, 50_000)], size(vec![]), 10),
             suggested(vec![ShapeUse { returned: 4_000, ..by_other }], size(vec![]), 10),
         ] {
-            assert_eq!(none, []);
+            assert_eq!(no_suggestions, []);
         }
     }
 
     #[test]
-    fn what_nobody_uses_can_go_and_the_others_stay() {
+    fn only_unused_indexes_are_suggested_for_dropping() {
         let text = TextIndex { language: "german".into(), weights: vec![1] };
         let others = [
             IndexSpec::ascending("item"),
@@ -285,9 +288,12 @@ mod tests {
             IndexSpec { text: Some(text), ..IndexSpec::ascending("title") }.named("title_text"),
         ];
         let size = || size(others.to_vec());
-        let looked = unused(&Queries { since_ms: 7, ..Queries::default() }, &[size()]);
-        let names: Vec<&str> = looked.iter().map(|entry| entry.index.as_str()).collect();
-        assert_eq!((names.as_slice(), looked[0].since_ms), (["item_1", "at_-1", "some", "title_text"].as_slice(), 7));
+        let unused_indexes = unused(&Queries { since_ms: 7, ..Queries::default() }, &[size()]);
+        let names: Vec<&str> = unused_indexes.iter().map(|entry| entry.index.as_str()).collect();
+        assert_eq!(
+            (names.as_slice(), unused_indexes[0].since_ms),
+            (["item_1", "at_-1", "some", "title_text"].as_slice(), 7)
+        );
         assert_eq!(suggested(vec![], size(), UNUSED_MS), [], "it was not looked for long enough");
         let found = suggested(vec![], size(), UNUSED_MS + 7);
         assert_eq!(found.len(), 4);
@@ -298,19 +304,19 @@ mod tests {
     }
 
     #[test]
-    fn what_only_grows_is_kept_for_a_time() {
+    fn retention_is_suggested_for_a_fast_growing_collection() {
         let grows = |kept_ms| {
             let day_ago = Some(PastSize { ago_ms: DAY_MS, documents: 38_000, bytes: 0 });
             suggested(vec![], CollectionSize { day_ago, kept_ms, ..size(vec![]) }, 10)
         };
         let found = grows(0);
-        assert!(found[0].what.contains("12,000 more each day"), "{found:?}");
+        assert!(found[0].description.contains("12,000 more each day"), "{found:?}");
         assert_eq!(found[0].command, "meshstore data retention set shop.orders --after 365d --archive");
         assert_eq!(grows(1), []);
     }
 
     #[test]
-    fn numbers_are_read_in_groups() {
+    fn digits_are_grouped_in_thousands() {
         assert_eq!([0, 999, 1_000, 1_234_567].map(group_digits), ["0", "999", "1,000", "1,234,567"]);
     }
 }

@@ -54,7 +54,7 @@ pub(super) async fn run(session: &Session, service: &str, directory: &Path, temp
     if pending.is_empty() {
         return session
             .out
-            .answer(&json!({ "migrations": [] }), || "nothing to test: all migrations are applied".into());
+            .print(&json!({ "migrations": [] }), || "nothing to test: all migrations are applied".into());
     }
     let after = started
         .iter()
@@ -75,9 +75,9 @@ pub(super) async fn run(session: &Session, service: &str, directory: &Path, temp
 }
 
 /// The error of a step of the test, with the name of the file.
-fn step_failure(file: &File, step: &str, why: Failure) -> Failure {
-    let message = format!("{}: {step} failed: {why}", file.path.display());
-    match why {
+fn step_failure(file: &File, step: &str, cause: Failure) -> Failure {
+    let message = format!("{}: {step} failed: {cause}", file.path.display());
+    match cause {
         Failure::Api(error) | Failure::WithMessage { error, .. } => Failure::WithMessage { message, error },
         Failure::Usage(_) => Failure::Usage(message),
         Failure::Failed(_) => Failure::Failed(message),
@@ -101,7 +101,7 @@ async fn test_all(
             migrations.begin(file.to_new(after), false).await?;
             wait_for_completion(migrations, file.version, false).await
         };
-        let documents = apply(&migrations).await.map_err(|why| step_failure(file, "applying it", why))?;
+        let documents = apply(&migrations).await.map_err(|cause| step_failure(file, "applying it", cause))?;
         let mut text = format!("{} {}: applied ({documents} documents)", file.version, visible(&file.name));
         let mut not_restored = Vec::new();
         if let Down::Changes(_) = file.migration.down {
@@ -109,7 +109,7 @@ async fn test_all(
                 migrations.undo(file.version, false).await?;
                 wait_for_completion(migrations, file.version, true).await
             };
-            undo(&migrations).await.map_err(|why| step_failure(file, "undoing it", why))?;
+            undo(&migrations).await.map_err(|cause| step_failure(file, "undoing it", cause))?;
             not_restored = differences(&before, &snapshot(&broker, service).await?);
             text.push_str(&match not_restored.as_slice() {
                 [] => "; undone, with all data as before; applied again".into(),
@@ -118,7 +118,7 @@ async fn test_all(
                     format!("; undone, but {} not as before: {}; applied again", some.len(), named.join(", "))
                 }
             });
-            apply(&migrations).await.map_err(|why| step_failure(file, "applying it again", why))?;
+            apply(&migrations).await.map_err(|cause| step_failure(file, "applying it again", cause))?;
         } else {
             text.push_str("; it cannot be undone");
         }

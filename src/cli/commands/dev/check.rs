@@ -182,16 +182,16 @@ fn unwritable(directory: &Path) -> impl Fn(std::io::Error) -> Failure {
 /// The faults of a timeline, each until the next `heal`.
 fn faults_of(timeline: &[Event]) -> Vec<Fault> {
     let mut healed = Vec::new();
-    let mut lasting = Vec::new();
+    let mut active = Vec::new();
     for Event { at_ms, command, what, has_healthy_majority, .. } in timeline {
         let ns = at_ms * 1_000_000;
         match command.as_deref().and_then(|command| command.split(' ').next()) {
             None | Some("chaos") => {}
-            Some("heal") => healed.extend(lasting.drain(..).map(|fault| Fault { until_ns: ns, ..fault })),
+            Some("heal") => healed.extend(active.drain(..).map(|fault| Fault { until_ns: ns, ..fault })),
             Some(name) => {
-                lasting.push(Fault { name: name.into(), what: what.clone(), from_ns: ns, ..Fault::default() });
+                active.push(Fault { name: name.into(), what: what.clone(), from_ns: ns, ..Fault::default() });
                 // Faults add up, so the latest one decides for all that are in force.
-                lasting.iter_mut().for_each(|fault| fault.spares_majority = *has_healthy_majority);
+                active.iter_mut().for_each(|fault| fault.spares_majority = *has_healthy_majority);
             }
         }
     }
@@ -222,12 +222,12 @@ fn print(out: &Output, report: &Report, seed: u64, directory: &Path) -> Result<(
             "longest_stall_with_majority_ms": millis(progress.longest_stall_with_majority),
         })),
     });
-    out.answer(&json, || {
+    out.print(&json, || {
         let workloads =
             table(&["workload", "verdict", "succeeded", "failed", "unknown"], report.histories.iter().map(row));
-        let why = verdict.why().map(|why| format!("{}\n\n", visible(why))).unwrap_or_default();
+        let reason = verdict.why().map(|reason| format!("{}\n\n", visible(reason))).unwrap_or_default();
         let progress = report.progress.as_ref().map(|progress| format!("progress: {progress}\n")).unwrap_or_default();
-        format!("\n{workloads}\n\n{why}{progress}report: {page}\n{}", verdict.word())
+        format!("\n{workloads}\n\n{reason}{progress}report: {page}\n{}", verdict.word())
     })?;
     match verdict {
         Verdict::Valid => Ok(()),

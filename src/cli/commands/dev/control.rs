@@ -187,19 +187,17 @@ fn bits_per_second(text: &str) -> Result<u64, &'static str> {
 impl Command {
     pub(super) async fn run(self, out: &Output, cluster: Option<&Path>) -> Result<(), Failure> {
         let print: fn(&Output, Answer) -> Result<(), Failure> = match self {
-            Self::Status => |out, Answer { status, .. }| out.answer(&json!(status), || render::status(&status)),
+            Self::Status => |out, Answer { status, .. }| out.print(&json!(status), || render::status(&status)),
             Self::Env => {
-                |out, Answer { status, .. }| out.answer(&json!(status.environment), || render::environment(&status))
+                |out, Answer { status, .. }| out.print(&json!(status.environment), || render::environment(&status))
             }
             Self::Timeline => |out, Answer { status, .. }| {
-                out.answer(&json!({ "timeline": status.timeline }), || render::timeline(&status.timeline))
+                out.print(&json!({ "timeline": status.timeline }), || render::timeline(&status.timeline))
             },
             Self::Leader => |out, Answer { done, nodes, .. }| {
-                out.answer(&json!({ "done": done, "nodes": nodes }), || nodes.iter().map(u64::to_string).collect())
+                out.print(&json!({ "done": done, "nodes": nodes }), || nodes.iter().map(u64::to_string).collect())
             },
-            _ => {
-                |out, Answer { done, nodes, .. }| out.answer(&json!({ "done": done, "nodes": nodes }), || done.clone())
-            }
+            _ => |out, Answer { done, nodes, .. }| out.print(&json!({ "done": done, "nodes": nodes }), || done.clone()),
         };
         print(out, control::ask(cluster, self.request()).await?)
     }

@@ -94,7 +94,7 @@ impl NodesArgs {
 
 impl Dev {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        self.refuse_what_does_not_apply(options)?;
+        self.reject_inapplicable_options(options)?;
         let out = Output::chosen(options);
         let mut runtime = match self.command {
             Some(Command::Check(_)) => tokio::runtime::Builder::new_multi_thread(),
@@ -114,8 +114,8 @@ impl Dev {
         result
     }
 
-    fn refuse_what_does_not_apply(&self, options: &Options) -> Result<(), Failure> {
-        let why = if self.command.is_some() && self.start != start::Start::default() {
+    fn reject_inapplicable_options(&self, options: &Options) -> Result<(), Failure> {
+        let reason = if self.command.is_some() && self.start != start::Start::default() {
             "the options before this command are for starting a cluster; write those of the command after it"
         } else if self.cluster.is_some() && !matches!(self.command, Some(Command::Control(_))) {
             "--cluster names a cluster that runs, but this starts a new one"
@@ -126,7 +126,7 @@ impl Dev {
         } else {
             return Ok(());
         };
-        Err(Failure::usage(why))
+        Err(Failure::usage(reason))
     }
 }
 

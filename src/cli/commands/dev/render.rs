@@ -16,14 +16,14 @@ pub(super) fn status(status: &Status) -> String {
     format!("{}\n\n{}", table(&["node", "state", "address", "faults"], status.nodes.iter().map(row)), fields(&facts))
 }
 
-/// What a cluster says when it is ready.
+/// The message printed when a cluster is ready.
 pub(super) fn welcome(started: &Status, is_detached: bool) -> String {
     let problems = started.timeline.iter().filter(|event| event.is_problem);
     let warnings: String = problems.map(|event| format!("warning: {}\n\n", visible(&event.what))).collect();
-    let place = if is_detached { "Try" } else { "Ctrl-C stops it. In another shell, try" };
+    let prompt = if is_detached { "Try" } else { "Ctrl-C stops it. In another shell, try" };
     let victim = if started.nodes.len() > 1 { "leader" } else { "clients" };
     format!(
-        "{}\n\n{warnings}The cluster is ready. {place}:\n  eval \"$(meshstore dev env --cluster {})\"\n  meshstore state put greeting hello\n  \
+        "{}\n\n{warnings}The cluster is ready. {prompt}:\n  eval \"$(meshstore dev env --cluster {})\"\n  meshstore state put greeting hello\n  \
          meshstore dev partition {victim}\n  meshstore dev heal\n{}",
         status(started),
         shell_quote(&started.directory),

@@ -113,14 +113,14 @@ impl Start {
     }
 
     fn announce(&self, out: &Output, status: &Status) -> Result<(), Failure> {
-        Output::new(out.json || self.detached).answer(&json!(status), || render::welcome(status, false))
+        Output::new(out.json || self.detached).print(&json!(status), || render::welcome(status, false))
     }
 }
 
 /// Tells by its content what a path of `--load` is.
 fn add_load(options: &mut Options, path: &Path) -> Result<(), Failure> {
     let name = path.to_string_lossy();
-    let refuse = |why: &str| Err(Failure::usage(format!("--load {name}: {why}")));
+    let refuse = |reason: &str| Err(Failure::usage(format!("--load {name}: {reason}")));
     let is_location = path.is_dir() || name.starts_with("s3://");
     if !is_location && !path.is_file() {
         return refuse(if path.exists() || name == "-" { "a pipe cannot be loaded" } else { "there is no such file" });
@@ -134,7 +134,7 @@ fn add_load(options: &mut Options, path: &Path) -> Result<(), Failure> {
                 _ => return refuse("is neither a mesh file (with `mesh`), nor a manifest (with `kind`), nor a backup"),
             }
         }
-        Some(Err(failure)) if [".yaml", ".yml", ".json"].iter().any(|ending| name.ends_with(ending)) => {
+        Some(Err(failure)) if [".yaml", ".yml", ".json"].iter().any(|extension| name.ends_with(extension)) => {
             return Err(failure);
         }
         _ if options.backup.is_some() => return refuse("a cluster starts from one backup only"),
@@ -151,7 +151,7 @@ fn detach(out: &Output) -> Result<(), Failure> {
     let mut supervisor = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let line = supervisor.stdout.take().and_then(|stdout| BufReader::new(stdout).lines().next()?.ok());
     if let Some(status) = line.and_then(|line| serde_json::from_str::<Status>(&line).ok()) {
-        return out.answer(&json!(status), || render::welcome(&status, true));
+        return out.print(&json!(status), || render::welcome(&status, true));
     }
     let ended = supervisor.wait_with_output()?;
     out.note(String::from_utf8_lossy(&ended.stderr).trim_end());

@@ -33,7 +33,7 @@ impl Aggregate {
     pub(super) async fn run(self, out: &Output, documents: &Documents) -> Result<(), Failure> {
         let pipeline = input::mongosh("pipeline", &self.pipeline)?;
         if self.explain {
-            return explain::answer(out, &documents.explain_aggregate(&pipeline).await?, "documents");
+            return explain::print(out, &documents.explain_aggregate(&pipeline).await?, "documents");
         }
         let results = documents.aggregate_text(&pipeline).await?;
         if out.json {

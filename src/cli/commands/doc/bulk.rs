@@ -87,11 +87,11 @@ where
 {
     let bar = counter();
     let progress_bar = bar.clone();
-    let done = change(Box::new(move |so_far| progress_bar.set_position(so_far.matched))).await;
+    let result = change(Box::new(move |progress| progress_bar.set_position(progress.matched))).await;
     bar.finish_and_clear();
-    let BatchProgress { matched, modified, behind } = done?;
+    let BatchProgress { matched, modified, behind } = result?;
     let json = json!({ "matched": matched, "modified": modified, "behind": behind });
-    session.out.answer(&json, || format!("{matched} matched, {modified} {changed}"))
+    session.out.print(&json, || format!("{matched} matched, {modified} {changed}"))
 }
 
 impl From<BatchError> for Failure {
@@ -102,21 +102,21 @@ impl From<BatchError> for Failure {
 
 /// How to continue without changing a document twice, or skipping one.
 fn resume_hint(unfinished: &BatchError) -> String {
-    let BatchError { done: BatchProgress { behind, .. }, until, error } = unfinished;
+    let BatchError { done: BatchProgress { behind: after, .. }, until, error } = unfinished;
     let continue_after = |id: &str| match id {
         "" => "run the command again".to_owned(),
         id if id.starts_with('-') => format!("continue with --after={}", shell_quote(Path::new(id))),
         id => format!("continue with --after {}", shell_quote(Path::new(id))),
     };
-    if error.may_have_applied() && until != behind {
+    if error.may_have_applied() && until != after {
         let if_applied = continue_after(until);
-        let otherwise = continue_after(behind);
+        let otherwise = continue_after(after);
         return format!(
             "\nthat batch was applied completely or not at all, so read its documents: if they were changed, {if_applied}; \
              if not, {otherwise}"
         );
     }
-    if behind.is_empty() { String::new() } else { format!("\n{}", continue_after(behind)) }
+    if after.is_empty() { String::new() } else { format!("\n{}", continue_after(after)) }
 }
 
 #[cfg(test)]
@@ -125,9 +125,9 @@ mod tests {
 
     use super::*;
 
-    fn hint(behind: &str, until: &str, error: Error) -> String {
-        let done = BatchProgress { behind: behind.into(), ..BatchProgress::default() };
-        resume_hint(&BatchError { done, until: until.into(), error })
+    fn hint(after: &str, until: &str, error: Error) -> String {
+        let progress = BatchProgress { behind: after.into(), ..BatchProgress::default() };
+        resume_hint(&BatchError { done: progress, until: until.into(), error })
     }
 
     #[test]

@@ -267,10 +267,10 @@ async fn insert_part<W: Write>(
     let is_refusal = matches!(error, Error::InvalidArgument { .. } | Error::AlreadyExists { .. } | Error::Refused(_));
     let rest = part.get(results.len()..).unwrap_or_default();
     if is_refusal
-        && let Some((index, why)) = documents.first_refused(rest).await
+        && let Some((index, reason)) = documents.first_refused(rest).await
         && let Some(location) = locations.get(results.len() + index)
     {
-        let message = format!("{}: {why}", location.describe(arguments));
+        let message = format!("{}: {reason}", location.describe(arguments));
         return Err(Failure::WithMessage { message, error });
     }
     Err(error.into())
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn one_batch_is_held_and_a_broken_line_is_found_when_it_is_reached() {
+    fn input_is_read_one_batch_at_a_time_and_a_bad_line_fails_when_reached() {
         let arguments = ["@first".to_owned(), "@many".to_owned()];
         let sources = vec![source(LINE.as_bytes()), source(Lines { left: 200_000, ready: Vec::new() })];
         let mut input = Input { arguments: &arguments, sources, file: 0 };
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_have_the_places_at_which_they_were_read() {
+    fn documents_carry_their_input_locations() {
         let arguments = ["@a".to_owned(), "-".to_owned()];
         let sources = vec![source("{}\n\n{}".as_bytes()), source("[{},\n{}]".as_bytes())];
         let mut input = Input { arguments: &arguments, sources, file: 0 };

@@ -168,9 +168,9 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_shown_of_one_part_and_counted_of_more() {
+    fn ids_are_listed_for_one_part_and_counted_for_several() {
         let result = [inserted("a"), refused("b")];
-        let two = [inserted("c"), refused("d")];
+        let second_part = [inserted("c"), refused("d")];
         let unmet = |message: &str| Some(message.to_owned());
         assert_eq!(written(false, &[&result[..1]]), ("a\n".into(), None));
         assert_eq!(
@@ -178,7 +178,7 @@ mod tests {
             ("a\nnot inserted: b exists\n".into(), unmet("1 of 2 documents were not inserted"))
         );
         assert_eq!(
-            written(false, &[&result, &two]),
+            written(false, &[&result, &second_part]),
             (
                 "2 inserted\nnot inserted: b exists\nnot inserted: d exists\n".into(),
                 unmet("2 of 4 documents were not inserted")
@@ -197,8 +197,8 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_says_what_was_done_before_it() {
-        for (json, shown) in [(true, "{\"results\":[{\"error\":\"\",\"id\":\"a\"}]}\n"), (false, "")] {
+    fn a_failure_reports_the_results_before_it() {
+        for (json, expected) in [(true, "{\"results\":[{\"error\":\"\",\"id\":\"a\"}]}\n"), (false, "")] {
             let mut out = Vec::new();
             let mut report = Report::new(&mut out, json);
             report.add(&[inserted("a")]);
@@ -207,7 +207,7 @@ mod tests {
                 failure,
                 "line 2: no; of the first 1 documents, 1 were inserted, and none of the later ones was"
             );
-            assert_eq!(String::from_utf8(out).unwrap(), shown);
+            assert_eq!(String::from_utf8(out).unwrap(), expected);
             let mut out = Vec::new();
             let failure = Report::new(&mut out, json).abort(Error::Unknown("gone".into()).into());
             assert!(matches!(failure, Failure::Api(_)) && out.is_empty(), "nothing was done before");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn an_insertion_goes_on_when_nobody_reads_its_report() {
+    fn an_insert_continues_when_its_output_is_closed() {
         for json in [false, true] {
             for writes in 0..4 {
                 let mut report = Report::new(ClosingPipe(writes), json);

@@ -298,7 +298,7 @@ impl Doc {
                 let document = read_at(target, at).await?.get_fields(&id, projection.only, projection.without).await?;
                 match raw {
                     true => session.out.line(&document.json),
-                    false => session.out.answer(&object(&document), || lines_of(&document)),
+                    false => session.out.print(&object(&document), || lines_of(&document)),
                 }
             }
             Command::Find { target, filter, projection, sort, related, limit, skip, cursor, all, explain, raw, at } => {
@@ -315,7 +315,7 @@ impl Doc {
                 }
                 let page = from.limit(limit.unwrap_or(bulk::PAGE));
                 if explain {
-                    return explain::answer(&session.out, &page.explain().await?.explanation, "documents");
+                    return explain::print(&session.out, &page.explain().await?.explanation, "documents");
                 }
                 let Listing { items: found, next_cursor, revision } =
                     fetch_listing(all, query.all(), page.page()).await?;
@@ -325,13 +325,13 @@ impl Doc {
             }
             Command::Count { target, filter, at } => {
                 let count = read_at(target, at).await?.count_text(input::mongosh("filter", &filter)?).await?;
-                session.out.answer(&json!({ "count": count }), || count.to_string())
+                session.out.print(&json!({ "count": count }), || count.to_string())
             }
             Command::Distinct { target, field, filter, at } => {
                 let values =
                     read_at(target, at).await?.distinct_text(&field, input::mongosh("filter", &filter)?).await?;
                 let parsed: Vec<Json> = values.iter().map(|value| output::parsed(value)).collect();
-                session.out.answer(&json!({ "values": parsed }), || output::visible(&values.join("\n")).into_owned())
+                session.out.print(&json!({ "values": parsed }), || output::visible(&values.join("\n")).into_owned())
             }
             Command::Aggregate { target, aggregate, at } => {
                 aggregate.run(&session.out, &read_at(target, at).await?).await
@@ -349,8 +349,8 @@ impl Doc {
                 let modification = Modification { filter, update, upsert, ..Modification::default() };
                 let request = FindAndUpdate { modification, sort: parse_fields(&sort)?, before };
                 match write(target)?.find_and_update(request).await? {
-                    Some(document) => session.out.answer(&object(&document), || lines_of(&document)),
-                    None => session.out.answer(&Json::Null, || "none".into()),
+                    Some(document) => session.out.print(&object(&document), || lines_of(&document)),
+                    None => session.out.print(&Json::Null, || "none".into()),
                 }
             }
             Command::Replace { target, id, document, upsert, if_revision } => {
@@ -377,7 +377,7 @@ async fn update(
     }
     let Modified { matched, modified, upserted_id } = documents.modify(modification).await?;
     let json = json!({ "matched": matched, "modified": modified, "upserted_id": upserted_id });
-    session.out.answer(&json, || match upserted_id.as_str() {
+    session.out.print(&json, || match upserted_id.as_str() {
         "" => format!("{matched} matched, {modified} changed"),
         id => format!("none matched, so {} was inserted", output::visible(id)),
     })
@@ -396,7 +396,7 @@ async fn delete(
         return bulk::in_batches(session, "deleted", |progress| all.delete(progress)).await;
     }
     let deleted = documents.delete_json(filter, limit, if_revision).await?;
-    session.out.answer(&json!({ "deleted": deleted }), || format!("{deleted} deleted"))
+    session.out.print(&json!({ "deleted": deleted }), || format!("{deleted} deleted"))
 }
 
 pub(crate) fn object(document: &Document) -> Json {

@@ -35,7 +35,7 @@ use crate::{
 /// A node that has responded.
 struct NodeReport {
     status: Status,
-    answer: ExamineResponse,
+    response: ExamineResponse,
     /// When the request was sent and the response received, by this machine's clock, in milliseconds since 1970.
     sent_ms: u64,
     received_ms: u64,
@@ -48,37 +48,38 @@ impl NodeReport {
 
     /// Lower bound of how far the node's clock is ahead of this machine's.
     fn min_offset_ms(&self) -> i128 {
-        i128::from(self.answer.answered_at_ms) - i128::from(self.received_ms)
+        i128::from(self.response.answered_at_ms) - i128::from(self.received_ms)
     }
 
     /// Upper bound of how far the node's clock is ahead of this machine's.
     fn max_offset_ms(&self) -> i128 {
-        i128::from(self.answer.received_at_ms) - i128::from(self.sent_ms)
+        i128::from(self.response.received_at_ms) - i128::from(self.sent_ms)
     }
 }
 
 /// The status of each address that was asked, or why it gave none.
-type Answers = [(String, meshstore_api::Result<Status>)];
+type Responses = [(String, meshstore_api::Result<Status>)];
 
 /// Errors: `Unavailable` if no node responds; the caller is unknown or unauthorized.
 pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> {
     let client = &session.reader()?;
-    let answers = latest_status_of_all(&client.cluster(), false).await;
-    let alarms = answers.iter().filter_map(|(_, status)| status.as_ref().ok()).flat_map(|status| &status.alarms);
+    let responses = latest_status_of_all(&client.cluster(), false).await;
+    let alarms = responses.iter().filter_map(|(_, status)| status.as_ref().ok()).flat_map(|status| &status.alarms);
     let alarms: BTreeSet<String> = alarms.cloned().collect();
-    let answers: Vec<_> = answers.into_iter().map(|(address, status)| (address, status.map(Status::from))).collect();
-    let answered = answers.iter().filter_map(|(address, status)| Some((address, status.as_ref().ok()?)));
-    let statuses: BTreeMap<_, _> = answered.map(|(address, status)| (status.node_id, (address, status))).collect();
+    let responses: Vec<_> =
+        responses.into_iter().map(|(address, status)| (address, status.map(Status::from))).collect();
+    let reachable = responses.iter().filter_map(|(address, status)| Some((address, status.as_ref().ok()?)));
+    let statuses: BTreeMap<_, _> = reachable.map(|(address, status)| (status.node_id, (address, status))).collect();
     let Some((_, newest)) = statuses.values().max_by_key(|(_, status)| (status.term, status.last_log_index)) else {
-        let waiting = waiting_nodes(&answers);
-        return if waiting.is_empty() { Err(unreachable_failure(&answers)) } else { Ok(waiting) };
+        let waiting = waiting_nodes(&responses);
+        return if waiting.is_empty() { Err(unreachable_failure(&responses)) } else { Ok(waiting) };
     };
     let mut nodes = Vec::new();
     let mut unexamined = Vec::new();
     let requests =
         statuses.values().map(async |(address, status)| (status.node_id, examine_node(client, address, status).await));
-    for (id, answer) in join_all(requests).await {
-        match answer {
+    for (id, response) in join_all(requests).await {
+        match response {
             Ok(examined) => nodes.push(examined),
             Err(error @ (Error::PermissionDenied(_) | Error::Unauthenticated(_))) => return Err(error.into()),
             Err(error) => {
@@ -87,20 +88,20 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
             }
         }
     }
-    let reached = nodes.iter().flat_map(|node| &node.answer.round_trips).filter(|trip| trip.problem.is_empty());
+    let reached = nodes.iter().flat_map(|node| &node.response.round_trips).filter(|trip| trip.problem.is_empty());
     let quorum = Quorum {
         voters: newest.members.iter().filter(|member| member.voter).map(|member| member.node_id).collect(),
         running: statuses.keys().copied().chain(reached.map(|trip| trip.node_id)).collect(),
-        has_ready_node: nodes.is_empty() || nodes.iter().any(|node| node.answer.not_ready.is_empty()),
+        has_ready_node: nodes.is_empty() || nodes.iter().any(|node| node.response.not_ready.is_empty()),
     };
     let mut findings = vec![quorum.finding()];
     for member in newest.members.iter().filter(|member| !statuses.contains_key(&member.node_id)) {
-        let answer = answers.iter().find(|(address, _)| address.eq_ignore_ascii_case(&member.client_address));
-        findings.push(quorum.unreachable_member(member, answer.and_then(|(_, answer)| answer.as_ref().err())));
+        let response = responses.iter().find(|(address, _)| address.eq_ignore_ascii_case(&member.client_address));
+        findings.push(quorum.unreachable_member(member, response.and_then(|(_, response)| response.as_ref().err())));
     }
-    findings.extend(endpoints(&answers, newest));
+    findings.extend(endpoints(&responses, newest));
     findings.extend(unexamined);
-    findings.extend(waiting_nodes(&answers));
+    findings.extend(waiting_nodes(&responses));
     // Without a quorum no node is ready, which says nothing new.
     findings.extend(nodes.iter().filter(|_| !quorum.is_lost()).filter_map(unready));
     findings.extend(alarms.iter().map(String::as_str).filter_map(alarm_finding));
@@ -108,10 +109,10 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     findings.push(versions(&all_statuses, &nodes).needing_all_voters());
     findings.extend(settings(&nodes).into_iter().map(Finding::needing_all_voters));
     findings.extend(clocks(&nodes));
-    findings.extend(distances(&nodes));
+    findings.extend(latencies(&nodes));
     findings.extend(reconnections(&nodes));
     if nodes.iter().any(|node| node.status.encryption.is_some()) {
-        findings.extend(nodes.iter().map(|node| encryption::of_node(&node.status, &node.answer.key_problem)));
+        findings.extend(nodes.iter().map(|node| encryption::of_node(&node.status, &node.response.key_problem)));
     }
     if newest.feature_level >= features::ERASURE && !quorum.is_lost() {
         findings.extend(unfinished_erasure(client).await);
@@ -124,8 +125,8 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
 
 async fn examine_node(client: &Client, address: &str, status: &Status) -> meshstore_api::Result<NodeReport> {
     let sent_ms = RealClock.wall_ms();
-    let answer = client.clone().pin(address)?.cluster().examine().await?;
-    Ok(NodeReport { status: status.clone(), answer, sent_ms, received_ms: RealClock.wall_ms() })
+    let response = client.clone().pin(address)?.cluster().examine().await?;
+    Ok(NodeReport { status: status.clone(), response, sent_ms, received_ms: RealClock.wall_ms() })
 }
 
 /// An erasure runs in the background, so nobody may notice that it is stalled.
@@ -139,8 +140,8 @@ async fn unfinished_erasure(client: &Client) -> Option<Finding> {
 }
 
 /// The nodes that run, but have not found their cluster yet.
-fn waiting_nodes(answers: &Answers) -> Vec<Finding> {
-    let reasons = answers.iter().filter_map(|(_, answer)| waiting_reason(answer.as_ref().err()?));
+fn waiting_nodes(responses: &Responses) -> Vec<Finding> {
+    let reasons = responses.iter().filter_map(|(_, response)| waiting_reason(response.as_ref().err()?));
     let advice = "start the nodes that it names and open their peer ports, or correct the addresses in cluster.toml";
     reasons.map(|reason| Finding::ok("members", reason).problem(advice)).collect()
 }
@@ -154,8 +155,8 @@ fn alarm_finding(alarm: &str) -> Option<Finding> {
     alarm.contains(CATCH_UP_ALARM).then(|| Finding::ok("members", alarm).problem(advice))
 }
 
-fn unreachable_failure(answers: &Answers) -> Failure {
-    let errors = || answers.iter().filter_map(|(address, answer)| Some((address, answer.as_ref().err()?)));
+fn unreachable_failure(responses: &Responses) -> Failure {
+    let errors = || responses.iter().filter_map(|(address, response)| Some((address, response.as_ref().err()?)));
     if let Some((_, refusal)) = errors().find(|(_, error)| matches!(error, Error::Unauthenticated(_))) {
         return refusal.clone().into();
     }
@@ -167,17 +168,17 @@ fn unreachable_failure(answers: &Answers) -> Failure {
 }
 
 /// Endpoints that belong to another cluster, and those that are no client address at all.
-fn endpoints(answers: &Answers, newest: &Status) -> Vec<Finding> {
+fn endpoints(responses: &Responses, newest: &Status) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if answers.iter().any(|(_, status)| status.as_ref().is_ok_and(|status| status.cluster_id != newest.cluster_id)) {
+    if responses.iter().any(|(_, status)| status.as_ref().is_ok_and(|status| status.cluster_id != newest.cluster_id)) {
         let finding = Finding::ok("members", "the nodes that answer belong to different clusters");
         findings.push(
             finding.problem("stop a node that was started without its data, or name only one cluster in --endpoints; `meshstore status --json` has the ids"),
         );
     }
-    for (address, answer) in answers {
+    for (address, response) in responses {
         let is_member = newest.members.iter().any(|member| member.client_address.eq_ignore_ascii_case(address));
-        if let Some(error) = answer.as_ref().err().filter(|error| is_endpoint_error(error) && !is_member) {
+        if let Some(error) = response.as_ref().err().filter(|error| is_endpoint_error(error) && !is_member) {
             findings.push(Finding::ok("ports", error.to_string()).warning("correct this address in --endpoints"));
         }
     }
@@ -185,7 +186,7 @@ fn endpoints(answers: &Answers, newest: &Status) -> Vec<Finding> {
 }
 
 fn unready(node: &NodeReport) -> Option<Finding> {
-    let reason = Some(&node.answer.not_ready).filter(|reason| !reason.is_empty())?;
+    let reason = Some(&node.response.not_ready).filter(|reason| !reason.is_empty())?;
     let finding = Finding::ok("members", format!("{} is not ready: {reason}", node.name()));
     Some(finding.problem("read its log; the section Health of the operations manual explains each reason"))
 }
@@ -210,17 +211,17 @@ fn versions(statuses: &[&Status], nodes: &[NodeReport]) -> Finding {
         "versions",
         statuses.first().map(|status| program(status)).unwrap_or_default() + " on all nodes that answer",
     );
-    match nodes.iter().any(|node| node.answer.session_checks_off) {
+    match nodes.iter().any(|node| node.response.session_checks_off) {
         true => finding.warning("the data is kept readable for an earlier release, so a retried write may not get its result, mailboxes are slower, and mail does not follow a renamed node. Once you will not go back, run `meshstore member finish-upgrade`"),
         false => finding,
     }
 }
 
 fn settings(nodes: &[NodeReport]) -> Vec<Finding> {
-    let names: BTreeSet<_> = nodes.iter().flat_map(|node| node.answer.settings.keys()).collect();
+    let names: BTreeSet<_> = nodes.iter().flat_map(|node| node.response.settings.keys()).collect();
     let differing = names.into_iter().filter_map(|name| {
         let values =
-            nodes.iter().filter_map(|node| Some((node.status.node_id, node.answer.settings.get(name)?.clone())));
+            nodes.iter().filter_map(|node| Some((node.status.node_id, node.response.settings.get(name)?.clone())));
         let finding = Finding::ok("settings", format!("{name} is {}", differences(values)?));
         Some(finding.problem("give all nodes the same cluster.toml, and restart them one after the other"))
     });
@@ -251,8 +252,8 @@ fn clocks(nodes: &[NodeReport]) -> Option<Finding> {
 }
 
 /// The members that cannot reach each other, and the longest round trip.
-fn distances(nodes: &[NodeReport]) -> Vec<Finding> {
-    let trips = || nodes.iter().flat_map(|node| node.answer.round_trips.iter().map(move |trip| (node, trip)));
+fn latencies(nodes: &[NodeReport]) -> Vec<Finding> {
+    let trips = || nodes.iter().flat_map(|node| node.response.round_trips.iter().map(move |trip| (node, trip)));
     let is_up = |id| nodes.iter().any(|node| node.status.node_id == id);
     let partitions = trips().filter(|(_, trip)| !trip.problem.is_empty() && is_up(trip.node_id)).map(|(node, trip)| {
         let member = node.status.members.iter().find(|member| member.node_id == trip.node_id);
@@ -268,7 +269,7 @@ fn distances(nodes: &[NodeReport]) -> Vec<Finding> {
         if findings.is_empty() {
             findings.push(Finding::ok("ports", "the nodes that answer reach each other"));
         }
-        let election_ms = node.answer.settings.get("election_min_ms").and_then(|ms| ms.parse().ok());
+        let election_ms = node.response.settings.get("election_min_ms").and_then(|ms| ms.parse().ok());
         let between = format!("{} to node {}, the farthest", node.name(), trip.node_id);
         let round_trip = Duration::from_micros(trip.microseconds);
         findings.extend(election_ms.map(|ms| rules::distance(&between, round_trip, Duration::from_millis(ms))));
@@ -278,7 +279,7 @@ fn distances(nodes: &[NodeReport]) -> Vec<Finding> {
 
 /// The members whose existing connection works, but that cannot open a new one.
 fn reconnections(nodes: &[NodeReport]) -> Vec<Finding> {
-    let trips = nodes.iter().flat_map(|node| node.answer.round_trips.iter().map(move |trip| (node, trip)));
+    let trips = nodes.iter().flat_map(|node| node.response.round_trips.iter().map(move |trip| (node, trip)));
     let failing = trips.filter(|(_, trip)| !trip.reconnect_problem.is_empty()).map(|(node, trip)| {
         let finding = format!("{} cannot open a new connection to node {}, which {}", node.name(), trip.node_id, trip.reconnect_problem);
         Finding::ok("ports", finding).problem(
@@ -293,8 +294,8 @@ fn reconnections(nodes: &[NodeReport]) -> Vec<Finding> {
 fn credentials(nodes: &[NodeReport], client: Option<TlsEndpoint>) -> Vec<Finding> {
     let end = |node: &NodeReport| TlsEndpoint {
         name: node.name(),
-        expires_at_ms: node.answer.certificate_expires_at_ms,
-        report: node.answer.tls.clone(),
+        expires_at_ms: node.response.certificate_expires_at_ms,
+        report: node.response.tls.clone(),
     };
     let nodes: Vec<TlsEndpoint> = nodes.iter().map(end).collect();
     let now_ms = RealClock.wall_ms();
@@ -306,13 +307,13 @@ fn credentials(nodes: &[NodeReport], client: Option<TlsEndpoint>) -> Vec<Finding
 fn machines(nodes: &[NodeReport]) -> Vec<Finding> {
     let rules: [fn(&NodeReport) -> Option<Finding>; 3] = [
         |node| {
-            let ExamineResponse { syncs, sync_median_us, sync_p99_us, .. } = node.answer;
+            let ExamineResponse { syncs, sync_median_us, sync_p99_us, .. } = node.response;
             let took =
                 SyncLatency { median: Duration::from_micros(sync_median_us), p99: Duration::from_micros(sync_p99_us) };
             (syncs > 0).then(|| rules::syncs(&node.name(), took))
         },
         |node| node.status.disk.as_ref().map(|disk| rules::space(&node.name(), disk.free_bytes, disk.needed_bytes)),
-        |node| Some(rules::open_files(&node.name(), node.answer.open_files_limit)),
+        |node| Some(rules::open_files(&node.name(), node.response.open_files_limit)),
     ];
     rules.into_iter().flat_map(|rule| nodes.iter().filter_map(rule)).collect()
 }
@@ -321,22 +322,22 @@ fn machines(nodes: &[NodeReport]) -> Vec<Finding> {
 mod tests {
     use super::*;
 
-    fn node(node_id: u64, ahead_ms: u64, way_ms: u64) -> NodeReport {
-        let at_ms = 1_000_000 + way_ms + ahead_ms;
+    fn node(node_id: u64, ahead_ms: u64, delay_ms: u64) -> NodeReport {
+        let at_ms = 1_000_000 + delay_ms + ahead_ms;
         NodeReport {
             status: Status { node_id, ..Status::default() },
-            answer: ExamineResponse {
+            response: ExamineResponse {
                 received_at_ms: at_ms,
                 answered_at_ms: at_ms + 500,
                 ..ExamineResponse::default()
             },
             sent_ms: 1_000_000,
-            received_ms: 1_000_500 + way_ms,
+            received_ms: 1_000_500 + delay_ms,
         }
     }
 
     #[test]
-    fn a_slow_answer_is_no_wrong_clock() {
+    fn a_slow_response_is_not_reported_as_clock_skew() {
         assert_eq!(clocks(&[node(1, 0, 1), node(2, 0, 5_000)]).unwrap().level, Level::Ok);
         let found = clocks(&[node(1, 0, 0), node(2, 3_000, 0), node(3, 10, 0)]).unwrap();
         assert_eq!((found.level, found.seen.as_str()), (Level::Warning, "node 2 is 3000 ms ahead of node 1"));

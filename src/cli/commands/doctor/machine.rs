@@ -109,10 +109,10 @@ async fn check_connection(
         return Finding::ok("ports", format!("the host of {name} is not known here"))
             .problem("add the name to DNS or /etc/hosts");
     };
-    let began = Instant::now();
+    let started = Instant::now();
     let failed = match tokio::time::timeout(TIMEOUT, environment.net.connect(&found.to_string())).await {
         Ok(Ok(_)) => {
-            let distance = rules::distance(&name, began.elapsed(), election_min);
+            let distance = rules::distance(&name, started.elapsed(), election_min);
             let channel =
                 peers.and_then(|peers| net::channel(peers, &address.to_string(), &ChannelOptions::default()).ok());
             let Some(channel) = channel else { return distance };
@@ -121,7 +121,7 @@ async fn check_connection(
                 .problem("name its peer address, and give both nodes the same [tls] and ca.crt");
         }
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused && !must_run => {
-            return rules::distance(&format!("{name}, which does not run yet"), began.elapsed(), election_min);
+            return rules::distance(&format!("{name}, which does not run yet"), started.elapsed(), election_min);
         }
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
@@ -134,9 +134,10 @@ fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> 
     let name = config.data_dir.display().to_string();
     let directory = nearest_existing(&config.data_dir)?;
     let mut findings = vec![rules::syncs(&name, time_syncs(&directory)?)];
-    if let Some(why) = why_unsuitable(os::file_system(&directory)?) {
+    if let Some(reason) = unsuitable_reason(os::file_system(&directory)?) {
         findings.push(
-            Finding::ok("disks", format!("{name} {why}")).warning("put the data directory on a local disk or a volume"),
+            Finding::ok("disks", format!("{name} {reason}"))
+                .warning("put the data directory on a local disk or a volume"),
         );
     }
     let needed = config.cluster.storage.reserve_bytes + 2 * config.cluster.raft.segment_bytes;
@@ -145,7 +146,7 @@ fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> 
 }
 
 /// Why a file system cannot hold a log.
-fn why_unsuitable(file_system: FileSystem) -> Option<&'static str> {
+fn unsuitable_reason(file_system: FileSystem) -> Option<&'static str> {
     match file_system {
         FileSystem::Tmpfs => Some("is in memory (tmpfs), so a reboot deletes it"),
         FileSystem::Ramfs => Some("is in memory (ramfs), so a reboot deletes it"),
@@ -165,9 +166,9 @@ fn time_syncs(directory: &Path) -> io::Result<SyncLatency> {
     let mut times = Vec::new();
     for offset in offsets.take_while(|offset| *offset == 0 || Instant::now() < end) {
         file.write_all_at(&BLOCK, offset)?;
-        let began = Instant::now();
+        let started = Instant::now();
         file.sync_data()?;
-        times.push(began.elapsed());
+        times.push(started.elapsed());
     }
     times.sort();
     Ok(SyncLatency {

@@ -105,7 +105,7 @@ impl Doctor {
         let object = |Finding { topic, level, seen, advice, .. }: &Finding| json!({ "topic": topic, "level": level.name(), "seen": seen, "advice": Some(advice).filter(|it| !it.is_empty()) });
         session
             .out
-            .answer(&json!({ "findings": findings.iter().map(object).collect::<Vec<_>>() }), || text(&findings))?;
+            .print(&json!({ "findings": findings.iter().map(object).collect::<Vec<_>>() }), || text(&findings))?;
         if findings.iter().any(|finding| finding.level == Level::Problem) {
             Err(Failure::Exit(CONFLICT))
         } else {

@@ -65,15 +65,15 @@ impl Quorum {
     /// The finding for a member that does not respond to the doctor, with the error of that call.
     pub(super) fn unreachable_member(&self, member: &Member, error: Option<&Error>) -> Finding {
         let Member { node_id, client_address, .. } = member;
-        let why = error.map(|error| format!(": {}", reason(error))).unwrap_or_default();
+        let cause = error.map(|error| format!(": {}", reason(error))).unwrap_or_default();
         if let Some(Error::Unauthenticated(_)) = error {
             return Finding::ok(
                 "certificates",
-                format!("node {node_id} refuses this client, which others accept{why}"),
+                format!("node {node_id} refuses this client, which others accept{cause}"),
             )
             .problem("copy the current ca.crt and tokens.toml to all nodes, which need no restart");
         }
-        let seen = Finding::ok("ports", format!("node {node_id} does not answer clients at {client_address}{why}"));
+        let seen = Finding::ok("ports", format!("node {node_id} does not answer clients at {client_address}{cause}"));
         seen.problem(if error.is_some_and(is_endpoint_error) {
             "check its certificate and its addresses with `meshstore doctor machine` on its machine".into()
         } else if self.running.contains(node_id) {
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_voters_that_are_down_count_against_those_that_may_fail() {
+    fn voters_that_are_down_reduce_the_failure_tolerance() {
         let seen = |running: &[u64], has_ready_node| {
             Quorum { voters: (1..=5).collect(), running: running.iter().copied().collect(), has_ready_node }
                 .finding()

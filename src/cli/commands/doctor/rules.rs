@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_advice_for_distant_nodes_cures_them() {
+    fn the_advised_election_timeout_clears_the_latency_finding() {
         let ms = Duration::from_millis;
         assert!(distance("", ms(420), ms(300)).advice.contains("election_min_ms = 650 and election_max_ms = 1100"));
         assert_eq!(distance("", ms(420), ms(650)).level, Ok);

@@ -18,12 +18,12 @@ use crate::{
     input::options::{Options, file},
 };
 
-const REPLACE_AUTHORITY: &str = "replace the authority, and then all certificates: begin with `meshstore security ca add`. If it \
+const REPLACE_CA_ADVICE: &str = "replace the authority, and then all certificates: begin with `meshstore security ca add`. If it \
                                  signs nothing any more: `meshstore security ca retire`";
 
 const THIS_CLIENT: &str = "this client";
 /// How the subjects of the CAs begin that `meshstore security` creates.
-const OWN_AUTHORITY: &str = "CN=meshstore authority";
+const OWN_CA_SUBJECT: &str = "CN=meshstore authority";
 
 /// The TLS credentials of a node or of this client.
 pub(super) struct TlsEndpoint {
@@ -61,9 +61,9 @@ impl TlsEndpoint {
         if let Some(renew_by_ms) = self.report.as_ref().and_then(|report| report.renew_by_ms) {
             return Some(automatic_renewal(&self.name, expires_at_ms, renew_by_ms, now_ms));
         }
-        let last_authority_ms = self.authorities().filter_map(|authority| authority.expires_at_ms).max();
+        let last_ca_expiry_ms = self.authorities().filter_map(|ca| ca.expires_at_ms).max();
         // No certificate is issued for longer than its CA lasts.
-        let advice = if last_authority_ms.is_some_and(|last_ms| last_ms <= expires_at_ms) {
+        let advice = if last_ca_expiry_ms.is_some_and(|last_ms| last_ms <= expires_at_ms) {
             "it ends with its authority, so renewing it does not help: replace the CA first"
         } else {
             "renew it with `meshstore security cert --replace`, and copy it to where it is used; a node needs no restart"
@@ -92,7 +92,7 @@ impl TlsEndpoint {
 }
 
 fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
-    let text = text_file::text(file(flag, path)?).map_err(|why| Failure::usage(format!("{flag}: {why}")))?;
+    let text = text_file::text(file(flag, path)?).map_err(|reason| Failure::usage(format!("{flag}: {reason}")))?;
     Ok(text.into_bytes())
 }
 
@@ -107,32 +107,34 @@ fn automatic_renewal(subject: &str, expires_at_ms: u64, renew_by_ms: u64, now_ms
 }
 
 /// The findings about the certificates of these ends, and about their CAs.
-pub(super) fn certificates(ends: &[&TlsEndpoint], now_ms: u64) -> Vec<Finding> {
+pub(super) fn certificates(endpoints: &[&TlsEndpoint], now_ms: u64) -> Vec<Finding> {
     let mut users = BTreeMap::<_, Vec<&str>>::new();
-    for end in ends {
-        for authority in end.authorities() {
-            let key = (authority.expires_at_ms.unwrap_or(u64::MAX), &authority.name, authority.renew_by_ms);
-            users.entry(key).or_default().push(&end.name);
+    for endpoint in endpoints {
+        for ca in endpoint.authorities() {
+            let key = (ca.expires_at_ms.unwrap_or(u64::MAX), &ca.name, ca.renew_by_ms);
+            users.entry(key).or_default().push(&endpoint.name);
         }
     }
     let authorities = users.into_iter().map(|((expires_at_ms, name, renew_by_ms), users)| {
         let subject = format!("the CA {name}, used by {}", users.join(", "));
         match renew_by_ms {
             Some(renew_by_ms) => automatic_renewal(&subject, expires_at_ms, renew_by_ms, now_ms),
-            None => rules::certificate(&subject, expires_at_ms.saturating_sub(now_ms), REPLACE_AUTHORITY),
+            None => rules::certificate(&subject, expires_at_ms.saturating_sub(now_ms), REPLACE_CA_ADVICE),
         }
     });
-    let own = ends.iter().flat_map(|end| end.misconfigurations().into_iter().chain(end.certificate(now_ms)));
-    authorities.chain(missed_authority(ends)).chain(own).collect()
+    let own = endpoints
+        .iter()
+        .flat_map(|endpoint| endpoint.misconfigurations().into_iter().chain(endpoint.certificate(now_ms)));
+    authorities.chain(nodes_missing_new_ca(endpoints)).chain(own).collect()
 }
 
 /// Warns of nodes that the newest CA has not reached. Renewed certificates would cut them off.
-fn missed_authority(ends: &[&TlsEndpoint]) -> Option<Finding> {
+fn nodes_missing_new_ca(endpoints: &[&TlsEndpoint]) -> Option<Finding> {
     let all =
-        ends.iter().flat_map(|end| end.authorities()).filter(|authority| authority.name.starts_with(OWN_AUTHORITY));
-    let newest = all.max_by_key(|authority| (authority.expires_at_ms, &authority.name))?;
-    let nodes = ends.iter().filter(|end| end.name != THIS_CLIENT && end.report.is_some());
-    let missed = nodes.filter(|node| !node.authorities().any(|authority| authority.name == newest.name));
+        endpoints.iter().flat_map(|endpoint| endpoint.authorities()).filter(|ca| ca.name.starts_with(OWN_CA_SUBJECT));
+    let newest = all.max_by_key(|ca| (ca.expires_at_ms, &ca.name))?;
+    let nodes = endpoints.iter().filter(|endpoint| endpoint.name != THIS_CLIENT && endpoint.report.is_some());
+    let missed = nodes.filter(|node| !node.authorities().any(|ca| ca.name == newest.name));
     let missed: Vec<&str> = missed.map(|node| node.name.as_str()).collect();
     (!missed.is_empty()).then(|| {
         Finding::ok("certificates", format!("the newest CA is not trusted by {}", missed.join(", ")))
@@ -185,7 +187,7 @@ pub(super) fn issuers(nodes: &[TlsEndpoint]) -> Vec<Finding> {
 }
 
 fn issuer(node: &TlsEndpoint, name: &str) -> Finding {
-    let seen = |what: &str| Finding::ok("issuers", format!("{}: {name} {what}", node.name));
+    let seen = |detail: &str| Finding::ok("issuers", format!("{}: {name} {detail}", node.name));
     let mut reports = node.report.iter().flat_map(|report| &report.issuers);
     let Some(IssuerReport { keys, problem, .. }) = reports.find(|report| report.issuer == name) else {
         return seen("is not configured, but other nodes accept its tokens")
@@ -218,13 +220,12 @@ mod tests {
     const DAY_MS: u64 = 86_400_000;
 
     #[test]
-    fn a_certificate_that_ends_with_its_authority_is_not_renewed() {
-        let advice = |authority_days: u64| {
-            let authority =
-                Credential { name: "CN=a".into(), expires_at_ms: Some(authority_days * DAY_MS), renew_by_ms: None };
-            let report = TlsReport { authorities: vec![authority], ..TlsReport::default() };
-            let end = TlsEndpoint { name: "node 1".into(), expires_at_ms: Some(3 * DAY_MS), report: Some(report) };
-            let findings = certificates(&[&end], 0);
+    fn a_certificate_that_expires_with_its_ca_needs_a_new_ca_first() {
+        let advice = |ca_days: u64| {
+            let ca = Credential { name: "CN=a".into(), expires_at_ms: Some(ca_days * DAY_MS), renew_by_ms: None };
+            let report = TlsReport { authorities: vec![ca], ..TlsReport::default() };
+            let endpoint = TlsEndpoint { name: "node 1".into(), expires_at_ms: Some(3 * DAY_MS), report: Some(report) };
+            let findings = certificates(&[&endpoint], 0);
             (findings[0].level, findings[1].advice.clone())
         };
         assert!(matches!(advice(3), (Level::Problem, advice) if advice.contains("replace the CA first")));
@@ -232,20 +233,19 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_the_new_authority_has_not_reached_is_named() {
-        let node = |name: &str, authority_days: &[u64]| {
-            let authority = |days: &u64| Credential {
-                name: format!("{OWN_AUTHORITY} {days}"),
+    fn a_node_without_the_new_ca_is_reported() {
+        let node = |name: &str, ca_days: &[u64]| {
+            let ca = |days: &u64| Credential {
+                name: format!("{OWN_CA_SUBJECT} {days}"),
                 expires_at_ms: Some(days * DAY_MS),
                 renew_by_ms: None,
             };
-            let report =
-                TlsReport { authorities: authority_days.iter().map(authority).collect(), ..TlsReport::default() };
+            let report = TlsReport { authorities: ca_days.iter().map(ca).collect(), ..TlsReport::default() };
             TlsEndpoint { name: name.into(), expires_at_ms: None, report: Some(report) }
         };
         let both = node("node 1", &[100, 200]);
-        let finding = missed_authority(&[&both, &node("node 2", &[100])]).unwrap();
+        let finding = nodes_missing_new_ca(&[&both, &node("node 2", &[100])]).unwrap();
         assert_eq!(finding.seen, "the newest CA is not trusted by node 2");
-        assert!(missed_authority(&[&both, &node("node 2", &[200]), &node(THIS_CLIENT, &[100])]).is_none());
+        assert!(nodes_missing_new_ca(&[&both, &node("node 2", &[200]), &node(THIS_CLIENT, &[100])]).is_none());
     }
 }

@@ -45,21 +45,21 @@ pub(super) fn add_key(out: &Output, file: &Path) -> Result<(), Failure> {
     let (id, key) = new_key()?;
     let line = format!("{key}  # {id}, created {}", time(Environment::real().clock.wall_ms()));
     if pipe::is_dash(file) {
-        return out.answer(&json!({ "key": key, "key_id": id.to_string() }), || line);
+        return out.print(&json!({ "key": key, "key_id": id.to_string() }), || line);
     }
     let mut old_keys = String::new();
     let mut new = if file.exists() {
         // Refuses a file that holds something else.
         Keyring::for_reading(MasterKeySource::File(file.into()))?;
         let bytes = fs::read(file).map_err(|error| file_error(&error, file))?;
-        old_keys = text_file::text(bytes).map_err(|why| Failure::Failed(format!("{}: {why}", file.display())))?;
+        old_keys = text_file::text(bytes).map_err(|reason| Failure::Failed(format!("{}: {reason}", file.display())))?;
         AtomicFile::replace(file)?
     } else {
         AtomicFile::create(file, "a new key")?
     };
     write!(new, "{line}\n{old_keys}")?;
     new.commit(|_| Ok(()))?;
-    out.answer(&json!({ "file": file, "key_id": id.to_string() }), || {
+    out.print(&json!({ "file": file, "key_id": id.to_string() }), || {
         let next = match old_keys.is_empty() {
             true => "name it as key_file under [encryption] in cluster.toml, and start the nodes with it".to_owned(),
             false => format!("give it to the nodes, and run `meshstore encryption rotate --key-id {id}`"),

@@ -96,14 +96,14 @@ async fn rotate(session: &Session, only: Option<u64>, new_keys: &[String]) -> Re
     if members.is_empty() {
         return Err(Failure::usage("there is no such member; `meshstore status` lists the members"));
     }
-    let answers = client.cluster().status_of_all(false).await;
+    let responses = client.cluster().status_of_all(false).await;
     let mut rotated = Vec::new();
     for member in members {
         // The address at which it responded may be the only one reachable from here.
-        let answered =
-            answers.iter().find(|(_, status)| status.as_ref().is_ok_and(|status| status.node_id == member.node_id));
-        let node = client.clone().pin(answered.map_or(&member.client_address, |(address, _)| address))?;
-        let before = answered.and_then(|(_, status)| status.as_ref().ok()?.encryption.as_ref());
+        let statuses =
+            responses.iter().find(|(_, status)| status.as_ref().is_ok_and(|status| status.node_id == member.node_id));
+        let node = client.clone().pin(statuses.map_or(&member.client_address, |(address, _)| address))?;
+        let before = statuses.and_then(|(_, status)| status.as_ref().ok()?.encryption.as_ref());
         let node_id = member.node_id;
         let status = rotate_node(session, &node, node_id, new_keys).await?;
         let has_changed = before.is_some_and(|before| {
@@ -111,8 +111,8 @@ async fn rotate(session: &Session, only: Option<u64>, new_keys: &[String]) -> Re
         });
         rotated.push(Rotated { node_id, status, old_key_ids: Vec::new(), has_changed });
     }
-    let answers = latest_status_of_all(&client.cluster(), false).await;
-    for status in answers.into_iter().filter_map(|(_, status)| status.ok()) {
+    let responses = latest_status_of_all(&client.cluster(), false).await;
+    for status in responses.into_iter().filter_map(|(_, status)| status.ok()) {
         if let Some(node) = rotated.iter_mut().find(|node| node.node_id == status.node_id) {
             node.old_key_ids = status.old_key_ids;
         }
@@ -130,7 +130,7 @@ async fn rotate(session: &Session, only: Option<u64>, new_keys: &[String]) -> Re
         session.out.note(&format!("node {} found no new key, and had nothing to rewrite", node.node_id));
     }
     let node_json = |node: &Rotated| json!({ "node_id": node.node_id, "encryption": status_json(&node.status) });
-    session.out.answer(&json!({ "nodes": rotated.iter().map(node_json).collect::<Vec<_>>() }), || {
+    session.out.print(&json!({ "nodes": rotated.iter().map(node_json).collect::<Vec<_>>() }), || {
         let lines: Vec<String> = rotated.iter().map(|node| describe(node.node_id, Some(&node.status))).collect();
         lines.join("\n")
     })

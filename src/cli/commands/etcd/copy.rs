@@ -135,7 +135,7 @@ impl Copier {
             for present in page.kvs {
                 let key = present.key.clone();
                 match missing.get(&key) {
-                    Some(wanted) if self.is_copy(&present, wanted) => drop(missing.remove(&key)),
+                    Some(expected) if self.is_copy(&present, expected) => drop(missing.remove(&key)),
                     Some(_) => {}
                     None => {
                         found.extra += 1;
@@ -147,11 +147,11 @@ impl Copier {
                 }
             }
         }
-        for wanted in missing.into_values() {
+        for expected in missing.into_values() {
             found.different += 1;
-            found.first.get_or_insert_with(|| wanted.key.clone());
-            if pass != Pass::Compare && (wanted.lease == 0 || self.copy_lease(wanted.lease).await?) {
-                self.copy_key(wanted).await?;
+            found.first.get_or_insert_with(|| expected.key.clone());
+            if pass != Pass::Compare && (expected.lease == 0 || self.copy_lease(expected.lease).await?) {
+                self.copy_key(expected).await?;
             }
         }
         Ok(())

@@ -82,19 +82,19 @@ impl Command {
             Self::Import(_) => Copier::new(etcd_cluster, meshstore, prefix).with_revisions(),
             _ => Copier::new(meshstore, etcd_cluster, prefix),
         };
-        let done = copy.write(args.delete).await?;
+        let copied = copy.write(args.delete).await?;
         let remaining = copy.compare().await?;
-        let deleted = if args.delete { done.extra } else { 0 };
+        let deleted = if args.delete { copied.extra } else { 0 };
         let counts = [
             ("keys", remaining.keys),
-            ("written", done.different),
+            ("written", copied.different),
             ("deleted", deleted),
             ("leases", copy.leases()),
             ("differ", remaining.different + remaining.extra),
         ];
         let json = counts.iter().map(|(name, count)| ((*name).to_owned(), json!(count))).collect();
         let text = || fields(&counts.map(|(name, count)| (name, count.to_string())));
-        session.out.answer(&serde_json::Value::Object(json), text)?;
+        session.out.print(&serde_json::Value::Object(json), text)?;
         let Differences { first: Some(key), different, .. } = remaining else { return Ok(()) };
         let advice = match different {
             0 => "only the target has them; --delete removes them",
@@ -120,9 +120,9 @@ impl CopyArgs {
 async fn log_in(session: &Session, user: &str) -> Result<(), Failure> {
     let password = std::env::var(PASSWORD).map_err(|_| Failure::usage(format!("set {PASSWORD} to the password")))?;
     let request = AuthenticateRequest { name: user.into(), password };
-    let answer = connect_meshstore(session).await?.call(path::AUTHENTICATE, &request).await;
-    let AuthenticateResponse { token, .. } = answer.map_err(|status| Failure::Failed(status.message().into()))?;
-    session.out.answer(&json!({ "token": token }), || token)
+    let response = connect_meshstore(session).await?.call(path::AUTHENTICATE, &request).await;
+    let AuthenticateResponse { token, .. } = response.map_err(|status| Failure::Failed(status.message().into()))?;
+    session.out.print(&json!({ "token": token }), || token)
 }
 
 async fn connect_meshstore(session: &Session) -> Result<Remote, Failure> {
@@ -132,8 +132,8 @@ async fn connect_meshstore(session: &Session) -> Result<Remote, Failure> {
     }
     let mut addresses = Vec::new();
     let mut failure = None;
-    for (address, answer) in session.reader()?.cluster().status_of_all(false).await {
-        match answer {
+    for (address, response) in session.reader()?.cluster().status_of_all(false).await {
+        match response {
             // A node that refuses the caller is where it logs in.
             Ok(_) | Err(Error::Unauthenticated(_)) => addresses.push(address),
             Err(error) => failure = Some(error),

@@ -76,7 +76,7 @@ impl Remote {
         let scheme = if tls.is_some() { "https://" } else { "http://" };
         let member = |address: &String| {
             let usage_error =
-                |why: &dyn std::fmt::Display| Failure::usage(format!("cannot call {name} at {address}: {why}"));
+                |reason: &dyn std::fmt::Display| Failure::usage(format!("cannot call {name} at {address}: {reason}"));
             let bare = address.trim().trim_start_matches(scheme);
             if bare.contains("://") {
                 return Err(usage_error(&"https:// needs --etcd-ca, and http:// excludes it"));
@@ -105,7 +105,7 @@ impl Remote {
     {
         match self.call_with_deadline(path, request).await {
             Err(status) if INVALID_TOKEN.is(&status) && self.login.is_some() => self.renew_token().await?,
-            answer => return answer,
+            response => return response,
         }
         self.call_with_deadline(path, request).await
     }
@@ -132,8 +132,8 @@ impl Remote {
         A: Message + Default + 'static,
     {
         let Some(timeout) = self.timeout else { return self.call_with_failover(path, message, CALL_TIMEOUT).await };
-        let answer = tokio::time::timeout(timeout, self.call_with_failover(path, message, timeout)).await;
-        answer.map_err(|_| Status::deadline_exceeded(format!("no response within {} ms", timeout.as_millis())))?
+        let response = tokio::time::timeout(timeout, self.call_with_failover(path, message, timeout)).await;
+        response.map_err(|_| Status::deadline_exceeded(format!("no response within {} ms", timeout.as_millis())))?
     }
 
     async fn call_with_failover<Q, A>(
@@ -160,7 +160,7 @@ impl Remote {
             let mut grpc = Grpc::new(channel).max_decoding_message_size(usize::MAX);
             grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
             match grpc.unary(request, PathAndQuery::from_static(path), ProstCodec::default()).await {
-                Ok(answer) => return Ok(answer.into_inner()),
+                Ok(response) => return Ok(response.into_inner()),
                 Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled) => {
                     last_error = status
                 }

@@ -60,7 +60,7 @@ impl SetMany {
         let Self { file, target, each } = self;
         let text = input::file_text(&file, limits::TRANSACTION_BYTES)?;
         let sets = parse_sets(&text)
-            .map_err(|wrong| input::explain_wrong_kind(FileKind::Values, &text, wrong).in_file(&file))?;
+            .map_err(|failure| input::explain_wrong_kind(FileKind::Values, &text, failure).in_file(&file))?;
         if sets.is_empty() {
             return Err(Failure::usage("is empty: there are no values to write").in_file(&file));
         }
@@ -75,9 +75,9 @@ impl SetMany {
             })
             .collect();
         let row = |result: &meshstore_client::SetResult| {
-            let what =
+            let outcome =
                 if result.error.is_empty() { format!("version {}", result.version) } else { result.error.clone() };
-            vec![output::cell(&output::visible(&result.key)), output::visible(&what).into_owned()]
+            vec![output::cell(&output::visible(&result.key)), output::visible(&outcome).into_owned()]
         };
         let rows = results.iter().map(row).collect();
         session.out.list(&["key", "result"], List { items, rows, ..List::default() })?;
@@ -93,14 +93,14 @@ fn parse_sets(text: &str) -> Result<Vec<Set>, Failure> {
     let mut values = Values::new(text.as_bytes(), limits::TRANSACTION_BYTES);
     let mut sets = Vec::new();
     while let Some((start_line, text)) = values.next_value()? {
-        let wrong = |line: u64, what: &str| Failure::usage(format!("line {line}: {what}"));
+        let usage_error = |line: u64, message: &str| Failure::usage(format!("line {line}: {message}"));
         let line: Line<'_> = serde_json::from_str(text).map_err(|error| {
-            let (line, what) = locate_error_in(text, &error);
-            wrong(start_line + line - 1, &what)
+            let (line, message) = locate_error_in(text, &error);
+            usage_error(start_line + line - 1, &message)
         })?;
         let Line { key, value, metadata, create, if_version, if_revision, lease } = line;
         if if_version.is_some() && if_revision.is_some() {
-            return Err(wrong(start_line, "use either if_version or if_revision, not both"));
+            return Err(usage_error(start_line, "use either if_version or if_revision, not both"));
         }
         sets.push(Set {
             key,
@@ -118,7 +118,7 @@ fn parse_sets(text: &str) -> Result<Vec<Set>, Failure> {
 pub(super) async fn get(session: &Session, target: &NamespaceArg, keys: Vec<String>) -> Result<(), Failure> {
     let (entries, missing) = target.reader(session)?.get_many(keys).await?;
     let items: Vec<_> = entries.iter().map(render::object).collect();
-    session.out.answer(&json!({ "items": items, "missing": missing }), || {
+    session.out.print(&json!({ "items": items, "missing": missing }), || {
         let rows: Vec<_> = entries.iter().map(render::row).collect();
         let mut text = if rows.is_empty() { "none".into() } else { output::table(&render::COLUMNS, rows) };
         if !missing.is_empty() {
@@ -142,12 +142,12 @@ pub(super) async fn delete(
         false => json!({ "key": result.key, "error": result.error }),
     };
     let row = |result: &DeleteResult| {
-        let what = match (result.deleted, result.error.as_str()) {
+        let outcome = match (result.deleted, result.error.as_str()) {
             (true, _) => "deleted",
             (false, "") => "there was nothing to delete",
             (false, error) => error,
         };
-        vec![output::cell(&output::visible(&result.key)), output::visible(what).into_owned()]
+        vec![output::cell(&output::visible(&result.key)), output::visible(outcome).into_owned()]
     };
     let items = results.iter().map(item).collect();
     let rows = results.iter().map(row).collect();
@@ -163,16 +163,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_stand_one_after_the_other_or_in_an_array() {
-        let one = r#"{"key": "a", "value": 1}"#;
-        let two = r#"{"key": "b", "value": [2]}"#;
-        let both = parse_sets(&format!("{one}\n{two}")).unwrap();
+    fn values_are_parsed_from_a_json_sequence_or_an_array() {
+        let first = r#"{"key": "a", "value": 1}"#;
+        let second = r#"{"key": "b", "value": [2]}"#;
+        let both = parse_sets(&format!("{first}\n{second}")).unwrap();
         assert_eq!(both.iter().map(|set| set.key.as_str()).collect::<Vec<_>>(), ["a", "b"]);
-        assert_eq!(parse_sets(&format!(" [{one}, {two}]")).unwrap(), both);
+        assert_eq!(parse_sets(&format!(" [{first}, {second}]")).unwrap(), both);
         assert_eq!(parse_sets("[]").unwrap(), []);
         for (text, target) in [
-            (format!("{one}\n2"), "line 2: must be an object, is the number 2"),
-            (format!("[{one}, 2]"), "line 1: must be"),
+            (format!("{first}\n2"), "line 2: must be an object, is the number 2"),
+            (format!("[{first}, 2]"), "line 1: must be"),
         ] {
             assert!(parse_sets(&text).unwrap_err().to_string().contains(target), "{text}");
         }

@@ -76,8 +76,8 @@ enum IfExists {
 }
 
 impl From<IfExists> for transfer::IfExists {
-    fn from(what: IfExists) -> Self {
-        match what {
+    fn from(if_exists: IfExists) -> Self {
+        match if_exists {
             IfExists::Overwrite => Self::Overwrite,
             IfExists::Skip => Self::Skip,
             IfExists::Fail => Self::Fail,
@@ -90,9 +90,9 @@ fn bar() -> (ProgressBar, impl FnMut(Progress) + Send) {
     let bar = ProgressBar::new(0).with_prefix("values");
     bar.set_style(progress::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}"));
     let callback_bar = bar.clone();
-    (bar, move |Progress { done, of }: Progress| {
-        callback_bar.set_length(of.max(done));
-        callback_bar.set_position(done);
+    (bar, move |Progress { done: result, of }: Progress| {
+        callback_bar.set_length(of.max(result));
+        callback_bar.set_position(result);
     })
 }
 
@@ -119,7 +119,7 @@ impl Export {
         out.commit(|_| Ok(()))?;
         bar.finish_and_clear();
         let json = json!({ "file": file, "revision": revision, "values": values });
-        session.out.answer(&json, || format!("{values} values as of revision {revision} in {}", file.display()))
+        session.out.print(&json, || format!("{values} values as of revision {revision} in {}", file.display()))
     }
 }
 
@@ -129,16 +129,16 @@ impl Import {
         let Self { namespace, file, if_exists } = self;
         let mut source = BufReader::new(source(&file)?);
         let (bar, mut progress) = bar();
-        let done = transfer::import(&storage, &namespace, &mut source, if_exists.into(), &mut progress).await;
+        let result = transfer::import(&storage, &namespace, &mut source, if_exists.into(), &mut progress).await;
         bar.finish_and_clear();
-        let Imported { written, skipped } = done.map_err(|failure| match failure {
+        let Imported { written, skipped } = result.map_err(|failure| match failure {
             transfer::Failure::Answer(_) | transfer::Failure::File(_) => failure.into(),
             failure => Failure::from(failure).in_file(&file.to_string_lossy()),
         })?;
         if written + skipped == 0 {
             session.out.note(&format!("{} is empty: it has no values", input::name(&file.to_string_lossy())));
         }
-        session.out.answer(&json!({ "written": written, "skipped": skipped }), || match skipped {
+        session.out.print(&json!({ "written": written, "skipped": skipped }), || match skipped {
             0 => format!("{written} values written"),
             _ => format!("{written} values written, {skipped} already existed"),
         })

@@ -67,7 +67,10 @@ impl Command {
 /// An index, for programs.
 pub(super) fn object(index: &Index) -> Json {
     let Index { name, fields, ready, built } = index;
-    let fields: Vec<_> = fields.iter().map(|by| json!({ "field": by.field, "descending": by.descending })).collect();
+    let fields: Vec<_> = fields
+        .iter()
+        .map(|sort_field| json!({ "field": sort_field.field, "descending": sort_field.descending }))
+        .collect();
     json!({ "name": name, "fields": fields, "ready": ready, "built": built })
 }
 

@@ -373,7 +373,7 @@ impl Command {
             }
             Self::Incr { key, by, target, ttl } => {
                 let sum = target.writer(session)?.increment(&key, by, ttl).await?;
-                out.answer(&json!({ "value": output::parsed(sum.get()) }), || sum.to_string())
+                out.print(&json!({ "value": output::parsed(sum.get()) }), || sum.to_string())
             }
             Self::Ttl { key, target } => print_time_to_live(out, &target.reader(session)?, &key).await,
             Self::Delete { keys, target, precondition } => match keys.selector() {
@@ -387,7 +387,7 @@ impl Command {
             },
             Self::Has { key, target } => {
                 let exists = target.reader(session)?.has(&key).await?;
-                out.answer(&json!({ "exists": exists }), || if exists { "yes" } else { "no" }.into())?;
+                out.print(&json!({ "exists": exists }), || if exists { "yes" } else { "no" }.into())?;
                 if exists { Ok(()) } else { Err(Failure::Exit(crate::failure::NOT_FOUND)) }
             }
             Self::GetMany { keys, target } => batch::get(session, &target, keys).await,
@@ -400,12 +400,12 @@ impl Command {
             Self::Count { filter_args, target, at } => {
                 let kv = target.reader_at(session, at).await?;
                 let count = filter_args.query(&kv)?.count().await?;
-                out.answer(&json!({ "count": count }), || count.to_string())
+                out.print(&json!({ "count": count }), || count.to_string())
             }
             Self::Metadata { key, target } => {
                 let metadata = target.reader(session)?.metadata(&key).await?;
                 let json = serde_json::Value::Object(render::metadata(&metadata));
-                out.answer(&json, || output::fields(&render::metadata_lines(&metadata)))
+                out.print(&json, || output::fields(&render::metadata_lines(&metadata)))
             }
             Self::SetMetadata { key, attributes, target, replace, if_revision } => {
                 let kv = target.writer(session)?;
@@ -453,7 +453,7 @@ async fn print_time_to_live(out: &Output, kv: &Kv, key: &str) -> Result<(), Fail
         // Fails if the value is missing, which the first result does not tell.
         kv.metadata(key).await?;
     }
-    out.answer(&json!({ "remaining_ms": remaining_ms }), || match remaining_ms {
+    out.print(&json!({ "remaining_ms": remaining_ms }), || match remaining_ms {
         Some(ms) => format!("{ms} ms left"),
         None => "no time to live".into(),
     })
@@ -480,7 +480,7 @@ async fn get(session: &Session, kv: &Kv, key: &str, as_of: Option<u64>, raw: boo
     if raw {
         return session.out.raw(render::bytes(&entry.value));
     }
-    session.out.answer(&render::object(&entry), || render::lines(&entry))
+    session.out.print(&render::object(&entry), || render::lines(&entry))
 }
 
 async fn delete(
@@ -495,7 +495,7 @@ async fn delete(
         None => kv.delete(key).await?,
     };
     let text = if deleted { "deleted" } else { "there was nothing to delete" };
-    session.out.answer(&json!({ "deleted": deleted }), || text.into())
+    session.out.print(&json!({ "deleted": deleted }), || text.into())
 }
 
 async fn list(session: &Session, kv: &Kv, filter: KeyFilter, all: bool, keys_only: KeysOnly) -> Result<(), Failure> {
@@ -512,7 +512,7 @@ async fn list(session: &Session, kv: &Kv, filter: KeyFilter, all: bool, keys_onl
 
 fn print_saved(session: &Session, saved: Saved) -> Result<(), Failure> {
     let Saved { revision, version } = saved;
-    session.out.answer(&json!({ "revision": revision, "version": version }), || match session.out.in_transaction {
+    session.out.print(&json!({ "revision": revision, "version": version }), || match session.out.in_transaction {
         true => Output::pending_commit(revision),
         false => format!("done at revision {revision}: version {version}"),
     })

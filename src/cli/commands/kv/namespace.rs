@@ -124,7 +124,7 @@ impl Command {
             Self::Swap { name, other } => out.written(session.writer()?.namespaces().swap(&name, &other).await?),
             Self::Show { name } => {
                 let namespace = session.reader()?.namespaces().show(&name).await?;
-                out.answer(&object(&namespace), || lines(&namespace))
+                out.print(&object(&namespace), || lines(&namespace))
             }
             Self::List { pattern, paging } => {
                 let namespaces = session.reader()?.namespaces();
@@ -140,10 +140,11 @@ impl Command {
                 out.list(&["name", "values", "bytes", "history", "limits"], List { items, rows, next_cursor, revision })
             }
             Self::Count { pattern } => {
-                let one = PageRequest { limit: 1, cursor: String::new() };
+                let single_item = PageRequest { limit: 1, cursor: String::new() };
                 let pattern = pattern.unwrap_or_default();
-                let (Page { revision, .. }, count) = session.reader()?.namespaces().matching(&pattern, one).await?;
-                out.answer(&json!({ "count": count, "revision": revision }), || count.to_string())
+                let (Page { revision, .. }, count) =
+                    session.reader()?.namespaces().matching(&pattern, single_item).await?;
+                out.print(&json!({ "count": count, "revision": revision }), || count.to_string())
             }
         }
     }
@@ -165,7 +166,7 @@ fn object(namespace: &Namespace) -> Json {
 /// The limits of a namespace.
 fn limits_text(settings: &NamespaceSettings) -> String {
     let bounds = [(settings.max_entries, "values"), (settings.max_bytes, "bytes")];
-    let bounds: Vec<_> = bounds.iter().filter(|(max, _)| *max > 0).map(|(max, what)| format!("{max} {what}")).collect();
+    let bounds: Vec<_> = bounds.iter().filter(|(max, _)| *max > 0).map(|(max, unit)| format!("{max} {unit}")).collect();
     if bounds.is_empty() { "none".into() } else { bounds.join(", ") }
 }
 

@@ -54,12 +54,12 @@ impl FilterArgs {
         };
         let mut all = match tree {
             Filter::All(all) => all,
-            one => vec![one],
+            condition => vec![condition],
         };
         for text in &self.conditions {
             match condition::parse(text).map_err(Failure::Usage)? {
                 Filter::All(several) => all.extend(several),
-                one => all.push(one),
+                condition => all.push(condition),
             }
         }
         Ok(kv.query(Filter::All(all)).matching(notation))
@@ -116,7 +116,7 @@ impl Query {
         let page: KvQuery = query.clone().limit(limit).offset(offset).cursor(cursor.unwrap_or_default());
         if explain {
             let explanation = page.explain().await?.explanation;
-            return explain::answer(&session.out, &explanation, "values");
+            return explain::print(&session.out, &explanation, "values");
         }
         let Listing { items: entries, next_cursor, revision } = fetch_listing(all, query.all(), page.page()).await?;
         let items = entries.iter().map(render::object).collect();

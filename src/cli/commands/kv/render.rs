@@ -128,7 +128,7 @@ pub(super) fn status(session: &Session, status: &StorageStatus) -> Result<(), Fa
     let json = json!({
         "healthy": healthy, "size": entries, "bytes": bytes, "namespaces": namespaces, "capacity": capacity,
     });
-    session.out.answer(&json, || {
+    session.out.print(&json, || {
         output::fields(&[
             ("healthy", if *healthy { "yes" } else { "no" }.into()),
             ("values", entries.to_string()),

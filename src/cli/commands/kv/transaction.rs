@@ -56,7 +56,7 @@ impl Begin {
         let TransactionStart { id, revision, expires_in } =
             session.plain_client()?.begin_interactive_id(isolation, self.time).await?;
         let json = json!({ "transaction": id, "revision": revision, "expires_in_ms": expires_in.as_millis() });
-        session.out.answer(&json, || id)
+        session.out.print(&json, || id)
     }
 }
 
@@ -69,11 +69,11 @@ pub(super) async fn commit(session: &Session, id: Option<String>, despite_refusa
         false => client.commit_interactive_strict(&id).await,
     };
     let revision = committed?.revision;
-    session.out.answer(&json!({ "revision": revision }), || format!("committed at revision {revision}"))
+    session.out.print(&json!({ "revision": revision }), || format!("committed at revision {revision}"))
 }
 
 /// Rolls the transaction back.
 pub(super) async fn rollback(session: &Session, id: Option<String>) -> Result<(), Failure> {
     session.plain_client()?.rollback_interactive(&session.transaction(id)?).await?;
-    session.out.answer(&json!({ "rolled_back": true }), || "rolled back".into())
+    session.out.print(&json!({ "rolled_back": true }), || "rolled back".into())
 }

@@ -1,4 +1,4 @@
-//! The commands of a consumer: receive, acknowledge, relay, give back, extend. A claim is written `ID:TOKEN`.
+//! The commands of a consumer: receive, acknowledge, relay, nack, extend. A claim is written `ID:TOKEN`.
 
 use std::{thread, time::Duration};
 
@@ -134,7 +134,7 @@ async fn print_in_thread(out: Output, deliveries: Vec<Delivery>) -> Result<(), F
         let items: Vec<Value> = deliveries.iter().map(object).collect();
         let as_text = || deliveries.iter().map(text).collect::<Vec<_>>().join("\n\n");
         // After a signal nobody waits for the outcome.
-        let _ = sender.send(out.answer(&json!({ "items": items }), as_text));
+        let _ = sender.send(out.print(&json!({ "items": items }), as_text));
     })?;
     printed.await.map_err(|_| Failure::Failed("the messages could not be printed".into()))?
 }
@@ -166,7 +166,7 @@ fn text(delivery: &Delivery) -> String {
 impl Claims {
     pub(super) async fn ack(self, session: &Session) -> Result<(), Failure> {
         let revision = session.writer()?.mailbox(self.mailbox).ack(self.claims).await?.revision;
-        session.out.answer(&json!({ "revision": revision }), || format!("acknowledged at revision {revision}"))
+        session.out.print(&json!({ "revision": revision }), || format!("acknowledged at revision {revision}"))
     }
 }
 
@@ -179,7 +179,7 @@ impl Relay {
             transaction = transaction.ack(claim).send(hop.apply_to(Mail::forwarding(&received, &to)));
         }
         let revision = session.writer()?.mailbox(mailbox).commit_mail(transaction).await?.revision;
-        session.out.answer(&json!({ "revision": revision }), || format!("relayed at revision {revision}"))
+        session.out.print(&json!({ "revision": revision }), || format!("relayed at revision {revision}"))
     }
 }
 

@@ -168,7 +168,7 @@ pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure>
         });
         members.insert("settings".into(), settings);
     }
-    session.out.answer(&object, || {
+    session.out.print(&object, || {
         let limit = |limit: Option<String>| limit.unwrap_or_else(|| "-".into());
         let mut lines: Vec<_> = STATUS_COLUMNS.into_iter().zip(status_row(&report)).collect();
         lines.extend([

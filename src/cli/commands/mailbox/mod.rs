@@ -135,12 +135,12 @@ impl Command {
             Self::Redrive { mailbox, ids, all } => {
                 let mailbox = session.writer()?.mailbox(named(mailbox)?);
                 let count = if all { mailbox.redrive_all().await? } else { mailbox.redrive(ids).await? };
-                session.out.answer(&json!({ "count": count }), || format!("dead letters put back: {count}"))
+                session.out.print(&json!({ "count": count }), || format!("dead letters put back: {count}"))
             }
             Self::Purge { mailbox, dead_letters } => {
                 let mailbox = session.writer()?.mailbox(named(mailbox)?);
                 let count = if dead_letters { mailbox.purge_dead_letters().await? } else { mailbox.purge().await? };
-                session.out.answer(&json!({ "count": count }), || format!("messages deleted: {count}"))
+                session.out.print(&json!({ "count": count }), || format!("messages deleted: {count}"))
             }
             Self::Subscribe(subscribe) => subscribe.run(session).await,
             Self::Unsubscribe { mailbox, subject } => {

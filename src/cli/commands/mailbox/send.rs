@@ -73,7 +73,7 @@ impl Send {
         };
         for MailReceipt { id, duplicate, .. } in receipts {
             let json = json!({ "id": id, "duplicate": duplicate, "revision": revision });
-            session.out.answer(&json, || match duplicate {
+            session.out.print(&json, || match duplicate {
                 true => format!("not sent: it is a duplicate of {}", output::key(&id)),
                 false => format!("sent {} at revision {revision}", output::key(&id)),
             })?;
@@ -93,7 +93,7 @@ impl Publish {
             let json = json!({
                 "id": id, "duplicate": duplicate, "subscribers": subscribers, "missed": missed, "revision": revision,
             });
-            session.out.answer(&json, || match duplicate {
+            session.out.print(&json, || match duplicate {
                 true => format!("not published: it is a duplicate of {}", output::key(&id)),
                 false if session.out.in_transaction => Output::pending_commit(revision),
                 false => {

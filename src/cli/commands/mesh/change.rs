@@ -209,15 +209,15 @@ impl AddedNode {
             text.push_str(&format!("\nanother mesh has a node of this name, so its address is {address}"));
             address::put(&mut json, &address);
         }
-        session.out.answer(&json, || text)
+        session.out.print(&json, || text)
     }
 }
 
-async fn print_change(session: &Session, topology: &Topology, done: &Changed, message: &str) -> Result<(), Failure> {
-    let Changed { revision, edits } = done;
+async fn print_change(session: &Session, topology: &Topology, changed: &Changed, message: &str) -> Result<(), Failure> {
+    let Changed { revision, edits } = changed;
     let json = json!({ "revision": revision, "edits": edits.iter().map(render::edit_json).collect::<Vec<_>>() });
     let names = names(topology, edits).await;
-    session.out.answer(&json, || {
+    session.out.print(&json, || {
         let text = render::edits_text(edits, &names);
         match (edits.is_empty(), session.out.in_transaction) {
             (true, _) => text,
@@ -288,17 +288,17 @@ impl Change {
             }
             Self::Reject { revision, attribution } => {
                 let topology = writer(session, attribution)?;
-                let done = topology.reject(revision).await?;
-                print_change(session, &topology, &done, &format!("undone at revision {}", done.revision)).await
+                let changed = topology.reject(revision).await?;
+                print_change(session, &topology, &changed, &format!("undone at revision {}", changed.revision)).await
             }
             Self::Rollback { revision, dry_run, attribution } => {
                 let topology = writer(session, attribution)?;
                 if dry_run {
                     return print_plan(session, &topology, &topology.plan_rollback(revision).await?).await;
                 }
-                let done = topology.rollback(revision).await?;
-                let message = format!("restored the state of revision {revision}, at revision {}", done.revision);
-                print_change(session, &topology, &done, &message).await
+                let changed = topology.rollback(revision).await?;
+                let message = format!("restored the state of revision {revision}, at revision {}", changed.revision);
+                print_change(session, &topology, &changed, &message).await
             }
         }
     }
@@ -319,16 +319,16 @@ async fn apply(
     match confirm_within {
         _ if dry_run => print_plan(session, &topology, &topology.plan(spec, join_key).await?).await,
         None => {
-            let done = topology.apply(spec, join_key).await?;
-            print_change(session, &topology, &done, &format!("applied at revision {}", done.revision)).await
+            let changed = topology.apply(spec, join_key).await?;
+            print_change(session, &topology, &changed, &format!("applied at revision {}", changed.revision)).await
         }
         Some(within) => {
-            let done = topology.apply_to_confirm(spec, join_key, within).await?;
+            let changed = topology.apply_to_confirm(spec, join_key, within).await?;
             let message = format!(
                 "applied at revision {}; it is rolled back unless you confirm it within {within:?} (meshstore mesh confirm)",
-                done.revision
+                changed.revision
             );
-            print_change(session, &topology, &done, &message).await
+            print_change(session, &topology, &changed, &message).await
         }
     }
 }

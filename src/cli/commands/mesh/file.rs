@@ -178,12 +178,12 @@ pub(super) fn read(text: &str) -> Result<MeshDefinition, Failure> {
     Ok(MeshDefinition { spec, omitted_lists, join_key: mesh.join_key })
 }
 
-fn status(name: Option<String>, place: impl Fn() -> String) -> Result<Option<Status>, Failure> {
-    name.map(|name| super::status(&name).map_err(|rule| unknown(&place(), &name, rule))).transpose()
+fn status(name: Option<String>, location: impl Fn() -> String) -> Result<Option<Status>, Failure> {
+    name.map(|name| super::status(&name).map_err(|rule| unknown(&location(), &name, rule))).transpose()
 }
 
-fn unknown(place: &str, word: &str, rule: &str) -> Failure {
-    Failure::usage(format!("{place} in the file: {rule}, is {word:?}"))
+fn unknown(location: &str, word: &str, rule: &str) -> Failure {
+    Failure::usage(format!("{location} in the file: {rule}, is {word:?}"))
 }
 
 /// The file for a mesh in its current state, without the join key, of which only the hash is known.
@@ -254,7 +254,7 @@ pub(super) fn write(topology: &MeshTopology) -> Result<String, Failure> {
 mod tests {
     use super::*;
 
-    fn wrong(text: &str) -> String {
+    fn error_message(text: &str) -> String {
         match read(text) {
             Err(Failure::Usage(text)) => text,
             Err(other) => panic!("{other:?}"),
@@ -263,20 +263,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_place() {
+    fn an_error_names_the_problem_and_its_location() {
         let mesh = "mesh: {name: m}\n";
-        assert!(wrong("mesh: [").contains("not YAML or JSON"));
-        assert!(wrong("{}").contains("missing field `mesh`"));
-        let text = wrong(&format!("{mesh}nodes:\n- name: a\n- {{name: b, prot: 1}}\n"));
+        assert!(error_message("mesh: [").contains("not YAML or JSON"));
+        assert!(error_message("{}").contains("missing field `mesh`"));
+        let text = error_message(&format!("{mesh}nodes:\n- name: a\n- {{name: b, prot: 1}}\n"));
         assert!(text.starts_with("line 4, column 19: nodes[1].prot: unknown field"), "{text}");
-        let text = wrong(&format!("{mesh}nodes: [{{name: a, port: x}}]"));
+        let text = error_message(&format!("{mesh}nodes: [{{name: a, port: x}}]"));
         assert!(text.starts_with("line 2, column 25: nodes[0].port: "), "{text}");
-        let text = wrong(&format!("{mesh}routes: [{{source: a, target: b, status: FINE}}]"));
+        let text = error_message(&format!("{mesh}routes: [{{source: a, target: b, status: FINE}}]"));
         assert!(text.starts_with("routes[0].status in the file: "), "{text}");
     }
 
     #[test]
-    fn json_and_yaml_say_the_same() {
+    fn json_and_yaml_parse_to_the_same_definition() {
         let yaml = "mesh:\n  name: m\n  allow_join: OPEN\nnodes:\n- {name: a, ip_address: 10.0.0.1, port: 7}\nroutes:\n- {source: a, target: b, latency: 1.5}\n";
         let json = r#"{"mesh":{"name":"m","allow_join":"OPEN"},"nodes":[{"name":"a","ip_address":"10.0.0.1","port":7}],
             "routes":[{"source":"a","target":"b","latency":1.5}]}"#;
@@ -287,21 +287,21 @@ mod tests {
     }
 
     #[test]
-    fn words_and_numbers_are_read_as_people_write_them() {
+    fn enum_values_and_numbers_are_parsed_leniently() {
         let exact = "mesh: {name: m, allow_join: KEY_REQUIRED}\nnodes: [{name: a, port: 9443, version: '1.10', status: HEALTHY}]\n\
                      routes: [{source: a, target: b, latency: 1.5, bidirectional: true}]";
-        let loose = "mesh: {name: m, allow_join: key-required}\nnodes: [{name: a, port: '9443', version: 1.10, status: healthy}]\n\
+        let lenient = "mesh: {name: m, allow_join: key-required}\nnodes: [{name: a, port: '9443', version: 1.10, status: healthy}]\n\
                      routes: [{source: a, target: b, latency: '1.5', bidirectional: 'true', cost: null}]";
-        assert_eq!(read(loose).unwrap(), read(exact).unwrap());
-        let text = wrong("mesh: {name: m}\nroutes: [{source: a, target: b, latency: NaN}]");
+        assert_eq!(read(lenient).unwrap(), read(exact).unwrap());
+        let text = error_message("mesh: {name: m}\nroutes: [{source: a, target: b, latency: NaN}]");
         assert!(text.ends_with("routes[0].latency: must be a number, is the string \"NaN\""), "{text}");
     }
 
     #[test]
-    fn only_an_empty_list_says_that_there_are_none() {
-        let kept = |lists: &str| read(&format!("mesh: {{name: m}}\n{lists}")).unwrap().omitted_lists;
-        assert_eq!(kept(""), Kept { nodes: true, routes: true });
-        assert_eq!(kept("nodes:\nroutes: []"), Kept { nodes: true, routes: false });
-        assert_eq!(kept("nodes: []"), Kept { nodes: false, routes: true });
+    fn an_omitted_list_differs_from_an_empty_one() {
+        let omitted = |lists: &str| read(&format!("mesh: {{name: m}}\n{lists}")).unwrap().omitted_lists;
+        assert_eq!(omitted(""), Kept { nodes: true, routes: true });
+        assert_eq!(omitted("nodes:\nroutes: []"), Kept { nodes: true, routes: false });
+        assert_eq!(omitted("nodes: []"), Kept { nodes: false, routes: true });
     }
 }

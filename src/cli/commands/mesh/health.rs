@@ -16,7 +16,7 @@ use crate::{failure::Failure, output, session::Session};
 pub(super) async fn show(session: &Session, mesh: &str) -> Result<(), Failure> {
     let topology = session.reader()?.topology();
     let status = MeshStatus { graph: topology.graph(mesh).await?, health: topology.health(mesh).await? };
-    session.out.answer(&status_json(&status), || status_text(&status))
+    session.out.print(&status_json(&status), || status_text(&status))
 }
 
 struct MeshStatus {

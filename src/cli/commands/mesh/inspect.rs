@@ -116,7 +116,7 @@ impl Inspect {
                 if let Some(members) = json.as_object_mut().filter(|_| !out.in_transaction) {
                     members.insert("failures".into(), presence::failures_json(&failures));
                 }
-                out.answer(&json, || render::topology_text(&snapshot) + &presence::failures_text(&failures))
+                out.print(&json, || render::topology_text(&snapshot) + &presence::failures_text(&failures))
             }
             Self::Export { mesh } => out.line(&file::write(&topology.show(&id_of(&mesh).await?).await?)?),
             Self::History { since, last, paging } => history(session, &topology, since, last, paging).await,
@@ -151,7 +151,7 @@ async fn history(
         }
     };
     let items: Vec<_> = entries.iter().map(render::entry_json).collect();
-    session.out.answer(&json!({ "items": items, "next_cursor": next_cursor }), || {
+    session.out.print(&json!({ "items": items, "next_cursor": next_cursor }), || {
         let names = render::names(&entries);
         let mut text: Vec<_> = entries.iter().map(|entry| render::entry_text(entry, &names)).collect();
         if text.is_empty() {
@@ -174,16 +174,16 @@ fn converged(session: &Session, convergence: &Convergence, failures: &[ApplyFail
     };
     let items: Vec<_> = nodes.iter().map(item).collect();
     let json = json!({ "revision": revision, "converged": converged, "nodes": items, "failures": presence::failures_json(failures) });
-    session.out.answer(&json, || {
+    session.out.print(&json, || {
         let rows = nodes.iter().map(|node| {
             let behind = if node.revision >= *revision { "" } else { "behind" };
             vec![output::cell(&node.node_name), node.revision.to_string(), behind.into()]
         });
         output::table(&["node", "applied revision", ""], rows) + &presence::failures_text(failures)
     })?;
-    let late = nodes.iter().filter(|node| node.revision < *revision).count();
+    let lagging = nodes.iter().filter(|node| node.revision < *revision).count();
     if *converged {
         return Ok(());
     }
-    Err(Failure::Unavailable(format!("{late} of {} nodes have not applied revision {revision}", nodes.len())))
+    Err(Failure::Unavailable(format!("{lagging} of {} nodes have not applied revision {revision}", nodes.len())))
 }

@@ -293,7 +293,7 @@ impl Item {
                     None => None,
                 };
                 let json = json!({ "storage_node": storage_node, "node_id": id, "node": name });
-                session.out.answer(&json, || match &name {
+                session.out.print(&json, || match &name {
                     Some(name) => format!("storage node {storage_node} belongs to {}", output::visible(name)),
                     None => format!("storage node {storage_node} does not belong to a node of a mesh"),
                 })
@@ -336,7 +336,7 @@ impl Routes {
                 let topology = writer(session, attribution)?;
                 let (mesh, from, to) = ends(&topology, &source, &target).await?;
                 let id = topology.add_route(&mesh, &from, &to, fields.into()).await?;
-                session.out.answer(&json!({ "route_id": id }), || format!("route {source} -> {target} has ID {id}"))
+                session.out.print(&json!({ "route_id": id }), || format!("route {source} -> {target} has ID {id}"))
             }
             Self::Change(RouteArgs { source, target, fields, attribution }) => {
                 let topology = writer(session, attribution)?;
@@ -365,7 +365,7 @@ impl Regions {
             }
             Self::Add { region, fields, attribution } => {
                 let id = writer(session, attribution)?.add_region(&region, fields.change(None)).await?;
-                session.out.answer(&json!({ "region_id": id }), || format!("region {region} has ID {id}"))
+                session.out.print(&json!({ "region_id": id }), || format!("region {region} has ID {id}"))
             }
             Self::Change { region, name, fields, attribution } => {
                 let topology = writer(session, attribution)?;

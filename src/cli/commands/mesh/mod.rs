@@ -86,7 +86,7 @@ async fn names(topology: &Topology, edits: &[Edit]) -> render::Names {
 async fn print_plan(session: &Session, topology: &Topology, edits: &[Edit]) -> Result<(), Failure> {
     let json = json!({ "edits": edits.iter().map(render::edit_json).collect::<Vec<_>>() });
     let names = names(topology, edits).await;
-    session.out.answer(&json, || render::edits_text(edits, &names))
+    session.out.print(&json, || render::edits_text(edits, &names))
 }
 
 impl Command {

@@ -77,7 +77,7 @@ impl PathArgs {
             "revision": graph.revision, "paths": paths.iter().map(path_json).collect::<Vec<_>>(),
             "unreachable": unreachable, "cut_off": cut_off,
         });
-        session.out.answer(&json, || {
+        session.out.print(&json, || {
             let mut lines = Vec::new();
             if !paths.is_empty() {
                 let weight = if metric == Metric::Cost { "cost" } else { "latency ms" };

@@ -91,7 +91,7 @@ impl Presence {
                 let topology = session.writer()?.topology();
                 let address = address::resolve(&topology, node).await;
                 let revision = topology.report_links(&address, [(peer, link)].into()).await?.revision;
-                session.out.answer(&json!({ "revision": revision }), || format!("reported at revision {revision}"))
+                session.out.print(&json!({ "revision": revision }), || format!("reported at revision {revision}"))
             }
             Self::Status { mesh } => health::show(session, &mesh).await,
             Self::Drain { node, attribution } => {

@@ -231,8 +231,8 @@ fn edit_line(edit: &Edit, names: &Names) -> String {
                 .map(|(field, value)| format!("{field}: {} -> {value}", old.get(field).unwrap_or(&Value::Null)))
                 .collect();
             // The hash of a join key is not shown.
-            let what = if different.is_empty() { "join key".into() } else { different.join(", ") };
-            format!("~ {}: {what}", label(before, names))
+            let changed_fields = if different.is_empty() { "join key".into() } else { different.join(", ") };
+            format!("~ {}: {changed_fields}", label(before, names))
         }
         (None, None) => String::new(),
     }
@@ -243,7 +243,7 @@ pub(super) fn cause_text(cause: &Cause) -> String {
         Cause::Edit => "edit".into(),
         Cause::Apply => "apply".into(),
         Cause::ApplyUnconfirmed(ms) => format!("apply, to be confirmed within {ms} ms"),
-        Cause::Confirm(of) => format!("confirmation of revision {of}"),
+        Cause::Confirm(revision) => format!("confirmation of revision {revision}"),
         Cause::Rollback(to) => format!("rollback to revision {to}"),
         Cause::Unconfirmed(to) => format!("not confirmed: back to revision {to}"),
     }

@@ -120,11 +120,11 @@ impl UpArgs {
         let fence = format!("{lock}:{token}");
         let json = json!({ "node": self.node, "address": address, "token": token, "lease": lease, "fence": fence });
         let node = address::label(&self.node, address);
-        session.out.answer(&json, || format!("{} is present (--lease {lease} --fence {fence})", output::visible(&node)))
+        session.out.print(&json, || format!("{} is present (--lease {lease} --fence {fence})", output::visible(&node)))
     }
 
-    fn ended(&self, why: &str) -> Failure {
-        Failure::Unmet(format!("this process no longer keeps {} present: {why}", self.node))
+    fn ended(&self, reason: &str) -> Failure {
+        Failure::Unmet(format!("this process no longer keeps {} present: {reason}", self.node))
     }
 
     async fn join_once(&self, session: &Session) -> Result<(), Failure> {
@@ -141,21 +141,21 @@ impl UpArgs {
         // Signals are caught first, so that none ends the process before it has left.
         let mut signals = Signals::listen()?;
         let presence = builder.join().await?;
-        let stayed = async {
+        let run_presence = async {
             if !links.is_empty() {
                 presence.report_links(links).await?;
             }
             self.print_presence(session, presence.address(), presence.lease(), presence.fence())?;
             presence.lost().await;
-            let why = match tokio::time::timeout(EXPLAIN_TIMEOUT, presence.check()).await {
+            let reason = match tokio::time::timeout(EXPLAIN_TIMEOUT, presence.check()).await {
                 Ok(Err(Error::Fenced { newest: 0, .. })) => "its lease has ended, or it was removed from the mesh",
                 Ok(Err(Error::Fenced { .. })) => "another process has joined under its name",
                 _ => "its lease could not be renewed in time",
             };
-            Err(self.ended(why))
+            Err(self.ended(reason))
         };
         let result = tokio::select! {
-            result = stayed => result,
+            result = run_presence => result,
             _ = signals.next() => Ok(()),
         };
         if presence.is_lost() {

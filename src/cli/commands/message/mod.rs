@@ -127,11 +127,11 @@ impl Command {
             Self::Get { id, output: Some(file), .. } => {
                 let message = session.reader()?.messages().read_large(&id).await?;
                 let stored = content::save(message, &file).await?;
-                out.answer(&object(&stored), || text(&stored))
+                out.print(&object(&stored), || text(&stored))
             }
             Self::Get { id, .. } => {
                 let stored = session.reader()?.messages().get(&id).await?;
-                out.answer(&object(&stored), || text(&stored))
+                out.print(&object(&stored), || text(&stored))
             }
             Self::List(list) => list.run(session).await,
             Self::Delete { id } => out.written(session.writer()?.messages().delete(&id).await?),
@@ -152,7 +152,7 @@ impl Store {
         let message = Message { id: id.clone(), from, to, content: content.into(), timestamp, large: None };
         let written = content::store(&session.writer()?.messages(), message).await?;
         let json = serde_json::json!({ "id": id, "revision": written.revision, "leader_id": written.leader_id });
-        session.out.answer(&json, || {
+        session.out.print(&json, || {
             let id = output::visible(&id);
             let revision = written.revision;
             let leader = written.leader_id;

@@ -79,7 +79,7 @@ impl Command {
                 let name = mailbox.mailbox.unwrap_or_default();
                 let named = Some(name.as_str()).filter(|name| !name.is_empty());
                 let stored = session.reader()?.retention().get(named).await?;
-                out.answer(&object(&name, &stored), || text(&name, &stored))
+                out.print(&object(&name, &stored), || text(&name, &stored))
             }
             Self::List(paging) => {
                 let rules = session.reader()?.retention();

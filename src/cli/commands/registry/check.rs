@@ -5,7 +5,7 @@ use meshstore_api::Error;
 use meshstore_client::repositories::{Compatibility, ContractAction, Push, Registry, Settings, StorageBackend};
 use meshstore_embedded::Memory;
 
-use super::{exact::Exact, read_contract, render, word};
+use super::{exact::Exact, parse_variant, read_contract, render};
 use crate::{failure::Failure, output::Output};
 
 #[derive(Args, Debug)]
@@ -17,7 +17,7 @@ pub(super) struct Check {
     #[arg(long, value_name = "FILE")]
     against: Option<String>,
     /// Which changes are refused: backward, forward, full or none; see `registry compatibility --help`
-    #[arg(long, value_parser = word::<Compatibility>, default_value = "backward", value_name = "MODE")]
+    #[arg(long, value_parser = parse_variant::<Compatibility>, default_value = "backward", value_name = "MODE")]
     compatibility: Compatibility,
     /// Accept changes that break consumers, if the file has a new major version
     #[arg(long)]

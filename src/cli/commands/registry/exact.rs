@@ -36,7 +36,7 @@ mod tests {
     use crate::commands::registry::yaml;
 
     #[tokio::test]
-    async fn a_contract_is_shown_with_the_digits_that_its_file_has() {
+    async fn numbers_in_a_contract_keep_their_exact_digits() {
         let registry = Registry::new(Exact(Memory::new().unwrap()));
         let contract = |maximum: &str| {
             format!(

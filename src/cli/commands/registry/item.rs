@@ -68,13 +68,13 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(super) async fn run(self, session: &Session, by: &str) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &Session, author: &str) -> Result<(), Failure> {
         let out = &session.out;
         let change = match self {
             Self::Get { repository, id } => {
                 let Items { items, .. } = session.reader()?.ask(Question::Get { repository, id }).await?;
                 let item = parsed(items.first().map_or("null", String::as_str));
-                return out.answer(&item, || pretty(&item));
+                return out.print(&item, || pretty(&item));
             }
             Self::List { repository, filter, paging } => {
                 let question = Question::List { repository, filter, part: paging.part() };
@@ -82,18 +82,18 @@ impl Command {
                 let items: Vec<Value> = items.iter().map(|item| parsed(item)).collect();
                 let rows = items.iter().map(|item| {
                     let text = |name: &str| item.get(name).and_then(Value::as_str).unwrap_or_default();
-                    let what = ["title", "content", "notes", "pipeline_id", "schema_name"].map(text);
-                    let what = what.into_iter().find(|text| !text.is_empty()).unwrap_or_default();
+                    let summary = ["title", "content", "notes", "pipeline_id", "schema_name"].map(text);
+                    let summary = summary.into_iter().find(|text| !text.is_empty()).unwrap_or_default();
                     let cell = |text: &str| output::cell(&output::visible(text));
                     let status = match item.get("passed") {
                         Some(Value::Bool(true)) => "passed",
                         Some(_) => "failed",
                         None => text("status"),
                     };
-                    vec![text("id").into(), cell(text("contract_id")), status.into(), cell(what)]
+                    vec![text("id").into(), cell(text("contract_id")), status.into(), cell(summary)]
                 });
                 let rows = rows.collect();
-                return paging.answer(
+                return paging.print(
                     out,
                     &["id", "contract", "status", "what"],
                     List { items, rows, ..List::default() },
@@ -104,10 +104,10 @@ impl Command {
             Self::Act { repository, id, action } => Change::Act { repository, id, action: input::text(&action)? },
             Self::Delete { repository, id } => Change::Delete { repository, id },
         };
-        let item = parsed(&session.writer()?.execute(by, change).await?);
+        let item = parsed(&session.writer()?.execute(author, change).await?);
         match &item {
-            Value::Null => out.answer(&json!({ "deleted": true }), || "deleted".into()),
-            item => out.answer(item, || pretty(item)),
+            Value::Null => out.print(&json!({ "deleted": true }), || "deleted".into()),
+            item => out.print(item, || pretty(item)),
         }
     }
 }

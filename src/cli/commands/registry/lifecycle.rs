@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use meshstore_client::repositories::{Compatibility, ContractAction, ContractStatus};
 
-use super::word;
+use super::parse_variant;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -15,7 +15,7 @@ pub(super) enum Command {
         /// Id of the contract
         id: String,
         /// New status: proposed, draft, active, deprecated or retired
-        #[arg(value_parser = word::<ContractStatus>)]
+        #[arg(value_parser = parse_variant::<ContractStatus>)]
         status: ContractStatus,
     },
     /// Submit a draft for review
@@ -68,7 +68,7 @@ pub(super) enum Command {
         id: String,
         /// backward refuses changes that make valid data invalid, or remove something that is read; forward refuses those
         /// after which programs that know only the old contract cannot read the data; full refuses both, none nothing
-        #[arg(value_parser = word::<Compatibility>)]
+        #[arg(value_parser = parse_variant::<Compatibility>)]
         mode: Compatibility,
     },
     /// Restore an earlier version of a contract, as a new version

@@ -135,7 +135,7 @@ enum Command {
         refuse_findings: Option<bool>,
         /// Which changes are refused for new contracts, and for existing ones that have the old default: backward,
         /// forward, full or none; see `registry compatibility --help`
-        #[arg(long, value_parser = word::<Compatibility>, value_name = "MODE")]
+        #[arg(long, value_parser = parse_variant::<Compatibility>, value_name = "MODE")]
         compatibility: Option<Compatibility>,
     },
 }
@@ -145,7 +145,7 @@ struct PushCommand {
     /// File with the contract; - is standard input
     file: String,
     /// Derive the new version from the current one, whatever version the file has
-    #[arg(long, value_parser = word::<Bump>, value_name = "patch|minor|major")]
+    #[arg(long, value_parser = parse_variant::<Bump>, value_name = "patch|minor|major")]
     bump: Option<Bump>,
     /// Description of what has changed
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -192,7 +192,7 @@ struct Schemas {
 #[derive(Args, Debug)]
 struct FilterArgs {
     /// Only contracts with this status: proposed, draft, pending_review, active, deprecated or retired
-    #[arg(long, value_parser = word::<ContractStatus>)]
+    #[arg(long, value_parser = parse_variant::<ContractStatus>)]
     status: Option<ContractStatus>,
     /// Only contracts of this team
     #[arg(long, value_name = "TEAM")]
@@ -229,11 +229,11 @@ impl OffsetPaging {
     }
 
     /// Prints a part of a list, and the total number.
-    fn answer(&self, out: &Output, columns: &[&str], list: List, total: u64) -> Result<(), Failure> {
+    fn print(&self, out: &Output, columns: &[&str], list: List, total: u64) -> Result<(), Failure> {
         let List { items, rows, .. } = list;
         let first = self.offset + 1;
         let last = self.offset + rows.len() as u64;
-        out.answer(&json!({ "items": items, "total": total }), || match rows.is_empty() {
+        out.print(&json!({ "items": items, "total": total }), || match rows.is_empty() {
             true if total > 0 => format!("none after --offset, {total} in total"),
             true => "none".into(),
             false if last - self.offset == total => table(columns, rows),
@@ -243,7 +243,7 @@ impl OffsetPaging {
 }
 
 /// Parses a word for one of several values, in any letter case.
-fn word<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
+fn parse_variant<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
     let word = text.trim().to_lowercase().replace([' ', '-'], "_");
     serde_json::from_value(word.into()).map_err(|error| {
         let message = error.to_string();
@@ -265,7 +265,7 @@ impl Group {
             Command::Show { id } => render::contract(out, &existing(&reader()?, &id).await?),
             Command::List { args, paging } => {
                 let (found, total) = reader()?.contracts().list(args.filter(), paging.part()).await?;
-                paging.answer(out, &render::CONTRACTS, render::contracts(&found), total)
+                paging.print(out, &render::CONTRACTS, render::contracts(&found), total)
             }
             Command::Search { words, args, limit } => {
                 let hits = reader()?.contracts().search(&words.join(" "), args.filter(), limit).await?;
@@ -274,7 +274,7 @@ impl Group {
             Command::Versions { id, paging } => {
                 existing(&reader()?, &id).await?;
                 let (found, total) = reader()?.contracts().list_versions(&id, paging.part()).await?;
-                paging.answer(out, &render::VERSIONS, render::versions(&found), total)
+                paging.print(out, &render::VERSIONS, render::versions(&found), total)
             }
             Command::Diff { id, from, to } => {
                 render::difference(out, &reader()?.contracts().diff(&id, &from, &to).await?)
@@ -288,7 +288,7 @@ impl Group {
                 } = schemas;
                 let filter = SchemaFilter { name, physical_name, field_name, has_pii, contract_id };
                 let (found, total) = reader()?.schema_catalog().find_schemas(filter, paging.part()).await?;
-                paging.answer(out, &render::SCHEMAS, render::schemas(&found), total)
+                paging.print(out, &render::SCHEMAS, render::schemas(&found), total)
             }
             Command::Act(command) => {
                 let (id, action) = command.action();
@@ -359,5 +359,5 @@ async fn pull(out: &Output, registry: &Registry, id: &str, version: Option<&str>
         }
     };
     let text = yaml::of(&document)?;
-    out.answer(&document, || text.trim_end().to_owned())
+    out.print(&document, || text.trim_end().to_owned())
 }

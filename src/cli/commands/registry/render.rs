@@ -83,7 +83,7 @@ pub(super) fn hits(out: &Output, hits: &[ContractHit]) -> Result<(), Failure> {
         let score = format!("{:.2}", hit.score);
         vec![cell(&hit.contract_id), cell(&hit.contract_name), hit.version.clone(), name(&hit.status), score]
     };
-    out.answer(&value(&hits), || match hits.is_empty() {
+    out.print(&value(&hits), || match hits.is_empty() {
         true => "none".into(),
         false => table(&["id", "name", "version", "status", "score"], hits.iter().map(row)),
     })
@@ -93,7 +93,7 @@ pub(super) fn contract(out: &Output, contract: &Contract) -> Result<(), Failure>
     let Contract { id, version, status, owner, compatibility, review, deprecation, document, .. } = contract;
     let schemas = document.get("schema").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     let names: Vec<&str> = schemas.iter().filter_map(|schema| schema.get("name")?.as_str()).collect();
-    out.answer(&value(contract), || {
+    out.print(&value(contract), || {
         let mut lines = vec![
             ("contract", visible(&format!("{id} {version}"))),
             ("name", visible(&contract.name)),
@@ -116,11 +116,11 @@ pub(super) fn contract(out: &Output, contract: &Contract) -> Result<(), Failure>
             lines.push(("review", visible(text.trim_end())));
         }
         if let Some(deprecation) = deprecation {
-            let instead = match deprecation.replacement.as_str() {
+            let replacement = match deprecation.replacement.as_str() {
                 "" => String::new(),
                 id => format!(" (use {id})"),
             };
-            lines.push(("deprecated", visible(&format!("{}{instead}", deprecation.reason))));
+            lines.push(("deprecated", visible(&format!("{}{replacement}", deprecation.reason))));
         }
         lines.retain(|(_, value)| !value.is_empty());
         fields(&lines)
@@ -139,11 +139,11 @@ fn change(Change { kind, field, from, to, breaking, hint }: &Change) -> String {
 }
 
 fn detail(Detail { field, from, to }: &Detail) -> String {
-    let shown = |value: &Value| cell(&placeholder::restore(&value.to_string()));
+    let render = |value: &Value| cell(&placeholder::restore(&value.to_string()));
     let text = match (from, to) {
-        (Value::Null, to) => format!("added: {}", shown(to)),
-        (from, Value::Null) => format!("removed: {}", shown(from)),
-        (from, to) => format!("changed: {} -> {}", shown(from), shown(to)),
+        (Value::Null, to) => format!("added: {}", render(to)),
+        (from, Value::Null) => format!("removed: {}", render(from)),
+        (from, to) => format!("changed: {} -> {}", render(from), render(to)),
     };
     format!("    {} {text}", visible(field))
 }
@@ -161,13 +161,13 @@ fn difference_lines(changes: &[Change], details: &[Detail], sections: &[String])
 
 pub(super) fn pushed(out: &Output, pushed: &Pushed, dry_run: bool) -> Result<(), Failure> {
     let Pushed { id, version, before, changed, .. } = pushed;
-    let would = if dry_run { "would be " } else { "" };
+    let dry_run_prefix = if dry_run { "would be " } else { "" };
     let text = match (changed, before.as_str()) {
         (false, _) => format!("{id} {version}: nothing has changed"),
-        (true, "") => format!("{id} {version}: {would}created"),
-        (true, before) => format!("{id} {version}: {would}changed, was {before}"),
+        (true, "") => format!("{id} {version}: {dry_run_prefix}created"),
+        (true, before) => format!("{id} {version}: {dry_run_prefix}changed, was {before}"),
     };
-    out.answer(&value(pushed), || push_text(&text, pushed))
+    out.print(&value(pushed), || push_text(&text, pushed))
 }
 
 /// Prints the result of a successful `registry check`.
@@ -178,7 +178,7 @@ pub(super) fn checked(out: &Output, pushed: &Pushed) -> Result<(), Failure> {
         (true, "") => format!("{id} {version}: valid"),
         (true, before) => format!("{id} {version}: valid as the successor of {before}"),
     };
-    out.answer(&value(pushed), || push_text(&text, pushed))
+    out.print(&value(pushed), || push_text(&text, pushed))
 }
 
 /// The text for a pushed contract, with its changes and recommendations.
@@ -198,7 +198,7 @@ fn push_text(text: &str, Pushed { changes, details, sections, findings, .. }: &P
 
 pub(super) fn difference(out: &Output, difference: &Difference) -> Result<(), Failure> {
     let Difference { from, to, changes, details, sections } = difference;
-    out.answer(&value(difference), || {
+    out.print(&value(difference), || {
         let mut lines = vec![format!("{from} -> {to}")];
         lines.extend(difference_lines(changes, details, sections));
         if lines.len() == 1 {
@@ -209,7 +209,7 @@ pub(super) fn difference(out: &Output, difference: &Difference) -> Result<(), Fa
 }
 
 pub(super) fn statistics(out: &Output, found: &Statistics) -> Result<(), Failure> {
-    out.answer(&value(found), || {
+    out.print(&value(found), || {
         fields(&[
             ("validations", format!("{} in {} days", found.total_runs, found.period_days)),
             ("passed", format!("{} ({:.1} %)", found.passed_runs, found.pass_rate * 100.0)),
@@ -226,7 +226,7 @@ pub(super) fn settings(out: &Output, settings: &Settings, defaults: &Defaults) -
     let json = json!({
         "unique_names": unique_names, "refuse_findings": refuse_findings, "compatibility": compatibility,
     });
-    out.answer(&json, || {
+    out.print(&json, || {
         fields(&[
             ("unique names", unique_names.to_string()),
             ("refuse findings", refuse_findings.to_string()),

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_look_for_stands_in_front_and_all_is_read_back() {
+    fn important_keys_come_first_and_the_yaml_round_trips() {
         let contract = json!({
             "schema": [{"properties": [{"required": true, "name": "a", "tags": ["x: y", "- z", "1.0"]}], "name": "t"}],
             "version": "1.0.0", "id": "c", "apiVersion": "v3.1.0", "contractCreatedTs": "2026-01-01", "status": "yes",

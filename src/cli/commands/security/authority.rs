@@ -50,8 +50,8 @@ impl Command {
 
 /// The CA that signs.
 pub(super) fn open(dir: &Path) -> Result<Authority, Failure> {
-    let authority = Authority::open(&text(&dir.join(CA_CERT))?, &text(&dir.join(CA_KEY))?);
-    authority.map_err(|rule| Failure::Failed(format!("{}: {rule}", dir.display())))
+    let ca = Authority::open(&text(&dir.join(CA_CERT))?, &text(&dir.join(CA_KEY))?);
+    ca.map_err(|rule| Failure::Failed(format!("{}: {rule}", dir.display())))
 }
 
 fn add(out: &Output, dir: &Path, now_ms: u64) -> Result<(), Failure> {
@@ -66,7 +66,7 @@ fn add(out: &Output, dir: &Path, now_ms: u64) -> Result<(), Failure> {
     let files =
         [File { path, content: &both, mode: 0o644 }, File { path: dir.join(CA_KEY), content: &new.key, mode: 0o600 }];
     write_all(&files, true)?;
-    out.answer(&json!({ "files": paths(&files) }), || {
+    out.print(&json!({ "files": paths(&files) }), || {
         format!(
             "created a new authority; ca.crt still has the old one, too\n\
              Next: copy ca.crt to all nodes and clients. Then: meshstore security renew {}",
@@ -77,12 +77,12 @@ fn add(out: &Output, dir: &Path, now_ms: u64) -> Result<(), Failure> {
 
 /// Issues all certificates in the directory again, with new keys.
 pub(super) fn renew(out: &Output, dir: &Path, validity: Validity, now_ms: u64) -> Result<(), Failure> {
-    let authority = open(dir)?;
+    let ca = open(dir)?;
     let mut renewed = Vec::new();
     for Certificate { name, pem } in certificates(dir)? {
-        let issued = authority.renew(&pem, now_ms, validity.days * DAY);
-        let issued =
-            issued.map_err(|why| Failure::Failed(format!("cannot renew {name}.crt: {why}; nothing was written")))?;
+        let issued = ca.renew(&pem, now_ms, validity.days * DAY);
+        let issued = issued
+            .map_err(|reason| Failure::Failed(format!("cannot renew {name}.crt: {reason}; nothing was written")))?;
         renewed.push((name, issued));
     }
     if renewed.is_empty() {
@@ -94,14 +94,14 @@ pub(super) fn renew(out: &Output, dir: &Path, validity: Validity, now_ms: u64) -
     let files: Vec<_> = renewed.iter().flat_map(|(name, issued)| key_pair_files(dir, name, issued)).collect();
     write_all(&files, true)?;
     let names: Vec<_> = renewed.iter().map(|(name, _)| name.as_str()).collect();
-    out.answer(&json!({ "files": paths(&files) }), || {
+    out.print(&json!({ "files": paths(&files) }), || {
         format!("renewed {}\nNext: copy each certificate and its key to its node or client", names.join(", "))
     })
 }
 
 fn retire(out: &Output, dir: &Path) -> Result<(), Failure> {
-    let authority = open(dir)?;
-    if let Some(Certificate { name, .. }) = certificates(dir)?.iter().find(|found| !authority.has_signed(&found.pem)) {
+    let ca = open(dir)?;
+    if let Some(Certificate { name, .. }) = certificates(dir)?.iter().find(|found| !ca.has_signed(&found.pem)) {
         return Err(Failure::Failed(format!(
             "{name}.crt is signed by an old authority; nothing was written. Run `meshstore security renew {}` first, or delete \
              the file if nobody needs it",
@@ -110,8 +110,8 @@ fn retire(out: &Output, dir: &Path) -> Result<(), Failure> {
     }
     let path = dir.join(CA_CERT);
     let retired = certificates_in(text(&path)?.as_bytes()).len().saturating_sub(1);
-    write_all(&[File { path, content: &authority.certificate(), mode: 0o644 }], true)?;
-    out.answer(&json!({ "retired": retired }), || match retired {
+    write_all(&[File { path, content: &ca.certificate(), mode: 0o644 }], true)?;
+    out.print(&json!({ "retired": retired }), || match retired {
         0 => "ca.crt has no old CA".into(),
         _ => format!(
             "ca.crt now has only the new authority\n\

@@ -201,13 +201,11 @@ impl Command {
         match self {
             Self::Init { dir, config, node, validity } => init(&out, &dir, &config, node, validity, now_ms),
             Self::Cert { dir, node, client, validity, replace } => {
-                let authority = authority::open(&dir)?;
+                let ca = authority::open(&dir)?;
                 let validity = validity.days * DAY;
                 let (name, issued) = match (node, client.principal()?) {
-                    (Some(Node { id, hosts }), _) => {
-                        (format!("node-{id}"), authority.node(id, &hosts, now_ms, validity))
-                    }
-                    (None, Some(principal)) => (file_name(&principal), authority.client(&principal, now_ms, validity)),
+                    (Some(Node { id, hosts }), _) => (format!("node-{id}"), ca.node(id, &hosts, now_ms, validity)),
+                    (None, Some(principal)) => (file_name(&principal), ca.client(&principal, now_ms, validity)),
                     (None, None) => {
                         return Err(Failure::usage(
                             "name the owner of the certificate: pass --node, --service or --person",
@@ -218,7 +216,7 @@ impl Command {
                 let files = key_pair_files(&dir, &name, &issued);
                 write_all(&files, replace)?;
                 let names: Vec<_> = files.iter().map(|file| file.path.display().to_string()).collect();
-                out.answer(&json!({ "files": names }), || format!("wrote {}", names.join(" and ")))
+                out.print(&json!({ "files": names }), || format!("wrote {}", names.join(" and ")))
             }
             Self::Renew { dir, validity } => authority::renew(&out, &dir, validity, now_ms),
             Self::Ca(command) => command.run(&out, now_ms),
@@ -265,7 +263,7 @@ fn init(
         )));
     }
     let names = create(dir, &nodes, validity, now_ms)?;
-    out.answer(&json!({ "files": names, "nodes": ids }), || next_steps(dir, &ids))
+    out.print(&json!({ "files": names, "nodes": ids }), || next_steps(dir, &ids))
 }
 
 /// Creates what `security init` does, for the nodes of a cluster. Returns the paths of the files.
@@ -321,25 +319,25 @@ fn nodes_of(cluster: &Cluster) -> Vec<Node> {
 }
 
 fn next_steps(dir: &Path, ids: &[u64]) -> String {
-    let shown = dir.display();
+    let display_dir = dir.display();
     let ids = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     format!(
         "created an authority, certificates for the nodes {ids}, and a certificate and a token for person/admin
 
 Next:
-1. Keep {shown}/ca.key in a safe place, not on a node: whoever has it can impersonate anybody.
+1. Keep {display_dir}/ca.key in a safe place, not on a node: whoever has it can impersonate anybody.
 2. Add to cluster.toml (paths are relative to it):
 
    [tls]
-   ca = \"{shown}/ca.crt\"
-   cert = \"{shown}/node-{{node}}.crt\"
-   key = \"{shown}/node-{{node}}.key\"
+   ca = \"{display_dir}/ca.crt\"
+   cert = \"{display_dir}/node-{{node}}.crt\"
+   key = \"{display_dir}/node-{{node}}.key\"
 
    [auth]
-   tokens = \"{shown}/tokens.toml\"
+   tokens = \"{display_dir}/tokens.toml\"
 
 3. Copy to each node: ca.crt, tokens.toml, and its own node-ID.crt and node-ID.key. Start the nodes.
-4. Try it: meshstore --ca {shown}/ca.crt --token-file {shown}/admin.token status
+4. Try it: meshstore --ca {display_dir}/ca.crt --token-file {display_dir}/admin.token status
 5. person/admin may do everything, others only what you grant them: meshstore policy grant --help
 6. The certificates and the token expire. `meshstore doctor` warns 30 days before."
     )
@@ -353,8 +351,8 @@ impl NewToken {
         let expires_ms = days.map(|days| now_ms / 1_000 * 1_000 + millis(days * DAY));
         let token = tokens.add(principal.clone(), now_ms, expires_ms).map_err(Failure::Failed)?;
         write_all(&[File { path, content: &tokens.text(), mode: 0o600 }], true)?;
-        let answer = json!({ "token": token, "principal": principal.to_string(), "expires_ms": expires_ms });
-        out.answer(&answer, || token)
+        let result = json!({ "token": token, "principal": principal.to_string(), "expires_ms": expires_ms });
+        out.print(&result, || token)
     }
 }
 
@@ -368,7 +366,7 @@ impl TokenCommand {
                 let mut tokens: Vec<&Token> = tokens.iter().collect();
                 tokens.sort_by_key(|token| (token.created_ms, &token.id));
                 let items: Vec<_> = tokens.iter().map(|token| token_json(token, now_ms)).collect();
-                out.answer(&json!({ "items": items }), || match tokens.is_empty() {
+                out.print(&json!({ "items": items }), || match tokens.is_empty() {
                     true => "none".into(),
                     false => table(
                         &["id", "principal", "created", "expires"],
@@ -383,7 +381,7 @@ impl TokenCommand {
                     .revoke(&id)
                     .ok_or_else(|| Failure::Api(meshstore_api::Error::NotFound { kind: "token", name: id.clone() }))?;
                 write_all(&[File { path, content: &tokens.text(), mode: 0o600 }], true)?;
-                out.answer(&json!({ "id": id, "principal": revoked.principal.to_string() }), || {
+                out.print(&json!({ "id": id, "principal": revoked.principal.to_string() }), || {
                     format!(
                         "revoked {id} of {}: copy tokens.toml to all nodes, which reload it automatically",
                         revoked.principal
@@ -415,8 +413,8 @@ fn read(path: &Path) -> Result<Tokens, Failure> {
 }
 
 fn text(path: &Path) -> Result<String, Failure> {
-    let read_error = |why: &dyn Display| Failure::Failed(format!("cannot read {}: {why}", path.display()));
-    text_file::text(fs::read(path).map_err(|error| read_error(&error))?).map_err(|why| read_error(&why))
+    let read_error = |reason: &dyn Display| Failure::Failed(format!("cannot read {}: {reason}", path.display()));
+    text_file::text(fs::read(path).map_err(|error| read_error(&error))?).map_err(|reason| read_error(&reason))
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {
@@ -451,11 +449,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_an_id_and_hosts() {
+    fn a_node_argument_is_parsed_as_an_id_and_hosts() {
         let parsed = node("3=Node-3.example,10.0.0.3,::1").unwrap();
         assert_eq!((parsed.id, parsed.hosts.join(" ")), (3, "node-3.example 10.0.0.3 ::1".into()));
-        for wrong in ["", "3", "3=", "=a", "0=a", "x=a", "3=a,,b", "3=a b", "3=0.0.0.0", "3=a:1"] {
-            assert!(node(wrong).is_err(), "{wrong}");
+        for invalid in ["", "3", "3=", "=a", "0=a", "x=a", "3=a,,b", "3=a b", "3=0.0.0.0", "3=a:1"] {
+            assert!(node(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -23,12 +23,13 @@ pub(super) fn refuse_second_cluster(environment: &Environment, config: &Config) 
     if has_data || !config.join.is_empty() || config.node.peer.to_string() != own {
         return Ok(());
     }
-    let knows_us = async |address| {
-        let answer = identify(net::channel(&environment.net, address, &ChannelOptions::default()).ok()?).await.ok()?;
-        answer.members.contains_key(&config.node.id).then_some(address)
+    let lists_this_node = async |address| {
+        let response =
+            identify(net::channel(&environment.net, address, &ChannelOptions::default()).ok()?).await.ok()?;
+        response.members.contains_key(&config.node.id).then_some(address)
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let Some(other) = runtime.block_on(join_all(others.map(knows_us))).into_iter().flatten().next() else {
+    let Some(other) = runtime.block_on(join_all(others.map(lists_this_node))).into_iter().flatten().next() else {
         return Ok(());
     };
     Err(Failure::Failed(format!(

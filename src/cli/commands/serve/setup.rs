@@ -106,7 +106,7 @@ impl Setup {
         let file = if self.is_built_in() { String::new() } else { format!(" --config FILE --node {}", config.node.id) };
         let addresses = PORTS.into_iter().zip([&self.node_args.client, &self.node_args.peer, &self.node_args.http]);
         let addresses: String =
-            addresses.filter_map(|((name, _), given)| Some(format!(" --{name} {}", given.as_ref()?))).collect();
+            addresses.filter_map(|((name, _), value)| Some(format!(" --{name} {}", value.as_ref()?))).collect();
         format!("meshstore serve{file} --data {}{addresses}", config.data_dir.display())
     }
 
@@ -177,9 +177,9 @@ fn built_in(mut flags: Flags) -> Result<Settings, Failure> {
         Some(id) => id,
     };
     let mut text = format!("[cluster]\nname = \"alone\"\n[[node]]\nid = {id}\n");
-    for ((name, port), given) in PORTS.into_iter().zip([&mut flags.client, &mut flags.peer, &mut flags.http]) {
-        let address = match given.take() {
-            Some(given) => given,
+    for ((name, port), value) in PORTS.into_iter().zip([&mut flags.client, &mut flags.peer, &mut flags.http]) {
+        let address = match value.take() {
+            Some(value) => value,
             None if id <= LAST_ID => format!("127.0.0.1:{}", port + id),
             None => return Err(Failure::usage(format!("only nodes 1 to {LAST_ID} have default ports: pass --{name}"))),
         };

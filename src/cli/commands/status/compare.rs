@@ -14,22 +14,22 @@ const HASH_ROUNDS: u32 = 10;
 
 /// Explains why the cluster accepts no writes: no reachable node leads with a quorum. `None` if one does.
 pub(super) fn without_quorum(responses: &Responses) -> Option<String> {
-    let formed = || alive(responses).filter(|status| !status.members.is_empty());
-    if formed().next().is_none() || formed().any(|status| status.role == "leader" && !status.without_quorum) {
+    let initialized = || alive(responses).filter(|status| !status.members.is_empty());
+    if initialized().next().is_none() || initialized().any(|status| status.role == "leader" && !status.without_quorum) {
         return None;
     }
     let voters = most_current(responses)?.members.iter().filter(|member| member.voter);
     let voters: BTreeSet<u64> = voters.map(|member| member.node_id).collect();
-    let answering = formed().filter(|status| voters.contains(&status.node_id)).map(|status| status.node_id);
-    let answering = answering.collect::<BTreeSet<_>>().len();
+    let reachable = initialized().filter(|status| voters.contains(&status.node_id)).map(|status| status.node_id);
+    let reachable = reachable.collect::<BTreeSet<_>>().len();
     let needed = voters.len() / 2 + 1;
-    let why = if answering < needed {
+    let reason = if reachable < needed {
         "start the others, or check the network"
     } else {
         "an election may be under way: ask again in a few seconds"
     };
     Some(format!(
-        "no quorum, so writes are not accepted: {answering} of {} voters answer, {needed} are needed, and none leads with a quorum; {why}",
+        "no quorum, so writes are not accepted: {reachable} of {} voters answer, {needed} are needed, and none leads with a quorum; {reason}",
         voters.len()
     ))
 }
@@ -91,12 +91,12 @@ pub(super) async fn poll_until_comparable(client: &Client, mut responses: Respon
     for round in 1..=HASH_ROUNDS {
         let comparison = compare(&responses);
         let alive = alive(&responses).count();
-        let done = match comparison {
+        let is_final = match comparison {
             Comparison::Equal { nodes, .. } => nodes >= alive,
             Comparison::Differ(_) | Comparison::Alone => true,
             Comparison::TooFew => alive < 2,
         };
-        if done || round == HASH_ROUNDS {
+        if is_final || round == HASH_ROUNDS {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_nodes_at_one_position_are_compared() {
+    fn only_nodes_at_the_same_log_position_are_compared() {
         let node = |node_id, applied_index, hash: &str| {
             let state_hash = hash.into();
             let status = NodeStatus { node_id, applied_index, revision: 1, state_hash, ..Default::default() };
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_has_a_quorum_if_one_leads_with_it() {
+    fn a_cluster_has_a_quorum_if_a_leader_reports_one() {
         let node = |node_id, role: &str, without_quorum| {
             let status =
                 NodeStatus { node_id, role: role.into(), without_quorum, members: members(3), ..Default::default() };
@@ -151,7 +151,7 @@ mod tests {
         );
         assert!(without_quorum(&vec![node(2, "leader", true)]).unwrap().contains("1 of 3 voters"), "it is cut off");
         assert!(without_quorum(&vec![follower(1), follower(2)]).unwrap().contains("election"));
-        let unformed = NodeStatus { node_id: 1, ..Default::default() };
-        assert_eq!(without_quorum(&vec![("1".into(), Ok(unformed))]), None);
+        let uninitialized = NodeStatus { node_id: 1, ..Default::default() };
+        assert_eq!(without_quorum(&vec![("1".into(), Ok(uninitialized))]), None);
     }
 }

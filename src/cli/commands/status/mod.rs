@@ -37,7 +37,7 @@ type Responses = Vec<(String, meshstore_api::Result<NodeStatus>)>;
 
 /// The statuses of the nodes that responded.
 fn alive(responses: &Responses) -> impl Iterator<Item = &NodeStatus> {
-    responses.iter().filter_map(|(_, answer)| answer.as_ref().ok())
+    responses.iter().filter_map(|(_, response)| response.as_ref().ok())
 }
 
 /// What a node is waiting for, if it has refused a call because it has not found its cluster yet.
@@ -91,11 +91,11 @@ impl Status {
             "nodes": responses.iter().map(node_json).collect::<Vec<_>>(),
             "hash": self.hash.then(|| comparison.name()),
         });
-        session.out.answer(&json, || {
+        session.out.print(&json, || {
             text(&responses, self.hash.then_some(&comparison))
                 + &mailboxes.as_ref().map(mailboxes_text).unwrap_or_default()
         })?;
-        if !responses.iter().any(|(_, answer)| answer.is_ok()) {
+        if !responses.iter().any(|(_, response)| response.is_ok()) {
             return Err(Failure::Unavailable(why_no_status(&responses)));
         }
         let without_quorum = without_quorum(&responses);
@@ -104,15 +104,15 @@ impl Status {
             Comparison::TooFew if self.hash => Err(Failure::Unavailable(
                 "cannot compare the nodes: no two of them showed their state at the same log position".into(),
             )),
-            _ => without_quorum.map_or(Ok(()), |why| Err(Failure::Unavailable(why))),
+            _ => without_quorum.map_or(Ok(()), |reason| Err(Failure::Unavailable(reason))),
         }
     }
 }
 
-/// The messages in all mailboxes, as the leader has them. `None` if the cluster uses no mailboxes, or no leader tells.
+/// The messages in all mailboxes, as the leader has them. `None` if the cluster uses no mailboxes, or no leader reports them.
 async fn mailbox_totals(client: &Client, responses: &Responses) -> Option<MailboxTotals> {
-    let can_tell = |status: &NodeStatus| status.role == "leader" && status.feature_level >= features::ENGINES;
-    let (leader, _) = responses.iter().find(|(_, answer)| answer.as_ref().is_ok_and(can_tell))?;
+    let has_totals = |status: &NodeStatus| status.role == "leader" && status.feature_level >= features::ENGINES;
+    let (leader, _) = responses.iter().find(|(_, response)| response.as_ref().is_ok_and(has_totals))?;
     let client = client.clone().pin(leader).ok()?.with_read(ReadMode::AtLeast(0)).with_deadline(Duration::from_secs(2));
     client.mailboxes().totals().await.ok().flatten()
 }
@@ -127,16 +127,16 @@ fn mailboxes_json(totals: &MailboxTotals) -> Value {
 
 fn mailboxes_text(totals: &MailboxTotals) -> String {
     let MailboxTotals { mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial } = totals;
-    let which = if *partial { "the first " } else { "" };
+    let qualifier = if *partial { "the first " } else { "" };
     let oldest = Duration::from_millis(*oldest_age_ms);
     format!(
-        "\n\nmessages in {which}{mailboxes} mailboxes: {ready} ready, {claimed} claimed, {delayed} delayed, {dead_letters} dead; \
+        "\n\nmessages in {qualifier}{mailboxes} mailboxes: {ready} ready, {claimed} claimed, {delayed} delayed, {dead_letters} dead; \
          greatest depth {max_depth}, oldest {oldest:?}"
     )
 }
 
-fn node_json((address, answer): &(String, meshstore_api::Result<NodeStatus>)) -> Value {
-    let status = match answer {
+fn node_json((address, response): &(String, meshstore_api::Result<NodeStatus>)) -> Value {
+    let status = match response {
         Ok(status) => status,
         Err(error) => return json!({ "endpoint": address, "reachable": false, "error": error.to_string() }),
     };
@@ -224,8 +224,8 @@ fn alarms(responses: &Responses) -> Vec<String> {
         let Some(disk) = status.disk.filter(|disk| disk.short) else { continue };
         let free = disk.free_bytes >> 20;
         let needed = disk.needed_bytes.div_ceil(1 << 20);
-        let what = if disk.full { "the disk is full" } else { "short of disk space" };
-        lines.push(format!("ALARM node {}: {what}: {free} MiB free, {needed} MiB needed", status.node_id));
+        let problem = if disk.full { "the disk is full" } else { "short of disk space" };
+        lines.push(format!("ALARM node {}: {problem}: {free} MiB free, {needed} MiB needed", status.node_id));
     }
     for status in alive(responses).filter(|status| !status.writes_refused.is_empty()) {
         let reason = output::visible(&status.writes_refused);
@@ -303,7 +303,7 @@ fn text(responses: &Responses, hash: Option<&Comparison>) -> String {
         "disk",
     ];
     columns.extend(hash.map(|_| "state hash"));
-    let rows = responses.iter().map(|(address, answer)| match answer {
+    let rows = responses.iter().map(|(address, response)| match response {
         Err(error) if waiting_reason(error).is_some() => vec![address.clone(), "?".into(), "waiting".into()],
         Err(_) => vec![address.clone(), "?".into(), "unreachable".into()],
         Ok(status) => {
@@ -318,7 +318,7 @@ fn text(responses: &Responses, hash: Option<&Comparison>) -> String {
     });
     let mut parts = vec![table(&columns, rows)];
     let unreachable =
-        responses.iter().filter_map(|(address, answer)| Some(format!("{address}: {}", answer.as_ref().err()?)));
+        responses.iter().filter_map(|(address, response)| Some(format!("{address}: {}", response.as_ref().err()?)));
     let unreachable: Vec<String> = unreachable.map(|line| output::visible(&line).into_owned()).collect();
     if !unreachable.is_empty() {
         parts.push(unreachable.join("\n"));
@@ -391,7 +391,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_are_told_if_they_differ() {
+    fn a_version_mismatch_between_nodes_is_reported() {
         let node = |node_id, version: &str, known_feature_level| {
             let status = NodeStatus { node_id, version: version.into(), known_feature_level, ..Default::default() };
             (format!("{node_id}"), Ok(status))

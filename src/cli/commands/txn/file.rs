@@ -200,7 +200,7 @@ pub(super) fn read(text: &str) -> Result<Request, Failure> {
         })?);
     }
     for (index, step) in file.change.into_iter().enumerate() {
-        let usage_error = |wrong| Failure::usage(format!("change[{index}]: {wrong}"));
+        let usage_error = |reason| Failure::usage(format!("change[{index}]: {reason}"));
         plan.steps.push(operation(step).map_err(usage_error)?);
     }
     Ok(plan.one_call().map_or(Request::Interactive(plan), Request::OneCall))
@@ -348,8 +348,8 @@ mod tests {
     #[test]
     fn numbers_in_json_keep_all_their_digits() {
         let text = r#"{"change":[{"save_config":{"key":"k","value":[123456789012345678901234, 0.10]}}]}"#;
-        let kept = Change::SaveConfig { key: "k".into(), value_json: "[123456789012345678901234, 0.10]".into() };
-        assert_eq!(one_call(text).changes, [kept]);
+        let expected = Change::SaveConfig { key: "k".into(), value_json: "[123456789012345678901234, 0.10]".into() };
+        assert_eq!(one_call(text).changes, [expected]);
     }
 
     #[test]
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_a_transaction() {
+    fn the_example_file_parses_to_a_transaction() {
         let text = EXAMPLE.split("\n\n").nth(1).unwrap();
         let Request::Interactive(plan) = read(text).unwrap() else { panic!("values and documents are in it") };
         let counts = (plan.required.len(), plan.steps.len());
@@ -370,8 +370,8 @@ mod tests {
         let document = r#"{"item":"tea"}"#.to_owned();
         assert_eq!(plan.steps[7], Operation::Insert { collection, document });
         let item = "\n    - ";
-        let of_one_call = |step: &&str| !step.contains("set_value") && !step.contains("_document");
-        let steps: Vec<&str> = text.split(item).filter(of_one_call).collect();
+        let fits_one_call = |step: &&str| !step.contains("set_value") && !step.contains("_document");
+        let steps: Vec<&str> = text.split(item).filter(fits_one_call).collect();
         let transaction = one_call(&steps.join(item));
         assert_eq!(
             transaction.preconditions,
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_place() {
+    fn an_error_names_the_problem_and_its_location() {
         for (text, part) in [
             ("{", "not YAML or JSON"),
             ("", "is empty"),

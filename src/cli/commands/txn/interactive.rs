@@ -33,8 +33,8 @@ async fn attempt(transaction: InteractiveTransaction, plan: &Plan) -> Result<Wri
     }
     let client = transaction.client().with_lease(plan.lease.unwrap_or_default());
     for (index, step) in plan.steps.iter().enumerate() {
-        let done = execute(&transaction, &client, step).await;
-        done.map_err(|error| match error {
+        let result = execute(&transaction, &client, step).await;
+        result.map_err(|error| match error {
             Error::TransactionAborted(_) => Failure::Api(error),
             error => {
                 Failure::Api(error).after(&format!("this was change[{index}] in the file, and nothing was changed"))

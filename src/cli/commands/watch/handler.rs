@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_that_was_found_by_comparing_is_not_repeated_by_its_revision() {
+    fn a_resynced_change_is_replayed_with_current_not_by_revision() {
         assert_eq!(replay_option(&json!({"event": "changed"}), 7), "--after 6");
         assert_eq!(replay_option(&json!({"event": "there"}), 7), "--current");
         assert!(replay_option(&json!({"event": "changed", "resynced": true}), 7).starts_with("--current, "));

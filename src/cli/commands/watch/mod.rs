@@ -234,7 +234,7 @@ impl Command {
     }
 }
 
-/// The collection and the filter, which may stand after `--`, too. A single word there that looks like a filter is one.
+/// The collection and the filter, which may also follow `--`. A single word there that looks like a filter is one.
 fn arguments_of_documents(collection: Option<String>, filter: String, words: &mut Vec<String>) -> (String, String) {
     let is_escaped = collection.is_none();
     let collection = collection.unwrap_or_else(|| words.drain(..words.len().min(1)).collect());
@@ -258,7 +258,7 @@ async fn show(session: &Session, builder: WatchBuilder, args: &WatchArgs) -> Res
                 count += records.len() as u64;
                 for record in records.iter().take(left) {
                     let object = object(revision, "there", record, false);
-                    out.answer(&object, || line(revision, '=', record, false))?;
+                    out.print(&object, || line(revision, '=', record, false))?;
                     handler::run(out, &args.command, &object).await?;
                 }
             }
@@ -267,21 +267,21 @@ async fn show(session: &Session, builder: WatchBuilder, args: &WatchArgs) -> Res
                 for change in &changes {
                     let (name, sign) = kind(change, resynced);
                     let object = object(revision, name, change, resynced);
-                    out.answer(&object, || line(revision, sign, change, resynced))?;
+                    out.print(&object, || line(revision, sign, change, resynced))?;
                     handler::run(out, &args.command, &object).await?;
                 }
             }
-            Event::Current { revision } => out.answer(&json!({ "event": "current", "revision": revision }), || {
+            Event::Current { revision } => out.print(&json!({ "event": "current", "revision": revision }), || {
                 format!("revision {revision}  end of the current content; changes follow")
             })?,
             Event::Reset { after, complete } => {
                 let caveat = if complete { "" } else { ", without deletions" };
-                out.answer(&json!({ "event": "reset", "after_revision": after, "complete": complete }), || {
+                out.print(&json!({ "event": "reset", "after_revision": after, "complete": complete }), || {
                     format!("the changes after revision {after} are no longer kept; the differences follow{caveat}")
                 })?;
             }
             Event::Progress { revision } if args.progress.is_some() => {
-                out.answer(&json!({ "event": "progress", "revision": revision }), || {
+                out.print(&json!({ "event": "progress", "revision": revision }), || {
                     format!("revision {revision}  all changes shown")
                 })?;
             }
@@ -381,9 +381,9 @@ pub(super) fn texts(change: &Watched) -> Texts {
         Watched::Value { now, before, .. } => {
             let text = |entry: &Option<meshstore_client::Entry>| {
                 entry.as_ref().map(|entry| {
-                    let attributes = entry.metadata.attributes.as_deref().filter(|it| *it != "{}");
+                    let attributes = entry.metadata.attributes.as_deref().filter(|json| *json != "{}");
                     let value = cell(&display_bytes(kv::render::bytes(&entry.value)));
-                    attributes.map_or(value.clone(), |it| format!("{value}  metadata {}", cell(&visible(it))))
+                    attributes.map_or(value.clone(), |json| format!("{value}  metadata {}", cell(&visible(json))))
                 })
             };
             (text(now), text(before))
@@ -397,15 +397,15 @@ pub(super) fn texts(change: &Watched) -> Texts {
         }
         Watched::State(Changed { now, before, .. }) => {
             let text =
-                |stored: &Option<Stored<bytes::Bytes>>| stored.as_ref().map(|it| cell(&display_bytes(&it.value)));
+                |stored: &Option<Stored<bytes::Bytes>>| stored.as_ref().map(|json| cell(&display_bytes(&json.value)));
             (text(now), text(before))
         }
         Watched::NodeState(changed) | Watched::Route(changed) | Watched::Config(changed) => {
-            let text = |stored: &Option<Stored<String>>| stored.as_ref().map(|it| cell(&visible(&it.value)));
+            let text = |stored: &Option<Stored<String>>| stored.as_ref().map(|json| cell(&visible(&json.value)));
             (text(&changed.now), text(&changed.before))
         }
         Watched::Document { now, before, .. } => {
-            let text = |document: &Option<Document>| document.as_ref().map(|it| cell(&visible(&it.json)));
+            let text = |document: &Option<Document>| document.as_ref().map(|json| cell(&visible(&json.json)));
             (text(now), text(before))
         }
         Watched::Graph(change) => (change.item.as_ref().map(mesh::presence::item_text), None),
@@ -418,12 +418,12 @@ fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
     let mark = if resynced { "  (resynced)" } else { "" };
     let Texts { now, before } = match change {
         Watched::Namespace(event) => {
-            let what = match event {
+            let description = match event {
                 NamespaceEvent::Created => "is created",
                 NamespaceEvent::Cleared => "is cleared: all its values are deleted",
                 NamespaceEvent::Deleted => "is deleted, with all its values",
             };
-            return format!("revision {revision}  {sign} the namespace {what}{mark}");
+            return format!("revision {revision}  {sign} the namespace {description}{mark}");
         }
         Watched::Topology(entry) => {
             return mesh::render::entry_text(entry, &mesh::render::names(std::slice::from_ref(entry)));

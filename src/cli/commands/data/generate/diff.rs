@@ -85,9 +85,9 @@ fn indexes(collection: &Collection) -> Vec<IndexSpec> {
 }
 
 fn index(collection: &str, spec: &IndexSpec) -> WrittenIndex {
-    let field = |by: &meshstore_api::model::query::SortField| match by.descending {
-        true => format!("-{}", by.field),
-        false => by.field.clone(),
+    let field = |sort_field: &meshstore_api::model::query::SortField| match sort_field.descending {
+        true => format!("-{}", sort_field.field),
+        false => sort_field.field.clone(),
     };
     WrittenIndex {
         collection: collection.into(),
@@ -156,7 +156,7 @@ impl Changes {
         self.down.insert(0, down);
     }
 
-    /// The migrations that turn the existing collections into the wanted ones, in order.
+    /// The migrations that turn the existing collections into the declared ones, in order.
     pub(super) fn between(existing: &[Collection], declared: &[Collection], hints: &Hints) -> Vec<Self> {
         let is_in = |collection: &Collection, all: &[Collection]| all.iter().any(|other| other.name == collection.name);
         let existing = &hints.renamed(existing);
@@ -171,8 +171,8 @@ impl Changes {
         let mut added = Self::default();
         let mut changed = Self::default();
         let mut removed = Self::default();
-        let created = in_dependency_order(declared.iter().filter(|one| !is_in(one, existing)).collect());
-        let dropped = in_dependency_order(existing.iter().filter(|one| !is_in(one, declared)).collect());
+        let created = in_dependency_order(declared.iter().filter(|candidate| !is_in(candidate, existing)).collect());
+        let dropped = in_dependency_order(existing.iter().filter(|candidate| !is_in(candidate, declared)).collect());
         for collection in &created {
             added.add(create_collection(collection), Change::DropCollection(short_name(collection)));
         }
@@ -233,8 +233,8 @@ impl<'c> CollectionDiff<'c> {
     fn generate(mut self) {
         let renames = self.renames.clone();
         let is_renamed = |name: &str| renames.iter().any(|(from, _)| is_within(name, from));
-        let stays = |name: &String| self.declared.fields.contains_key(name) && !is_renamed(name);
-        let affected = self.current.fields.keys().filter(|name| !stays(name));
+        let is_unchanged = |name: &String| self.declared.fields.contains_key(name) && !is_renamed(name);
+        let affected = self.current.fields.keys().filter(|name| !is_unchanged(name));
         // Added fields count too, because a rollback drops them.
         let new_fields = self.declared.fields.keys().filter(|name| !self.current.fields.contains_key(*name));
         let touched: Vec<String> = affected.chain(new_fields).cloned().collect();
@@ -261,27 +261,28 @@ impl<'c> CollectionDiff<'c> {
         let after = std::mem::take(&mut self.declared_indexes);
         let touched = |spec: &IndexSpec| {
             mentions(&spec.filter, affected)
-                || spec.fields.iter().any(|by| affected.iter().any(|field| is_within(&by.field, field)))
+                || spec.fields.iter().any(|sort_field| affected.iter().any(|field| is_within(&sort_field.field, field)))
         };
-        let stays = |spec: &&IndexSpec| before.contains(spec) && after.contains(spec) && !touched(spec);
-        for spec in before.iter().filter(|spec| !stays(spec)) {
+        let is_unchanged = |spec: &&IndexSpec| before.contains(spec) && after.contains(spec) && !touched(spec);
+        for spec in before.iter().filter(|spec| !is_unchanged(spec)) {
             let up = Change::DropIndex { collection: self.collection(), name: spec.name.clone() };
             self.changes.add(up, Change::AddIndex(index(&self.name, spec)));
         }
-        after.iter().filter(|spec| !stays(spec)).cloned().collect()
+        after.iter().filter(|spec| !is_unchanged(spec)).cloned().collect()
     }
 
     /// Drops the checks that are removed, changed, or use an affected field. Returns those to add afterwards.
     fn drop_checks(&mut self, affected: &[String]) -> Vec<Rule> {
         let before = self.current.checks.clone();
         let after = self.declared.checks.clone();
-        let stays = |check: &&Rule| before.contains(check) && after.contains(check) && !check_mentions(check, affected);
-        for check in before.iter().filter(|check| !stays(check)) {
+        let is_unchanged =
+            |check: &&Rule| before.contains(check) && after.contains(check) && !check_mentions(check, affected);
+        for check in before.iter().filter(|check| !is_unchanged(check)) {
             let up = Change::DropCheck { collection: self.collection(), name: check.name.clone() };
             self.changes.add(up, add_check(self.collection(), check.clone()));
         }
-        self.current.checks.retain(|check| stays(&check));
-        after.iter().filter(|check| !stays(check)).cloned().collect()
+        self.current.checks.retain(|check| is_unchanged(&check));
+        after.iter().filter(|check| !is_unchanged(check)).cloned().collect()
     }
 
     fn rename(&mut self, from: &str, to: &str) {
@@ -392,8 +393,8 @@ fn fill(collection: &str, field: &str, rules: &FieldRules, value: &Value) -> Cha
     }
 }
 
-fn add_check(collection: String, Rule { name, that, filter }: Rule) -> Change {
-    Change::AddCheck { collection, name, that, filter }
+fn add_check(collection: String, Rule { name, that: expression, filter }: Rule) -> Change {
+    Change::AddCheck { collection, name, that: expression, filter }
 }
 
 /// Fields by their names.
@@ -441,14 +442,14 @@ mod tests {
         let describe = |change: &Change| {
             let json = serde_json::to_value(change).unwrap();
             let (name, body) = json.as_object().unwrap().iter().next().unwrap();
-            let what = ["field", "from", "name"].iter().find_map(|member| body.get(member)?.as_str());
-            format!("{name} {}", what.or(body.as_str()).unwrap_or_default()).trim_end().to_owned()
+            let subject = ["field", "from", "name"].iter().find_map(|member| body.get(member)?.as_str());
+            format!("{name} {}", subject.or(body.as_str()).unwrap_or_default()).trim_end().to_owned()
         };
         changes.iter().map(describe).collect()
     }
 
     #[test]
-    fn collections_come_before_documents_are_gone_through_and_go_behind_that() {
+    fn collections_are_created_before_field_changes_and_dropped_after_them() {
         let fields = |fields: Value| json!({ "fields": fields });
         let refers = |to: &str| fields(json!({"it": {"references": to}}));
         let existing = [
@@ -477,8 +478,8 @@ mod tests {
     }
 
     #[test]
-    fn indexes_and_checks_go_before_the_fields_of_which_they_speak() {
-        let check = |that: &str| json!([{ "name": "order", "that": that }]);
+    fn indexes_and_checks_are_dropped_before_the_fields_they_use() {
+        let check = |expression: &str| json!([{ "name": "order", "that": expression }]);
         let existing =
             [collection("a", json!({"fields": {"from": {}, "till": {}}, "checks": check("from <= till")}), &["from"])];
         let declared = [collection(
@@ -501,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn what_documents_had_before_stays_on_the_way_back() {
+    fn a_rollback_does_not_drop_a_field_that_was_already_populated() {
         let existing = [collection("a", json!({}), &[])];
         let declared = [collection("a", json!({"fields": {"x": {"type": "integer"}}}), &[])];
         let hints = Hints { populated: ["a.x".into()].into(), ..Hints::default() };
@@ -511,12 +512,12 @@ mod tests {
     }
 
     #[test]
-    fn what_must_be_there_from_now_on_is_filled() {
+    fn a_newly_required_field_is_backfilled() {
         let field = |rules: Value| [collection("a", json!({"fields": {"x": rules}}), &[])];
         let needed = || field(json!({"type": "string", "required": true, "default": "?"}));
         let parts = Changes::between(&field(json!({"type": "string"})), &needed(), &Hints::default());
         assert_eq!(summary(&parts[0].up), ["update", "changeField x"]);
-        // What was required and is gone has no values to come back with, unless there is a default.
+        // The rollback re-adds a dropped required field as required only if it has a default.
         let rules = |parts: &[Changes]| match &parts[0].down[0] {
             Change::AddField { rules, .. } => rules.required,
             other => panic!("{other:?}"),

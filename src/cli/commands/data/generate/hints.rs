@@ -15,7 +15,8 @@ use crate::{commands::data::losses::is_within, failure::Failure, output::visible
 pub(super) type Pair<'c> = (&'c Collection, &'c Collection);
 
 pub(super) fn pairs<'c>(existing: &'c [Collection], declared: &'c [Collection]) -> Vec<Pair<'c>> {
-    let same = |one: &'c Collection| Some((existing.iter().find(|other| other.name == one.name)?, one));
+    let same =
+        |collection: &'c Collection| Some((existing.iter().find(|other| other.name == collection.name)?, collection));
     declared.iter().filter_map(same).collect()
 }
 

@@ -1,6 +1,6 @@
 //! `meshstore data generate`: writes a migration file.
 //!
-//! [`source`] reads the wanted collections, [`diff`] compares them, [`renames`] and [`hints`] find out what that
+//! [`source`] reads the declared collections, [`diff`] compares them, [`renames`] and [`hints`] find out what that
 //! cannot show.
 
 mod diff;
@@ -83,11 +83,12 @@ impl Comparison {
 /// The names of the declared collections that are missing, or are different.
 pub(super) async fn differing(broker: &Broker, service: &str, source: Source<'_>) -> Result<Vec<String>, Failure> {
     let Comparison { existing, declared, hints } = Comparison::read(broker, service, source).await?;
-    let exists = |wanted: &Collection| {
-        let found = existing.iter().find(|collection| collection.name == wanted.name);
-        found.is_some_and(|found| Changes::between(slice::from_ref(found), slice::from_ref(wanted), &hints).is_empty())
+    let exists = |expected: &Collection| {
+        let found = existing.iter().find(|collection| collection.name == expected.name);
+        found
+            .is_some_and(|found| Changes::between(slice::from_ref(found), slice::from_ref(expected), &hints).is_empty())
     };
-    Ok(declared.into_iter().filter(|wanted| !exists(wanted)).map(|wanted| wanted.name).collect())
+    Ok(declared.into_iter().filter(|expected| !exists(expected)).map(|expected| expected.name).collect())
 }
 
 /// The arguments of `data generate`.
@@ -169,7 +170,7 @@ pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>)
     };
     if let Some(source) = source.filter(|_| migrations.is_empty()) {
         let summary = || format!("nothing to do: the collections match {source}");
-        return session.out.answer(&json!({ "file": Value::Null }), summary);
+        return session.out.print(&json!({ "file": Value::Null }), summary);
     }
     let first = migration_file::read_all(directory)?.last().map_or(1, |file| file.version + 1);
     std::fs::create_dir_all(directory)?;
@@ -187,7 +188,7 @@ pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>)
     let losses: Vec<Value> = losses.iter().map(Loss::json).collect();
     let json =
         json!({ "file": written.first(), "version": first, "files": written, "open": rename_notes, "losses": losses });
-    session.out.answer(&json, || {
+    session.out.print(&json, || {
         let summary = written.iter().map(|path| format!("wrote {path}: read it before you apply it"));
         summary.chain(rename_notes.iter().map(|note| visible(note).into_owned())).collect::<Vec<_>>().join("\n")
     })
@@ -201,7 +202,7 @@ mod tests {
     use crate::input;
 
     #[test]
-    fn a_file_to_begin_with_can_be_used_as_it_invites() {
+    fn the_template_parses_with_its_examples_commented_or_uncommented() {
         let read = |text: &str| input::deserialize::<MigrationFile>(FileKind::Migration, text).unwrap();
         assert_eq!((read(TEMPLATE).up.len(), read(TEMPLATE).down), (0, Down::Changes(vec![])));
         let used = read(&TEMPLATE.replace("  # - ", "  - "));

@@ -30,11 +30,11 @@ pub(super) struct Undecided {
 impl Undecided {
     /// `path` is a collection or `COLLECTION.FIELD`, and `candidates` has the likeliest new name first.
     fn add(&mut self, path: &str, count: u64, noun: &str, candidates: &[String]) {
-        let Some(likeliest) = candidates.first() else { return };
+        let Some(best_match) = candidates.first() else { return };
         let plural = if count == 1 { "" } else { "s" };
         let message = format!(
             "{path} is removed with {count} {noun}{plural}, and {} is added: if it was renamed, pass --rename \
-             {path}={likeliest}; otherwise pass --drop {path}",
+             {path}={best_match}; otherwise pass --drop {path}",
             candidates.join(" or ")
         );
         let messages = if count > 0 { &mut self.errors } else { &mut self.notes };
@@ -93,8 +93,8 @@ impl<'f> RenameFinder<'f> {
         hints: &mut Hints,
     ) -> Result<(), Failure> {
         let is_in = |collection: &Collection, all: &[Collection]| all.iter().any(|other| other.name == collection.name);
-        let mut removed: Vec<&Collection> = existing.iter().filter(|one| !is_in(one, declared)).collect();
-        let mut added: Vec<&Collection> = declared.iter().filter(|one| !is_in(one, existing)).collect();
+        let mut removed: Vec<&Collection> = existing.iter().filter(|candidate| !is_in(candidate, declared)).collect();
+        let mut added: Vec<&Collection> = declared.iter().filter(|candidate| !is_in(candidate, existing)).collect();
         let take = |collections: &mut Vec<&Collection>, name: &str| {
             let position = collections.iter().position(|collection| short_name(collection) == name)?;
             Some(collections.remove(position).name.clone())

@@ -1,4 +1,4 @@
-//! A property test: generated migrations, followed by their rollbacks, give back the same documents, unless a loss was forecast.
+//! A property test: generated migrations, followed by their rollbacks, restore the same documents, unless a loss was forecast.
 //! It runs the real layers on the real core, without a node.
 
 use std::collections::BTreeMap;
@@ -233,7 +233,7 @@ fn round_trip(case: &Case) -> Verdict {
 }
 
 #[test]
-fn a_rollback_gives_back_the_same_documents_unless_a_loss_was_forecast() {
+fn a_rollback_restores_the_documents_unless_a_loss_was_forecast() {
     let verdicts = std::cell::RefCell::new(BTreeMap::<Verdict, u32>::new());
     let config = Config { failure_persistence: None, ..Config::default() };
     let cases = config.cases;
@@ -249,7 +249,7 @@ fn a_rollback_gives_back_the_same_documents_unless_a_loss_was_forecast() {
 }
 
 #[test]
-fn a_backfill_leaves_a_list_that_contains_null() {
+fn a_backfill_does_not_overwrite_a_list_that_contains_null() {
     let values = vec![Some(json!([null])), Some(json!([2]))];
     let kind = Some("array");
     let field = Field { before: kind, after: kind, new_name: "*", has_default: true, becomes_required: true, values };

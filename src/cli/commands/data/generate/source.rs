@@ -1,4 +1,4 @@
-//! Where the wanted collections are declared: in a manifest, or as tables in TypeScript.
+//! Where the desired collections are declared: in a manifest, or as tables in TypeScript.
 
 use std::{
     fmt,
@@ -26,7 +26,7 @@ impl<'p> Source<'p> {
         manifest.map(Self::Manifest).or((!tables.is_empty()).then_some(Self::Tables(tables)))
     }
 
-    /// Names it in a sentence.
+    /// Its name, for use in a message.
     pub(super) fn noun(self) -> &'static str {
         match self {
             Self::Manifest(_) => "the manifest",

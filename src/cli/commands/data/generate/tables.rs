@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use crate::{failure::Failure, output::visible};
 
-/// Its arguments are the file for its [`Answer`], and the paths. The modules may print, and leave timers or connections behind.
+/// Its arguments are the file for its [`ScriptOutput`], and the paths. The modules may print, and leave timers or connections behind.
 const SCRIPT: &str = r"
 const [answerFile, ...paths] = process.argv.slice(1);
 function answer(content) {
@@ -36,7 +36,7 @@ require(describer).describeTables(paths).then(
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Answer {
+enum ScriptOutput {
     Tables(Vec<Table>),
     Error(String),
 }
@@ -91,10 +91,10 @@ pub(super) async fn declare(broker: &Broker, paths: &[PathBuf]) -> Result<(), Fa
 
 async fn load(paths: &[PathBuf]) -> Result<Vec<Table>, Failure> {
     let paths = paths.iter().map(|path| absolute(path)).collect::<Result<Vec<_>, _>>()?;
-    let answer_file = tempfile::NamedTempFile::new()?;
+    let output_file = tempfile::NamedTempFile::new()?;
     let status = tokio::process::Command::new("node")
         .args(["--input-type=commonjs", "--eval", SCRIPT, "--"])
-        .arg(answer_file.path())
+        .arg(output_file.path())
         .args(paths)
         .stdin(Stdio::null())
         .stdout(std::io::stderr())
@@ -102,17 +102,18 @@ async fn load(paths: &[PathBuf]) -> Result<Vec<Table>, Failure> {
         .status()
         .await
         .map_err(|error| Failure::Failed(format!("--tables needs Node.js 20 or later: cannot run node: {error}")))?;
-    let answer = std::fs::read(answer_file.path())?;
-    let reason = match serde_json::from_slice(&answer) {
-        Ok(Answer::Tables(tables)) => return Ok(tables),
-        Ok(Answer::Error(message)) => message,
-        Err(_) if answer.is_empty() => format!("node ended before it had loaded them ({status})"),
+    let script_output = std::fs::read(output_file.path())?;
+    let reason = match serde_json::from_slice(&script_output) {
+        Ok(ScriptOutput::Tables(tables)) => return Ok(tables),
+        Ok(ScriptOutput::Error(message)) => message,
+        Err(_) if script_output.is_empty() => format!("node ended before it had loaded them ({status})"),
         Err(error) => format!("the npm package meshstore is newer than this command: {error}"),
     };
     Err(Failure::usage(format!("cannot load the tables: {reason}")))
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, Failure> {
-    let shown = path.to_string_lossy();
-    path.canonicalize().map_err(|error| Failure::usage(format!("--tables: cannot read {}: {error}", visible(&shown))))
+    let display_path = path.to_string_lossy();
+    path.canonicalize()
+        .map_err(|error| Failure::usage(format!("--tables: cannot read {}: {error}", visible(&display_path))))
 }

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_of_users_stays_text_in_typescript() {
+    fn user_text_is_escaped_in_typescript() {
         let file = typescript::file("", &notes());
         for line in [
             "  /** ends *\\/ here import os */\n  \"a\\\"b\"?: unknown;\n",
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_in_rust_are_distinct_and_no_keywords() {
+    fn rust_field_names_are_unique_and_avoid_keywords() {
         let schema = json!({ "fields": { "other": {}, "userId": {}, "user_id": {}, "while": {} }});
         let collection = Collection { name: "shop.notes".into(), schema: schema.to_string(), ..Collection::default() };
         let file = rust::file("", &[DocumentType::new(&collection).unwrap()]);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_of_users_stays_text_in_python() {
+    fn user_text_is_escaped_in_python() {
         let file = python::file("", &notes());
         for line in [
             "    team: str = dc.field(metadata={\"references\": \"shop.teams\"})\n",

@@ -13,7 +13,7 @@ use std::{
 
 /// Paths and the only files or folders that may use them. The manifests define the dependencies between crates, which cargo enforces;
 /// these are the finer rules.
-const HOMES: &[(&str, &[&str])] = &[
+const ALLOWED_USES: &[(&str, &[&str])] = &[
     ("sled", &["src/store/index/sled"]),
     ("bincode", &["src/store/codec.rs"]),
     // The command line reads the files of its user, and writes those for TLS. The configuration reads its own file. sled opens its
@@ -60,7 +60,7 @@ const HOMES: &[(&str, &[&str])] = &[
 /// Text that ties code to one operating system, in strings, too.
 const SYSTEM_SPECIFIC: &[&str] = &["target_os", "target_vendor", "\"/proc\"", "/proc/", "/sys/", "/dev/shm"];
 /// Where such text is allowed. The clock is separate because clients use it.
-const SYSTEM_SPECIFIC_HOMES: &[&str] = &["src/platform/os/", "src/api/uptime.rs"];
+const SYSTEM_SPECIFIC_PATHS: &[&str] = &["src/platform/os/", "src/api/uptime.rs"];
 
 /// Paths that may not be used in these files or folders, with the reason.
 const BANNED: &[(&str, &[&str], &str)] = &[
@@ -315,9 +315,9 @@ fn restricted_paths_are_used_only_where_allowed() {
             found.filter(|(_, found)| begins(found, path)).map(|(line, _)| line).collect()
         };
         let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| source.path.starts_with(prefix));
-        for (path, homes) in HOMES.iter().filter(|(_, homes)| !is_in(homes)) {
+        for (path, allowed) in ALLOWED_USES.iter().filter(|(_, allowed)| !is_in(allowed)) {
             for line in named(path) {
-                broken.push(format!("{}:{line}: `{path}` is at home in {}", source.path, homes.join(", ")));
+                broken.push(format!("{}:{line}: `{path}` belongs in {}", source.path, allowed.join(", ")));
             }
         }
         for (path, _, reason) in BANNED.iter().filter(|(_, prefixes, _)| is_in(prefixes)) {
@@ -333,12 +333,12 @@ fn restricted_paths_are_used_only_where_allowed() {
 #[test]
 fn os_specific_code_is_confined_to_one_module() {
     let mut broken = Vec::new();
-    let is_exempt = |path: &str| is_test(path) || SYSTEM_SPECIFIC_HOMES.iter().any(|home| path.starts_with(home));
+    let is_exempt = |path: &str| is_test(path) || SYSTEM_SPECIFIC_PATHS.iter().any(|prefix| path.starts_with(prefix));
     for Source { path, text, .. } in sources().iter().filter(|source| !is_exempt(&source.path)) {
         let text = without_tests(text);
         for (line, content) in (1..).zip(text.lines()).filter(|(_, content)| !content.trim().starts_with("//")) {
             for word in SYSTEM_SPECIFIC.iter().filter(|word| content.contains(**word)) {
-                broken.push(format!("{path}:{line}: `{word}` is at home in src/platform/os/, with a way for macOS"));
+                broken.push(format!("{path}:{line}: `{word}` belongs in src/platform/os/, with a way for macOS"));
             }
         }
     }
@@ -376,10 +376,10 @@ fn every_file_has_a_module_doc_and_no_unfinished_marker() {
 #[test]
 fn every_path_in_a_rule_exists() {
     let sources = sources();
-    let homes = HOMES.iter().flat_map(|(_, prefixes)| *prefixes);
+    let allowed = ALLOWED_USES.iter().flat_map(|(_, prefixes)| *prefixes);
     let banned = BANNED.iter().flat_map(|(_, prefixes, _)| *prefixes);
     let server = SERVER_FOLDERS.iter().map(|folder| format!("src/server/{folder}"));
-    let prefixes = homes.chain(banned).chain(SYSTEM_SPECIFIC_HOMES).map(ToString::to_string).chain(server);
+    let prefixes = allowed.chain(banned).chain(SYSTEM_SPECIFIC_PATHS).map(ToString::to_string).chain(server);
     let missing = prefixes.filter(|prefix| !sources.iter().any(|source| source.path.starts_with(prefix)));
     assert_none_broken(
         &missing.map(|prefix| format!("tests/tidy.rs names {prefix}, which does not exist")).collect::<Vec<_>>(),

@@ -103,7 +103,7 @@ impl Call {
             response = format!("BoxStream<'static, Result<{response}, Status>>");
         }
         format!(
-            "fn {function}(self: Arc<Self>, _: Request<{request}>) -> impl Future<Output = Answer<{response}>> + Send"
+            "fn {function}(self: Arc<Self>, _: Request<{request}>) -> impl Future<Output = RpcResult<{response}>> + Send"
         )
     }
 }

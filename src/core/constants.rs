@@ -2,7 +2,7 @@
 //! them is a new apply version, which only a log entry can put in force. `limits` is for checks before the log and may change
 //! with any release; this module must not import it.
 
-/// The newest apply version that this program knows.
+/// The newest apply version that this release knows.
 pub const APPLY_VERSION: u32 = 1;
 /// Max records that one transaction may delete, with cascades.
 pub const DELETES: usize = 4_096;

@@ -17,7 +17,7 @@ use axum::{
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
-use crate::{Answer, Error, Request, Result, channel, cluster::Supervisor, directory::Announcement};
+use crate::{Error, Reply, Request, Result, channel, cluster::Supervisor, directory::Announcement};
 
 const MAX_REQUEST_BYTES: usize = 16 << 10;
 /// Longer than a supervisor waits for anything.
@@ -31,7 +31,7 @@ struct Envelope {
 
 /// Asks the supervisor of the cluster in `directory`, or else of the user's only cluster. After [`Request::Stop`] it waits until
 /// that has ended.
-pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Answer> {
+pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Reply> {
     let announcement = Announcement::find(directory)?;
     let contact = &announcement.contact;
     let no_response = |error| Error::Failed(format!("the supervisor at {} has not answered: {error}", contact.url));

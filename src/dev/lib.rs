@@ -33,7 +33,7 @@ pub use self::{
     node::disk::used_bytes,
     port::Port,
     process::Process,
-    request::{Answer, Event, Fault, NodeStatus, Request, Status},
+    request::{Event, Fault, NodeStatus, Reply, Request, Status},
 };
 
 /// Why something was not done.

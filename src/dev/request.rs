@@ -124,7 +124,7 @@ pub(crate) fn time(ms: u64) -> String {
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-pub struct Answer {
+pub struct Reply {
     /// What was done, in a sentence.
     pub done: String,
     /// The nodes that the request was about.

@@ -6,7 +6,7 @@
 //!
 //! The checksum covers kind, version, flags, length and payload. The payload is bincode 2 (standard configuration) of a struct
 //! that is frozen for that (kind, version), unless the module that writes it documents another layout. Decoding checks that every
-//! byte was consumed. A version newer than this program knows is refused with an error that says so, never skipped.
+//! byte was consumed. A version newer than this release knows is refused with an error that says so, never skipped.
 //!
 //! The envelope and the numbers of the kinds never change. Neither does what is written into payloads: the numbers of keyspaces
 //! and enum variants.

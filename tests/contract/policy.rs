@@ -175,7 +175,7 @@ async fn call_broker(channel: &Channel, token: Option<&str>, path: &'static str)
 
 /// Makes every RPC as every principal. Permissions must be checked before anything else in the request.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_rpc_is_refused_to_who_may_not_make_it() {
+async fn every_rpc_is_refused_without_permission() {
     let cluster = Cluster::start(1).await;
     for (to, role) in [("service/billing", "reader"), ("person/ada", "writer"), ("person/bob", "admin")] {
         grant(&cluster.admin, to, &format!("role {role}")).await;

@@ -76,10 +76,10 @@ fn translate(history: &[Operation<Call, Reply>]) -> History {
 fn actions(operation: &Operation<Call, Reply>, with_reply: bool, interner: &mut Interner) -> Vec<Mop> {
     let mut id = |number: u64| interner.intern(Scalar::Int(number as i64));
     let reply = operation.reply().filter(|_| with_reply);
-    let actions = operation.call.iter().enumerate().map(|(place, action)| match *action {
+    let actions = operation.call.iter().enumerate().map(|(index, action)| match *action {
         Action::Append { key, element } => Mop::Append { key: id(key), value: id(element) },
         Action::Read { key } => {
-            let read = reply.and_then(|reply| reply[place].as_ref());
+            let read = reply.and_then(|reply| reply[index].as_ref());
             let list = read.map(|list| list.iter().map(|element| id(*element)).collect());
             Mop::Read { key: id(key), value: list.map_or(ReadValue::Nil, ReadValue::List) }
         }

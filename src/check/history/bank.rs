@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -30,22 +30,25 @@ pub fn check(history: &[Op], begin: &BTreeMap<u64, i64>) -> Verdict {
     for operation in history {
         let Some(Reply::Read(balances)) = operation.reply() else { continue };
         if !balances.keys().eq(begin.keys()) {
-            problems.add(|| format!("gap: the accounts read are {:?}, {}", balances.keys(), place(operation)));
+            problems
+                .add(|| format!("gap: the accounts read are {:?}, {}", balances.keys(), describe_timing(operation)));
             continue;
         }
         let sum: i64 = balances.values().sum();
         if sum != total {
-            problems.add(|| format!("half a transfer: the total read is {sum}, not {total}, {}", place(operation)));
+            problems.add(|| {
+                format!("half a transfer: the total read is {sum}, not {total}, {}", describe_timing(operation))
+            });
         }
         for (account, balance) in balances {
             if *balance < 0 {
-                problems.add(|| format!("negative: account {account} holds {balance}, {}", place(operation)));
+                problems.add(|| format!("negative: account {account} holds {balance}, {}", describe_timing(operation)));
             }
             let (min, max) = bounds(history, operation, *account, begin[account]);
             if *balance < min || *balance > max {
                 problems.add(|| {
                     let allowed = format!("from {min} to {max}");
-                    format!("account {account} holds {balance}, but may hold {allowed}, {}", place(operation))
+                    format!("account {account} holds {balance}, but may hold {allowed}, {}", describe_timing(operation))
                 });
             }
         }

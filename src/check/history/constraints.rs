@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Person {
@@ -80,7 +80,7 @@ pub fn check(history: &[Op]) -> Verdict {
     for read in history {
         if let Some(Reply::People { people, missing }) = read.reply() {
             if !missing.is_empty() {
-                problems.add(|| format!("dangling: teams {missing:?} are not there, {}", place(read)));
+                problems.add(|| format!("dangling: teams {missing:?} are not there, {}", describe_timing(read)));
             }
             check_read(read, people, &joins, &removals, &mut problems);
         }
@@ -99,29 +99,31 @@ fn check_read(
     for listed in people {
         let Person { person, team, guest_of, seat } = listed;
         if let Some(other) = seats.insert(seat, person) {
-            problems.add(|| format!("not unique: {person} and {other} have seat {seat}, {}", place(read)));
+            problems.add(|| format!("not unique: {person} and {other} have seat {seat}, {}", describe_timing(read)));
         }
         let Some((join, joined)) = joins.get(person) else {
-            problems.add(|| format!("invented: {person} is there, {}", place(read)));
+            problems.add(|| format!("invented: {person} is there, {}", describe_timing(read)));
             continue;
         };
         let was_cleared =
             || guest_of.is_none() && joined.guest_of.is_some_and(|team| removals.possible(team, join, read));
         if (*team, *seat) != (joined.team, joined.seat) || (*guest_of != joined.guest_of && !was_cleared()) {
-            problems.add(|| format!("changed: {joined:?} became {listed:?}, {}", place(read)));
+            problems.add(|| format!("changed: {joined:?} became {listed:?}, {}", describe_timing(read)));
         }
         if removals.certain(*team, join, read) {
-            problems.add(|| format!("left behind: {person} is there without team {team}, {}", place(read)));
+            problems.add(|| format!("left behind: {person} is there without team {team}, {}", describe_timing(read)));
         }
         if let Some(team) = guest_of.filter(|team| removals.certain(*team, join, read)) {
-            problems.add(|| format!("left behind: {person} is a guest of {team}, which was removed, {}", place(read)));
+            problems.add(|| {
+                format!("left behind: {person} is a guest of {team}, which was removed, {}", describe_timing(read))
+            });
         }
     }
     let listed: BTreeSet<u64> = people.iter().map(|listed| listed.person).collect();
     for (person, (join, joined)) in joins {
         let is_due = join.reply() == Some(&Reply::Done) && join.latest() < read.earliest();
         if is_due && !listed.contains(person) && !removals.possible(joined.team, join, read) {
-            problems.add(|| format!("lost: {person} is not there, {}", place(read)));
+            problems.add(|| format!("lost: {person} is not there, {}", describe_timing(read)));
         }
     }
 }

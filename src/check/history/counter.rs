@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -44,10 +44,11 @@ pub fn check(history: &[Op]) -> Verdict {
         let min = sum(&|add| own(add) || (add.is_ok() && add.latest() < read.earliest()));
         let max = sum(&|add| add.earliest() < read.latest());
         if *value < min {
-            problems.add(|| format!("lost: {value} was read, but {min} was acknowledged, {}", place(read)));
+            problems.add(|| format!("lost: {value} was read, but {min} was acknowledged, {}", describe_timing(read)));
         }
         if *value > max {
-            problems.add(|| format!("too much: {value} was read, but only {max} was attempted, {}", place(read)));
+            problems
+                .add(|| format!("too much: {value} was read, but only {max} was attempted, {}", describe_timing(read)));
         }
     }
     reads.sort_by_key(|(read, _)| read.earliest());
@@ -69,8 +70,13 @@ fn check_direction(by_start: &[(&Op, u64)], problems: &mut Problems) {
         if let Some((before, seen)) = highest
             && *value < seen
         {
-            problems
-                .add(|| format!("backwards: {value} was read by {}, after {seen} by {}", place(read), place(before)));
+            problems.add(|| {
+                format!(
+                    "backwards: {value} was read by {}, after {seen} by {}",
+                    describe_timing(read),
+                    describe_timing(before)
+                )
+            });
         }
     }
 }

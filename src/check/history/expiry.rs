@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -43,7 +43,7 @@ pub fn check(history: &[Op]) -> Verdict {
     }
     for (session, ends) in &ends {
         let Some(lives_ms) = ttl_ms.get(session) else {
-            problems.add(|| format!("session {session} ended, and was never opened, {}", place(ends[0])));
+            problems.add(|| format!("session {session} ended, and was never opened, {}", describe_timing(ends[0])));
             continue;
         };
         for proof in &proofs_of_life[session] {
@@ -51,12 +51,12 @@ pub fn check(history: &[Op]) -> Verdict {
                 let needed_ns = (lives_ms * 1_000_000).saturating_sub(RESOLUTION_NS);
                 if proof.end.order < end.start.order && end.end.ns - proof.start.ns < needed_ns {
                     problems.add(|| {
-                        let callers = format!("kept {}, ended {}", place(proof), place(end));
+                        let callers = format!("kept {}, ended {}", describe_timing(proof), describe_timing(end));
                         format!("session {session} ended before its {lives_ms} ms were over: {callers}")
                     });
                 }
                 if end.end.order < proof.start.order {
-                    let callers = format!("ended {}, kept {}", place(end), place(proof));
+                    let callers = format!("ended {}, kept {}", describe_timing(end), describe_timing(proof));
                     problems.add(|| format!("session {session} lived again after its end: {callers}"));
                 }
             }

@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -36,15 +36,16 @@ pub fn check(history: &[Op]) -> Verdict {
             }
             Call::AtLeast(min_revision) => {
                 if observed < min_revision {
-                    problems.add(|| format!("stale: {mode:?} showed revision {observed}, {}", place(read)));
+                    problems.add(|| format!("stale: {mode:?} showed revision {observed}, {}", describe_timing(read)));
                 }
                 continue;
             }
         };
         if let Some(earlier) = earlier.filter(|earlier| observed < revision(earlier)) {
             problems.add(|| {
-                let before = format!("{:?} had shown {}, {}", earlier.call, revision(earlier), place(earlier));
-                format!("went back: {mode:?} showed revision {observed}, {}; {before}", place(read))
+                let before =
+                    format!("{:?} had shown {}, {}", earlier.call, revision(earlier), describe_timing(earlier));
+                format!("went back: {mode:?} showed revision {observed}, {}; {before}", describe_timing(read))
             });
         }
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -51,10 +51,12 @@ pub fn check(history: &[Op]) -> Verdict {
     for (taker, take) in &takes {
         if let Some(Reply::Taken(Some(number))) = take.reply() {
             if !adds.contains_key(number) {
-                problems.add(|| format!("invented: job {number} was taken, {}", place(*take)));
+                problems.add(|| format!("invented: job {number} was taken, {}", describe_timing(*take)));
             }
             if let Some(other) = takers.insert(*number, *taker) {
-                problems.add(|| format!("doubled: job {number} was taken by {other} and by {taker}, {}", place(*take)));
+                problems.add(|| {
+                    format!("doubled: job {number} was taken by {other} and by {taker}, {}", describe_timing(*take))
+                });
             }
         }
     }
@@ -80,7 +82,7 @@ fn check_adds(adds: &BTreeMap<u64, Vec<&Op>>, problems: &mut Problems) {
         for add in tried.iter().filter(|add| add.reply() == Some(&Reply::Exists)) {
             let other = |other: &&&Op| other.reply() != Some(&Reply::Exists) && other.start < add.end;
             if tried.iter().find(other).is_none() {
-                problems.add(|| format!("refused: nobody had added {number}, {}", place(*add)));
+                problems.add(|| format!("refused: nobody had added {number}, {}", describe_timing(*add)));
             }
         }
     }
@@ -96,29 +98,32 @@ fn check_read(
 ) {
     let listed: BTreeMap<u64, Option<u64>> = jobs.iter().copied().collect();
     if listed.len() < jobs.len() {
-        problems.add(|| format!("not unique: a number is there twice, {}", place(read)));
+        problems.add(|| format!("not unique: a number is there twice, {}", describe_timing(read)));
     }
     for (number, taker) in &listed {
         if !adds.contains_key(number) {
-            problems.add(|| format!("invented: job {number} is there, {}", place(read)));
+            problems.add(|| format!("invented: job {number} is there, {}", describe_timing(read)));
         }
         let Some(taker) = taker else { continue };
         let taker_reply = takes.get(taker).map(|take| take.reply());
         match taker_reply {
-            None => problems.add(|| format!("invented: {taker} has job {number}, {}", place(read))),
+            None => problems.add(|| format!("invented: {taker} has job {number}, {}", describe_timing(read))),
             Some(Some(reply)) if *reply != Reply::Taken(Some(*number)) => {
-                problems.add(|| format!("wrong: {taker} has job {number}, but was told {reply:?}, {}", place(read)));
+                problems.add(|| {
+                    format!("wrong: {taker} has job {number}, but was told {reply:?}, {}", describe_timing(read))
+                });
             }
             Some(_) => {}
         }
         if let Some(other) = takers.insert(*number, *taker).filter(|other| other != taker) {
-            problems.add(|| format!("doubled: job {number} was {other}'s, and is {taker}'s, {}", place(read)));
+            problems
+                .add(|| format!("doubled: job {number} was {other}'s, and is {taker}'s, {}", describe_timing(read)));
         }
     }
     for (number, tried) in adds {
         let before = |add: &&Op| add.reply() == Some(&Reply::Added) && add.end < read.start;
         if tried.iter().any(before) && !listed.contains_key(number) {
-            problems.add(|| format!("lost: job {number} is not there, {}", place(read)));
+            problems.add(|| format!("lost: job {number} is not there, {}", describe_timing(read)));
         }
     }
     for (taker, take) in takes {
@@ -126,7 +131,7 @@ fn check_read(
             && take.end < read.start
             && listed.get(number) != Some(&Some(*taker))
         {
-            problems.add(|| format!("lost: {taker} had taken job {number}, {}", place(read)));
+            problems.add(|| format!("lost: {taker} had taken job {number}, {}", describe_timing(read)));
         }
     }
 }
@@ -149,7 +154,7 @@ fn check_empty_take(
             None => unknown,
         };
         if !may_be_taken {
-            problems.add(|| format!("overlooked: job {number} was there, {}", place(empty_take)));
+            problems.add(|| format!("overlooked: job {number} was there, {}", describe_timing(empty_take)));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -52,20 +52,22 @@ pub fn check(history: &[Op]) -> Verdict {
 fn check_same_value(known: &mut BTreeMap<u64, u64>, number: u64, value: u64, operation: &Op, problems: &mut Problems) {
     let first = *known.entry(number).or_insert(value);
     if first != value {
-        problems.add(|| format!("number {number} is {first} and {value}, {}", place(operation)));
+        problems.add(|| format!("number {number} is {first} and {value}, {}", describe_timing(operation)));
     }
 }
 
 /// Checks that the three places agree within one read.
 fn check_atomic(operation: &Op, last: u64, log: &Items, messages: &Items, problems: &mut Problems) {
     if log != messages {
-        problems.add(|| format!("half a transaction: log {log:?}, messages {messages:?}, {}", place(operation)));
+        problems
+            .add(|| format!("half a transaction: log {log:?}, messages {messages:?}, {}", describe_timing(operation)));
     }
     if log.windows(2).any(|pair| pair[0].0 + 1 != pair[1].0) {
-        problems.add(|| format!("gap: {log:?}, {}", place(operation)));
+        problems.add(|| format!("gap: {log:?}, {}", describe_timing(operation)));
     }
     if log.last().map_or(0, |(number, _)| *number) != last {
-        problems.add(|| format!("half a transaction: the last is {last}, the log {log:?}, {}", place(operation)));
+        problems
+            .add(|| format!("half a transaction: the last is {last}, the log {log:?}, {}", describe_timing(operation)));
     }
 }
 
@@ -104,12 +106,14 @@ fn check_revisions(history: &[Op], problems: &mut Problems) {
                 problems.add(|| {
                     format!(
                         "number {number} came at {revision}, but {last} is the last at {read_revision}, {}",
-                        place(read)
+                        describe_timing(read)
                     )
                 });
             }
             if append.latest() < read.earliest() && number > *last {
-                problems.add(|| format!("stale: number {number}, {}, is not in {}", place(append), place(read)));
+                problems.add(|| {
+                    format!("stale: number {number}, {}, is not in {}", describe_timing(append), describe_timing(read))
+                });
             }
         }
     }

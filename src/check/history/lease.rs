@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 /// How many keys are attached to each lease, in one transaction.
 pub const KEYS: u64 = 4;
@@ -78,7 +78,7 @@ pub fn check(history: &[Op]) -> Verdict {
             (_, Some(Reply::Granted { lease, ttl_ms })) => {
                 let evidence = leases.entry(lease).or_default();
                 if evidence.ttl_ms.replace(ttl_ms).is_some() {
-                    problems.add(|| format!("lease {lease} was granted twice, {}", place(operation)));
+                    problems.add(|| format!("lease {lease} was granted twice, {}", describe_timing(operation)));
                 }
                 evidence.renewed.push(operation);
                 evidence.alive.push(operation);
@@ -112,7 +112,9 @@ pub fn check(history: &[Op]) -> Verdict {
                     evidence.gone.push(read)
                 }
                 0 => {}
-                keys => problems.add(|| format!("lease {lease} had {keys} of its {KEYS} keys, {}", place(read))),
+                keys => {
+                    problems.add(|| format!("lease {lease} had {keys} of its {KEYS} keys, {}", describe_timing(read)))
+                }
             }
         }
         check_lease(lease, &evidence, &mut problems);
@@ -124,14 +126,16 @@ fn check_lease(lease: u64, evidence: &Evidence<'_>, problems: &mut Problems) {
     let ttl_ns = evidence.ttl_ms.unwrap_or(0) * 1_000_000;
     for gone in &evidence.gone {
         for alive in evidence.alive.iter().filter(|alive| gone.end.order < alive.start.order) {
-            problems.add(|| format!("lease {lease} was gone {}, and lived {}", place(gone), place(alive)));
+            problems.add(|| {
+                format!("lease {lease} was gone {}, and lived {}", describe_timing(gone), describe_timing(alive))
+            });
         }
         if evidence.revokes.iter().any(|revoke| revoke.start.order < gone.end.order) {
             continue;
         }
         for renewed in evidence.renewed.iter().filter(|renewed| renewed.end.order < gone.start.order) {
             if gone.end.ns - renewed.start.ns < ttl_ns.saturating_sub(RESOLUTION_NS) {
-                let callers = format!("renewed {}, gone {}", place(renewed), place(gone));
+                let callers = format!("renewed {}, gone {}", describe_timing(renewed), describe_timing(gone));
                 problems
                     .add(|| format!("lease {lease} ended before its {} ms were over: {callers}", ttl_ns / 1_000_000));
             }

@@ -14,7 +14,7 @@ use std::{
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 /// How many states are cached for one key before the search gives up.
 const MAX_STATES: usize = 2_000_000;
@@ -290,6 +290,6 @@ impl fmt::Display for Step<'_> {
             Some(Reply::Swapped(false)) => "refused".into(),
             None => "no answer".into(),
         };
-        write!(f, "{}: {call} -> {reply}", place(self.operation))
+        write!(f, "{}: {call} -> {reply}", describe_timing(self.operation))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -79,12 +79,12 @@ pub fn check(history: &[Op]) -> Verdict {
                 add_evidence(lock, revision, token, number);
             }
             (Call::Write { token, .. }, Some(Reply::Fenced { newest })) if newest > 0 && newest <= token => {
-                problems.add(|| format!("token {token} was refused for {newest}, {}", place(operation)));
+                problems.add(|| format!("token {token} was refused for {newest}, {}", describe_timing(operation)));
             }
             (Call::Read { lock }, Some(Reply::Found { token, number, revision })) => {
                 add_evidence(lock, revision, token, number);
                 if let Some(refused) = refused.get(&number) {
-                    let callers = format!("refused {}, read {}", place(refused), place(operation));
+                    let callers = format!("refused {}, read {}", describe_timing(refused), describe_timing(operation));
                     problems.add(|| format!("number {number} was written though it was refused: {callers}"));
                 }
             }
@@ -96,10 +96,16 @@ pub fn check(history: &[Op]) -> Verdict {
         for pair in holders.windows(2) {
             let [(before, earlier), (after, later)] = pair else { continue };
             if before == after {
-                problems.add(|| format!("lock {lock}: token {before} {}, and again {}", place(earlier), place(later)));
+                problems.add(|| {
+                    format!(
+                        "lock {lock}: token {before} {}, and again {}",
+                        describe_timing(earlier),
+                        describe_timing(later)
+                    )
+                });
             }
             if later.end.order < earlier.start.order {
-                let callers = format!("{before} {}, {after} {}", place(earlier), place(later));
+                let callers = format!("{before} {}, {after} {}", describe_timing(earlier), describe_timing(later));
                 problems.add(|| format!("lock {lock}: a token is smaller than an earlier one: {callers}"));
             }
         }
@@ -109,14 +115,22 @@ pub fn check(history: &[Op]) -> Verdict {
         for (revision, observed) in &revisions {
             for evidence in observed {
                 if let Some(last) = last.filter(|last| last.token > evidence.token) {
-                    let callers =
-                        format!("{} {}, {} {}", last.token, place(last.of), evidence.token, place(evidence.of));
+                    let callers = format!(
+                        "{} {}, {} {}",
+                        last.token,
+                        describe_timing(last.of),
+                        evidence.token,
+                        describe_timing(evidence.of)
+                    );
                     problems
                         .add(|| format!("lock {lock}: written under an older token at revision {revision}: {callers}"));
                 }
                 if observed.iter().any(|other| (other.token, other.number) != (evidence.token, evidence.number)) {
                     problems.add(|| {
-                        format!("lock {lock}: revision {revision} shows several things, {}", place(evidence.of))
+                        format!(
+                            "lock {lock}: revision {revision} shows several things, {}",
+                            describe_timing(evidence.of)
+                        )
                     });
                 }
             }

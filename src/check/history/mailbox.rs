@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 /// A receive that took longer may have been attempted several times, in nanoseconds.
 const ONE_ATTEMPT_NS: u64 = 400_000_000;
@@ -87,7 +87,8 @@ fn check_claims(history: &[Op], problems: &mut Problems) {
     for operation in history {
         for delivery @ Delivered { letter, count } in delivered(operation) {
             if !counts.entry((letter.stage, letter.packet)).or_default().insert(*count) {
-                problems.add(|| format!("held by two: {delivery:?}, the second time by {}", place(operation)));
+                problems
+                    .add(|| format!("held by two: {delivery:?}, the second time by {}", describe_timing(operation)));
             }
         }
     }
@@ -96,7 +97,9 @@ fn check_claims(history: &[Op], problems: &mut Problems) {
         let Call::Ack(delivery @ Delivered { letter, count }) = &operation.call else { continue };
         let last = counts.get(&(letter.stage, letter.packet)).and_then(BTreeSet::last);
         if last != Some(count) || !acknowledged.insert((letter.stage, letter.packet)) {
-            problems.add(|| format!("{} acknowledged {delivery:?}, whose last delivery is {last:?}", place(operation)));
+            problems.add(|| {
+                format!("{} acknowledged {delivery:?}, whose last delivery is {last:?}", describe_timing(operation))
+            });
         }
     }
 }
@@ -173,7 +176,8 @@ fn check_order(history: &[Op], stage: Stage, problems: &mut Problems) {
     };
     for (at, receive) in receives.iter().enumerate() {
         if !delivered(receive).is_sorted_by_key(|delivery| delivery.letter.position) {
-            problems.add(|| format!("{} got messages out of order: {:?}", place(receive), delivered(receive)));
+            problems
+                .add(|| format!("{} got messages out of order: {:?}", describe_timing(receive), delivered(receive)));
         }
         let overlaps = |other: &Op| {
             let is_over =
@@ -185,7 +189,7 @@ fn check_order(history: &[Op], stage: Stage, problems: &mut Problems) {
         let Some(highest) = first_positions(receive).pop().filter(|_| is_alone) else { continue };
         for later in receives.iter().filter(|later| later.start > receive.end) {
             if let Some(passed) = first_positions(later).first().filter(|position| **position < highest) {
-                problems.add(|| format!("{} got position {highest}, and passed {passed}", place(receive)));
+                problems.add(|| format!("{} got position {highest}, and passed {passed}", describe_timing(receive)));
             }
         }
     }

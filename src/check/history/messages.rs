@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 /// The fields of a message that are checked; its content follows from its id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -107,7 +107,7 @@ fn revisions<'a>(
         if first != revision {
             problems.add(|| {
                 let id = message.id;
-                format!("message {id} was stored at revision {first} and at {revision}, {}", place(operation))
+                format!("message {id} was stored at revision {first} and at {revision}, {}", describe_timing(operation))
             });
         }
     };
@@ -151,8 +151,8 @@ fn check_order(history: &[Op], problems: &mut Problems) {
             let is_store = matches!(operation.call, Call::Store(_));
             if revision < seen || (is_store && revision == seen) {
                 problems.add(|| {
-                    let after = place(operation);
-                    let before = place(before);
+                    let after = describe_timing(operation);
+                    let before = describe_timing(before);
                     format!("stale: {after} was shown revision {revision}, after {before} had been shown {seen}")
                 });
             }
@@ -165,12 +165,16 @@ fn check_get(operation: &Op, id: u64, found: Option<&Listed>, stores: &BTreeMap<
     let Some(item) = found else {
         let before = |store: &&Op| store.is_ok() && store.latest() < operation.earliest();
         if let Some(store) = stores.get(&id).copied().filter(before) {
-            problems.add(|| format!("lost: message {id}, {}, is not found, {}", place(store), place(operation)));
+            problems.add(|| {
+                format!("lost: message {id}, {}, is not found, {}", describe_timing(store), describe_timing(operation))
+            });
         }
         return;
     };
     if item.message.id != id {
-        problems.add(|| format!("message {} came where {id} was asked for, {}", item.message.id, place(operation)));
+        problems.add(|| {
+            format!("message {} came where {id} was asked for, {}", item.message.id, describe_timing(operation))
+        });
     }
     let listed = std::slice::from_ref(item);
     List { operation, filter: Filter::default(), revision: u64::MAX, listed }.check_items(stores, problems);
@@ -186,7 +190,7 @@ struct List<'a> {
 impl List<'_> {
     /// Checks each message by itself, and their order.
     fn check_items(&self, stores: &BTreeMap<u64, &Op>, problems: &mut Problems) {
-        let caller = || place(self.operation);
+        let caller = || describe_timing(self.operation);
         for pair in self.listed.windows(2) {
             let key = |item: &Listed| (item.message.timestamp, text(item.message.id));
             if key(&pair[0]) >= key(&pair[1]) {
@@ -221,7 +225,7 @@ impl List<'_> {
                 problems.add(|| {
                     let filter = self.filter;
                     let at = self.revision;
-                    let caller = place(self.operation);
+                    let caller = describe_timing(self.operation);
                     format!("lost: message {id} of revision {revision} is not in {filter:?} at revision {at}, {caller}")
                 });
             }

@@ -235,7 +235,7 @@ impl Problems {
 }
 
 /// Client and times of an operation, for explanations.
-pub fn place<C, R>(operation: &Operation<C, R>) -> String {
+pub fn describe_timing<C, R>(operation: &Operation<C, R>) -> String {
     let ms = |moment: Moment| moment.ns as f64 / 1e6;
     format!("process {} from {:.1} to {:.1} ms", operation.process, ms(operation.start), ms(operation.end))
 }

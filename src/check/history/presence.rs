@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -86,7 +86,13 @@ pub fn check(history: &[Op]) -> Verdict {
         match (operation.call, operation.reply().copied()) {
             (Call::Join { node }, Some(Reply::Joined { token })) => {
                 if let Some(other) = ends.entry(node).or_default().joins.insert(token, operation) {
-                    problems.add(|| format!("token {token} was given {}, and {}", place(other), place(operation)));
+                    problems.add(|| {
+                        format!(
+                            "token {token} was given {}, and {}",
+                            describe_timing(other),
+                            describe_timing(operation)
+                        )
+                    });
                 }
             }
             (Call::Leave { node, token }, Some(Reply::Left { revision })) => {
@@ -102,7 +108,7 @@ pub fn check(history: &[Op]) -> Verdict {
         | Call::Leave { node, .. }
         | Call::Observe { node }) = operation.call;
         if let Some(problem) = contradiction(ends.entry(node).or_default(), operation) {
-            problems.add(|| format!("node {node}: {problem}, {}", place(operation)));
+            problems.add(|| format!("node {node}: {problem}, {}", describe_timing(operation)));
         }
     }
     problems.verdict()
@@ -111,11 +117,14 @@ pub fn check(history: &[Op]) -> Verdict {
 fn contradiction(ends: &Ends<'_>, operation: &Op) -> Option<String> {
     let ended_by = |token, revision, description: &str| {
         let (at, end) = ends.of(token).find(|(at, _)| *at <= revision)?;
-        Some(format!("token {token} ended at revision {at} ({}), and {description} at {revision}", place(end)))
+        Some(format!(
+            "token {token} ended at revision {at} ({}), and {description} at {revision}",
+            describe_timing(end)
+        ))
     };
     let ended_before = |token, description: &str| {
         let (at, end) = ends.of(token).find(|(_, end)| end.end.order < operation.start.order)?;
-        Some(format!("token {token} ended at revision {at} ({}), and {description} afterwards", place(end)))
+        Some(format!("token {token} ended at revision {at} ({}), and {description} afterwards", describe_timing(end)))
     };
     match (operation.call, *operation.reply()?) {
         (Call::Join { .. }, Reply::Joined { token }) => ended_before(token, "was given"),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -79,13 +79,13 @@ fn check_rows(result: &QueryResult<'_>, problems: &mut Problems) {
     let QueryResult { query, group, least: min, rows, .. } = *result;
     for row in rows {
         if row.group != group || row.number < min {
-            problems.add(|| format!("unasked: {row:?} was answered, {}", place(query)));
+            problems.add(|| format!("unasked: {row:?} was answered, {}", describe_timing(query)));
         }
     }
     for pair in rows.windows(2) {
         let order = |row: &Row| (std::cmp::Reverse(row.number), row.key.clone());
         if order(&pair[0]) >= order(&pair[1]) {
-            problems.add(|| format!("order: {:?} before {:?}, {}", pair[0], pair[1], place(query)));
+            problems.add(|| format!("order: {:?} before {:?}, {}", pair[0], pair[1], describe_timing(query)));
         }
     }
 }
@@ -97,17 +97,23 @@ fn compare(result: &QueryResult<'_>, scanned: u64, all_rows: &[Row], problems: &
         // Written before the query and still there after it: so it was there at the query's revision, too.
         let is_match = row.group == group && row.number >= min;
         if is_match && !rows.contains(row) {
-            problems.add(|| format!("missed: {row:?} was there at {scanned}, but not found at {at}, {}", place(query)));
+            problems.add(|| {
+                format!("missed: {row:?} was there at {scanned}, but not found at {at}, {}", describe_timing(query))
+            });
         }
         if let Some(other) = rows.iter().find(|found| found.key == row.key && *found != row) {
-            problems.add(|| format!("stale: {other:?} was found at {at}, but it was {row:?}, {}", place(query)));
+            problems
+                .add(|| format!("stale: {other:?} was found at {at}, but it was {row:?}, {}", describe_timing(query)));
         }
     }
     for row in rows.iter().filter(|row| row.written <= scanned && scanned <= at) {
         // Written before the scan and still there at the query: so the scan must show it, too.
         if !all_rows.contains(row) {
             problems.add(|| {
-                format!("phantom: {row:?} was found at {at}, but was not there at {scanned}, {}", place(query))
+                format!(
+                    "phantom: {row:?} was found at {at}, but was not there at {scanned}, {}",
+                    describe_timing(query)
+                )
             });
         }
     }

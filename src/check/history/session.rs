@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -45,7 +45,7 @@ pub fn check(history: &[Op]) -> Verdict {
         let (first, other) = *replies.entry((*session, *sequence)).or_insert((*revision, operation));
         if first != *revision {
             problems.add(|| {
-                let callers = format!("{} and {}", place(other), place(operation));
+                let callers = format!("{} and {}", describe_timing(other), describe_timing(operation));
                 format!(
                     "executed twice: {sequence} of session {session} at revisions {first} and {revision}, {callers}"
                 )
@@ -75,7 +75,7 @@ pub fn check(history: &[Op]) -> Verdict {
             if !(min..=max).contains(version) {
                 problems.add(|| {
                     let allowed = format!("from {min} to {max}");
-                    format!("session {session} wrote {version} times, not {allowed}, {}", place(operation))
+                    format!("session {session} wrote {version} times, not {allowed}, {}", describe_timing(operation))
                 });
             }
         }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -47,7 +47,7 @@ pub fn check(history: &[Op]) -> Verdict {
                     let twice = elements
                         .iter()
                         .find(|candidate| elements.iter().filter(|other| other == candidate).count() > 1);
-                    problems.add(|| format!("duplicate: {twice:?} is listed twice, {}", place(operation)));
+                    problems.add(|| format!("duplicate: {twice:?} is listed twice, {}", describe_timing(operation)));
                 }
                 reads.push(Read { operation, elements: set });
             }
@@ -66,7 +66,8 @@ fn check_no_phantoms(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &m
     let mut first_end = u64::MAX;
     for read in reads.iter().rev() {
         if read.operation.earliest() > first_end {
-            problems.add(|| format!("vanished: less was read than by a read before, {}", place(read.operation)));
+            problems
+                .add(|| format!("vanished: less was read than by a read before, {}", describe_timing(read.operation)));
         }
         first_end = first_end.min(read.operation.latest());
         for element in &read.elements {
@@ -76,7 +77,7 @@ fn check_no_phantoms(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &m
                 Some(add) if add.earliest() > first_end => "its add had not begun",
                 Some(_) => continue,
             };
-            problems.add(|| format!("phantom: {element} was read, but {reason}, {}", place(read.operation)));
+            problems.add(|| format!("phantom: {element} was read, but {reason}, {}", describe_timing(read.operation)));
         }
     }
 }
@@ -92,8 +93,8 @@ fn check_no_losses(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &mut
             && let Some(missing) = before.elements.difference(&read.elements).next()
         {
             problems.add(|| {
-                let read = place(read.operation);
-                let before = place(before.operation);
+                let read = describe_timing(read.operation);
+                let before = describe_timing(before.operation);
                 format!("vanished: {missing} was read by {before}, but not in the larger answer to {read}")
             });
         }
@@ -104,7 +105,10 @@ fn check_no_losses(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &mut
             if !read.elements.contains(element) {
                 problems.add(|| {
                     let when = if *end < read.operation.earliest() { "before" } else { "before what it shows" };
-                    format!("lost: {element} was acknowledged {when}, but not read, {}", place(read.operation))
+                    format!(
+                        "lost: {element} was acknowledged {when}, but not read, {}",
+                        describe_timing(read.operation)
+                    )
                 });
             }
         }

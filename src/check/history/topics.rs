@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 /// A message in a mailbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -172,7 +172,10 @@ fn check_order(history: &[Op], mailbox: u64, problems: &mut Problems) {
         if let Some(earlier) = by_key[key.as_str()].range(..position).map(|(_, packet)| packet).find(is_unacknowledged)
         {
             problems.add(|| {
-                format!("{} got packet {packet} before {earlier}, which has its key, was acknowledged", place(receive))
+                format!(
+                    "{} got packet {packet} before {earlier}, which has its key, was acknowledged",
+                    describe_timing(receive)
+                )
             });
         }
     }

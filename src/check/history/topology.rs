@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{Operation, Outcome, Problems, Verdict, place};
+use super::{Operation, Outcome, Problems, Verdict, describe_timing};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Call {
@@ -41,27 +41,32 @@ pub fn check(history: &[Op]) -> Verdict {
     for read in history {
         let Some(Reply::Read { changes: recorded, problem }) = read.reply() else { continue };
         if let Some(problem) = problem {
-            problems.add(|| format!("{problem}, {}", place(read)));
+            problems.add(|| format!("{problem}, {}", describe_timing(read)));
         }
         let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
         for (revision, reason) in recorded {
             if let Some(first) = seen.insert(reason, *revision) {
-                problems
-                    .add(|| format!("{reason:?} was done twice, at revisions {first} and {revision}, {}", place(read)));
+                problems.add(|| {
+                    format!("{reason:?} was done twice, at revisions {first} and {revision}, {}", describe_timing(read))
+                });
             }
             match changes.get(reason.as_str()).map(|change| (&change.outcome, *change)) {
                 Some((Outcome::Failed, change)) => {
-                    problems.add(|| format!("{reason:?} was refused ({}), and is there", place(change)));
+                    problems.add(|| format!("{reason:?} was refused ({}), and is there", describe_timing(change)));
                 }
                 Some((Outcome::Ok(Reply::Changed { revision: reported }), change)) if reported != revision => {
-                    problems.add(|| format!("{reason:?} is at revision {revision}, not {reported}, {}", place(change)));
+                    problems.add(|| {
+                        format!("{reason:?} is at revision {revision}, not {reported}, {}", describe_timing(change))
+                    });
                 }
                 _ => {}
             }
         }
         for (reason, change) in &changes {
             if change.is_ok() && change.end.order < read.start.order && !seen.contains_key(reason) {
-                problems.add(|| format!("{reason:?} is lost: {}, not there {}", place(change), place(read)));
+                problems.add(|| {
+                    format!("{reason:?} is lost: {}, not there {}", describe_timing(change), describe_timing(read))
+                });
             }
         }
     }

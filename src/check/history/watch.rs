@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Operation, Problems, Verdict, place};
+use super::{Operation, Problems, Verdict, describe_timing};
 
 /// Values by key.
 pub type Values = BTreeMap<u64, u64>;
@@ -92,20 +92,20 @@ impl Watcher {
             }
             Event::Reset(after) => {
                 if *after < self.at {
-                    problems.add(|| format!("a reset to {after}, behind {}, {}", self.at, place(operation)));
+                    problems.add(|| format!("a reset to {after}, behind {}, {}", self.at, describe_timing(operation)));
                 }
                 self.lost = Some(self.at);
             }
             Event::Until(revision) => self.at = self.at.max(*revision),
             Event::Changes { changes, resynced: true, .. } => {
                 if self.lost.is_none() && self.initial_revision.is_some() {
-                    problems.add(|| format!("a difference without a reset, {}", place(operation)));
+                    problems.add(|| format!("a difference without a reset, {}", describe_timing(operation)));
                 }
                 changes.iter().for_each(|change| self.apply(change));
             }
             Event::Changes { revision, changes, resynced: false } => {
                 if *revision <= self.at {
-                    problems.add(|| format!("{revision} comes after {}, {}", self.at, place(operation)));
+                    problems.add(|| format!("{revision} comes after {}, {}", self.at, describe_timing(operation)));
                 }
                 for change in changes {
                     let mirrored = self.mirror.get(&change.key).copied();
@@ -114,7 +114,7 @@ impl Watcher {
                         problems.add(|| {
                             format!(
                                 "at {revision} {key} was {mirrored:?}, and is told to have been {before:?}, {}",
-                                place(operation)
+                                describe_timing(operation)
                             )
                         });
                     }
@@ -222,7 +222,8 @@ fn check_complete(
     problems: &mut Problems,
 ) {
     let Some(seen) = seen else {
-        return problems.add(|| format!("lost: watcher {watcher} was not told of {revision}, {}", place(operation)));
+        return problems
+            .add(|| format!("lost: watcher {watcher} was not told of {revision}, {}", describe_timing(operation)));
     };
     let reported: BTreeMap<u64, Option<u64>> = seen.iter().map(|change| (change.key, change.now)).collect();
     // Deleting a key that does not exist changes nothing, so it need not be reported.
@@ -232,7 +233,8 @@ fn check_complete(
         || !write.iter().all(is_reported)
         || reported.keys().any(|key| !write.contains_key(key))
     {
-        problems
-            .add(|| format!("at {revision} watcher {watcher} was told {seen:?} of {write:?}, {}", place(operation)));
+        problems.add(|| {
+            format!("at {revision} watcher {watcher} was told {seen:?} of {write:?}, {}", describe_timing(operation))
+        });
     }
 }

@@ -27,7 +27,7 @@ use tokio::{
 };
 
 use self::state::State;
-use crate::{Answer, Error, Event, Options, Request, Result, Status, control, directory::Directory, layout::Layout};
+use crate::{Error, Event, Options, Reply, Request, Result, Status, control, directory::Directory, layout::Layout};
 
 /// How long nodes have to start, stop, join, or catch up.
 const NODE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -90,7 +90,7 @@ impl Cluster {
     }
 
     /// Carries out a request, and waits until it is in force.
-    pub async fn ask(&self, request: Request) -> Result<Answer> {
+    pub async fn ask(&self, request: Request) -> Result<Reply> {
         Arc::clone(&self.supervisor).handle(request).await
     }
 
@@ -142,7 +142,7 @@ impl Drop for Cluster {
 }
 
 impl Supervisor {
-    pub(crate) async fn handle(self: Arc<Self>, request: Request) -> Result<Answer> {
+    pub(crate) async fn handle(self: Arc<Self>, request: Request) -> Result<Reply> {
         let Outcome { description, nodes } = match request {
             Request::Status => Outcome::default(),
             Request::Leader => {
@@ -163,7 +163,7 @@ impl Supervisor {
                 Outcome { description: "the cluster has stopped".into(), nodes: self.state().ids() }
             }
         };
-        Ok(Answer { done: description, nodes, status: self.status() })
+        Ok(Reply { done: description, nodes, status: self.status() })
     }
 
     async fn start_cluster(&self, options: &Options) -> Result<()> {

@@ -9,7 +9,7 @@
 //! [`list`] shows it.
 //!
 //! The trail contains names, ids and filters, but no documents. A filter may contain personal data. So long ones are cut, and
-//! only cluster administrators may read the trail. Operations are recorded as text, so that an older program can read records of
+//! only cluster administrators may read the trail. Operations are recorded as text, so that an older release can read records of
 //! operations that it does not know.
 
 pub(crate) mod erase;

@@ -1,4 +1,4 @@
-//! Gathers what is observed about a mesh and each of its nodes.
+//! Computes the observed health of a mesh and of each of its nodes.
 
 use meshstore_api::{
     Result,

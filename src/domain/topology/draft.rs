@@ -143,7 +143,7 @@ fn put_head(waiting: &[Waiting]) -> Operation {
 }
 
 /// Whether a change is made while another continues waiting for its confirmation. All members must then have the feature level
-/// `ENGINES`: an older program could not read the head.
+/// `ENGINES`: an older release could not read the head.
 pub fn passes_pending_change(change: &Write) -> bool {
     let writes_list = |operation: &Operation| matches!(operation, Operation::Put { key, put } if *key == head_key() && is_list(&put.value));
     change.transaction.then.iter().any(writes_list)

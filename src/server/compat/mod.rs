@@ -249,7 +249,7 @@ pub mod handler_traits {
     use meshstore_api::proto::v1;
     use tonic::{Request, Status, Streaming};
 
-    use crate::services::handlers::Answer;
+    use crate::services::handlers::RpcResult;
 
     include!(concat!(env!("GENERATED"), "/released_handlers.rs"));
 }

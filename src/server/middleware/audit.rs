@@ -129,7 +129,7 @@ macro_rules! audited {
         $(const _: () = assert!(meshstore_api::model::audit::is_operation($read_name));)*
 
         impl $trait for Audited<$service> {
-            $(async fn $change(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$change_request>) -> Answer<meshstore_api::proto::latest::$change_response> {
+            $(async fn $change(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$change_request>) -> RpcResult<meshstore_api::proto::latest::$change_response> {
                 $(if !$change_if(&request.message) {
                     return self.service.clone().$change(request).await;
                 })?
@@ -138,7 +138,7 @@ macro_rules! audited {
                 self.auditor.end(pending, result, |_| Summary::default()).await
             })*
 
-            $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$read_request>) -> Answer<meshstore_api::proto::latest::$read_response> {
+            $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$read_request>) -> RpcResult<meshstore_api::proto::latest::$read_response> {
                 $(if !$read_if(&request.message) {
                     return self.service.clone().$read(request).await;
                 })?
@@ -151,7 +151,7 @@ macro_rules! audited {
                 self.auditor.end(pending, result, summary).await
             })*
 
-            $(async fn $other(self: std::sync::Arc<Self>, request: Request<meshstore_api::proto::latest::$other_request>) -> Answer<meshstore_api::proto::latest::$other_response> {
+            $(async fn $other(self: std::sync::Arc<Self>, request: Request<meshstore_api::proto::latest::$other_request>) -> RpcResult<meshstore_api::proto::latest::$other_response> {
                 self.service.clone().$other(request).await
             })*
         }

@@ -28,7 +28,7 @@ use crate::protocol::{
 static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
 /// The response of a handler. Only the metadata of a streaming call is sent.
-pub(crate) type Answer<T> = Result<Response<T>, Status>;
+pub(crate) type RpcResult<T> = Result<Response<T>, Status>;
 
 type Messages<T> = BoxStream<'static, Result<T, Status>>;
 type Replying = BoxFuture<'static, Result<Reply, Status>>;
@@ -76,7 +76,7 @@ impl Handlers {
         S: Send + Sync + 'static,
         Q: Message + Default + 'static,
         A: Message + 'static,
-        F: Future<Output = Answer<A>> + Send + 'static,
+        F: Future<Output = RpcResult<A>> + Send + 'static,
     {
         let service = Arc::clone(service);
         let handler = move |head: Box<Head>, message: Bytes| -> Replying {
@@ -100,7 +100,7 @@ impl Handlers {
         S: Send + Sync + 'static,
         Q: Message + Default + 'static,
         A: Message + Default + 'static,
-        F: Future<Output = Answer<A>> + Send + 'static,
+        F: Future<Output = RpcResult<A>> + Send + 'static,
     {
         let service = Arc::clone(service);
         let handler = move |head, request| {
@@ -116,7 +116,7 @@ impl Handlers {
         S: Send + Sync + 'static,
         Q: Message + Default + 'static,
         A: Message + Default + 'static,
-        F: Future<Output = Answer<Messages<A>>> + Send + 'static,
+        F: Future<Output = RpcResult<Messages<A>>> + Send + 'static,
     {
         let service = Arc::clone(service);
         let handler = move |head, request| {
@@ -136,7 +136,7 @@ impl Handlers {
         S: Send + Sync + 'static,
         Q: Message + Default + 'static,
         A: Message + Default + 'static,
-        F: Future<Output = Answer<Messages<A>>> + Send + 'static,
+        F: Future<Output = RpcResult<Messages<A>>> + Send + 'static,
     {
         let service = Arc::clone(service);
         let handler = move |head, request| {
@@ -186,7 +186,7 @@ fn encode(response: &impl Message, is_unlimited: bool) -> Result<Reply, Status> 
 }
 
 /// The handler of a streaming call, as tonic calls it.
-fn with_head<S, Q, A, F: Future<Output = Answer<A>>, C: Fn(Arc<S>, Request<Q>) -> F>(
+fn with_head<S, Q, A, F: Future<Output = RpcResult<A>>, C: Fn(Arc<S>, Request<Q>) -> F>(
     service: &Arc<S>,
     head: Box<Head>,
     call: C,

@@ -2,7 +2,7 @@
 //!
 //! Permissions are checked when a handler opens its request, and not in a step of the middleware, so that a request is decoded only
 //! once and the audit trail can record a refusal. A request without declared permissions does not compile, and a handler that
-//! does not open its request fails `every_rpc_is_refused_to_who_may_not_make_it`, which makes every call of the table.
+//! does not open its request fails `every_rpc_is_refused_without_permission`, which makes every call of the table.
 
 use meshstore_api::{
     model::{

@@ -104,13 +104,16 @@ fn issuer_alarms(node: &Node) -> Vec<String> {
 }
 
 impl handlers::Cluster for Cluster {
-    async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> handlers::Answer<latest::StatusResponse> {
+    async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> handlers::RpcResult<latest::StatusResponse> {
         let StatusRequest { with_hash } = request.message;
         let statuses = if with_hash { &self.hashed_statuses } else { &self.statuses };
         Ok(Response::new(statuses.get(|| blocking(|| self.read_status(with_hash))).await))
     }
 
-    async fn examine(self: Arc<Self>, request: Request<v1::ExamineRequest>) -> handlers::Answer<v1::ExamineResponse> {
+    async fn examine(
+        self: Arc<Self>,
+        request: Request<v1::ExamineRequest>,
+    ) -> handlers::RpcResult<v1::ExamineResponse> {
         Call::open(request).await?;
         Ok(Response::new(self.node.examine().await))
     }
@@ -118,7 +121,7 @@ impl handlers::Cluster for Cluster {
     async fn rotate_key(
         self: Arc<Self>,
         request: Request<v1::RotateKeyRequest>,
-    ) -> handlers::Answer<v1::EncryptionStatus> {
+    ) -> handlers::RpcResult<v1::EncryptionStatus> {
         Call::open(request).await?;
         Ok(Response::new(self.node.rotate_key().await?))
     }
@@ -126,7 +129,7 @@ impl handlers::Cluster for Cluster {
     async fn finish_upgrade(
         self: Arc<Self>,
         request: Request<v1::FinishUpgradeRequest>,
-    ) -> handlers::Answer<MemberResponse> {
+    ) -> handlers::RpcResult<MemberResponse> {
         let (call, v1::FinishUpgradeRequest {}) = Call::open(request).await?;
         self.node.require(features::LEVEL, call.deadline).await?;
         Ok(self.member_response())
@@ -181,7 +184,7 @@ impl handlers::Cluster for Cluster {
     async fn backup(
         self: Arc<Self>,
         request: Request<BackupRequest>,
-    ) -> handlers::Answer<BoxStream<'static, Result<BackupPart, Status>>> {
+    ) -> handlers::RpcResult<BoxStream<'static, Result<BackupPart, Status>>> {
         let (call, BackupRequest { read, unencrypted }) = Call::open(request).await?;
         if !unencrypted {
             self.node.check_unencrypted_backups()?;

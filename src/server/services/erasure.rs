@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tonic::Response;
 
-use super::handlers::{self, Answer};
+use super::handlers::{self, RpcResult};
 use crate::{
     backup::Archives,
     execution::transactions::Transactions,
@@ -40,7 +40,7 @@ pub(super) struct Erasure {
 }
 
 impl handlers::Erasure for Erasure {
-    async fn erase(self: Arc<Self>, mut request: Request<v1::EraseRequest>) -> Answer<v1::WriteResponse> {
+    async fn erase(self: Arc<Self>, mut request: Request<v1::EraseRequest>) -> RpcResult<v1::WriteResponse> {
         let subject = |request: &v1::EraseRequest| {
             Subject::new("", "", &json!({ "keep": request.keep, "audit": request.audit }).to_string())
         };
@@ -57,7 +57,7 @@ impl handlers::Erasure for Erasure {
     async fn show_erasure(
         self: Arc<Self>,
         request: Request<v1::ShowErasureRequest>,
-    ) -> Answer<v1::ShowErasureResponse> {
+    ) -> RpcResult<v1::ShowErasureResponse> {
         let (call, v1::ShowErasureRequest { with_backups }) = Call::open(request).await?;
         let node = &self.node;
         let (view, _) = node.read(ReadMode::Linearizable, None, call.deadline).await?;

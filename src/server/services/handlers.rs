@@ -9,8 +9,8 @@ use futures_util::stream::BoxStream;
 use meshstore_api::proto::latest;
 use tonic::{Status, Streaming};
 
-pub(crate) use crate::middleware::dispatch::Answer;
 pub use crate::middleware::dispatch::Handlers;
+pub(crate) use crate::middleware::dispatch::RpcResult;
 use crate::middleware::request::Request;
 
 include!(concat!(env!("GENERATED"), "/handlers.rs"));

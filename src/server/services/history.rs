@@ -18,7 +18,7 @@ use meshstore_etcd::NAMESPACE;
 use meshstore_node::Node;
 use tonic::Response;
 
-use super::handlers::{self, Answer};
+use super::handlers::{self, RpcResult};
 use crate::{
     execution::blocking,
     middleware::{
@@ -59,7 +59,7 @@ struct Opened<Q> {
 }
 
 impl handlers::History for History {
-    async fn keep_history(self: Arc<Self>, request: Request<v1::KeepHistoryRequest>) -> Answer<v1::WriteResponse> {
+    async fn keep_history(self: Arc<Self>, request: Request<v1::KeepHistoryRequest>) -> RpcResult<v1::WriteResponse> {
         let intent = Intent::new("keep-history", Permission::Admin, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
@@ -74,7 +74,7 @@ impl handlers::History for History {
         .await
     }
 
-    async fn drop_history(self: Arc<Self>, request: Request<v1::DropHistoryRequest>) -> Answer<v1::WriteResponse> {
+    async fn drop_history(self: Arc<Self>, request: Request<v1::DropHistoryRequest>) -> RpcResult<v1::WriteResponse> {
         let intent = Intent::new("drop-history", Permission::Admin, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
@@ -90,7 +90,7 @@ impl handlers::History for History {
     async fn compact_history(
         self: Arc<Self>,
         request: Request<v1::CompactHistoryRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let intent = Intent::new("compact-history", Permission::Admin, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
@@ -102,7 +102,7 @@ impl handlers::History for History {
     async fn show_history(
         self: Arc<Self>,
         request: Request<v1::ShowHistoryRequest>,
-    ) -> Answer<v1::ShowHistoryResponse> {
+    ) -> RpcResult<v1::ShowHistoryResponse> {
         let intent = Intent::new("show-history", Permission::Read, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
@@ -128,7 +128,7 @@ impl handlers::History for History {
     async fn list_changes(
         self: Arc<Self>,
         request: Request<v1::ListChangesRequest>,
-    ) -> Answer<v1::ListChangesResponse> {
+    ) -> RpcResult<v1::ListChangesResponse> {
         let intent = Intent::new("list-changes", Permission::Read, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
@@ -147,12 +147,12 @@ impl handlers::History for History {
 
 impl History {
     /// Authorises a call, runs it, and audits it.
-    async fn serve<Q: RequiredPermissions + Send + Sync, A, F: Future<Output = Answer<A>>>(
+    async fn serve<Q: RequiredPermissions + Send + Sync, A, F: Future<Output = RpcResult<A>>>(
         &self,
         mut request: Request<Q>,
         intent: Result<Intent>,
         run: impl FnOnce(Opened<Q>) -> F,
-    ) -> Answer<A> {
+    ) -> RpcResult<A> {
         let Intent { operation, permission, target } = match intent {
             Ok(intent) => intent,
             // As in every service, authorisation precedes validation.

@@ -29,7 +29,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use tonic::Response;
 
-use super::handlers::{self, Answer};
+use super::handlers::{self, RpcResult};
 use crate::{
     execution::{
         self, Caller, Decision,
@@ -78,7 +78,7 @@ impl Policy {
     }
 
     /// Decides and makes a change, after checking that all nodes know policies. A node that does not would let everybody through.
-    async fn change(&self, mut caller: Caller, decide: impl Fn(&View) -> Decided) -> Answer<v1::WriteResponse> {
+    async fn change(&self, mut caller: Caller, decide: impl Fn(&View) -> Decided) -> RpcResult<v1::WriteResponse> {
         // If a login is required, it is for every grant.
         if let Some(anonymous) = caller.permit.take_if(|permit| !permit.is_known()) {
             let rule = Rule { permission: Permission::Admin, resource: Resource::all(Surface::Policy) };
@@ -140,7 +140,7 @@ audited! {
 }
 
 impl handlers::Policy for Policy {
-    async fn put_role(self: Arc<Self>, request: Request<latest::PutRoleRequest>) -> Answer<v1::WriteResponse> {
+    async fn put_role(self: Arc<Self>, request: Request<latest::PutRoleRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let mask = UpdateMask(request.update_mask.clone());
         let request = v1::PutRoleRequest::from(request);
@@ -149,17 +149,17 @@ impl handlers::Policy for Policy {
         self.change(call.caller(request.attempt)?, |view| policy::edit_role(view, &role, &mask).map(Some)).await
     }
 
-    async fn delete_role(self: Arc<Self>, request: Request<v1::DeleteRoleRequest>) -> Answer<v1::WriteResponse> {
+    async fn delete_role(self: Arc<Self>, request: Request<v1::DeleteRoleRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::DeleteRoleRequest { attempt, name }) = Call::open(request).await?;
         self.change(call.caller(attempt)?, |_| policy::delete_role(&name).map(Some)).await
     }
 
-    async fn list_roles(self: Arc<Self>, request: Request<v1::ListRolesRequest>) -> Answer<v1::ListRolesResponse> {
+    async fn list_roles(self: Arc<Self>, request: Request<v1::ListRolesRequest>) -> RpcResult<v1::ListRolesResponse> {
         let (call, v1::ListRolesRequest { read }) = Call::open(request).await?;
         call.read(&self.node, read, None, policy::roles).await
     }
 
-    async fn grant(self: Arc<Self>, request: Request<v1::GrantPolicyRequest>) -> Answer<v1::WriteResponse> {
+    async fn grant(self: Arc<Self>, request: Request<v1::GrantPolicyRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::GrantPolicyRequest { attempt, to, granted, reason, ttl_ms }) = Call::open(request).await?;
         let granted = parsed("granted", &granted)?;
         if let Granted::Rule(rule) = &granted {
@@ -170,7 +170,7 @@ impl handlers::Policy for Policy {
         self.change(call.caller(attempt)?, |view| policy::grant(view, &grant)).await
     }
 
-    async fn revoke(self: Arc<Self>, request: Request<v1::RevokePolicyRequest>) -> Answer<v1::WriteResponse> {
+    async fn revoke(self: Arc<Self>, request: Request<v1::RevokePolicyRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::RevokePolicyRequest { attempt, to, granted }) = Call::open(request).await?;
         let granted = parsed("granted", &granted)?;
         self.change(call.caller(attempt)?, |_| policy::revoke(&to, &granted).map(Some)).await
@@ -179,26 +179,29 @@ impl handlers::Policy for Policy {
     async fn list_policy_grants(
         self: Arc<Self>,
         request: Request<v1::ListPolicyGrantsRequest>,
-    ) -> Answer<v1::ListPolicyGrantsResponse> {
+    ) -> RpcResult<v1::ListPolicyGrantsResponse> {
         let (call, v1::ListPolicyGrantsRequest { read, to, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = policy::grants(&to, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
-    async fn put_quota(self: Arc<Self>, request: Request<latest::PutQuotaRequest>) -> Answer<v1::WriteResponse> {
+    async fn put_quota(self: Arc<Self>, request: Request<latest::PutQuotaRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, latest::PutQuotaRequest { attempt, quota: sent, update_mask }) = Call::open(request).await?;
         let mask = UpdateMask(update_mask);
         let sent = sent.unwrap_or_default().into();
         self.change(call.caller(attempt)?, |view| quota::edit(view, &sent, &mask).map(Some)).await
     }
 
-    async fn delete_quota(self: Arc<Self>, request: Request<v1::DeleteQuotaRequest>) -> Answer<v1::WriteResponse> {
+    async fn delete_quota(self: Arc<Self>, request: Request<v1::DeleteQuotaRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::DeleteQuotaRequest { attempt, of }) = Call::open(request).await?;
         self.change(call.caller(attempt)?, |_| quota::delete(&of).map(Some)).await
     }
 
-    async fn list_quotas(self: Arc<Self>, request: Request<v1::ListQuotasRequest>) -> Answer<v1::ListQuotasResponse> {
+    async fn list_quotas(
+        self: Arc<Self>,
+        request: Request<v1::ListQuotasRequest>,
+    ) -> RpcResult<v1::ListQuotasResponse> {
         let (call, v1::ListQuotasRequest { read }) = Call::open(request).await?;
         call.read(&self.node, read, None, quota::all).await
     }
@@ -206,7 +209,7 @@ impl handlers::Policy for Policy {
     async fn explain(
         self: Arc<Self>,
         request: Request<v1::ExplainPolicyRequest>,
-    ) -> Answer<latest::ExplainPolicyResponse> {
+    ) -> RpcResult<latest::ExplainPolicyResponse> {
         let caller = request.head.origin.grantee();
         let (call, v1::ExplainPolicyRequest { read, principal, needed }) = Call::open(request).await?;
         let principal: Principal = parsed("principal", &principal)?;
@@ -222,7 +225,7 @@ impl handlers::Policy for Policy {
         Ok(Response::new(latest::ExplainPolicyResponse { by_groups, ..response.into() }))
     }
 
-    async fn who_am_i(self: Arc<Self>, request: Request<v1::WhoAmIRequest>) -> Answer<latest::WhoAmIResponse> {
+    async fn who_am_i(self: Arc<Self>, request: Request<v1::WhoAmIRequest>) -> RpcResult<latest::WhoAmIResponse> {
         let identity = request.head.origin.identity.clone().map_or_else(Identity::anonymous, Arc::unwrap_or_clone);
         let (call, v1::WhoAmIRequest { read }) = Call::open(request).await?;
         let describe = |view: &View| {

@@ -40,7 +40,7 @@ use tokio::time::timeout_at;
 use tonic::Response;
 
 use super::{
-    handlers::{self, Answer},
+    handlers::{self, RpcResult},
     lock::operations::wait_deadline_within,
     topology::find,
 };
@@ -85,7 +85,7 @@ impl Presence {
         attempt: Option<v1::Attempt>,
         ttl_ms: u64,
         join: impl Fn(&View, u64) -> Result<(Write, topology::Node)>,
-    ) -> Answer<v1::JoinPresenceResponse> {
+    ) -> RpcResult<v1::JoinPresenceResponse> {
         let decide = |view: &View| {
             let lease_id = lease::generate_id(self.node.id_parts().1);
             let (mut write, node) = join(view, lease_id)?;
@@ -125,7 +125,7 @@ pub(crate) fn observer(node: &Node) -> Observer {
 }
 
 impl handlers::Presence for Presence {
-    async fn join(self: Arc<Self>, request: Request<v1::JoinPresenceRequest>) -> Answer<v1::JoinPresenceResponse> {
+    async fn join(self: Arc<Self>, request: Request<v1::JoinPresenceRequest>) -> RpcResult<v1::JoinPresenceResponse> {
         let (call, v1::JoinPresenceRequest { attempt, mesh, node, ttl_ms, state_json }) = Call::open(request).await?;
         let ttl_ms = if ttl_ms == 0 { limits::PRESENCE_TTL_DEFAULT_MS } else { ttl_ms };
         let join = Join { mesh, node, ttl_ms, state_json };
@@ -138,7 +138,7 @@ impl handlers::Presence for Presence {
     async fn start_engine(
         self: Arc<Self>,
         mut request: Request<v1::StartEngineRequest>,
-    ) -> Answer<v1::JoinPresenceResponse> {
+    ) -> RpcResult<v1::JoinPresenceResponse> {
         // The attempts of one call differ in this field, so it must not be part of the request's hash.
         let running_ms = std::mem::take(&mut request.message.running_ms);
         let started_at_ms = self.node.wall_ms().saturating_sub(running_ms);
@@ -160,7 +160,7 @@ impl handlers::Presence for Presence {
         self.admit(call, request.attempt, ttl_ms, join).await
     }
 
-    async fn advertise(self: Arc<Self>, request: Request<v1::AdvertiseRequest>) -> Answer<v1::WriteResponse> {
+    async fn advertise(self: Arc<Self>, request: Request<v1::AdvertiseRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::AdvertiseRequest { attempt, node, token, services }) = Call::open(request).await?;
         let reporter = Reporter { node, token };
         let services = list::try_convert("services", services)?;
@@ -170,7 +170,7 @@ impl handlers::Presence for Presence {
     async fn report_links(
         self: Arc<Self>,
         request: Request<v1::ReportLinksRequest>,
-    ) -> Answer<v1::ReportLinksResponse> {
+    ) -> RpcResult<v1::ReportLinksResponse> {
         let (call, v1::ReportLinksRequest { attempt, node, token, links: reports }) = Call::open(request).await?;
         let reporter = Reporter { node, token };
         let reports = links(reports)?;
@@ -189,7 +189,7 @@ impl handlers::Presence for Presence {
     async fn report_revision(
         self: Arc<Self>,
         request: Request<v1::ReportRevisionRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ReportRevisionRequest { attempt, node, token, revision, failure }) = Call::open(request).await?;
         let reporter = Reporter { node, token };
         if failure.is_some() {
@@ -199,12 +199,12 @@ impl handlers::Presence for Presence {
         call.change(&self.node, attempt, report).await
     }
 
-    async fn show(self: Arc<Self>, request: Request<v1::ShowPresenceRequest>) -> Answer<v1::ShowPresenceResponse> {
+    async fn show(self: Arc<Self>, request: Request<v1::ShowPresenceRequest>) -> RpcResult<v1::ShowPresenceResponse> {
         let (call, v1::ShowPresenceRequest { read, node }) = Call::open(request).await?;
         call.read(&self.node, read, None, |view| presence::show(view, &node)).await
     }
 
-    async fn show_graph(self: Arc<Self>, request: Request<v1::ShowGraphRequest>) -> Answer<v1::ShowGraphResponse> {
+    async fn show_graph(self: Arc<Self>, request: Request<v1::ShowGraphRequest>) -> RpcResult<v1::ShowGraphResponse> {
         let (call, v1::ShowGraphRequest { read, mesh_id, mesh_name }) = Call::open(request).await?;
         let show = |view: &View| {
             let mesh = find(view, ItemKind::Mesh, "mesh_id", &mesh_id, &mesh_name)?;
@@ -216,7 +216,7 @@ impl handlers::Presence for Presence {
     async fn show_health(
         self: Arc<Self>,
         request: Request<v1::ShowMeshHealthRequest>,
-    ) -> Answer<v1::ShowMeshHealthResponse> {
+    ) -> RpcResult<v1::ShowMeshHealthResponse> {
         let (call, v1::ShowMeshHealthRequest { read, mesh_id, mesh_name }) = Call::open(request).await?;
         let observer = observer(&self.node);
         let permit = call.permit.clone();
@@ -236,7 +236,7 @@ impl handlers::Presence for Presence {
     async fn list_services(
         self: Arc<Self>,
         request: Request<v1::ListServicesRequest>,
-    ) -> Answer<v1::ListServicesResponse> {
+    ) -> RpcResult<v1::ListServicesResponse> {
         let (call, v1::ListServicesRequest { read, mesh_id, after_revision, wait_ms }) = Call::open(request).await?;
         let wait = Duration::from_millis(wait_ms.min(limits::RECEIVE_WAIT_MAX_MS));
         let mut watcher = self.node.watches().watcher()?;
@@ -249,7 +249,7 @@ impl handlers::Presence for Presence {
         call.read(&self.node, read, None, list).await
     }
 
-    async fn paths(self: Arc<Self>, request: Request<v1::PathsRequest>) -> Answer<v1::PathsResponse> {
+    async fn paths(self: Arc<Self>, request: Request<v1::PathsRequest>) -> RpcResult<v1::PathsResponse> {
         let (call, request) = Call::open(request).await?;
         let options = request.options()?;
         let paths = |view: &View| -> Result<_> { graph::paths(view, &request.from, &request.to, &options) };

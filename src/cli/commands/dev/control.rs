@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use meshstore_api::model::millis;
-use meshstore_dev::{Answer, Fault, Request, control};
+use meshstore_dev::{Fault, Reply, Request, control};
 use serde_json::json;
 
 use super::{ScheduleArgs, render};
@@ -186,18 +186,18 @@ fn bits_per_second(text: &str) -> Result<u64, &'static str> {
 
 impl Command {
     pub(super) async fn run(self, out: &Output, cluster: Option<&Path>) -> Result<(), Failure> {
-        let print: fn(&Output, Answer) -> Result<(), Failure> = match self {
-            Self::Status => |out, Answer { status, .. }| out.print(&json!(status), || render::status(&status)),
+        let print: fn(&Output, Reply) -> Result<(), Failure> = match self {
+            Self::Status => |out, Reply { status, .. }| out.print(&json!(status), || render::status(&status)),
             Self::Env => {
-                |out, Answer { status, .. }| out.print(&json!(status.environment), || render::environment(&status))
+                |out, Reply { status, .. }| out.print(&json!(status.environment), || render::environment(&status))
             }
-            Self::Timeline => |out, Answer { status, .. }| {
+            Self::Timeline => |out, Reply { status, .. }| {
                 out.print(&json!({ "timeline": status.timeline }), || render::timeline(&status.timeline))
             },
-            Self::Leader => |out, Answer { done, nodes, .. }| {
+            Self::Leader => |out, Reply { done, nodes, .. }| {
                 out.print(&json!({ "done": done, "nodes": nodes }), || nodes.iter().map(u64::to_string).collect())
             },
-            _ => |out, Answer { done, nodes, .. }| out.print(&json!({ "done": done, "nodes": nodes }), || done.clone()),
+            _ => |out, Reply { done, nodes, .. }| out.print(&json!({ "done": done, "nodes": nodes }), || done.clone()),
         };
         print(out, control::ask(cluster, self.request()).await?)
     }

@@ -47,7 +47,7 @@ mod tests {
         let push = async |maximum: &str| registry.contracts().push(&contract(maximum), Push::default()).await;
         push("12345678901234567890.123456789").await.unwrap();
         let document = registry.contracts().get("z").await.unwrap().unwrap().document;
-        let text = yaml::of(&document).unwrap();
+        let text = yaml::render(&document).unwrap();
         assert!(
             text.contains("maximum: 12345678901234567890.123456789\n") && text.contains("multipleOf: 0.10\n"),
             "{text}"

@@ -358,6 +358,6 @@ async fn pull(out: &Output, registry: &Registry, id: &str, version: Option<&str>
             registry.contracts().get_version(id, version).await?.ok_or_else(missing)?.document
         }
     };
-    let text = yaml::of(&document)?;
+    let text = yaml::render(&document)?;
     out.print(&document, || text.trim_end().to_owned())
 }

@@ -1,5 +1,4 @@
-//! A contract as people write it: in YAML, its members in the order in which the standard's examples have them, whatever the order
-//! in which they were sent.
+//! Renders a contract as YAML, with its fields in the order of the standard's examples.
 
 use meshstore_api::model::numbers::placeholder;
 use meshstore_domain::yaml;
@@ -68,7 +67,7 @@ impl Serialize for Ordered<'_> {
 }
 
 /// The text of a contract file.
-pub(super) fn of(contract: &Value) -> Result<String, Failure> {
+pub(super) fn render(contract: &Value) -> Result<String, Failure> {
     placeholder::write_unquoted(contract, |contract| yaml::to_string(&Ordered(contract))).map_err(Failure::Failed)
 }
 
@@ -84,7 +83,7 @@ mod tests {
             "schema": [{"properties": [{"required": true, "name": "a", "tags": ["x: y", "- z", "1.0"]}], "name": "t"}],
             "version": "1.0.0", "id": "c", "apiVersion": "v3.1.0", "contractCreatedTs": "2026-01-01", "status": "yes",
         });
-        let text = of(&contract).unwrap();
+        let text = render(&contract).unwrap();
         let names: Vec<&str> = text
             .lines()
             .filter(|line| !line.starts_with([' ', '-']))

@@ -119,7 +119,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Parses a stored index. Errors: this program does not know its fields or its filter.
+    /// Parses a stored index. Errors: this release does not know its fields or its filter.
     pub(super) fn open(definition: Definition, texts: &[StoredText]) -> Result<Self> {
         let field = |field: &IndexedField| {
             Ok(SortPath { path: path::parse("field", field.name())?, descending: field.descending })

@@ -328,7 +328,7 @@ pub(super) struct Shapes {
 }
 
 impl Shapes {
-    /// The shapes from a record that was written at `revision`. Errors: this program does not know a step.
+    /// The shapes from a record that was written at `revision`. Errors: this release does not know a step.
     pub(super) fn open(current: u32, stored: Vec<StoredShape>, revision: u64) -> Result<Self> {
         let open = |shape: StoredShape| {
             let since = if shape.since == 0 { revision } else { shape.since };

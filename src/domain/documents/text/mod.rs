@@ -92,7 +92,7 @@ pub(super) fn normalize(location: &str, declared: &TextIndex, fields: usize) -> 
 }
 
 impl TextIndexer {
-    /// Opens a stored index. Errors: `InvalidArgument` if this program does not know its analysis or language.
+    /// Opens a stored index. Errors: `InvalidArgument` if this release does not know its analysis or language.
     pub(super) fn open(stored: &StoredText) -> Result<Self> {
         let language = Language::from_name(&stored.language).filter(|_| stored.analysis == analyzer::ANALYSIS);
         let unknown =

@@ -109,7 +109,7 @@ impl Definition {
         [Operation::DropScope { scope: self.entries_scope() }, Operation::Delete { key: self.progress_key() }]
     }
 
-    /// Whether this program knows all fields of the index.
+    /// Whether this release knows all fields of the index.
     pub(super) fn is_known(&self) -> bool {
         !self.by().is_empty()
     }

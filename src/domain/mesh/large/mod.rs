@@ -14,8 +14,8 @@
 //! overwritten, so storing and deleting messages involves no code for uploads, and costs nothing more. An upload that is neither
 //! open nor referred to by a message is garbage for ever, since only open uploads can be finished, and none is opened twice.
 //! [`Reclaim`] detects garbage by comparing counts that the core keeps, and deletes it in small transactions. A single
-//! transaction could not: 64 MiB with their keys are more than apply may hold in memory, and such a deletion would hold up
-//! everybody.
+//! transaction could not: 64 MiB with their keys are more than apply may hold in memory, and such a deletion would stall all
+//! other writes.
 
 mod assembly;
 mod reclaim;

@@ -58,7 +58,7 @@ impl Discards {
                 write.transaction.then.push(Operation::Add { key, delta, min: 0, max: i64::MAX });
                 continue;
             }
-            // A blind addition cannot wait for the commit.
+            // An interactive transaction cannot buffer `Add`, so it reads the counter and guards it.
             let record = view.record(&key)?;
             let sum = value(view, record.as_ref())?.saturating_add_signed(delta);
             write.guards.push(Compare::written_at(key.clone(), record.map_or(0, |record| record.mod_revision)));
@@ -75,18 +75,18 @@ fn value(view: &View, counter: Option<&Record>) -> Result<u64> {
 }
 
 /// The counters of a mailbox.
-pub(super) fn of(view: &View, mailbox: &str) -> Result<DiscardedMail> {
-    let read = |cause| value(view, view.record(&key(cause, mailbox))?.as_ref());
+pub(super) fn read(view: &View, mailbox: &str) -> Result<DiscardedMail> {
+    let counter = |cause| value(view, view.record(&key(cause, mailbox))?.as_ref());
     let mut discarded = DiscardedMail::default();
-    discarded.dropped = read(Cause::Dropped)?;
-    discarded.expired = read(Cause::Expired)?;
-    discarded.missed = read(Cause::Missed)?;
+    discarded.dropped = counter(Cause::Dropped)?;
+    discarded.expired = counter(Cause::Expired)?;
+    discarded.missed = counter(Cause::Missed)?;
     Ok(discarded)
 }
 
 /// The counters of all mailboxes together.
 pub(super) fn totals(view: &View) -> Result<DiscardedMail> {
-    of(view, ALL_MAILBOXES)
+    read(view, ALL_MAILBOXES)
 }
 
 /// For an erasure: deletes the counters of empty mailboxes, since they may be all that is left of a name.

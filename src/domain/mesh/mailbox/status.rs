@@ -48,7 +48,7 @@ pub fn report(view: &View, mailbox: &str, now: Now) -> Result<MailboxReport> {
     report.status = status(view, mailbox, now)?;
     report.blocked = view.queue_lengths(mailbox.as_bytes())?.of(INDEX_MESSAGE_BLOCKED);
     if !mailbox.is_empty() {
-        report.discarded = discarded::of(view, mailbox)?;
+        report.discarded = discarded::read(view, mailbox)?;
     }
     Ok(report)
 }

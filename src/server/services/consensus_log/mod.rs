@@ -22,7 +22,7 @@ use meshstore_domain::{
 use meshstore_node::Node;
 use tonic::Response;
 
-use super::handlers::{self, Answer};
+use super::handlers::{self, RpcResult};
 use crate::{
     execution::blocking,
     middleware::{
@@ -46,7 +46,7 @@ impl handlers::ConsensusLog for ConsensusLog {
     async fn append_to_raft(
         self: Arc<Self>,
         request: Request<v1::AppendToRaftRequest>,
-    ) -> Answer<v1::AppendToRaftResponse> {
+    ) -> RpcResult<v1::AppendToRaftResponse> {
         let (call, v1::AppendToRaftRequest { attempt, entry_json }) = Call::open(request).await?;
         let deadline = call.deadline;
         let fence = call.own_fence();
@@ -62,7 +62,7 @@ impl handlers::ConsensusLog for ConsensusLog {
         Ok(Response::new(v1::AppendToRaftResponse { revision, leader_id, term, index, ordinal }))
     }
 
-    async fn read_raft(self: Arc<Self>, request: Request<v1::ReadRaftRequest>) -> Answer<v1::ReadRaftResponse> {
+    async fn read_raft(self: Arc<Self>, request: Request<v1::ReadRaftRequest>) -> RpcResult<v1::ReadRaftResponse> {
         let (call, v1::ReadRaftRequest { first_index: first, last_index: last, limit }) = Call::open(request).await?;
         let indexes = Indexes { first, last };
         let limit = page_limit(limit)?;
@@ -70,12 +70,12 @@ impl handlers::ConsensusLog for ConsensusLog {
         Ok(Response::new(raft_part(self.node.id(), part, application_entry)))
     }
 
-    async fn append_entry(self: Arc<Self>, request: Request<v1::AppendEntryRequest>) -> Answer<v1::WriteResponse> {
+    async fn append_entry(self: Arc<Self>, request: Request<v1::AppendEntryRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::AppendEntryRequest { attempt, group, term, index, entry_json }) = Call::open(request).await?;
         call.write(&self.node, attempt, append(&group, LogEntry { term, index, entry_json })?).await
     }
 
-    async fn get_entry(self: Arc<Self>, request: Request<v1::GetEntryRequest>) -> Answer<v1::GetEntryResponse> {
+    async fn get_entry(self: Arc<Self>, request: Request<v1::GetEntryRequest>) -> RpcResult<v1::GetEntryResponse> {
         let (call, v1::GetEntryRequest { read, group, index, term }) = Call::open(request).await?;
         call.read(&self.node, read, None, |view| get(view, &group, index, term)).await
     }
@@ -83,7 +83,7 @@ impl handlers::ConsensusLog for ConsensusLog {
     async fn list_entries(
         self: Arc<Self>,
         request: Request<v1::ListEntriesRequest>,
-    ) -> Answer<v1::ListEntriesResponse> {
+    ) -> RpcResult<v1::ListEntriesResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::ListEntriesRequest { read, group, first_index: first, last_index: last, page } = request;
         let page = PageRequest::from(page);
@@ -91,7 +91,10 @@ impl handlers::ConsensusLog for ConsensusLog {
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
-    async fn delete_entries(self: Arc<Self>, request: Request<v1::DeleteEntriesRequest>) -> Answer<v1::WriteResponse> {
+    async fn delete_entries(
+        self: Arc<Self>,
+        request: Request<v1::DeleteEntriesRequest>,
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::DeleteEntriesRequest { attempt, group, first_index: first, last_index: last } = request;
         let mut write = delete(&group, first..=last)?;

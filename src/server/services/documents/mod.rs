@@ -30,7 +30,7 @@ use self::{
     query_stats::QueryStats,
 };
 use super::handlers::{
-    Answer, {self},
+    RpcResult, {self},
 };
 use crate::{
     execution::searches::Searches,
@@ -69,7 +69,7 @@ impl Broker {
 
 macro_rules! pass_to_handler {
     ($($name:ident($request:ident) -> $response:ident, $method:literal, $operation:expr;)*) => {$(
-        async fn $name(self: Arc<Self>, request: Request<latest::$request>) -> Answer<latest::$response> {
+        async fn $name(self: Arc<Self>, request: Request<latest::$request>) -> RpcResult<latest::$response> {
             let (handler, request) = self.handler(request, $operation).await?;
             Ok(Response::new(handler.$name(request).await?))
         }
@@ -82,7 +82,7 @@ impl handlers::Broker for Broker {
     async fn swap_collections(
         self: Arc<Self>,
         request: Request<v1::SwapCollectionsRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         // An older node would tell watchers that both collections were dropped.
         self.node.require(features::DATA_LAYER, call.deadline).await?;
@@ -93,14 +93,14 @@ impl handlers::Broker for Broker {
     async fn validate_collection(
         self: Arc<Self>,
         request: Request<v1::ValidateCollectionRequest>,
-    ) -> Answer<v1::ValidateCollectionResponse> {
+    ) -> RpcResult<v1::ValidateCollectionResponse> {
         let (call, actor, request) = open(request).await?;
         let v1::ValidateCollectionRequest { read: options, collection, behind, .. } = request;
         let validate = move |view: &View| read::misfits(view, &actor, &collection, &behind);
         Ok(Response::new(call.scan(&self.node, &self.searches, options, validate).await?.into()))
     }
 
-    async fn grant_access(self: Arc<Self>, request: Request<v1::GrantAccessRequest>) -> Answer<v1::WriteResponse> {
+    async fn grant_access(self: Arc<Self>, request: Request<v1::GrantAccessRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         let v1::GrantAccessRequest { attempt, collection, target_service: service, reason, ttl_ms, .. } = request;
         let permission = permission(request.permission)?;
@@ -111,14 +111,17 @@ impl handlers::Broker for Broker {
         call.change(&self.node, attempt, decide).await
     }
 
-    async fn revoke_access(self: Arc<Self>, request: Request<v1::RevokeAccessRequest>) -> Answer<v1::WriteResponse> {
+    async fn revoke_access(self: Arc<Self>, request: Request<v1::RevokeAccessRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         let v1::RevokeAccessRequest { attempt, collection, target_service, .. } = request;
         let decide = |view: &View| access::revoke_grant(view, &actor, &collection, &target_service);
         call.change(&self.node, attempt, decide).await
     }
 
-    async fn list_grants(self: Arc<Self>, request: Request<v1::ListGrantsRequest>) -> Answer<v1::ListGrantsResponse> {
+    async fn list_grants(
+        self: Arc<Self>,
+        request: Request<v1::ListGrantsRequest>,
+    ) -> RpcResult<v1::ListGrantsResponse> {
         let (call, actor, request) = open(request).await?;
         let page = PageRequest::from(request.page);
         let list = access::grants(&actor, &request.collection, &page)?;
@@ -128,7 +131,7 @@ impl handlers::Broker for Broker {
     async fn apply_manifest(
         self: Arc<Self>,
         request: Request<v1::ApplyManifestRequest>,
-    ) -> Answer<v1::ApplyManifestResponse> {
+    ) -> RpcResult<v1::ApplyManifestResponse> {
         let principal = request.head.principal().clone();
         let (mut call, request) = Call::open(request).await?;
         let v1::ApplyManifestRequest { attempt, service, manifest, strict, dry_run } = request;
@@ -145,7 +148,7 @@ impl handlers::Broker for Broker {
     async fn list_access_requests(
         self: Arc<Self>,
         request: Request<v1::ListAccessRequestsRequest>,
-    ) -> Answer<v1::ListAccessRequestsResponse> {
+    ) -> RpcResult<v1::ListAccessRequestsResponse> {
         let (call, actor, request) = open(request).await?;
         let page = PageRequest::from(request.page);
         let list = requests::requests(&actor, &request.owner, request.denied, &page)?;
@@ -155,7 +158,7 @@ impl handlers::Broker for Broker {
     async fn decide_access_request(
         self: Arc<Self>,
         request: Request<v1::DecideAccessRequestRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         let v1::DecideAccessRequestRequest {
             attempt,

@@ -13,16 +13,16 @@ use crate::{
         audit::{Subject, Summary},
         request::Request,
     },
-    services::handlers::Answer,
+    services::handlers::RpcResult,
 };
 
 impl Etcd {
     /// Runs a handler, and records its call.
-    pub(super) async fn audited<Q: AuditedRequest, F: Future<Output = Answer<Q::Response>>>(
+    pub(super) async fn audited<Q: AuditedRequest, F: Future<Output = RpcResult<Q::Response>>>(
         self: Arc<Self>,
         mut request: Request<Q>,
         handler: fn(Arc<Self>, Request<Q>) -> F,
-    ) -> Answer<Q::Response> {
+    ) -> RpcResult<Q::Response> {
         if !self.state.is_audited {
             return handler(self, request).await;
         }

@@ -35,7 +35,7 @@ use crate::{
         call::Call,
         request::Request,
     },
-    services::handlers::Answer,
+    services::handlers::RpcResult,
 };
 
 /// Takes the message out of a request.
@@ -57,7 +57,7 @@ fn grant_subject(user: &str, role: &str) -> Value {
 }
 
 impl Etcd {
-    pub(super) async fn auth_status(self: Arc<Self>, request: Request<Empty>) -> Answer<wire::AuthStatusResponse> {
+    pub(super) async fn auth_status(self: Arc<Self>, request: Request<Empty>) -> RpcResult<wire::AuthStatusResponse> {
         let (call, _) = Call::open(request).await?;
         let view = self.view(&call, false).await?;
         Ok(Response::new(wire::AuthStatusResponse {
@@ -67,12 +67,12 @@ impl Etcd {
         }))
     }
 
-    pub(super) async fn auth_enable(self: Arc<Self>, request: Request<Empty>) -> Answer<Done> {
+    pub(super) async fn auth_enable(self: Arc<Self>, request: Request<Empty>) -> RpcResult<Done> {
         let enable = |view: &View, _: &str| if self.state.has_tls { Ok(vec![]) } else { users::enable(view) };
         self.change_policy(request.map(drop), "enable-auth", json!({}), enable).await
     }
 
-    pub(super) async fn auth_disable(self: Arc<Self>, request: Request<Empty>) -> Answer<Done> {
+    pub(super) async fn auth_disable(self: Arc<Self>, request: Request<Empty>) -> RpcResult<Done> {
         let disable = |view: &View, _: &str| match self.state.has_tls {
             true => Err(Error::Refused("with [tls] in cluster.toml, authentication is always enabled".into())),
             false => users::disable(view),
@@ -80,7 +80,7 @@ impl Etcd {
         self.change_policy(request.map(drop), "disable-auth", json!({}), disable).await
     }
 
-    pub(super) async fn user_add(self: Arc<Self>, request: Request<wire::AuthUserAddRequest>) -> Answer<Done> {
+    pub(super) async fn user_add(self: Arc<Self>, request: Request<wire::AuthUserAddRequest>) -> RpcResult<Done> {
         let (request, wire::AuthUserAddRequest { name, password, options, hashed_password }) = split(request);
         let user = match options.unwrap_or_default().no_password {
             true => User { password: None },
@@ -95,14 +95,14 @@ impl Etcd {
     pub(super) async fn user_change_password(
         self: Arc<Self>,
         request: Request<wire::AuthUserChangePasswordRequest>,
-    ) -> Answer<Done> {
+    ) -> RpcResult<Done> {
         let (request, wire::AuthUserChangePasswordRequest { name, password, hashed_password }) = split(request);
         let password = self.new_password(&request, password, &hashed_password).await?;
         let subject = json!({ "user": name });
         self.change_policy(request, "put-user", subject, |view, _| users::change_password(view, &name, &password)).await
     }
 
-    pub(super) async fn user_delete(self: Arc<Self>, request: Request<AuthNameRequest>) -> Answer<Done> {
+    pub(super) async fn user_delete(self: Arc<Self>, request: Request<AuthNameRequest>) -> RpcResult<Done> {
         let (request, AuthNameRequest { name }) = split(request);
         self.change_policy(request, "delete-user", json!({ "user": name }), |view, _| users::delete(view, &name)).await
     }
@@ -110,7 +110,7 @@ impl Etcd {
     pub(super) async fn user_grant_role(
         self: Arc<Self>,
         request: Request<wire::AuthUserGrantRoleRequest>,
-    ) -> Answer<Done> {
+    ) -> RpcResult<Done> {
         let (request, wire::AuthUserGrantRoleRequest { user, role }) = split(request);
         let subject = grant_subject(&user, &role);
         self.change_policy(request, "grant-rule", subject, |view, author| users::grant_role(view, author, &user, &role))
@@ -120,13 +120,13 @@ impl Etcd {
     pub(super) async fn user_revoke_role(
         self: Arc<Self>,
         request: Request<wire::AuthUserRevokeRoleRequest>,
-    ) -> Answer<Done> {
+    ) -> RpcResult<Done> {
         let (request, wire::AuthUserRevokeRoleRequest { name, role }) = split(request);
         let subject = grant_subject(&name, &role);
         self.change_policy(request, "revoke-rule", subject, |view, _| users::revoke_role(view, &name, &role)).await
     }
 
-    pub(super) async fn user_get(self: Arc<Self>, request: Request<AuthNameRequest>) -> Answer<AuthRolesResponse> {
+    pub(super) async fn user_get(self: Arc<Self>, request: Request<AuthNameRequest>) -> RpcResult<AuthRolesResponse> {
         let (request, AuthNameRequest { name }) = split(request);
         let view = self.read_policy(request, |_, caller| caller == name).await?;
         Ok(Response::new(AuthRolesResponse {
@@ -135,19 +135,19 @@ impl Etcd {
         }))
     }
 
-    pub(super) async fn user_list(self: Arc<Self>, request: Request<Empty>) -> Answer<wire::AuthUsersResponse> {
+    pub(super) async fn user_list(self: Arc<Self>, request: Request<Empty>) -> RpcResult<wire::AuthUsersResponse> {
         let view = self.read_policy(request.map(drop), |_, _| false).await?;
         let users = policy::users::names(&view)?;
         Ok(Response::new(wire::AuthUsersResponse { header: self.header(view.revision()), users }))
     }
 
-    pub(super) async fn role_add(self: Arc<Self>, request: Request<AuthNameRequest>) -> Answer<Done> {
+    pub(super) async fn role_add(self: Arc<Self>, request: Request<AuthNameRequest>) -> RpcResult<Done> {
         let (request, AuthNameRequest { name }) = split(request);
         let subject = json!({ "role": roles::policy_name(&name) });
         self.change_policy(request, "put-role", subject, |view, _| roles::add(view, &name)).await
     }
 
-    pub(super) async fn role_delete(self: Arc<Self>, request: Request<AuthRoleRequest>) -> Answer<Done> {
+    pub(super) async fn role_delete(self: Arc<Self>, request: Request<AuthRoleRequest>) -> RpcResult<Done> {
         let (request, AuthRoleRequest { role }) = split(request);
         let subject = json!({ "role": roles::policy_name(&role) });
         self.change_policy(request, "delete-role", subject, |view, _| roles::delete(view, &role)).await
@@ -156,7 +156,7 @@ impl Etcd {
     pub(super) async fn role_grant_permission(
         self: Arc<Self>,
         request: Request<wire::AuthRoleGrantPermissionRequest>,
-    ) -> Answer<Done> {
+    ) -> RpcResult<Done> {
         let (request, wire::AuthRoleGrantPermissionRequest { name, perm }) = split(request);
         let rule = roles::rule_of(perm.as_ref())?;
         let subject = json!({ "role": roles::policy_name(&name), "granted": rule.to_string() });
@@ -166,7 +166,7 @@ impl Etcd {
     pub(super) async fn role_revoke_permission(
         self: Arc<Self>,
         request: Request<wire::AuthRoleRevokePermissionRequest>,
-    ) -> Answer<Done> {
+    ) -> RpcResult<Done> {
         let (request, wire::AuthRoleRevokePermissionRequest { role, key, range_end }) = split(request);
         let range = KeyRange::new(&key, &range_end);
         let subject = json!({ "role": roles::policy_name(&role), "revoked": range.to_string() });
@@ -176,7 +176,7 @@ impl Etcd {
     pub(super) async fn role_get(
         self: Arc<Self>,
         request: Request<AuthRoleRequest>,
-    ) -> Answer<wire::AuthRoleGetResponse> {
+    ) -> RpcResult<wire::AuthRoleGetResponse> {
         let (request, AuthRoleRequest { role }) = split(request);
         let is_own = |view: &View, caller: &str| users::roles(view, caller).is_ok_and(|own| own.contains(&role));
         let view = self.read_policy(request, is_own).await?;
@@ -184,7 +184,7 @@ impl Etcd {
         Ok(Response::new(wire::AuthRoleGetResponse { header: self.header(view.revision()), perm }))
     }
 
-    pub(super) async fn role_list(self: Arc<Self>, request: Request<Empty>) -> Answer<AuthRolesResponse> {
+    pub(super) async fn role_list(self: Arc<Self>, request: Request<Empty>) -> RpcResult<AuthRolesResponse> {
         let view = self.read_policy(request.map(drop), |_, _| false).await?;
         Ok(Response::new(AuthRolesResponse { header: self.header(view.revision()), roles: roles::names(&view)? }))
     }
@@ -214,7 +214,7 @@ impl Etcd {
         operation: &str,
         subject: Value,
         decide: impl Fn(&View, &str) -> Result<Vec<Operation>> + Sync,
-    ) -> Answer<Done> {
+    ) -> RpcResult<Done> {
         let entry =
             self.auditor.begin(&mut request, operation, true, |()| Subject::new("", "", &subject.to_string())).await?;
         let revision = self.propose_policy(request, &decide).await.map_err(Status::from);

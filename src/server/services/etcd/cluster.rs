@@ -20,7 +20,7 @@ use super::Etcd;
 use crate::{
     execution::{blocking, permissions::proposal_permit},
     middleware::{call::Call, request::Request},
-    services::handlers::Answer,
+    services::handlers::RpcResult,
 };
 
 fn change_context(call: Call) -> ChangeContext {
@@ -47,7 +47,7 @@ impl Etcd {
     pub(super) async fn member_list(
         self: Arc<Self>,
         request: Request<wire::MemberListRequest>,
-    ) -> Answer<MembersResponse> {
+    ) -> RpcResult<MembersResponse> {
         let (call, wire::MemberListRequest { linearizable }) = Call::open(request).await?;
         self.view(&call, !linearizable).await?;
         Ok(Response::new(self.members()?))
@@ -56,7 +56,7 @@ impl Etcd {
     pub(super) async fn member_add(
         self: Arc<Self>,
         request: Request<wire::MemberAddRequest>,
-    ) -> Answer<wire::MemberAddResponse> {
+    ) -> RpcResult<wire::MemberAddResponse> {
         let (call, wire::MemberAddRequest { peer_ur_ls, is_learner }) = Call::open(request).await?;
         let address = peer_address(&peer_ur_ls)?;
         if self.members()?.members.iter().any(|member| member.peer_ur_ls == peer_ur_ls) {
@@ -76,7 +76,7 @@ impl Etcd {
     pub(super) async fn member_remove(
         self: Arc<Self>,
         request: Request<wire::MemberRequest>,
-    ) -> Answer<MembersResponse> {
+    ) -> RpcResult<MembersResponse> {
         let (call, wire::MemberRequest { id }) = Call::open(request).await?;
         self.member(id)?.ok_or(Error::from(MEMBER_NOT_FOUND))?;
         self.node.remove_member(change_context(call), id).await?;
@@ -86,7 +86,7 @@ impl Etcd {
     pub(super) async fn member_update(
         self: Arc<Self>,
         request: Request<wire::MemberUpdateRequest>,
-    ) -> Answer<MembersResponse> {
+    ) -> RpcResult<MembersResponse> {
         let (call, wire::MemberUpdateRequest { id, peer_ur_ls }) = Call::open(request).await?;
         let to = NewAddresses { peer: Some(peer_address(&peer_ur_ls)?.into()), client: None };
         self.node.update_member(change_context(call), id, to).await?;
@@ -96,7 +96,7 @@ impl Etcd {
     pub(super) async fn member_promote(
         self: Arc<Self>,
         request: Request<wire::MemberRequest>,
-    ) -> Answer<MembersResponse> {
+    ) -> RpcResult<MembersResponse> {
         let (call, wire::MemberRequest { id }) = Call::open(request).await?;
         let member = self.member(id)?.ok_or(Error::from(MEMBER_NOT_FOUND))?;
         if !member.is_learner {
@@ -109,7 +109,10 @@ impl Etcd {
         Ok(Response::new(self.members()?))
     }
 
-    pub(super) async fn move_leader(self: Arc<Self>, request: Request<wire::MoveLeaderRequest>) -> Answer<wire::Done> {
+    pub(super) async fn move_leader(
+        self: Arc<Self>,
+        request: Request<wire::MoveLeaderRequest>,
+    ) -> RpcResult<wire::Done> {
         let (call, wire::MoveLeaderRequest { target_id }) = Call::open(request).await?;
         self.member(target_id)?.filter(|member| !member.is_learner).ok_or(Error::from(BAD_TRANSFEREE))?;
         self.node.transfer_leadership(change_context(call), target_id).await?;
@@ -118,7 +121,7 @@ impl Etcd {
     }
 
     /// Alarms end with their cause. So there is none to disarm, and the response to that lists none.
-    pub(super) async fn alarm(self: Arc<Self>, request: Request<wire::AlarmRequest>) -> Answer<wire::AlarmResponse> {
+    pub(super) async fn alarm(self: Arc<Self>, request: Request<wire::AlarmRequest>) -> RpcResult<wire::AlarmResponse> {
         let status = blocking(|| self.node.status(false));
         let to_alarm = |(kind, _): (AlarmType, _)| AlarmMember { member_id: status.node_id, alarm: kind.into() };
         let alarms = match request.message.action() {
@@ -129,7 +132,7 @@ impl Etcd {
         Ok(Response::new(wire::AlarmResponse { header: self.header(status.revision), alarms }))
     }
 
-    pub(super) async fn status(self: Arc<Self>, _: Request<wire::Empty>) -> Answer<wire::StatusResponse> {
+    pub(super) async fn status(self: Arc<Self>, _: Request<wire::Empty>) -> RpcResult<wire::StatusResponse> {
         let status = blocking(|| self.node.status(false));
         let bytes = status.keyspaces.iter().map(|(_, _, bytes)| bytes).sum::<u64>().cast_signed();
         Ok(Response::new(wire::StatusResponse {
@@ -150,7 +153,7 @@ impl Etcd {
     }
 
     /// A node compacts its files by itself, so there is nothing to do.
-    pub(super) async fn defragment(self: Arc<Self>, _: Request<wire::Empty>) -> Answer<wire::Done> {
+    pub(super) async fn defragment(self: Arc<Self>, _: Request<wire::Empty>) -> RpcResult<wire::Done> {
         Ok(Response::new(wire::Done::default()))
     }
 

@@ -26,21 +26,21 @@ use super::{Etcd, transaction::WatchHistory};
 use crate::{
     execution::{Decision, DependsOn, blocking, change},
     middleware::{call::Call, request::Request},
-    services::handlers::Answer,
+    services::handlers::RpcResult,
 };
 
 /// How often a physical compaction checks whether the changes are dropped.
 const TRIM_POLL: Duration = Duration::from_millis(100);
 
 impl Etcd {
-    pub(super) async fn range(self: Arc<Self>, request: Request<wire::RangeRequest>) -> Answer<wire::RangeResponse> {
+    pub(super) async fn range(self: Arc<Self>, request: Request<wire::RangeRequest>) -> RpcResult<wire::RangeResponse> {
         let accepts_chunks = request.head.accepts_chunks;
         let (call, request) = Call::open(request).await?;
         range::check(&request)?;
         Ok(Response::new(self.read_range(&call, &request, accepts_chunks).await?))
     }
 
-    pub(super) async fn put(self: Arc<Self>, request: Request<wire::PutRequest>) -> Answer<wire::PutResponse> {
+    pub(super) async fn put(self: Arc<Self>, request: Request<wire::PutRequest>) -> RpcResult<wire::PutResponse> {
         let (call, put) = Call::open(request).await?;
         Ok(Response::new(self.put_key(call, put).await?))
     }
@@ -48,7 +48,7 @@ impl Etcd {
     pub(super) async fn delete_range(
         self: Arc<Self>,
         request: Request<wire::DeleteRangeRequest>,
-    ) -> Answer<wire::DeleteRangeResponse> {
+    ) -> RpcResult<wire::DeleteRangeResponse> {
         let (call, delete) = Call::open(request).await?;
         match self.transact_one(call, delete.into()).await? {
             (header, Some(response_op::Response::ResponseDeleteRange(deleted))) => {
@@ -58,12 +58,12 @@ impl Etcd {
         }
     }
 
-    pub(super) async fn txn(self: Arc<Self>, request: Request<TxnRequest>) -> Answer<TxnResponse> {
+    pub(super) async fn txn(self: Arc<Self>, request: Request<TxnRequest>) -> RpcResult<TxnResponse> {
         let (call, txn) = Call::open(request).await?;
         Ok(Response::new(self.transact(call, &txn).await?))
     }
 
-    pub(super) async fn compact(self: Arc<Self>, request: Request<wire::CompactionRequest>) -> Answer<wire::Done> {
+    pub(super) async fn compact(self: Arc<Self>, request: Request<wire::CompactionRequest>) -> RpcResult<wire::Done> {
         let (call, wire::CompactionRequest { revision, physical }) = Call::open(request).await?;
         let deadline = call.deadline;
         let decide = |view: &View| Ok(Decision { write: Some(history::compact(view, revision)?), found: () });
@@ -77,7 +77,7 @@ impl Etcd {
         Ok(Response::new(wire::Done { header: self.header(done.revision) }))
     }
 
-    pub(super) async fn import(self: Arc<Self>, request: Request<wire::ImportRequest>) -> Answer<wire::Done> {
+    pub(super) async fn import(self: Arc<Self>, request: Request<wire::ImportRequest>) -> RpcResult<wire::Done> {
         let (mut call, request) = Call::open(request).await?;
         // Such a jump looks like a restore to all clients of the cluster, and ends their watches.
         if request.revision.cast_unsigned().saturating_sub(self.node.revision()) >= EPOCH_GAP / 2 {
@@ -92,7 +92,10 @@ impl Etcd {
         Ok(Response::new(wire::Done { header: self.header(done.revision) }))
     }
 
-    pub(super) async fn hash(self: Arc<Self>, request: Request<wire::HashKvRequest>) -> Answer<wire::HashKvResponse> {
+    pub(super) async fn hash(
+        self: Arc<Self>,
+        request: Request<wire::HashKvRequest>,
+    ) -> RpcResult<wire::HashKvResponse> {
         let (call, wire::HashKvRequest { revision }) = Call::open(request).await?;
         let view = self.view(&call, revision <= 0).await?;
         let hash = blocking(|| range::hash(Keys::new(&view)?, &WatchHistory(&self.node), revision))?;

@@ -19,7 +19,7 @@ use super::Etcd;
 use crate::{
     execution::{self, Decision, blocking},
     middleware::{call::Call, request::Request},
-    services::{handlers::Answer, lease::operations},
+    services::{handlers::RpcResult, lease::operations},
 };
 
 /// etcd grants no shorter lease, in seconds.
@@ -33,7 +33,7 @@ impl Etcd {
     pub(super) async fn grant(
         self: Arc<Self>,
         request: Request<wire::LeaseGrantRequest>,
-    ) -> Answer<wire::LeaseGrantResponse> {
+    ) -> RpcResult<wire::LeaseGrantResponse> {
         let (call, wire::LeaseGrantRequest { ttl, id }) = Call::open(request).await?;
         let ttl = ttl.max(MIN_TTL_S);
         if ttl.cast_unsigned() > limits::ETCD_LEASE_TTL_MAX_S {
@@ -49,7 +49,7 @@ impl Etcd {
         Ok(Response::new(wire::LeaseGrantResponse { header: self.header(revision), id: id.cast_signed(), ttl }))
     }
 
-    pub(super) async fn revoke(self: Arc<Self>, request: Request<wire::LeaseRevokeRequest>) -> Answer<wire::Done> {
+    pub(super) async fn revoke(self: Arc<Self>, request: Request<wire::LeaseRevokeRequest>) -> RpcResult<wire::Done> {
         let (call, wire::LeaseRevokeRequest { id }) = Call::open(request).await?;
         let decide = |view: &View| match id {
             0 => Err(LEASE_NOT_FOUND.into()),
@@ -63,7 +63,7 @@ impl Etcd {
     pub(super) async fn keep_alive(
         self: Arc<Self>,
         request: Request<wire::LeaseKeepAliveRequest>,
-    ) -> Answer<wire::LeaseKeepAliveResponse> {
+    ) -> RpcResult<wire::LeaseKeepAliveResponse> {
         let (call, wire::LeaseKeepAliveRequest { id }) = Call::open(request).await?;
         let renewal = operations::keep_alive(self.node.as_ref(), call.caller(None)?, &[id.cast_unsigned()]).await;
         let (revision, ttl) = match renewal {
@@ -78,7 +78,7 @@ impl Etcd {
     pub(super) async fn time_to_live(
         self: Arc<Self>,
         request: Request<wire::LeaseTimeToLiveRequest>,
-    ) -> Answer<wire::LeaseTimeToLiveResponse> {
+    ) -> RpcResult<wire::LeaseTimeToLiveResponse> {
         let (call, wire::LeaseTimeToLiveRequest { id, keys }) = Call::open(request).await?;
         let view = self.view(&call, false).await?;
         let header = self.header(view.revision());
@@ -98,7 +98,7 @@ impl Etcd {
         Ok(Response::new(response))
     }
 
-    pub(super) async fn leases(self: Arc<Self>, request: Request<wire::Empty>) -> Answer<wire::LeaseLeasesResponse> {
+    pub(super) async fn leases(self: Arc<Self>, request: Request<wire::Empty>) -> RpcResult<wire::LeaseLeasesResponse> {
         let (call, _) = Call::open(request).await?;
         let view = self.view(&call, false).await?;
         let is_restricted = call.permit.as_ref().is_some_and(|permit| !permit.administers(Surface::Leases));

@@ -27,7 +27,7 @@ use crate::{
         load_limits::Part,
         request::Request,
     },
-    services::handlers::Answer,
+    services::handlers::RpcResult,
 };
 
 /// The header with the encoded length of all chunks, for an edge that puts a large response together from them. To such an edge
@@ -37,7 +37,7 @@ pub(crate) const RANGE_BYTES: &str = "x-meshstore-range-bytes";
 type Responses = BoxStream<'static, Result<RangeStreamResponse, Status>>;
 
 impl Etcd {
-    pub(super) async fn range_stream(self: Arc<Self>, mut request: Request<RangeRequest>) -> Answer<Responses> {
+    pub(super) async fn range_stream(self: Arc<Self>, mut request: Request<RangeRequest>) -> RpcResult<Responses> {
         if !self.state.is_audited {
             return self.open_range_stream(request).await;
         }
@@ -51,7 +51,7 @@ impl Etcd {
         Chunks::new(view, request, header(&self.node, view.revision()), self.state.counts.clone())
     }
 
-    async fn open_range_stream(&self, request: Request<RangeRequest>) -> Answer<Responses> {
+    async fn open_range_stream(&self, request: Request<RangeRequest>) -> RpcResult<Responses> {
         let needs_length = request.head.accepts_chunks;
         let (call, request) = Call::open(request).await?;
         range::check(&request)?;

@@ -18,7 +18,7 @@ use tonic::{Response, Status};
 use super::Etcd;
 use crate::{
     middleware::{call::Call, request::Request},
-    services::handlers::Answer,
+    services::handlers::RpcResult,
 };
 
 /// etcdctl takes a file for complete if it has the length of whole sectors and a SHA-256.
@@ -29,7 +29,7 @@ impl Etcd {
     pub(super) async fn snapshot(
         self: Arc<Self>,
         request: Request<Empty>,
-    ) -> Answer<BoxStream<'static, Result<SnapshotResponse, Status>>> {
+    ) -> RpcResult<BoxStream<'static, Result<SnapshotResponse, Status>>> {
         let (call, _) = Call::open(request).await?;
         self.node.check_unencrypted_backups()?;
         let outgoing = self.node.backup(ReadMode::Linearizable, call.deadline).await?;

@@ -40,7 +40,7 @@ use crate::{
         request::Request,
     },
     protocol::encoded::{Encoded, framed_beginning},
-    services::{handlers::Answer, watch::Reader},
+    services::{handlers::RpcResult, watch::Reader},
 };
 
 /// How often an idle watch that has asked for it gets a progress notification.
@@ -54,7 +54,7 @@ impl Etcd {
     pub(super) async fn watch(
         self: Arc<Self>,
         request: Request<Streaming<WatchRequest>>,
-    ) -> Answer<BoxStream<'static, Result<WatchResponse, Status>>> {
+    ) -> RpcResult<BoxStream<'static, Result<WatchResponse, Status>>> {
         let principal = request.head.principal().clone();
         let credentials = request.head.origin.credentials.clone();
         let (call, requests) = Call::open(request).await?;

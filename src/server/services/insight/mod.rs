@@ -33,7 +33,7 @@ use tonic::Response;
 use super::{
     documents::{actor::open, operations, query_stats::QueryStats},
     handlers::{
-        Answer, {self},
+        RpcResult, {self},
     },
 };
 use crate::{
@@ -142,7 +142,7 @@ impl handlers::Insight for Insight {
     async fn show_queries(
         self: Arc<Self>,
         request: Request<v1::ShowQueriesRequest>,
-    ) -> Answer<v1::ShowQueriesResponse> {
+    ) -> RpcResult<v1::ShowQueriesResponse> {
         let (_, actor, request) = open(request).await?;
         let view = self.node.local_view()?;
         let owner = request.owner;
@@ -153,7 +153,7 @@ impl handlers::Insight for Insight {
         Ok(Response::new(v1::ShowQueriesResponse::new(self.node.id(), snapshot)))
     }
 
-    async fn list_sizes(self: Arc<Self>, request: Request<v1::ListSizesRequest>) -> Answer<v1::ListSizesResponse> {
+    async fn list_sizes(self: Arc<Self>, request: Request<v1::ListSizesRequest>) -> RpcResult<v1::ListSizesResponse> {
         let (call, actor, request) = open(request).await?;
         let page_request = PageRequest::from(request.page);
         Ok(Response::new(self.sizes(&call, &actor, request.read, &request.owner, &page_request).await?.into()))
@@ -162,7 +162,7 @@ impl handlers::Insight for Insight {
     async fn set_document_retention(
         self: Arc<Self>,
         request: Request<latest::SetDocumentRetentionRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         let mask = UpdateMask(request.update_mask.clone());
         let request = v1::SetDocumentRetentionRequest::from(request);
@@ -178,7 +178,7 @@ impl handlers::Insight for Insight {
     async fn clear_document_retention(
         self: Arc<Self>,
         request: Request<v1::ClearDocumentRetentionRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         let decide = |view: &View| retention::clear(view, &actor, &request.collection);
         call.change(&self.node, request.attempt, decide).await
@@ -187,7 +187,7 @@ impl handlers::Insight for Insight {
     async fn show_document_retention(
         self: Arc<Self>,
         request: Request<v1::ShowDocumentRetentionRequest>,
-    ) -> Answer<v1::ShowDocumentRetentionResponse> {
+    ) -> RpcResult<v1::ShowDocumentRetentionResponse> {
         let (call, actor, request) = open(request).await?;
         let show = |view: &View| retention::show(view, &actor, &request.collection);
         call.read(&self.node, request.read, None, show).await
@@ -196,7 +196,7 @@ impl handlers::Insight for Insight {
     async fn list_archives(
         self: Arc<Self>,
         request: Request<v1::ListArchivesRequest>,
-    ) -> Answer<v1::ListArchivesResponse> {
+    ) -> RpcResult<v1::ListArchivesResponse> {
         let (_, actor, request) = open(request).await?;
         let (view, header) = self.local_view()?;
         let (cluster, collection) = self.authorise_archives(&view, &actor, &request.collection, &request.cluster)?;
@@ -208,7 +208,7 @@ impl handlers::Insight for Insight {
     async fn read_archive(
         self: Arc<Self>,
         request: Request<v1::ReadArchiveRequest>,
-    ) -> Answer<v1::ReadArchiveResponse> {
+    ) -> RpcResult<v1::ReadArchiveResponse> {
         let (_, actor, request) = open(request).await?;
         let (view, header) = self.local_view()?;
         let (cluster, collection) = self.authorise_archives(&view, &actor, &request.collection, &request.cluster)?;

@@ -11,7 +11,7 @@ use crate::{
         audit::{Audited, Subject, Summary, audited},
         request::Request,
     },
-    services::handlers::{self, Answer},
+    services::handlers::{self, RpcResult},
 };
 
 /// A request that may concern etcd's keys.

@@ -20,7 +20,7 @@ use meshstore_node::Node;
 use tonic::Response;
 
 pub use self::handler::Handler;
-use super::handlers::{self, Answer};
+use super::handlers::{self, RpcResult};
 use crate::{
     execution::{searches::Searches, transactions::Transactions},
     middleware::{call::Call, request::Request},
@@ -42,7 +42,7 @@ impl Storage {
 macro_rules! implement_service {
     ($($kind:ident $name:ident($request:ident) -> $response:ident, $path:literal;)*) => {
         impl handlers::Storage for Storage {$(
-            async fn $name(self: Arc<Self>, request: Request<v1::$request>) -> Answer<v1::$response> {
+            async fn $name(self: Arc<Self>, request: Request<v1::$request>) -> RpcResult<v1::$response> {
                 let (call, request) = Call::open(request).await?;
                 Ok(Response::new(Handler::new(&self, call).$name(request).await?))
             }

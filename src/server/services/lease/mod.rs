@@ -16,7 +16,7 @@ use meshstore_domain::{lease, lease_keys, presence::last_presence};
 use meshstore_node::Node;
 use tonic::Response;
 
-use super::handlers::{self, Answer};
+use super::handlers::{self, RpcResult};
 use crate::middleware::{call::Call, request::Request};
 
 /// The `Lease` service.
@@ -31,7 +31,7 @@ impl Lease {
 }
 
 impl handlers::Lease for Lease {
-    async fn grant(self: Arc<Self>, request: Request<v1::GrantLeaseRequest>) -> Answer<v1::GrantLeaseResponse> {
+    async fn grant(self: Arc<Self>, request: Request<v1::GrantLeaseRequest>) -> RpcResult<v1::GrantLeaseResponse> {
         let (call, v1::GrantLeaseRequest { attempt, ttl_ms, id }) = Call::open(request).await?;
         let id = Some(id).filter(|id| *id > 0);
         let random = || self.node.id_parts().1;
@@ -39,18 +39,18 @@ impl handlers::Lease for Lease {
         Ok(Response::new(v1::GrantLeaseResponse { revision, leader_id: self.node.id(), id }))
     }
 
-    async fn keep_alive(self: Arc<Self>, request: Request<v1::KeepAliveRequest>) -> Answer<v1::KeepAliveResponse> {
+    async fn keep_alive(self: Arc<Self>, request: Request<v1::KeepAliveRequest>) -> RpcResult<v1::KeepAliveResponse> {
         let (call, v1::KeepAliveRequest { ids }) = Call::open(request).await?;
         let (revision, renewal) = operations::keep_alive(self.node.as_ref(), call.caller(None)?, &ids).await?;
         Ok(Response::new(v1::KeepAliveResponse { revision, leader_id: self.node.id(), ..renewal.into() }))
     }
 
-    async fn revoke(self: Arc<Self>, request: Request<v1::RevokeLeaseRequest>) -> Answer<v1::WriteResponse> {
+    async fn revoke(self: Arc<Self>, request: Request<v1::RevokeLeaseRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::RevokeLeaseRequest { attempt, id }) = Call::open(request).await?;
         call.change(&self.node, attempt, |view| last_presence::revoke(view, id)).await
     }
 
-    async fn show(self: Arc<Self>, request: Request<v1::ShowLeaseRequest>) -> Answer<v1::ShowLeaseResponse> {
+    async fn show(self: Arc<Self>, request: Request<v1::ShowLeaseRequest>) -> RpcResult<v1::ShowLeaseResponse> {
         let (call, v1::ShowLeaseRequest { read, id }) = Call::open(request).await?;
         let permit = call.permit.clone();
         let show = |view: &View| {
@@ -63,7 +63,7 @@ impl handlers::Lease for Lease {
         call.read(&self.node, read, None, show).await
     }
 
-    async fn list(self: Arc<Self>, request: Request<v1::ListLeasesRequest>) -> Answer<v1::ListLeasesResponse> {
+    async fn list(self: Arc<Self>, request: Request<v1::ListLeasesRequest>) -> RpcResult<v1::ListLeasesResponse> {
         let (call, v1::ListLeasesRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = lease::list(&page)?;

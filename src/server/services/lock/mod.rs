@@ -12,7 +12,7 @@ use meshstore_domain::lock::{self, Claim};
 use meshstore_node::Node;
 use tonic::Response;
 
-use super::handlers::{self, Answer};
+use super::handlers::{self, RpcResult};
 use crate::middleware::{call::Call, request::Request};
 
 /// The `Lock` service.
@@ -27,7 +27,7 @@ impl Lock {
 }
 
 impl handlers::Lock for Lock {
-    async fn acquire(self: Arc<Self>, request: Request<v1::AcquireLockRequest>) -> Answer<v1::AcquireLockResponse> {
+    async fn acquire(self: Arc<Self>, request: Request<v1::AcquireLockRequest>) -> RpcResult<v1::AcquireLockResponse> {
         let (call, v1::AcquireLockRequest { name, lease, value, only_if_free }) = Call::open(request).await?;
         let claim = Claim { name, lease, value, only_if_free };
         let (revision, token) = operations::acquire(&self.node, call.caller(None)?, &claim).await?;
@@ -36,17 +36,17 @@ impl handlers::Lock for Lock {
         Ok(Response::new(v1::AcquireLockResponse { revision, node_id, token }))
     }
 
-    async fn release(self: Arc<Self>, request: Request<v1::ReleaseLockRequest>) -> Answer<v1::WriteResponse> {
+    async fn release(self: Arc<Self>, request: Request<v1::ReleaseLockRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ReleaseLockRequest { attempt, name, lease, end_lease }) = Call::open(request).await?;
         call.change(&self.node, attempt, |view| lock::release(view, &name, lease, end_lease)).await
     }
 
-    async fn show(self: Arc<Self>, request: Request<v1::ShowLockRequest>) -> Answer<v1::ShowLockResponse> {
+    async fn show(self: Arc<Self>, request: Request<v1::ShowLockRequest>) -> RpcResult<v1::ShowLockResponse> {
         let (call, v1::ShowLockRequest { read, name }) = Call::open(request).await?;
         call.read(&self.node, read, None, |view| lock::show(view, &name)).await
     }
 
-    async fn observe(self: Arc<Self>, request: Request<v1::ObserveLockRequest>) -> Answer<v1::ShowLockResponse> {
+    async fn observe(self: Arc<Self>, request: Request<v1::ObserveLockRequest>) -> RpcResult<v1::ShowLockResponse> {
         let (call, v1::ObserveLockRequest { read, name, known_token }) = Call::open(request).await?;
 
         let (status, stamp) =

@@ -44,7 +44,7 @@ use tokio::time::Instant;
 use tonic::Response;
 
 use self::{operations::MailRequest, receive::Received, request::RequestCall, routing::MeshCache};
-use super::handlers::{self, Answer};
+use super::handlers::{self, RpcResult};
 use crate::{
     execution::{blocking, searches::Searches, transactions::Target},
     middleware::{
@@ -110,7 +110,7 @@ fn trace_of<T>(request: &Request<T>) -> Option<TraceContext> {
 }
 
 impl handlers::Mailbox for Mailbox {
-    async fn send(self: Arc<Self>, request: Request<v1::SendRequest>) -> Answer<v1::SendResponse> {
+    async fn send(self: Arc<Self>, request: Request<v1::SendRequest>) -> RpcResult<v1::SendResponse> {
         let trace = trace_of(&request);
         let (call, v1::SendRequest { attempt, messages }) = Call::open(request).await?;
         let mail = messages.into_iter().map(|message| OutgoingMessage::try_from(message).map(Mail::from));
@@ -120,7 +120,7 @@ impl handlers::Mailbox for Mailbox {
         Ok(Response::new(v1::SendResponse { revision, leader_id: self.node.id(), sent }))
     }
 
-    async fn receive(self: Arc<Self>, request: Request<v1::ReceiveRequest>) -> Answer<latest::ReceiveResponse> {
+    async fn receive(self: Arc<Self>, request: Request<v1::ReceiveRequest>) -> RpcResult<latest::ReceiveResponse> {
         let (call, request) = Call::open(request).await?;
         let request = Receive { max_messages: request.max_messages.max(1), ..request.into() };
         let Received { revision, mail, .. } = receive::receive(&self.node, call.caller(None)?, &request, None).await?;
@@ -131,7 +131,7 @@ impl handlers::Mailbox for Mailbox {
         }))
     }
 
-    async fn ack(self: Arc<Self>, request: Request<v1::AckRequest>) -> Answer<v1::AckResponse> {
+    async fn ack(self: Arc<Self>, request: Request<v1::AckRequest>) -> RpcResult<v1::AckResponse> {
         let trace = trace_of(&request);
         let (call, mut request) = Call::open(request).await?;
         let attempt = request.attempt.take();
@@ -142,7 +142,7 @@ impl handlers::Mailbox for Mailbox {
         Ok(Response::new(v1::AckResponse { revision, leader_id: self.node.id(), succeeded, sent }))
     }
 
-    async fn commit(self: Arc<Self>, request: Request<v1::CommitMailRequest>) -> Answer<v1::CommitMailResponse> {
+    async fn commit(self: Arc<Self>, request: Request<v1::CommitMailRequest>) -> RpcResult<v1::CommitMailResponse> {
         let trace = trace_of(&request);
         let (call, mut request) = Call::open(request).await?;
         if call.is_in_transaction() && !request.claims.is_empty() {
@@ -162,7 +162,7 @@ impl handlers::Mailbox for Mailbox {
         Ok(Response::new(v1::CommitMailResponse { revision, leader_id: self.node.id(), succeeded, receipts }))
     }
 
-    async fn consume(self: Arc<Self>, request: Request<v1::ConsumeRequest>) -> Answer<latest::ConsumeResponse> {
+    async fn consume(self: Arc<Self>, request: Request<v1::ConsumeRequest>) -> RpcResult<latest::ConsumeResponse> {
         let (call, v1::ConsumeRequest { mailbox, acknowledge, max_messages, wait_ms, claim_ms, lease, request_id }) =
             Call::open(request).await?;
         let claims = Claims::new(mailbox.clone(), list::convert(acknowledge))?;
@@ -174,13 +174,13 @@ impl handlers::Mailbox for Mailbox {
         Ok(Response::new(latest::ConsumeResponse { revision, leader_id: self.node.id(), deliveries, lost }))
     }
 
-    async fn release(self: Arc<Self>, request: Request<v1::ReleaseClaimsRequest>) -> Answer<v1::WriteResponse> {
+    async fn release(self: Arc<Self>, request: Request<v1::ReleaseClaimsRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ReleaseClaimsRequest { mailbox, claims, request_id }) = Call::open(request).await?;
         let claims = Claims::new(mailbox, list::convert(claims))?;
         Ok(write_response(&self.node, receive::release(&self.node, call.caller(None)?, &claims, request_id).await?))
     }
 
-    async fn route(self: Arc<Self>, request: Request<v1::RouteMailRequest>) -> Answer<v1::RouteMailResponse> {
+    async fn route(self: Arc<Self>, request: Request<v1::RouteMailRequest>) -> RpcResult<v1::RouteMailResponse> {
         let (call, v1::RouteMailRequest { mailbox, claims, include_ready }) = Call::open(request).await?;
         let route = Route { claims: Claims::new(mailbox, list::convert(claims))?, include_ready };
         let done = routing::route(&self.node, &self.meshes, call.caller(None)?, &route).await?;
@@ -191,7 +191,10 @@ impl handlers::Mailbox for Mailbox {
         }))
     }
 
-    async fn request(self: Arc<Self>, request: Request<v1::RequestReplyRequest>) -> Answer<v1::RequestReplyResponse> {
+    async fn request(
+        self: Arc<Self>,
+        request: Request<v1::RequestReplyRequest>,
+    ) -> RpcResult<v1::RequestReplyResponse> {
         use v1::request_reply_response::State;
         let trace = trace_of(&request);
         let (call, v1::RequestReplyRequest { request_id, from, to, service, mesh, content, timeout_ms }) =
@@ -216,7 +219,7 @@ impl handlers::Mailbox for Mailbox {
         }))
     }
 
-    async fn purge(self: Arc<Self>, request: Request<v1::PurgeMailboxRequest>) -> Answer<v1::PurgeMailboxResponse> {
+    async fn purge(self: Arc<Self>, request: Request<v1::PurgeMailboxRequest>) -> RpcResult<v1::PurgeMailboxResponse> {
         let (call, v1::PurgeMailboxRequest { attempt, mailbox, until_revision, dead_letters_only }) =
             Call::open(request).await?;
         let purge = Purge { mailbox, until_revision, dead_letters_only };
@@ -225,13 +228,13 @@ impl handlers::Mailbox for Mailbox {
         Ok(Response::new(v1::PurgeMailboxResponse { revision, leader_id: self.node.id(), count, until_revision }))
     }
 
-    async fn subscribe(self: Arc<Self>, request: Request<v1::SubscribeRequest>) -> Answer<v1::WriteResponse> {
+    async fn subscribe(self: Arc<Self>, request: Request<v1::SubscribeRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::SubscribeRequest { attempt, subscription }) = Call::open(request).await?;
         let subscription = required("subscription", subscription)?.into();
         Ok(write_response(&self.node, operations::subscribe(&self.node, call.caller(attempt)?, &subscription).await?))
     }
 
-    async fn unsubscribe(self: Arc<Self>, request: Request<v1::UnsubscribeRequest>) -> Answer<v1::WriteResponse> {
+    async fn unsubscribe(self: Arc<Self>, request: Request<v1::UnsubscribeRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::UnsubscribeRequest { attempt, mailbox, subject }) = Call::open(request).await?;
         call.write(&self.node, attempt, subscriptions::unsubscribe(&mailbox, &subject)?).await
     }
@@ -239,14 +242,14 @@ impl handlers::Mailbox for Mailbox {
     async fn list_subscriptions(
         self: Arc<Self>,
         request: Request<v1::ListSubscriptionsRequest>,
-    ) -> Answer<v1::ListSubscriptionsResponse> {
+    ) -> RpcResult<v1::ListSubscriptionsResponse> {
         let (call, v1::ListSubscriptionsRequest { read, mailbox, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = subscriptions::list(&mailbox, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
-    async fn nack(self: Arc<Self>, request: Request<v1::NackRequest>) -> Answer<v1::WriteResponse> {
+    async fn nack(self: Arc<Self>, request: Request<v1::NackRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::NackRequest { attempt, mailbox, claims, delay_ms, dead_letter, reason }) =
             Call::open(request).await?;
         let claims = Claims::new(mailbox, list::convert(claims))?;
@@ -254,7 +257,7 @@ impl handlers::Mailbox for Mailbox {
         Ok(write_response(&self.node, operations::nack(&self.node, call.caller(attempt)?, &claims, &nack).await?))
     }
 
-    async fn extend(self: Arc<Self>, request: Request<v1::ExtendRequest>) -> Answer<v1::WriteResponse> {
+    async fn extend(self: Arc<Self>, request: Request<v1::ExtendRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ExtendRequest { attempt, mailbox, claims, claim_ms }) = Call::open(request).await?;
         let claims = Claims::new(mailbox, list::convert(claims))?;
         Ok(write_response(&self.node, operations::extend(&self.node, call.caller(attempt)?, &claims, claim_ms).await?))
@@ -263,14 +266,14 @@ impl handlers::Mailbox for Mailbox {
     async fn list_dead_letters(
         self: Arc<Self>,
         request: Request<v1::ListDeadLettersRequest>,
-    ) -> Answer<latest::ListDeadLettersResponse> {
+    ) -> RpcResult<latest::ListDeadLettersResponse> {
         let (call, v1::ListDeadLettersRequest { read, mailbox, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = dead_letters::list(mailbox, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read_mail(view)).await
     }
 
-    async fn redrive(self: Arc<Self>, request: Request<v1::RedriveRequest>) -> Answer<v1::RedriveResponse> {
+    async fn redrive(self: Arc<Self>, request: Request<v1::RedriveRequest>) -> RpcResult<v1::RedriveResponse> {
         let (call, v1::RedriveRequest { attempt, mailbox, ids }) = Call::open(request).await?;
         let (revision, count) = operations::redrive(&self.node, call.caller(attempt)?, &mailbox, &ids).await?;
         Ok(Response::new(v1::RedriveResponse { revision, leader_id: self.node.id(), count }))
@@ -279,7 +282,7 @@ impl handlers::Mailbox for Mailbox {
     async fn configure(
         self: Arc<Self>,
         request: Request<latest::ConfigureMailboxRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, latest::ConfigureMailboxRequest { attempt, mailbox, settings, update_mask }) =
             Call::open(request).await?;
         let settings = required("settings", settings)?.try_into()?;
@@ -288,7 +291,7 @@ impl handlers::Mailbox for Mailbox {
         Ok(write_response(&self.node, revision))
     }
 
-    async fn show(self: Arc<Self>, request: Request<v1::ShowMailboxRequest>) -> Answer<latest::ShowMailboxResponse> {
+    async fn show(self: Arc<Self>, request: Request<v1::ShowMailboxRequest>) -> RpcResult<latest::ShowMailboxResponse> {
         let (call, v1::ShowMailboxRequest { read, mailbox }) = Call::open(request).await?;
         let node = Arc::clone(&self.node);
         let show = move |view: &View| {
@@ -302,7 +305,7 @@ impl handlers::Mailbox for Mailbox {
     async fn list(
         self: Arc<Self>,
         request: Request<v1::ListMailboxesRequest>,
-    ) -> Answer<latest::ListMailboxesResponse> {
+    ) -> RpcResult<latest::ListMailboxesResponse> {
         let (call, v1::ListMailboxesRequest { read, prefix, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = status::list(&prefix, &page)?;
@@ -316,7 +319,7 @@ impl handlers::Mailbox for Mailbox {
     async fn count(
         self: Arc<Self>,
         request: Request<v1::CountMailboxesRequest>,
-    ) -> Answer<latest::CountMailboxesResponse> {
+    ) -> RpcResult<latest::CountMailboxesResponse> {
         let (call, v1::CountMailboxesRequest { read }) = Call::open(request).await?;
         let node = Arc::clone(&self.node);
         let count = move |view: &View| status::totals_report(view, now(&node));
@@ -327,7 +330,7 @@ impl handlers::Mailbox for Mailbox {
     async fn list_activity(
         self: Arc<Self>,
         request: Request<v1::ListMailboxActivityRequest>,
-    ) -> Answer<v1::ListMailboxActivityResponse> {
+    ) -> RpcResult<v1::ListMailboxActivityResponse> {
         let (_, v1::ListMailboxActivityRequest { prefix }) = Call::open(request).await?;
         self.node.check_leads()?;
         let mailboxes = list::convert(blocking(|| self.activity(&prefix))?);

@@ -24,7 +24,7 @@ use tonic::{Response, Streaming};
 
 use self::large_messages::{Frames, Uploads};
 use super::handlers::{
-    Answer, {self},
+    RpcResult, {self},
 };
 use crate::{
     execution::{self, Decision},
@@ -44,13 +44,16 @@ impl Mesh {
 }
 
 impl handlers::Mesh for Mesh {
-    async fn store_message(self: Arc<Self>, request: Request<v1::StoreMessageRequest>) -> Answer<v1::WriteResponse> {
+    async fn store_message(self: Arc<Self>, request: Request<v1::StoreMessageRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::StoreMessageRequest { attempt, message }) = Call::open(request).await?;
         let message = required("message", message)?;
         call.write(&self.node, attempt, message::store(message.into())?).await
     }
 
-    async fn get_message(self: Arc<Self>, request: Request<v1::GetMessageRequest>) -> Answer<v1::GetMessageResponse> {
+    async fn get_message(
+        self: Arc<Self>,
+        request: Request<v1::GetMessageRequest>,
+    ) -> RpcResult<v1::GetMessageResponse> {
         let (mut call, v1::GetMessageRequest { read, id }) = Call::open(request).await?;
         let check_parties = call.require_message(Permission::Read).await?;
         let get =
@@ -58,7 +61,10 @@ impl handlers::Mesh for Mesh {
         call.read(&self.node, read, None, get).await
     }
 
-    async fn delete_message(self: Arc<Self>, request: Request<v1::DeleteMessageRequest>) -> Answer<v1::WriteResponse> {
+    async fn delete_message(
+        self: Arc<Self>,
+        request: Request<v1::DeleteMessageRequest>,
+    ) -> RpcResult<v1::WriteResponse> {
         let (mut call, v1::DeleteMessageRequest { attempt, id }) = Call::open(request).await?;
         drop(call.require_message(Permission::Write).await?);
         call.write(&self.node, attempt, message::delete(&id)?).await
@@ -67,7 +73,7 @@ impl handlers::Mesh for Mesh {
     async fn list_messages(
         self: Arc<Self>,
         request: Request<v1::ListMessagesRequest>,
-    ) -> Answer<v1::ListMessagesResponse> {
+    ) -> RpcResult<v1::ListMessagesResponse> {
         let (call, request) = Call::open(request).await?;
         let filter = MessageFilter::from(&request);
         let page = PageRequest::from(request.page);
@@ -78,17 +84,17 @@ impl handlers::Mesh for Mesh {
     async fn store_large_message(
         self: Arc<Self>,
         request: Request<Streaming<v1::StoreLargeMessageRequest>>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         self.uploads.store(request).await
     }
-    async fn read_large_message(self: Arc<Self>, request: Request<v1::ReadLargeMessageRequest>) -> Answer<Frames> {
+    async fn read_large_message(self: Arc<Self>, request: Request<v1::ReadLargeMessageRequest>) -> RpcResult<Frames> {
         large_messages::read(&self.node, request).await
     }
 
     async fn set_retention(
         self: Arc<Self>,
         request: Request<latest::SetRetentionRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, latest::SetRetentionRequest { attempt, mailbox, retention, update_mask }) =
             Call::open(request).await?;
         let rule = required("retention", retention)?.into();
@@ -104,7 +110,7 @@ impl handlers::Mesh for Mesh {
     async fn get_retention(
         self: Arc<Self>,
         request: Request<v1::GetRetentionRequest>,
-    ) -> Answer<v1::GetRetentionResponse> {
+    ) -> RpcResult<v1::GetRetentionResponse> {
         let (call, v1::GetRetentionRequest { read, mailbox }) = Call::open(request).await?;
         call.read(&self.node, read, None, |view| retention::get(view, &mailbox)).await
     }
@@ -112,7 +118,7 @@ impl handlers::Mesh for Mesh {
     async fn delete_retention(
         self: Arc<Self>,
         request: Request<v1::DeleteRetentionRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, v1::DeleteRetentionRequest { attempt, mailbox }) = Call::open(request).await?;
         call.write(&self.node, attempt, retention::delete(&mailbox)?).await
     }
@@ -120,36 +126,39 @@ impl handlers::Mesh for Mesh {
     async fn list_retention(
         self: Arc<Self>,
         request: Request<v1::ListRetentionRequest>,
-    ) -> Answer<v1::ListRetentionResponse> {
+    ) -> RpcResult<v1::ListRetentionResponse> {
         let (call, v1::ListRetentionRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = retention::list(&page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
-    async fn put_state(self: Arc<Self>, request: Request<v1::PutStateRequest>) -> Answer<v1::WriteResponse> {
+    async fn put_state(self: Arc<Self>, request: Request<v1::PutStateRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::PutStateRequest { attempt, key, value, lease }) = Call::open(request).await?;
         call.write(&self.node, attempt, state::put(&key, value)?.attached_to(lease)?).await
     }
 
-    async fn get_state(self: Arc<Self>, request: Request<v1::GetStateRequest>) -> Answer<v1::GetStateResponse> {
+    async fn get_state(self: Arc<Self>, request: Request<v1::GetStateRequest>) -> RpcResult<v1::GetStateResponse> {
         let (call, v1::GetStateRequest { read, key }) = Call::open(request).await?;
         call.read(&self.node, read, None, |view| Ok((key.clone(), state::get(view, &key)?))).await
     }
 
-    async fn delete_state(self: Arc<Self>, request: Request<v1::DeleteStateRequest>) -> Answer<v1::WriteResponse> {
+    async fn delete_state(self: Arc<Self>, request: Request<v1::DeleteStateRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::DeleteStateRequest { attempt, key }) = Call::open(request).await?;
         call.write(&self.node, attempt, state::delete(&key)?).await
     }
 
-    async fn list_state(self: Arc<Self>, request: Request<v1::ListStateRequest>) -> Answer<v1::ListStateResponse> {
+    async fn list_state(self: Arc<Self>, request: Request<v1::ListStateRequest>) -> RpcResult<v1::ListStateResponse> {
         let (call, v1::ListStateRequest { read, prefix, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = state::list(&prefix, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
-    async fn save_node_state(self: Arc<Self>, request: Request<v1::SaveNodeStateRequest>) -> Answer<v1::WriteResponse> {
+    async fn save_node_state(
+        self: Arc<Self>,
+        request: Request<v1::SaveNodeStateRequest>,
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, v1::SaveNodeStateRequest { attempt, node_id, state_json, lease }) = Call::open(request).await?;
         call.write(&self.node, attempt, node_state::save(&node_id, state_json)?.attached_to(lease)?).await
     }
@@ -157,7 +166,7 @@ impl handlers::Mesh for Mesh {
     async fn get_node_state(
         self: Arc<Self>,
         request: Request<v1::GetNodeStateRequest>,
-    ) -> Answer<v1::GetNodeStateResponse> {
+    ) -> RpcResult<v1::GetNodeStateResponse> {
         let (call, v1::GetNodeStateRequest { read, node_id }) = Call::open(request).await?;
         call.read(&self.node, read, None, |view| Ok((node_id.clone(), node_state::get(view, &node_id)?))).await
     }
@@ -165,7 +174,7 @@ impl handlers::Mesh for Mesh {
     async fn delete_node_state(
         self: Arc<Self>,
         request: Request<v1::DeleteNodeStateRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, v1::DeleteNodeStateRequest { attempt, node_id }) = Call::open(request).await?;
         call.write(&self.node, attempt, node_state::delete(&node_id)?).await
     }
@@ -173,46 +182,49 @@ impl handlers::Mesh for Mesh {
     async fn list_node_states(
         self: Arc<Self>,
         request: Request<v1::ListNodeStatesRequest>,
-    ) -> Answer<v1::ListNodeStatesResponse> {
+    ) -> RpcResult<v1::ListNodeStatesResponse> {
         let (call, v1::ListNodeStatesRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = node_state::list(&page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
-    async fn save_route(self: Arc<Self>, request: Request<v1::SaveRouteRequest>) -> Answer<v1::WriteResponse> {
+    async fn save_route(self: Arc<Self>, request: Request<v1::SaveRouteRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::SaveRouteRequest { attempt, destination, route_json, lease }) = Call::open(request).await?;
         call.write(&self.node, attempt, route::save(&destination, route_json)?.attached_to(lease)?).await
     }
 
-    async fn get_route(self: Arc<Self>, request: Request<v1::GetRouteRequest>) -> Answer<v1::GetRouteResponse> {
+    async fn get_route(self: Arc<Self>, request: Request<v1::GetRouteRequest>) -> RpcResult<v1::GetRouteResponse> {
         let (call, v1::GetRouteRequest { read, destination }) = Call::open(request).await?;
         call.read(&self.node, read, None, |view| Ok((destination.clone(), route::get(view, &destination)?))).await
     }
 
-    async fn delete_route(self: Arc<Self>, request: Request<v1::DeleteRouteRequest>) -> Answer<v1::WriteResponse> {
+    async fn delete_route(self: Arc<Self>, request: Request<v1::DeleteRouteRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::DeleteRouteRequest { attempt, destination }) = Call::open(request).await?;
         call.write(&self.node, attempt, route::delete(&destination)?).await
     }
 
-    async fn list_routes(self: Arc<Self>, request: Request<v1::ListRoutesRequest>) -> Answer<v1::ListRoutesResponse> {
+    async fn list_routes(
+        self: Arc<Self>,
+        request: Request<v1::ListRoutesRequest>,
+    ) -> RpcResult<v1::ListRoutesResponse> {
         let (call, v1::ListRoutesRequest { read, prefix, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = route::list(&prefix, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
-    async fn save_config(self: Arc<Self>, request: Request<v1::SaveConfigRequest>) -> Answer<v1::WriteResponse> {
+    async fn save_config(self: Arc<Self>, request: Request<v1::SaveConfigRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::SaveConfigRequest { attempt, key, value_json, lease }) = Call::open(request).await?;
         call.write(&self.node, attempt, config::save(&key, value_json)?.attached_to(lease)?).await
     }
 
-    async fn get_config(self: Arc<Self>, request: Request<v1::GetConfigRequest>) -> Answer<v1::GetConfigResponse> {
+    async fn get_config(self: Arc<Self>, request: Request<v1::GetConfigRequest>) -> RpcResult<v1::GetConfigResponse> {
         let (call, v1::GetConfigRequest { read, key }) = Call::open(request).await?;
         call.read(&self.node, read, None, |view| Ok((key.clone(), config::get(view, &key)?))).await
     }
 
-    async fn delete_config(self: Arc<Self>, request: Request<v1::DeleteConfigRequest>) -> Answer<v1::WriteResponse> {
+    async fn delete_config(self: Arc<Self>, request: Request<v1::DeleteConfigRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::DeleteConfigRequest { attempt, key }) = Call::open(request).await?;
         call.write(&self.node, attempt, config::delete(&key)?).await
     }
@@ -220,14 +232,14 @@ impl handlers::Mesh for Mesh {
     async fn list_config_keys(
         self: Arc<Self>,
         request: Request<v1::ListConfigKeysRequest>,
-    ) -> Answer<v1::ListConfigKeysResponse> {
+    ) -> RpcResult<v1::ListConfigKeysResponse> {
         let (call, v1::ListConfigKeysRequest { read, prefix, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = config::list_keys(&prefix, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
-    async fn transact(self: Arc<Self>, request: Request<latest::TransactRequest>) -> Answer<v1::TransactResponse> {
+    async fn transact(self: Arc<Self>, request: Request<latest::TransactRequest>) -> RpcResult<v1::TransactResponse> {
         let (call, mut request) = Call::open(request).await?;
         let attempt = request.attempt.take();
         let keeps_leases = request.keep_leases;

@@ -14,7 +14,7 @@ use tonic::Response;
 use self::operations::Begin;
 use super::{
     documents::actor::open,
-    handlers::{self, Answer},
+    handlers::{self, RpcResult},
 };
 use crate::middleware::{
     audit::{Audited, Subject, Summary, audited},
@@ -32,7 +32,7 @@ impl Migrations {
         attempt: Option<v1::Attempt>,
         dry_run: bool,
         into_action: impl FnOnce(T) -> Begin,
-    ) -> Answer<v1::BeginMigrationResponse> {
+    ) -> RpcResult<v1::BeginMigrationResponse> {
         let author = request.head.principal().to_string();
         let (call, actor, request) = open(request).await?;
         let actor = actor.within(match request.collections().1 {
@@ -51,7 +51,7 @@ impl handlers::Migrations for Migrations {
     async fn begin_migration(
         self: Arc<Self>,
         request: Request<v1::BeginMigrationRequest>,
-    ) -> Answer<v1::BeginMigrationResponse> {
+    ) -> RpcResult<v1::BeginMigrationResponse> {
         let v1::BeginMigrationRequest { attempt, dry_run, .. } = request.message;
         self.begin(request, attempt, dry_run, |request| Begin::New(request.into())).await
     }
@@ -59,7 +59,7 @@ impl handlers::Migrations for Migrations {
     async fn undo_migration(
         self: Arc<Self>,
         request: Request<v1::UndoMigrationRequest>,
-    ) -> Answer<v1::BeginMigrationResponse> {
+    ) -> RpcResult<v1::BeginMigrationResponse> {
         let v1::UndoMigrationRequest { attempt, dry_run, .. } = request.message;
         self.begin(request, attempt, dry_run, |request| Begin::Undo(request.version)).await
     }
@@ -67,7 +67,7 @@ impl handlers::Migrations for Migrations {
     async fn steer_migration(
         self: Arc<Self>,
         request: Request<v1::SteerMigrationRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         let actor = actor.within(&request.service)?;
         let steer = request.action()?;
@@ -77,7 +77,7 @@ impl handlers::Migrations for Migrations {
     async fn list_migrations(
         self: Arc<Self>,
         request: Request<v1::ListMigrationsRequest>,
-    ) -> Answer<v1::ListMigrationsResponse> {
+    ) -> RpcResult<v1::ListMigrationsResponse> {
         let (call, actor, request) = open(request).await?;
         let actor = actor.within(&request.service)?;
         let list = |view: &View| {

@@ -26,7 +26,7 @@ use meshstore_node::Node;
 use serde_json::json;
 use tonic::Response;
 
-use super::handlers::{self, Answer};
+use super::handlers::{self, RpcResult};
 use crate::{
     execution::searches::Searches,
     middleware::{
@@ -77,7 +77,7 @@ impl Registry {
         &self,
         request: Request<T>,
         mask: UpdateMask,
-    ) -> Answer<v1::RegistryItem> {
+    ) -> RpcResult<v1::RegistryItem> {
         let principal = request.head.principal().clone();
         let (mut call, request) = Call::open(request).await?;
         let (attempt, author, command) = request.command()?;
@@ -90,7 +90,7 @@ impl Registry {
         Ok(Response::new(v1::RegistryItem { revision, leader_id: self.node.id(), item_json }))
     }
 
-    async fn query<T: RequiredPermissions + Questions>(&self, request: Request<T>) -> Answer<v1::RegistryItems> {
+    async fn query<T: RequiredPermissions + Questions>(&self, request: Request<T>) -> RpcResult<v1::RegistryItems> {
         let (call, request) = Call::open(request).await?;
         let (options, question) = request.question()?;
         let target = call.enter(self.node.as_ref()).await?;
@@ -145,19 +145,19 @@ macro_rules! calls {
         asks { $($question:ident($query:ident);)* }
     ) => {
         impl handlers::Registry for Registry {
-            $(async fn $command(self: Arc<Self>, request: Request<latest::$sent>) -> Answer<v1::RegistryItem> {
+            $(async fn $command(self: Arc<Self>, request: Request<latest::$sent>) -> RpcResult<v1::RegistryItem> {
                 self.execute(request, UpdateMask::ALL).await
             })*
 
             async fn configure_registry(
                 self: Arc<Self>,
                 request: Request<latest::ConfigureRegistryRequest>,
-            ) -> Answer<v1::RegistryItem> {
+            ) -> RpcResult<v1::RegistryItem> {
                 let mask = UpdateMask(request.message.update_mask.clone());
                 self.execute(request, mask).await
             }
 
-            $(async fn $question(self: Arc<Self>, request: Request<latest::$query>) -> Answer<v1::RegistryItems> {
+            $(async fn $question(self: Arc<Self>, request: Request<latest::$query>) -> RpcResult<v1::RegistryItems> {
                 self.query(request).await
             })*
         }

@@ -27,7 +27,7 @@ use meshstore_node::{Node, Request};
 use tokio::time::Instant;
 use tonic::Response;
 
-use super::{Answer, NewIds, Topology};
+use super::{NewIds, RpcResult, Topology};
 use crate::{
     execution::{
         Caller, Core, Decision,
@@ -183,7 +183,7 @@ impl Topology {
     }
 
     /// The response to a change that may affect many items.
-    pub(super) async fn applied_response(&self, change: &Change<'_>, done: &Done) -> Answer<v1::ApplyResponse> {
+    pub(super) async fn applied_response(&self, change: &Change<'_>, done: &Done) -> RpcResult<v1::ApplyResponse> {
         let edits = if done.changed { self.edits(change, done).await? } else { vec![] };
         let edits = edits.into_iter().map(Into::into).collect();
         Ok(Response::new(v1::ApplyResponse { revision: done.revision, leader_id: self.node.id(), edits }))
@@ -209,7 +209,7 @@ impl Topology {
         kind: ItemKind,
         change: &Change<'_>,
         done: &Done,
-    ) -> Answer<v1::CreatedResponse> {
+    ) -> RpcResult<v1::CreatedResponse> {
         let id = created_id(&self.edits(change, done).await?, kind)?;
         Ok(Response::new(v1::CreatedResponse { revision: done.revision, leader_id: self.node.id(), id }))
     }
@@ -276,7 +276,7 @@ impl Topology {
         keep_existing: KeepExisting,
         confirm_within_ms: u64,
         dry_run: bool,
-    ) -> Answer<v1::ApplyResponse> {
+    ) -> RpcResult<v1::ApplyResponse> {
         // An unchanged join key is not hashed again: the new hash would look like a change, because of its salt.
         if !self.is_current_join_key(change, &spec.mesh, key.as_deref()).await? {
             spec.mesh_change = self.with_join_key_hash(change, spec.mesh_change, key).await?;
@@ -316,7 +316,7 @@ impl Topology {
         selector: &Selector,
         revision: u64,
         timeout_ms: u64,
-    ) -> Answer<v1::ShowAppliedResponse> {
+    ) -> RpcResult<v1::ShowAppliedResponse> {
         let latest = call.deadline.checked_sub(RESPONSE_MARGIN).unwrap_or(call.deadline);
         let requested = Instant::now() + Duration::from_millis(timeout_ms);
         let until = if timeout_ms == 0 { latest } else { requested.min(latest) };

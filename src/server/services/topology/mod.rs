@@ -35,7 +35,7 @@ use tonic::Response;
 
 use self::{changes::created_id, join_key::JoinKeys};
 use super::handlers::{
-    Answer, {self},
+    RpcResult, {self},
 };
 use crate::{
     execution::{
@@ -81,7 +81,7 @@ pub(super) fn find(view: &View, kind: ItemKind, field: &str, id: &str, name: &st
 }
 
 impl handlers::Topology for Topology {
-    async fn seed_mesh(self: Arc<Self>, request: Request<v1::SeedMeshRequest>) -> Answer<v1::SeedMeshResponse> {
+    async fn seed_mesh(self: Arc<Self>, request: Request<v1::SeedMeshRequest>) -> RpcResult<v1::SeedMeshResponse> {
         let (call, v1::SeedMeshRequest { attempt, note, mesh, node }) = Call::open(request).await?;
         let change = self.begin_change(call, attempt, note).await?;
         let mut mesh = self.mesh_change(&change, required("mesh", mesh)?).await?;
@@ -98,7 +98,7 @@ impl handlers::Topology for Topology {
         Ok(Response::new(v1::SeedMeshResponse { revision, leader_id: self.node.id(), mesh_id, node_id }))
     }
 
-    async fn join_mesh(self: Arc<Self>, request: Request<v1::JoinMeshRequest>) -> Answer<v1::CreatedResponse> {
+    async fn join_mesh(self: Arc<Self>, request: Request<v1::JoinMeshRequest>) -> RpcResult<v1::CreatedResponse> {
         let (call, v1::JoinMeshRequest { attempt, note, mesh_id, node, join_key: key }) = Call::open(request).await?;
         let change = self.begin_change(call, attempt, note).await?;
         let node = NewNode::try_from(required("node", node)?)?;
@@ -115,14 +115,14 @@ impl handlers::Topology for Topology {
         self.created_response(ItemKind::Node, &change, &done).await
     }
 
-    async fn leave_mesh(self: Arc<Self>, request: Request<v1::LeaveMeshRequest>) -> Answer<v1::WriteResponse> {
+    async fn leave_mesh(self: Arc<Self>, request: Request<v1::LeaveMeshRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::LeaveMeshRequest { attempt, note, mesh_id, node_id }) = Call::open(request).await?;
         let leave = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::remove_node(draft, &mesh_id, &node_id);
         let change = self.begin_change(call, attempt, note).await?;
         Ok(self.write_response(&self.edit(&change, leave).await?))
     }
 
-    async fn evict_node(self: Arc<Self>, request: Request<v1::EvictNodeRequest>) -> Answer<v1::WriteResponse> {
+    async fn evict_node(self: Arc<Self>, request: Request<v1::EvictNodeRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::EvictNodeRequest { attempt, note, mesh_id, node_id }) = Call::open(request).await?;
         let change = self.begin_change(call, attempt, note).await?;
         if change.note.reason.is_empty() {
@@ -132,7 +132,7 @@ impl handlers::Topology for Topology {
         Ok(self.write_response(&self.edit(&change, evict).await?))
     }
 
-    async fn modify_mesh(self: Arc<Self>, request: Request<v1::ModifyMeshRequest>) -> Answer<v1::WriteResponse> {
+    async fn modify_mesh(self: Arc<Self>, request: Request<v1::ModifyMeshRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ModifyMeshRequest { attempt, note, mesh_id, fields }) = Call::open(request).await?;
         let change = self.begin_change(call, attempt, note).await?;
         let fields = self.mesh_change(&change, fields.unwrap_or_default()).await?;
@@ -140,14 +140,14 @@ impl handlers::Topology for Topology {
         Ok(self.write_response(&self.edit(&change, modify).await?))
     }
 
-    async fn delete_mesh(self: Arc<Self>, request: Request<v1::DeleteMeshRequest>) -> Answer<v1::WriteResponse> {
+    async fn delete_mesh(self: Arc<Self>, request: Request<v1::DeleteMeshRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::DeleteMeshRequest { attempt, note, mesh_id }) = Call::open(request).await?;
         let delete = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::delete_mesh(draft, &mesh_id);
         let change = self.begin_change(call, attempt, note).await?;
         Ok(self.write_response(&self.edit(&change, delete).await?))
     }
 
-    async fn modify_node(self: Arc<Self>, request: Request<v1::ModifyNodeRequest>) -> Answer<v1::WriteResponse> {
+    async fn modify_node(self: Arc<Self>, request: Request<v1::ModifyNodeRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ModifyNodeRequest { attempt, note, mesh_id, node_id, fields }) = Call::open(request).await?;
         let fields: NodeChange = fields.unwrap_or_default().try_into()?;
         let modify =
@@ -156,7 +156,7 @@ impl handlers::Topology for Topology {
         Ok(self.write_response(&self.edit(&change, modify).await?))
     }
 
-    async fn add_route(self: Arc<Self>, request: Request<v1::AddRouteRequest>) -> Answer<v1::CreatedResponse> {
+    async fn add_route(self: Arc<Self>, request: Request<v1::AddRouteRequest>) -> RpcResult<v1::CreatedResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::AddRouteRequest { attempt, note, mesh_id, source_node_id, target_node_id, fields } = request;
         let fields: RouteChange = fields.unwrap_or_default().try_into()?;
@@ -168,7 +168,7 @@ impl handlers::Topology for Topology {
         self.created_response(ItemKind::Route, &change, &done).await
     }
 
-    async fn modify_route(self: Arc<Self>, request: Request<v1::ModifyRouteRequest>) -> Answer<v1::WriteResponse> {
+    async fn modify_route(self: Arc<Self>, request: Request<v1::ModifyRouteRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::ModifyRouteRequest { attempt, note, mesh_id, source_node_id, target_node_id, fields } = request;
         let fields: RouteChange = fields.unwrap_or_default().try_into()?;
@@ -179,7 +179,10 @@ impl handlers::Topology for Topology {
         Ok(self.write_response(&self.edit(&change, modify).await?))
     }
 
-    async fn delete_route(self: Arc<Self>, request: Request<v1::DeleteMeshRouteRequest>) -> Answer<v1::WriteResponse> {
+    async fn delete_route(
+        self: Arc<Self>,
+        request: Request<v1::DeleteMeshRouteRequest>,
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::DeleteMeshRouteRequest { attempt, note, mesh_id, source_node_id, target_node_id } = request;
         let delete = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| {
@@ -189,7 +192,7 @@ impl handlers::Topology for Topology {
         Ok(self.write_response(&self.edit(&change, delete).await?))
     }
 
-    async fn add_region(self: Arc<Self>, request: Request<v1::AddRegionRequest>) -> Answer<v1::CreatedResponse> {
+    async fn add_region(self: Arc<Self>, request: Request<v1::AddRegionRequest>) -> RpcResult<v1::CreatedResponse> {
         let (call, v1::AddRegionRequest { attempt, note, fields }) = Call::open(request).await?;
         let mut fields: RegionChange = fields.unwrap_or_default().try_into()?;
         let name = required("region_name", fields.name.take())?;
@@ -201,7 +204,7 @@ impl handlers::Topology for Topology {
         self.created_response(ItemKind::Region, &change, &done).await
     }
 
-    async fn modify_region(self: Arc<Self>, request: Request<v1::ModifyRegionRequest>) -> Answer<v1::WriteResponse> {
+    async fn modify_region(self: Arc<Self>, request: Request<v1::ModifyRegionRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ModifyRegionRequest { attempt, note, region_id, fields }) = Call::open(request).await?;
         let fields: RegionChange = fields.unwrap_or_default().try_into()?;
         let modify =
@@ -210,14 +213,14 @@ impl handlers::Topology for Topology {
         Ok(self.write_response(&self.edit(&change, modify).await?))
     }
 
-    async fn delete_region(self: Arc<Self>, request: Request<v1::DeleteRegionRequest>) -> Answer<v1::WriteResponse> {
+    async fn delete_region(self: Arc<Self>, request: Request<v1::DeleteRegionRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::DeleteRegionRequest { attempt, note, region_id }) = Call::open(request).await?;
         let delete = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::delete_region(draft, &region_id);
         let change = self.begin_change(call, attempt, note).await?;
         Ok(self.write_response(&self.edit(&change, delete).await?))
     }
 
-    async fn apply(self: Arc<Self>, request: Request<v1::ApplyRequest>) -> Answer<v1::ApplyResponse> {
+    async fn apply(self: Arc<Self>, request: Request<v1::ApplyRequest>) -> RpcResult<v1::ApplyResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::ApplyRequest { attempt, note, spec: desired, dry_run, confirm_within_ms, keep_nodes, keep_routes } =
             request;
@@ -227,7 +230,7 @@ impl handlers::Topology for Topology {
         self.apply_spec(&change, desired, key, keep_existing, confirm_within_ms, dry_run).await
     }
 
-    async fn confirm(self: Arc<Self>, request: Request<v1::ConfirmRequest>) -> Answer<v1::WriteResponse> {
+    async fn confirm(self: Arc<Self>, request: Request<v1::ConfirmRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ConfirmRequest { attempt, note, revision, despite_failures }) = Call::open(request).await?;
         let decide = |view: &View, note: &Note| {
             let write = confirm::confirm(view, revision, note.clone())?;
@@ -240,7 +243,7 @@ impl handlers::Topology for Topology {
         Ok(self.write_response(&self.decide(&change, decide).await?))
     }
 
-    async fn reject(self: Arc<Self>, request: Request<v1::RejectRequest>) -> Answer<v1::ApplyResponse> {
+    async fn reject(self: Arc<Self>, request: Request<v1::RejectRequest>) -> RpcResult<v1::ApplyResponse> {
         let (call, v1::RejectRequest { attempt, note, revision }) = Call::open(request).await?;
         let decide = |view: &View, note: &Note| confirm::reject(view, revision, note.clone());
         let change = self.begin_change(call, attempt, note).await?;
@@ -248,7 +251,7 @@ impl handlers::Topology for Topology {
         self.applied_response(&change, &done).await
     }
 
-    async fn rollback(self: Arc<Self>, request: Request<v1::RollbackRequest>) -> Answer<v1::ApplyResponse> {
+    async fn rollback(self: Arc<Self>, request: Request<v1::RollbackRequest>) -> RpcResult<v1::ApplyResponse> {
         let (call, v1::RollbackRequest { attempt, note, revision: to, dry_run }) = Call::open(request).await?;
         let change = self.begin_change(call, attempt, note).await?;
         let leader_id = self.node.id();
@@ -264,7 +267,7 @@ impl handlers::Topology for Topology {
         self.applied_response(&change, &done).await
     }
 
-    async fn show_mesh(self: Arc<Self>, request: Request<v1::ShowMeshRequest>) -> Answer<v1::ShowMeshResponse> {
+    async fn show_mesh(self: Arc<Self>, request: Request<v1::ShowMeshRequest>) -> RpcResult<v1::ShowMeshResponse> {
         let (call, v1::ShowMeshRequest { read, mesh_id, mesh_name }) = Call::open(request).await?;
         let show = |view: &View| {
             let mesh = find(view, ItemKind::Mesh, "mesh_id", &mesh_id, &mesh_name)?;
@@ -274,7 +277,10 @@ impl handlers::Topology for Topology {
         call.read(&self.node, read, None, show).await
     }
 
-    async fn list_meshes(self: Arc<Self>, request: Request<v1::ListMeshesRequest>) -> Answer<v1::ListMeshesResponse> {
+    async fn list_meshes(
+        self: Arc<Self>,
+        request: Request<v1::ListMeshesRequest>,
+    ) -> RpcResult<v1::ListMeshesResponse> {
         let (call, v1::ListMeshesRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = read::list(ItemKind::Mesh, &page)?;
@@ -282,13 +288,13 @@ impl handlers::Topology for Topology {
             .await
     }
 
-    async fn show_node(self: Arc<Self>, request: Request<v1::ShowNodeRequest>) -> Answer<v1::ShowNodeResponse> {
+    async fn show_node(self: Arc<Self>, request: Request<v1::ShowNodeRequest>) -> RpcResult<v1::ShowNodeResponse> {
         let (call, v1::ShowNodeRequest { read, node_id, node_name }) = Call::open(request).await?;
         let show = |view: &View| v1::NodeInfo::try_from(find(view, ItemKind::Node, "node_id", &node_id, &node_name)?);
         call.read(&self.node, read, None, show).await
     }
 
-    async fn list_nodes(self: Arc<Self>, request: Request<v1::ListNodesRequest>) -> Answer<v1::ListNodesResponse> {
+    async fn list_nodes(self: Arc<Self>, request: Request<v1::ListNodesRequest>) -> RpcResult<v1::ListNodesResponse> {
         let (call, v1::ListNodesRequest { read, mesh_id, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = read::list_nodes(&mesh_id, &page)?;
@@ -299,7 +305,7 @@ impl handlers::Topology for Topology {
     async fn show_topology(
         self: Arc<Self>,
         request: Request<v1::ShowTopologyRequest>,
-    ) -> Answer<v1::ShowTopologyResponse> {
+    ) -> RpcResult<v1::ShowTopologyResponse> {
         let (call, v1::ShowTopologyRequest { read, mesh_id }) = Call::open(request).await?;
         call.read(&self.node, read, None, |view| read::topology(view, &mesh_id)).await
     }
@@ -307,7 +313,7 @@ impl handlers::Topology for Topology {
     async fn get_routes_for_node(
         self: Arc<Self>,
         request: Request<v1::GetRoutesForNodeRequest>,
-    ) -> Answer<v1::GetRoutesForNodeResponse> {
+    ) -> RpcResult<v1::GetRoutesForNodeResponse> {
         let (call, v1::GetRoutesForNodeRequest { read, node_id }) = Call::open(request).await?;
         let routes = |view: &View| {
             let routes = read::routes_for_node(view, &node_id)?;
@@ -319,7 +325,7 @@ impl handlers::Topology for Topology {
     async fn list_regions(
         self: Arc<Self>,
         request: Request<v1::ListRegionsRequest>,
-    ) -> Answer<v1::ListRegionsResponse> {
+    ) -> RpcResult<v1::ListRegionsResponse> {
         let (call, v1::ListRegionsRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = read::list(ItemKind::Region, &page)?;
@@ -327,7 +333,7 @@ impl handlers::Topology for Topology {
             .await
     }
 
-    async fn history(self: Arc<Self>, request: Request<v1::HistoryRequest>) -> Answer<v1::HistoryResponse> {
+    async fn history(self: Arc<Self>, request: Request<v1::HistoryRequest>) -> RpcResult<v1::HistoryResponse> {
         let (call, v1::HistoryRequest { read, since_revision, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = history::list(since_revision, &page)?;
@@ -338,7 +344,7 @@ impl handlers::Topology for Topology {
         call.list(&self.node, read, list.revision(), page.limit, read_page).await
     }
 
-    async fn diff(self: Arc<Self>, request: Request<v1::DiffRequest>) -> Answer<v1::DiffResponse> {
+    async fn diff(self: Arc<Self>, request: Request<v1::DiffRequest>) -> RpcResult<v1::DiffResponse> {
         let (call, v1::DiffRequest { read, from_revision, to_revision }) = Call::open(request).await?;
         call.read(&self.node, read, None, |view| history::diff(view, from_revision, to_revision)).await
     }
@@ -346,7 +352,7 @@ impl handlers::Topology for Topology {
     async fn get_local_identity(
         self: Arc<Self>,
         request: Request<v1::GetLocalIdentityRequest>,
-    ) -> Answer<v1::GetLocalIdentityResponse> {
+    ) -> RpcResult<v1::GetLocalIdentityResponse> {
         let (call, v1::GetLocalIdentityRequest { read, storage_node_id }) = Call::open(request).await?;
         let storage_node = if storage_node_id == 0 { self.node.id() } else { storage_node_id };
         call.read(&self.node, read, None, |view| Ok((storage_node, read::local_identity(view, storage_node)?))).await
@@ -355,12 +361,15 @@ impl handlers::Topology for Topology {
     async fn set_local_identity(
         self: Arc<Self>,
         request: Request<v1::SetLocalIdentityRequest>,
-    ) -> Answer<v1::WriteResponse> {
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, v1::SetLocalIdentityRequest { attempt, storage_node_id, node_id }) = Call::open(request).await?;
         call.write(&self.node, attempt, topology::applied::set_local_identity(storage_node_id, &node_id)?).await
     }
 
-    async fn report_applied(self: Arc<Self>, request: Request<v1::ReportAppliedRequest>) -> Answer<v1::WriteResponse> {
+    async fn report_applied(
+        self: Arc<Self>,
+        request: Request<v1::ReportAppliedRequest>,
+    ) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ReportAppliedRequest { attempt, node_id, revision }) = Call::open(request).await?;
         let report = topology::applied::report(&node_id, revision)?;
         let decide = |view: &View| {
@@ -375,7 +384,7 @@ impl handlers::Topology for Topology {
     async fn show_applied(
         self: Arc<Self>,
         request: Request<v1::ShowAppliedRequest>,
-    ) -> Answer<v1::ShowAppliedResponse> {
+    ) -> RpcResult<v1::ShowAppliedResponse> {
         let (call, v1::ShowAppliedRequest { read, nodes }) = Call::open(request).await?;
         let selector = required("nodes", nodes)?.into();
         let response = self.applied_status(&selector, None, ReadMode::from(read), call.deadline).await?;
@@ -386,7 +395,7 @@ impl handlers::Topology for Topology {
     async fn wait_until_applied(
         self: Arc<Self>,
         request: Request<v1::WaitUntilAppliedRequest>,
-    ) -> Answer<v1::ShowAppliedResponse> {
+    ) -> RpcResult<v1::ShowAppliedResponse> {
         let (call, v1::WaitUntilAppliedRequest { nodes, revision, timeout_ms }) = Call::open(request).await?;
         let selector: Selector = required("nodes", nodes)?.into();
         self.await_applied(&call, &selector, revision, timeout_ms).await

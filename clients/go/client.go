@@ -109,7 +109,8 @@ func NewClient(config Config) (*Client, error) {
 }
 
 // Close ends the session, and closes all connections. Calls, watches, consumers, leases, engines and runners end with ErrClosed; the
-// leases expire in the store automatically. It always returns nil, and is idempotent.
+// leases expire in the store automatically. It waits up to 2 s for messages that a cancelled Receive has claimed to be released.
+// It always returns nil, and is idempotent.
 func (c *Client) Close() error {
 	c.cleanups.run()
 	c.session.close(c.plain())

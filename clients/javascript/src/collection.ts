@@ -255,7 +255,11 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** Executes inserts, updates and deletions atomically and in order. On error, `details.operation` identifies the failed one. */
+  /**
+   * Executes inserts, updates and deletions atomically and in order. On error, `details.operation` identifies the failed one.
+   *
+   * Each operation costs a round trip, so load data with `insertMany`.
+   */
   bulkWrite(operations: readonly BulkOperation<T>[], options: Abortable = {}): Promise<BulkResult> {
     const { transactionId: outer } = this.#scope.settings;
     // In the caller's transaction every error blocks the commit, which would write the operations before it.
@@ -269,7 +273,12 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** Updates any number of documents, each once, but not atomically. `details.after` of an error says how far it got. */
+  /**
+   * Updates any number of documents, each once, but not atomically. `details.after` of an error says how far it got.
+   *
+   * If `details.until` is set too, the batch up to that id was applied either completely or not at all. Check its documents, and
+   * resume after `until` if they changed.
+   */
   updateInBatches(
     filter: DocumentFilter<T>,
     update: Update<T>,
@@ -287,7 +296,11 @@ export class Collection<T extends object = Record<string, unknown>> {
     });
   }
 
-  /** Deletes any number of documents, but not atomically, and returns their number. */
+  /**
+   * Deletes any number of documents, but not atomically, and returns their number.
+   *
+   * After an error, resume as described for `updateInBatches`.
+   */
   deleteInBatches(filter: DocumentFilter<T>, options: InBatchesOptions = {}): Promise<number> {
     return this.#scope.write(async () => {
       const { scope, after = '' } = this.#scope.forCall(options, { after: text });

@@ -21,7 +21,12 @@ const LONGEST_TTL_MS = 3_650 * 86_400_000;
 export class KeyvMeshstore implements KeyvStoreAdapter {
   /** keyv offers `iterator` only for the dialects on a list of its own, and uses the name for nothing else. */
   readonly opts = { dialect: 'etcd' };
-  /** The keyv namespace, set by keyv. */
+  /**
+   * The keyv namespace, set by keyv.
+   *
+   * If several instances share the adapter, `iterator` lists the namespace that was added last, and `Keyv.clear` emits an `error`
+   * event (and throws with `throwOnErrors`).
+   */
   namespace: string | undefined;
   #isInUse = false;
   /** The namespaces of the other instances of Keyv that use this adapter. */
@@ -55,7 +60,12 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
     return deleted.includes(true);
   }
 
-  /** Deletes the keys of keyv's namespace; all keys if it has none. Throws `Refused` if namespaces share the adapter. */
+  /**
+   * Deletes the keys of keyv's namespace; all keys if it has none. Throws `Refused` if namespaces share the adapter.
+   *
+   * With `useKeyPrefix: false` or a colon in the namespace, the adapter prefixes keys with `:NAMESPACE:`. Entries without that
+   * prefix remain readable and are replaced on write, but this method skips those that have no prefix at all.
+   */
   async clear(): Promise<void> {
     // keyv does not tell the adapter which of its users calls.
     if ([...this.#earlierNamespaces].some((namespace) => namespace !== this.namespace)) {

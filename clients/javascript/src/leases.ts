@@ -18,7 +18,11 @@ export const leaseTtlMs = between(1_000, 30 * 86_400_000);
 /** Returns the milliseconds since it was started. */
 type Stopwatch = () => number;
 
-/** A lease that is kept alive until it is released. Values that are written with it are deleted when it ends. */
+/**
+ * A lease that is kept alive until it is released. Values that are written with it are deleted when it ends.
+ *
+ * A timer renews it after a third of its TTL.
+ */
 export class Lease {
   readonly id: bigint;
   readonly ttlMs: number;

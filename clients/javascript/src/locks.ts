@@ -35,7 +35,11 @@ export interface AcquireOptions extends Abortable {
 export interface HeldLock extends Lease {
   /** The fencing token, which is greater than those of all earlier holders. */
   readonly token: bigint;
-  /** The store, whose writes fail with `LockLost` once the lock is no longer yours. Make the protected writes through it. */
+  /**
+   * The store, whose writes fail with `LockLost` once the lock is no longer yours. Make the protected writes through it.
+   *
+   * If you take a second lock through it, the writes of that inner lock are fenced only by the inner lock.
+   */
   readonly storage: Storage;
 }
 
@@ -50,7 +54,11 @@ export interface Holder {
 /** The last waiter of each store for each lock. */
 const LAST_WAITERS = new WeakMap<Connection, Map<string, Promise<unknown>>>();
 
-/** A lock. It does not need to be created first, and is not reentrant. */
+/**
+ * A lock. It does not need to be created first, and is not reentrant.
+ *
+ * Waiters that share a store join the queue one at a time, so the waiters of other stores may be served between them.
+ */
 export class Lock {
   readonly name: string;
   readonly #scope: Scope;

@@ -114,7 +114,11 @@ export interface ConsumerOptions extends MailboxOptions {
 export interface ReceiveOptions {
   /** How long to wait for a message. Default: for as long as there is none. */
   waitMs?: number;
-  /** Ends the wait: the call throws the signal's reason. */
+  /**
+   * Ends the wait: the call throws the signal's reason.
+   *
+   * A message that the pending request has claimed is released without counting as a delivery.
+   */
   signal?: AbortSignal;
 }
 
@@ -304,6 +308,9 @@ export class Mailbox implements AsyncIterable<Delivery> {
    *
    * Throws `NotFound` of the kind `consumer` if nobody serves `to`, `Refused` if the handler has failed, and `DeadlineExceeded`.
    * Unless that has `mayHaveApplied`, the request was withdrawn, and no reply to it has succeeded or will.
+   *
+   * After an aborted signal, the request can be handled until it expires. The same holds after the store is closed, which makes
+   * this call throw `OutcomeUnknown`.
    */
   async request(to: string, content: Uint8Array | string, options: RequestOptions = {}): Promise<Reply> {
     const { scope, timeoutMs } = this.#scope.forCall(options, REQUEST);
@@ -352,6 +359,9 @@ export class Mailbox implements AsyncIterable<Delivery> {
    *
    * Throws `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start, and `LockLost` or `NotFound` if the mailbox has
    * a lock or a lease, and that has ended.
+   *
+   * Later errors with credentials or permissions only degrade the run, as does a situation in which every handler ignores its
+   * aborted signal. A handler's errors go to `console.warn`.
    */
   async run(handler: Handler, options: RunOptions = {}): Promise<void> {
     callback(handler, 'handler');
@@ -540,7 +550,11 @@ export class Mailbox implements AsyncIterable<Delivery> {
   }
 }
 
-/** A message that you have claimed. Unless you settle it, it is delivered again when the claim runs out. */
+/**
+ * A message that you have claimed. Unless you settle it, it is delivered again when the claim runs out.
+ *
+ * Its calls belong to the trace of its message, unless the store's `traceparent` function returns a span of your own.
+ */
 export class Delivery {
   readonly message: Message;
   readonly envelope: Envelope;

@@ -38,7 +38,11 @@ export interface TlsFiles {
 interface CommonOptions {
   /** Reading, deleting from or indexing a namespace that does not exist fails with `NotFound`. Default: it reads as empty. */
   strictNamespaces?: boolean;
-  /** Results have no `toJSON`, so a replacer of `JSON.stringify` sees each `bigint` and `Map`, and has to convert them. */
+  /**
+   * Results have no `toJSON`, so a replacer of `JSON.stringify` sees each `bigint` and `Map`, and has to convert them.
+   *
+   * Without a replacer, `JSON.stringify` then throws on a revision. The rows of `meshstore/data` are unaffected.
+   */
   plainResults?: boolean;
 }
 

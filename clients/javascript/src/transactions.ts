@@ -70,6 +70,8 @@ export class Transactions {
    * Runs `body` in a transaction, commits it, and returns what `body` returned. If `body` throws, or one of its writes has failed
    * (see `commit`), nothing is written. If the transaction is aborted, `body` is retried with backoff until the deadline, so it
    * must have no other side effects. Its argument is the options for the calls in the transaction.
+   *
+   * The backoff is random, and at most one second.
    */
   async run<R>(
     body: (scope: { transactionId: string } & Abortable) => Promise<R>,

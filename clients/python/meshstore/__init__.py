@@ -204,6 +204,9 @@ def connect(
     files are reloaded when they change. `server_id` is a SPIFFE ID that the nodes must present. `env` replaces `os.environ` as
     the source of defaults. With `dates="written"` a string stays a `str`, even in a field that a schema declares as `datetime` or
     `date`.
+
+    Credentials are read from the environment only if you pass none, and `service` defaults to the authenticated service. A
+    forked worker that cannot read the credential files keeps those that were loaded here.
     """
     target = _connecting.target(url, credentials, env)
     service = text("service", service)

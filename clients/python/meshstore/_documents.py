@@ -50,7 +50,10 @@ class Updated:
 
 
 class Collection(Handle[M], Generic[M, T]):
-    """Documents. Filters and updates are MongoDB's, with the stored names of fields. The filter `{}` means all."""
+    """Documents. Filters and updates are MongoDB's, with the stored names of fields. The filter `{}` means all.
+
+    Empty lists and updates are no-ops. A collection that has not been declared raises `NotFound`.
+    """
 
     def __init__(self, link: Link[M], name: str, model: type[T] | None) -> None:
         super().__init__(link)
@@ -130,6 +133,8 @@ class Collection(Handle[M], Generic[M, T]):
 
         With `fields` they have only these and `_id`; it may also be a projection, such as `{"secret": 0}`. `related` names
         references to follow; they appear in `_related`.
+
+        `sort` is `"-at"`, `["name", "-at"]`, `[("name", 1), ("at", -1)]` or `{"at": -1}`. `limit=0` returns nothing.
         """
         request = {
             **self._target,
@@ -245,6 +250,9 @@ class Collection(Handle[M], Generic[M, T]):
         """Executes inserts, updates, replacements and deletions atomically and in order. Each sees the preceding ones.
 
         Outside a transaction, it starts its own and retries on conflict until `timeout`.
+
+        `ordered=False` is rejected. If it fails midway inside your own transaction, that transaction cannot commit. Consecutive
+        inserts share a round trip, a replacement takes three, and other operations take one each.
         """
         if not ordered:
             raise invalid("ordered", "must be True, since a bulk write is atomic and cannot go on after an error")

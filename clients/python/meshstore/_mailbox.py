@@ -288,7 +288,11 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
 
     @operation
     async def next(self, timeout: Seconds | None = None) -> Delivery[M] | None:
-        """Claims the next message; None if none comes within `timeout`."""
+        """Claims the next message; None if none comes within `timeout`.
+
+        A wait that is interrupted or cancelled, here or in `receive`, releases what it has claimed in the background. Closing
+        the client waits for that.
+        """
         deliveries = await self._receive(1, timeout_ms(timeout))
         return deliveries[0] if deliveries else None
 

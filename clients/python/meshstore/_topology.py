@@ -177,13 +177,13 @@ class Topology(Handle[M]):
 
     @operation
     async def mesh(self, mesh_id: str = "", *, name: str = "") -> Fields | None:
-        """A mesh, by its id or its name. If several meshes have a node of that name, write `MESH/NAME`."""
+        """A mesh, by its id or its name."""
         response = await self._link.call_if_found("Topology/ShowMesh", {"mesh_id": mesh_id, "mesh_name": name})
         return None if response is None else response["mesh"]
 
     @operation
     async def node(self, node_id: str = "", *, name: str = "") -> Fields | None:
-        """A node, by its id or its name."""
+        """A node, by its id or its name. If several meshes have a node of that name, write `MESH/NAME`."""
         response = await self._link.call_if_found("Topology/ShowNode", {"node_id": node_id, "node_name": name})
         return None if response is None else response["node"]
 

@@ -25,6 +25,8 @@ class Change(Generic[T]):
 
     `put` and `delete` concern a record. `current`: the current content is complete. `clear`: all records are gone.
     `reset`: deletions were missed; discard any cached records, and read them again.
+
+    `delete` also reports a record that has expired or no longer matches the filter. `clear` also reports a deleted namespace.
     """
 
     kind: Literal["put", "delete", "current", "clear", "reset"]

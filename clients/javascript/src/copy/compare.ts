@@ -48,6 +48,8 @@ export const COMPARE = { namespaces: listOf(nonEmptyText), signal };
 /**
  * Compares values and metadata byte for byte, times to live, and the settings of namespaces. `history` and indexes count only if
  * both stores support them. Versions, revisions, timestamps of writes and collections are not compared.
+ *
+ * Times to live may differ by 10 seconds, and values that expire within that time may be missing on either side.
  */
 export async function compareStores(
   source: Storage,

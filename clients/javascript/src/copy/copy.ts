@@ -32,7 +32,12 @@ export interface CopyOptions extends CompareOptions {
   overwrite?: boolean;
 }
 
-/** Something that the source has, and that was not copied. */
+/**
+ * Something that the source has, and that was not copied.
+ *
+ * That is an unsupported index, previous versions, leased values, or a collection that you can read. Mailboxes and other cluster
+ * data are neither copied nor listed.
+ */
 export interface Omission {
   kind: 'index' | 'history' | 'lease' | 'collection';
   /** Absent for a collection. */

@@ -243,6 +243,7 @@ func (e *Engine) Client() *Client { return e.client }
 func (e *Engine) Mailbox() *Mailbox { return e.mailbox }
 
 // Receive claims the next message to this node. It waits for one until the context or the engine ends.
+// Like the engine, the delivery sends to the nodes of the engine's mesh.
 func (e *Engine) Receive(ctx context.Context) (*Delivery, error) { return e.mailbox.Receive(ctx) }
 
 // Send puts a message from this node into the mailbox of another; see Client.Send. If the receiver is the name of a node of

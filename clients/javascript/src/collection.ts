@@ -256,7 +256,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   }
 
   /**
-   * Executes inserts, updates and deletions atomically and in order. On error, `details.operation` identifies the failed one.
+   * Executes inserts, updates and deletions atomically and in order. On error, `details.operation` is the failed one's index.
    *
    * Each operation costs a round trip, so load data with `insertMany`.
    */

@@ -69,7 +69,11 @@ export class Consumer implements AsyncIterable<Delivery> {
     return this.deliveries();
   }
 
-  /** Acknowledges a message with the next call, within 250 ms. If the process dies before that, it is delivered again. */
+  /**
+   * Acknowledges a message with the next call, within 250 ms. If the process dies before that, it is delivered again.
+   *
+   * The delivery's own methods take effect immediately.
+   */
   ack(delivery: Delivery): void {
     if (!this.#handedOut.has(delivery)) throw invalid('delivery', 'must be one that this consumer has returned');
     const { connection } = this.#receiver;

@@ -117,7 +117,8 @@ export interface ReceiveOptions {
   /**
    * Ends the wait: the call throws the signal's reason.
    *
-   * A message that the pending request has claimed is released without counting as a delivery.
+   * Closing the store also makes the call throw. Either way, a message that the pending request has claimed is released without
+   * counting as a delivery.
    */
   signal?: AbortSignal;
 }
@@ -309,8 +310,8 @@ export class Mailbox implements AsyncIterable<Delivery> {
    * Throws `NotFound` of the kind `consumer` if nobody serves `to`, `Refused` if the handler has failed, and `DeadlineExceeded`.
    * Unless that has `mayHaveApplied`, the request was withdrawn, and no reply to it has succeeded or will.
    *
-   * After an aborted signal, the request can be handled until it expires. The same holds after the store is closed, which makes
-   * this call throw `OutcomeUnknown`.
+   * With `mayHaveApplied`, or after an aborted signal, the request can be handled until it expires. The same holds after the
+   * store is closed, which makes this call throw `OutcomeUnknown`.
    */
   async request(to: string, content: Uint8Array | string, options: RequestOptions = {}): Promise<Reply> {
     const { scope, timeoutMs } = this.#scope.forCall(options, REQUEST);
@@ -360,8 +361,8 @@ export class Mailbox implements AsyncIterable<Delivery> {
    * Throws `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start, and `LockLost` or `NotFound` if the mailbox has
    * a lock or a lease, and that has ended.
    *
-   * Later errors with credentials or permissions only degrade the run, as does a situation in which every handler ignores its
-   * aborted signal. A handler's errors go to `console.warn`.
+   * Later credential or permission errors only degrade the run. It is also degraded while all handlers are still running after
+   * their timeout. A handler's errors go to `console.warn`.
    */
   async run(handler: Handler, options: RunOptions = {}): Promise<void> {
     callback(handler, 'handler');
@@ -488,7 +489,11 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return total;
   }
 
-  /** Deletes the messages that the mailbox has now, in any state and in as many transactions as that takes. Returns their number. */
+  /**
+   * Deletes the messages that the mailbox has now, in any state and in as many transactions as that takes. Returns their number.
+   *
+   * With `deadLettersOnly`, it deletes only the dead letters.
+   */
   async purge(options: { deadLettersOnly?: boolean } & Abortable = {}): Promise<number> {
     const { scope, deadLettersOnly } = this.#scope.forCall(options, { deadLettersOnly: flag });
     let untilRevision = 0n;

@@ -206,7 +206,8 @@ def connect(
     `date`.
 
     Credentials are read from the environment only if you pass none, and `service` defaults to the authenticated service. A
-    forked worker that cannot read the credential files keeps those that were loaded here.
+    forked worker that cannot read the credential files keeps those that were loaded here. `ca`, `cert` and `key` are
+    paths or PEM bytes.
     """
     target = _connecting.target(url, credentials, env)
     service = text("service", service)

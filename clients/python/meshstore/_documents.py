@@ -215,7 +215,10 @@ class Collection(Handle[M], Generic[M, T]):
         before: bool = False,
         fields: Projection | None = None,
     ) -> T | None:
-        """Updates the first matching document, and returns its new version, or with `before` its previous one."""
+        """Updates the first matching document, and returns its new version, or with `before` its previous one.
+
+        `sort` decides which document is the first, and defaults to id order.
+        """
         change = update_fields(filter, update, upsert=upsert)
         response = await self._call(
             "FindAndUpdate", **change, sort=sort_fields(sort), before=before, projection=projection(fields)
@@ -252,7 +255,7 @@ class Collection(Handle[M], Generic[M, T]):
         Outside a transaction, it starts its own and retries on conflict until `timeout`.
 
         `ordered=False` is rejected. If it fails midway inside your own transaction, that transaction cannot commit. Consecutive
-        inserts share a round trip, a replacement takes three, and other operations take one each.
+        inserts share a round trip, and other operations take one each.
         """
         if not ordered:
             raise invalid("ordered", "must be True, since a bulk write is atomic and cannot go on after an error")
@@ -267,7 +270,7 @@ class Collection(Handle[M], Generic[M, T]):
 
     @write_operation
     async def delete_in_batches(self, filter: Filter) -> int:
-        """Deletes any number of documents, but not atomically, and returns how many."""
+        """Deletes any number of documents, but not atomically, and returns how many. An error says how far it got."""
         _, deleted = await self._in_batches(filter_json(filter), None)
         return deleted
 

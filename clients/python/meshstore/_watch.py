@@ -27,6 +27,7 @@ class Change(Generic[T]):
     `reset`: deletions were missed; discard any cached records, and read them again.
 
     `delete` also reports a record that has expired or no longer matches the filter. `clear` also reports a deleted namespace.
+    `current` is sent only to a watch with `current=True`.
     """
 
     kind: Literal["put", "delete", "current", "clear", "reset"]

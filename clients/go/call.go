@@ -194,7 +194,7 @@ func (c *call) choose() *endpoint {
 	if c.preferred != nil && c.failureAt(c.preferred) == nil && !c.preferred.isCoolingDown() {
 		return c.preferred
 	}
-	if leader := c.client.cluster.presumedLeader(); c.toLeader && leader != nil && leader.isAnswering() {
+	if leader := c.client.cluster.presumedLeader(); c.toLeader && leader != nil && leader.isResponding() {
 		if failure := c.failureAt(leader); failure == nil || !isLocal(failure.last) {
 			return leader
 		}

@@ -151,7 +151,7 @@ func (c *cluster) refreshIfDue() {
 	}
 	refreshes := int(c.refreshes.Add(1))
 	for position, endpoint := range endpoints {
-		if interval == fastRefreshInterval || position == refreshes%len(endpoints) || !endpoint.isAnswering() {
+		if interval == fastRefreshInterval || position == refreshes%len(endpoints) || !endpoint.isResponding() {
 			c.startProbe(endpoint, 0)
 		}
 	}
@@ -211,13 +211,13 @@ func (c *cluster) askStatus(asked *endpoint) (*pb.StatusResponse, *Error) {
 	}
 	// The connection is already established, so the round-trip time excludes handshakes.
 	sent := time.Now()
-	answer, err := finishUnary(stream, nil)
+	response, err := finishUnary(stream, nil)
 	if err != nil {
 		return nil, err
 	}
 	asked.addRoundTrip(time.Since(sent))
 	status := &pb.StatusResponse{}
-	if err := proto.Unmarshal(answer, status); err != nil {
+	if err := proto.Unmarshal(response, status); err != nil {
 		return nil, errorf(ErrUnexpected, "the status of the node cannot be read: %v", err)
 	}
 	return status, nil

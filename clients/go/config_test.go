@@ -79,7 +79,7 @@ func TestWrongSettingsAreRefusedBeforeConnecting(t *testing.T) {
 	}
 }
 
-func TestConnectNamesTheNodesThatDoNotAnswer(t *testing.T) {
+func TestConnectNamesTheNodesThatDoNotRespond(t *testing.T) {
 	t.Parallel()
 	nobody := FreeAddress(t)
 	Fails(t, ErrorOf(meshstore.Connect(Context(t), "meshstore://"+nobody+"?deadline=300ms")), meshstore.ErrUnavailable, nobody)

@@ -50,8 +50,8 @@ func (e *endpoint) exchange(ctx context.Context, method *method, body []byte, op
 	defer e.release(connection)
 	// A query would hold up the other calls in the stream, and options of gRPC apply only to ordinary calls.
 	if !e.config.DisableStreaming && len(body) <= maxMultiplexedBytes && !writesByFilter[method.name] && len(options) == 0 {
-		if answer, err := connection.multiplex(ctx, e.life, method.path, body); err != errNoMultiplexing {
-			return answer, err
+		if response, err := connection.multiplex(ctx, e.life, method.path, body); err != errNoMultiplexing {
+			return response, err
 		}
 	}
 	return unary(ctx, connection.ClientConn, method.path, body, options)
@@ -80,11 +80,11 @@ func finishUnary(stream grpc.ClientStream, body []byte) ([]byte, *Error) {
 	if err := stream.SendMsg(&body); err != nil && err != io.EOF {
 		return nil, fromStatus(err)
 	}
-	var answer []byte
-	if err := stream.RecvMsg(&answer); err != nil {
+	var response []byte
+	if err := stream.RecvMsg(&response); err != nil {
 		return nil, fromStatus(err)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // heldStream is a stream on a long-lived connection. It releases its slot when it ends.
@@ -173,9 +173,9 @@ func (e *endpoint) isCoolingDown() bool {
 	return time.Now().Before(e.cooldownUntil)
 }
 
-// isAnswering is false after an attempt gets no response, until the node responds again, for example in a refresh. So a leader that
+// isResponding is false after an attempt gets no response, until the node responds again, for example in a refresh. So a leader that
 // only the other nodes can reach does not delay a call after each cooldown.
-func (e *endpoint) isAnswering() bool {
+func (e *endpoint) isResponding() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.failures == 0

@@ -85,15 +85,15 @@ func TestSlowTenThousandWritesWhileLeadersAreKilled(t *testing.T) {
 	Equal(t, seen, writes+1)
 }
 
-func TestALostAnswer(t *testing.T) {
+func TestALostResponse(t *testing.T) {
 	cluster, observer := single(t)
 	ctx := Context(t)
 	version := func(key string) uint64 {
 		record, _ := observer.State().Get(ctx, key)
 		return record.Version.Number
 	}
-	// loseAnswer makes a write that is executed, and whose response is lost. It returns the write's error.
-	loseAnswer := func(key string, change func(*meshstore.Config), then func(*Proxy, context.CancelFunc)) error {
+	// loseResponse makes a write that is executed, and whose response is lost. It returns the write's error.
+	loseResponse := func(key string, change func(*meshstore.Config), then func(*Proxy, context.CancelFunc)) error {
 		config, proxies := behindProxies(t, cluster)
 		change(&config)
 		client := Connect(t, config)
@@ -114,13 +114,13 @@ func TestALostAnswer(t *testing.T) {
 	unchanged := func(*meshstore.Config) {}
 	heal := func(proxy *Proxy, _ context.CancelFunc) { proxy.Heal() }
 
-	Check(t, loseAnswer("retried", unchanged, heal))
-	Check(t, loseAnswer("retried without a stream", func(config *meshstore.Config) { config.DisableStreaming = true }, heal))
+	Check(t, loseResponse("retried", unchanged, heal))
+	Check(t, loseResponse("retried without a stream", func(config *meshstore.Config) { config.DisableStreaming = true }, heal))
 
-	err := loseAnswer("without a session", func(config *meshstore.Config) { config.DisableExactlyOnce = true }, heal)
+	err := loseResponse("without a session", func(config *meshstore.Config) { config.DisableExactlyOnce = true }, heal)
 	Fails(t, err, meshstore.ErrUnknownOutcome, "may have been applied")
 
-	err = loseAnswer("cancelled", unchanged, func(_ *Proxy, cancel context.CancelFunc) { cancel() })
+	err = loseResponse("cancelled", unchanged, func(_ *Proxy, cancel context.CancelFunc) { cancel() })
 	Fails(t, err, meshstore.ErrUnknownOutcome)
 	Fails(t, err, context.Canceled)
 
@@ -130,7 +130,7 @@ func TestALostAnswer(t *testing.T) {
 		return Must(pb.NewClusterClient(observer).Status(ctx, &pb.StatusRequest{}))(t).Sessions
 	}
 	before := sessions()
-	err = loseAnswer("expired", func(config *meshstore.Config) { config.SessionTTL = 2 * time.Second }, func(proxy *Proxy, _ context.CancelFunc) {
+	err = loseResponse("expired", func(config *meshstore.Config) { config.SessionTTL = 2 * time.Second }, func(proxy *Proxy, _ context.CancelFunc) {
 		proxy.Cut()
 		Eventually(t, "the session has expired", func() bool { return sessions() <= before })
 		proxy.Heal()
@@ -152,7 +152,7 @@ func TestAWriteThatWasNeverSentHasAKnownOutcome(t *testing.T) {
 	}
 }
 
-func TestALargeMessageWithALostAnswerIsStoredOnce(t *testing.T) {
+func TestALargeMessageWithALostResponseIsStoredOnce(t *testing.T) {
 	cluster, observer := single(t)
 	ctx := Context(t)
 	config, proxies := behindProxies(t, cluster)
@@ -217,19 +217,19 @@ func TestTheNearestNodeServesStaleReadsAlsoWhenItIsCutOff(t *testing.T) {
 	proxies[0].Delay(200 * time.Millisecond)
 	client := Connect(t, config)
 	revision := Must(client.State().Put(ctx, "k", nil))(t)
-	answeredBy := func(mode meshstore.ReadMode) int {
+	servedBy := func(mode meshstore.ReadMode) int {
 		return int(Must(pb.NewMeshClient(client.WithRead(mode)).ListState(ctx, &pb.ListStateRequest{}))(t).Header.NodeId)
 	}
 	// On a busy machine the first round trips say little about distance.
 	Eventually(t, "30 reads in a row go to the learner", func() bool {
 		for i := 0; i < 15; i++ {
-			if answeredBy(meshstore.AtLeast(revision)) != learner || answeredBy(meshstore.Stale(time.Hour)) != learner {
+			if servedBy(meshstore.AtLeast(revision)) != learner || servedBy(meshstore.Stale(time.Hour)) != learner {
 				return false
 			}
 		}
 		return true
 	})
-	Equal(t, answeredBy(meshstore.Linearizable()), 1)
+	Equal(t, servedBy(meshstore.Linearizable()), 1)
 
 	// Watches have connections of their own.
 	far := proxies[0].Connections()

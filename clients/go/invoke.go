@@ -49,14 +49,14 @@ func (c *Client) invoke(ctx context.Context, method *method, request, response p
 	}
 	call.isLarge = len(body) > largeRequestBytes
 
-	var answer []byte
+	var encoded []byte
 	began := time.Now()
 	send := func(ctx context.Context, to *endpoint, attempt *pb.Attempt) (err *Error) {
 		body := withElapsed(request, time.Since(began), body)
 		if attempt != nil {
 			body = withField(method.request.Fields().ByName("attempt"), attempt, body)
 		}
-		answer, err = to.exchange(ctx, method, body, options)
+		encoded, err = to.exchange(ctx, method, body, options)
 		return err
 	}
 	if method.writes && method.request.Fields().ByName("attempt") != nil {
@@ -68,7 +68,7 @@ func (c *Client) invoke(ctx context.Context, method *method, request, response p
 		return err
 	}
 
-	if err := proto.Unmarshal(answer, response); err != nil {
+	if err := proto.Unmarshal(encoded, response); err != nil {
 		return &Error{Kind: ErrUnexpected, Message: fmt.Sprintf("the answer to %s cannot be read: %v", method.name, err),
 			MayHaveApplied: method.writes}
 	}

@@ -175,12 +175,12 @@ func TestBadInputForMailboxesGetsAClearError(t *testing.T) {
 	}
 }
 
-func TestAReceiveWhoseAnswerIsLostGetsItsMessage(t *testing.T) {
+func TestAReceiveWhoseResponseIsLostGetsItsMessage(t *testing.T) {
 	cluster, observer := single(t)
 	ctx := Context(t)
 	config, proxies := behindProxies(t, cluster)
 	mailbox := Connect(t, config).Mailbox("a").WithClaim(time.Hour)
-	// The first call opens the connection, which needs answers.
+	// The first call opens the connection, which needs responses.
 	Must(mailbox.TryReceive(ctx, 1))(t)
 
 	for _, cancelled := range []bool{false, true} {

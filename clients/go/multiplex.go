@@ -65,10 +65,10 @@ type callStream struct {
 type pendingCall struct {
 	request *pb.MultiplexedCall
 	sent    bool
-	// done is closed when answer or err is set.
-	done   chan struct{}
-	answer []byte
-	err    *Error
+	// done is closed when response or err is set.
+	done     chan struct{}
+	response []byte
+	err      *Error
 }
 
 // multiplex makes one attempt of a call in the shared stream, which lasts at most as long as life.
@@ -80,14 +80,14 @@ func (c *connection) multiplex(ctx, life context.Context, path string, body []by
 	}
 	select {
 	case <-call.done:
-		return call.answer, call.err
+		return call.response, call.err
 	case <-ctx.Done():
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if isClosed(call.done) {
-		return call.answer, call.err
+		return call.response, call.err
 	}
 	delete(stream.waiting, call.request.Number)
 	if !call.sent {
@@ -222,12 +222,12 @@ func (c *connection) dispatch(stream *callStream, response *pb.MultiplexResponse
 		c.current = nil
 		stream.notify()
 	}
-	for _, answer := range response.Answers {
-		if call := stream.waiting[answer.Number]; call != nil {
-			delete(stream.waiting, answer.Number)
-			call.answer = answer.Response
-			if answer.Status != nil {
-				call.err = fromCallStatus(answer.Status)
+	for _, result := range response.Answers {
+		if call := stream.waiting[result.Number]; call != nil {
+			delete(stream.waiting, result.Number)
+			call.response = result.Response
+			if result.Status != nil {
+				call.err = fromCallStatus(result.Status)
 			}
 			close(call.done)
 		}

@@ -35,7 +35,7 @@ type RunOptions struct {
 // EngineOptions say how an engine runs.
 type EngineOptions struct {
 	RunOptions
-	// Cache is the path of a file that keeps the graph and the services. At its next start the engine answers from that until the
+	// Cache is the path of a file that keeps the graph and the services. At its next start the engine serves reads from that until the
 	// store responds.
 	Cache string
 	// DisableAssumeLinks is for an engine that measures its links. By default those to all neighbours count as up until it reports

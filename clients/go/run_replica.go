@@ -1,7 +1,7 @@
 // A running engine's copy of the graph and the services of its mesh.
 //
 // It follows the store only once the program has asked for it, or has named a cache file. A graph in which the engine itself is absent
-// has no paths from it, so the copy skips those, and keeps answering from the last one with its age.
+// has no paths from it, so the copy skips those, and keeps serving reads from the last one with its age.
 
 package meshstore
 

@@ -26,7 +26,7 @@ func TestOnlyAWorkloadHasAServerID(t *testing.T) {
 }
 
 func TestOnlyTheCAsOfItsDomainCountInAMixedBundle(t *testing.T) {
-	authority := func(uris ...*url.URL) string {
+	ca := func(uris ...*url.URL) string {
 		public, key, _ := ed25519.GenerateKey(rand.Reader)
 		template := &x509.Certificate{SerialNumber: big.NewInt(1), URIs: uris, IsCA: true, BasicConstraintsValid: true}
 		der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
@@ -35,16 +35,16 @@ func TestOnlyTheCAsOfItsDomainCountInAMixedBundle(t *testing.T) {
 		}
 		return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	}
-	prod := authority(&url.URL{Scheme: "spiffe", Host: "prod"})
-	partner := authority(&url.URL{Scheme: "spiffe", Host: "partner"})
-	unnamed := authority()
+	prod := ca(&url.URL{Scheme: "spiffe", Host: "prod"})
+	partner := ca(&url.URL{Scheme: "spiffe", Host: "partner"})
+	unnamed := ca()
 	for name, c := range map[string]struct{ bundle, expected string }{
 		"a federation":       {partner + prod + unnamed, prod},
 		"an upstream CA":     {prod + unnamed, prod + unnamed},
 		"a root of another":  {partner, partner},
 		"none of the domain": {partner + unnamed, ""},
 	} {
-		if string(authoritiesOf("prod", []byte(c.bundle))) != c.expected {
+		if string(casOf("prod", []byte(c.bundle))) != c.expected {
 			t.Errorf("wrong CAs for %s", name)
 		}
 	}

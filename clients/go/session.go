@@ -19,7 +19,7 @@ const (
 // returns the original outcome for a duplicate number.
 //
 // A number is released when its caller has the response or has given up. An attempt that is still in flight is refused once a later
-// write has told the store so.
+// write has reported that to the store.
 type session struct {
 	id uint64
 	// window has an item for each number from lowest to next.

@@ -21,17 +21,17 @@ import (
 
 // trustDomain issues SVIDs, which name no host, into a directory.
 type trustDomain struct {
-	t         *testing.T
-	dir       string
-	authority *x509.Certificate
-	key       ed25519.PrivateKey
+	t   *testing.T
+	dir string
+	ca  *x509.Certificate
+	key ed25519.PrivateKey
 }
 
 func newTrustDomain(t *testing.T) *trustDomain {
-	d := &trustDomain{t: t, dir: t.TempDir(), key: newKey(t), authority: &x509.Certificate{
+	d := &trustDomain{t: t, dir: t.TempDir(), key: newKey(t), ca: &x509.Certificate{
 		Subject: pkix.Name{CommonName: "prod"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}}
-	d.sign("bundle", d.authority, d.key, time.Hour)
+	d.sign("bundle", d.ca, d.key, time.Hour)
 	return d
 }
 
@@ -56,7 +56,7 @@ func (d *trustDomain) sign(name string, template *x509.Certificate, key ed25519.
 	write := func(suffix, kind string, der []byte) {
 		writeFile(d.t, d.path(name+suffix), string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})))
 	}
-	write(".crt", "CERTIFICATE", Must(x509.CreateCertificate(rand.Reader, template, d.authority, key.Public(), d.key))(d.t))
+	write(".crt", "CERTIFICATE", Must(x509.CreateCertificate(rand.Reader, template, d.ca, key.Public(), d.key))(d.t))
 	write(".key", "PRIVATE KEY", Must(x509.MarshalPKCS8PrivateKey(key))(d.t))
 }
 

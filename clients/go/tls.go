@@ -61,7 +61,7 @@ func (c Config) tlsSettings(files credentialFiles) (*tls.Config, error) {
 		bundle := []byte(files.ca.content)
 		if c.ServerID != "" {
 			domain, _, _ := strings.Cut(strings.TrimPrefix(c.ServerID, "spiffe://"), "/")
-			if bundle = authoritiesOf(domain, bundle); bundle == nil {
+			if bundle = casOf(domain, bundle); bundle == nil {
 				return nil, invalid("ca", "%s mixes the CAs of several trust domains, and none names spiffe://%s; give only its own", c.CAFile, domain)
 			}
 		}
@@ -82,14 +82,14 @@ func (c Config) tlsSettings(files credentialFiles) (*tls.Config, error) {
 	return settings, nil
 }
 
-// authoritiesOf returns the part of a bundle that may sign for a trust domain. If the bundle also has the CAs of other domains, as
+// casOf returns the part of a bundle that may sign for a trust domain. If the bundle also has the CAs of other domains, as
 // helpers write it for a federation, only those that name this domain are used. It returns nil if there are none.
-func authoritiesOf(domain string, bundle []byte) []byte {
+func casOf(domain string, bundle []byte) []byte {
 	byDomain := map[string][]byte{}
 	namesAnother := false
 	for block, rest := pem.Decode(bundle); block != nil; block, rest = pem.Decode(rest) {
-		if authority, err := x509.ParseCertificate(block.Bytes); err == nil {
-			named := trustDomainOf(authority)
+		if ca, err := x509.ParseCertificate(block.Bytes); err == nil {
+			named := trustDomainOf(ca)
 			byDomain[named] = append(byDomain[named], pem.EncodeToMemory(block)...)
 			namesAnother = namesAnother || named != "" && named != domain
 		}

@@ -184,26 +184,26 @@ func (f *follower) follow(stream *heldStream, node *endpoint) (worked bool, _ *E
 		}
 		f.client.cluster.refreshIfDue()
 
-		switch told := response.Told.(type) {
+		switch event := response.Told.(type) {
 		case *pb.WatchResponse_Content:
-			if parts = append(parts, told.Content.Records...); !told.Content.Last {
+			if parts = append(parts, event.Content.Records...); !event.Content.Last {
 				continue
 			}
-			f.emit(Event[*pb.WatchChange]{Revision: told.Content.Revision, Snapshot: true, Changes: parts})
+			f.emit(Event[*pb.WatchChange]{Revision: event.Content.Revision, Snapshot: true, Changes: parts})
 			parts = nil
 		case *pb.WatchResponse_Changes:
-			if parts = append(parts, told.Changes.Changes...); told.Changes.More {
+			if parts = append(parts, event.Changes.Changes...); event.Changes.More {
 				continue
 			}
-			if f.isNew(told.Changes.Revision) {
-				f.emit(Event[*pb.WatchChange]{Revision: told.Changes.Revision, Changes: parts})
+			if f.isNew(event.Changes.Revision) {
+				f.emit(Event[*pb.WatchChange]{Revision: event.Changes.Revision, Changes: parts})
 			}
 			parts = nil
 		case *pb.WatchResponse_Progress:
-			if f.isNew(told.Progress.Revision) {
-				f.start = After(told.Progress.Revision)
+			if f.isNew(event.Progress.Revision) {
+				f.start = After(event.Progress.Revision)
 			}
-			if err := f.checkAge(fromMillis(told.Progress.AgeMs), node); err != nil {
+			if err := f.checkAge(fromMillis(event.Progress.AgeMs), node); err != nil {
 				f.left = node
 				return worked, err
 			}

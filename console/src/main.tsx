@@ -59,7 +59,7 @@ function Console(): JSX.Element {
           </p>
         )}
         {node && !node.isReachable && (
-          <Notice tone="bad" title="No node answers" command="meshstore status">
+          <Notice tone="bad" title="No node responds" command="meshstore status">
             What you see may be out of date. The page keeps trying.
           </Notice>
         )}

@@ -24,8 +24,8 @@ async function visit(url) {
 
 const region = (page, name) => page.getByRole('region', { name, exact: true });
 const says = (page, name, text) => region(page, name).getByText(text).first().waitFor();
-const fact = (place, name) => place.locator(`dt:text-is("${name}") + dd`);
-const shows = (place, name, text) => fact(place, name).filter({ hasText: text }).waitFor();
+const fact = (parent, name) => parent.locator(`dt:text-is("${name}") + dd`);
+const shows = (parent, name, text) => fact(parent, name).filter({ hasText: text }).waitFor();
 
 /** Writes and reads at a node until it stops. */
 function keepBusy(address) {
@@ -54,7 +54,7 @@ describe('Cluster', () => {
   test('a node without calls shows its figures, and no error', async () => {
     const cluster = await start();
     const page = await visit(cluster.consoles[0]);
-    await page.getByText('1 of 1 node answers').waitFor();
+    await page.getByText('1 of 1 node responds').waitFor();
     await page.getByText('Healthy').waitFor();
     await shows(region(page, 'Node 1'), 'Memory', /\d [MG]iB/);
     await shows(region(page, 'Node 1'), 'Disk free', /\d [MGT]iB/);
@@ -70,7 +70,7 @@ describe('Cluster', () => {
     const cluster = await start({ size: 3 });
     keepBusy(cluster.addresses[1]);
     const page = await visit(cluster.consoles[0]);
-    await page.getByText('3 of 3 nodes answer').waitFor();
+    await page.getByText('3 of 3 nodes respond').waitFor();
     await until('the roles', async () => {
       const headings = await page.getByRole('heading', { name: /^Node/ }).allTextContents();
       const leader = await cluster.leader();
@@ -100,9 +100,9 @@ describe('Cluster', () => {
     let asking;
     const keepAsking = (url) =>
       until(`the console at ${url}`, async () => {
-        const answer = await fetch(`${url}/console/node`).catch(() => undefined);
-        if (answer?.ok) named.add((await answer.json()).consoles.map(({ nodeId }) => nodeId).join());
-        return isStarted && answer?.ok;
+        const response = await fetch(`${url}/console/node`).catch(() => undefined);
+        if (response?.ok) named.add((await response.json()).consoles.map(({ nodeId }) => nodeId).join());
+        return isStarted && response?.ok;
       });
     await start({ size: 3, prepare: ({ consoles }) => void (asking = Promise.all(consoles.map(keepAsking))) });
     isStarted = true;
@@ -119,7 +119,7 @@ describe('Cluster', () => {
     for (const id of [1, 2, 3]) await says(page, `Node ${id}`, /^✓ Ready/);
 
     await cluster.pause(leader);
-    await says(page, `Node ${leader}`, 'Does not answer');
+    await says(page, `Node ${leader}`, 'Does not respond');
     await says(page, 'Alarms', `meshstore serve --config cluster.toml --node ${leader}`);
     await page.getByText(new RegExp(`through node [${second}${last}]`)).waitFor();
     await page.getByRole('heading', { name: new RegExp(`Node [${second}${last}] Leader`) }).waitFor();
@@ -134,7 +134,7 @@ describe('Cluster', () => {
     await picture(page, 'cluster-no-quorum');
 
     await cluster.kill(leader, last);
-    await page.getByText('No node answers').waitFor();
+    await page.getByText('No node responds').waitFor();
     await cluster.restart(1, 2, 3);
     await page.getByText('Healthy').waitFor();
   });
@@ -146,16 +146,16 @@ describe('Cluster', () => {
     await page.route(`${cluster.consoles[2]}/**`, (route) => route.abort());
     await page.getByRole('link', { name: 'Cluster' }).click();
     await shows(region(page, 'Node 2'), 'Applied', /\d/);
-    await says(page, 'Node 3', 'Answers the leader');
+    await says(page, 'Node 3', 'Responds to the leader');
     await shows(region(page, 'Node 3'), 'Disk free', /\d/);
     await page.getByText('Healthy').waitFor();
     await expectSound(page, { failedCalls: true });
 
     await cluster.kill(3);
-    await says(page, 'Node 3', 'Does not answer');
+    await says(page, 'Node 3', 'Does not respond');
   });
 
-  test('problems of disks and data are told with their commands, the worst first', () => {
+  test('problems of disks and data are reported with their commands, the worst first', () => {
     const disk = { freeBytes: 100n << 20n, neededBytes: 192n << 20n, short: true };
     const member = (id, more) => ({ id, health: 'ready', isVoter: true, version: '0.2.0', ...more });
     const members = [
@@ -186,7 +186,7 @@ describe('Cluster', () => {
 });
 
 describe('Backups', () => {
-  const schedule = (place, more = '') => `[backup]\nplace = ${JSON.stringify(place)}\n${more}`;
+  const schedule = (location, more = '') => `[backup]\nplace = ${JSON.stringify(location)}\n${more}`;
 
   test('without a schedule the page says how to get one', async () => {
     const page = await visit(`${(await start()).consoles[0]}/#/backups`);
@@ -195,15 +195,15 @@ describe('Backups', () => {
     await picture(page, 'backups-none');
   });
 
-  test.each(['backups', HOSTILE])('the last backup in %s and its trial are shown', async (place) => {
-    const cluster = await start({ more: schedule(place, 'trial_every = 1') });
+  test.each(['backups', HOSTILE])('the last backup in %s and its trial are shown', async (location) => {
+    const cluster = await start({ more: schedule(location, 'trial_every = 1') });
     const page = await visit(`${cluster.consoles[0]}/#/backups`);
     await says(page, 'Trial restore', /^✓ Restored/);
     await says(page, 'Schedule', 'Every day');
     const { last } = JSON.parse(await cluster.command('backup', 'status', '--json'));
     expect(await fact(region(page, 'Last backup'), 'File').textContent()).toBe(last.backup);
     await expectSound(page);
-    if (place === HOSTILE) return says(page, 'Commands', `meshstore backup list '<img src=x`);
+    if (location === HOSTILE) return says(page, 'Commands', `meshstore backup list '<img src=x`);
     await picture(page, 'backups');
     const offered = await page.getByText('meshstore backup verify').textContent();
     return cluster.command(...offered.split(' ').slice(1));
@@ -222,8 +222,8 @@ describe('Backups', () => {
   });
 
   test('a follower shows the backup that the leader is making', async () => {
-    // The object store refuses at first, and then never answers, which keeps the next attempt running.
-    const store = createServer((_, answer) => answer.writeHead(403).end()).listen(0, '127.0.0.1');
+    // The object store refuses at first, and then never responds, which keeps the next attempt running.
+    const store = createServer((_, response) => response.writeHead(403).end()).listen(0, '127.0.0.1');
     await once(store, 'listening');
     // Without keys the nodes would ask the machine's metadata service for some.
     const settings = { AWS_ACCESS_KEY_ID: 'test', AWS_SECRET_ACCESS_KEY: 'test', NO_PROXY: '127.0.0.1' };
@@ -232,8 +232,8 @@ describe('Backups', () => {
       vi.unstubAllEnvs();
       store.close().closeAllConnections();
     });
-    const place = `s3://backups/mesh?endpoint=http://127.0.0.1:${store.address().port}`;
-    const cluster = await start({ size: 3, more: schedule(place, 'every_s = 1') });
+    const location = `s3://backups/mesh?endpoint=http://127.0.0.1:${store.address().port}`;
+    const cluster = await start({ size: 3, more: schedule(location, 'every_s = 1') });
     const page = await visit(`${cluster.consoles[(await cluster.leader()) % 3]}/#/backups`);
     await page.getByText(/\d attempts? failed/).waitFor();
     store.removeAllListeners('request');

@@ -43,7 +43,7 @@ const ODD = String.raw`{"_id":"odd","big":9007199254740993,"price":1.10,"text":"
 afterAll(() => Promise.all([browser.close(), cluster.stop()]));
 
 test('an empty store says how to fill it', async () => {
-  for (const [place, text] of [
+  for (const [route, text] of [
     ['namespaces/default', 'meshstore kv set KEY 1 -n default'],
     ['messages', 'There are no messages.'],
     ['state', 'There is no state yet.'],
@@ -52,7 +52,7 @@ test('an empty store says how to fill it', async () => {
     ['queries', 'There were no queries'],
     ['collections', 'meshstore broker declare shop.orders'],
   ]) {
-    await visit(place);
+    await visit(route);
     await see(text);
   }
   await expectSound(page);
@@ -227,8 +227,8 @@ test.each([
   ['namespaces/default', 'kv'],
   ['state', 'state'],
   ['configuration', 'config'],
-])('a new key in %s overwrites nothing', async (place, noun) => {
-  await visit(place);
+])('a new key in %s overwrites nothing', async (route, noun) => {
+  await visit(route);
   const create = async (value) => {
     await click('New key');
     await dialog.getByLabel('Key').fill('greeting');
@@ -266,8 +266,8 @@ test('a filter means the same in namespaces and collections', async () => {
     values.map(([_id, value]) => ({ _id, ...value })),
   );
   for (const [key, value] of values) await meshstore('kv', 'set', key, JSON.stringify(value), '-n', 'filters');
-  for (const place of ['namespaces/filters', 'collections/shop.filters']) {
-    await visit(place);
+  for (const route of ['namespaces/filters', 'collections/shop.filters']) {
+    await visit(route);
     for (const { filter: typed, matches } of filters.cases) {
       await find(JSON.stringify(typed));
       await eventually(() => column(1)).toEqual(matches);
@@ -496,13 +496,13 @@ test('messages are found by sender and receiver', async () => {
 test.each([
   ['state', 'state', 'put'],
   ['configuration', 'config', 'save'],
-])('%s is listed by prefix, and changed only as it was seen', async (place, noun, verb) => {
+])('%s is listed by prefix, and changed only as it was seen', async (route, noun, verb) => {
   await Promise.all(
     ['net/a', 'net/b', HOSTILE].map((key) => meshstore(noun, verb, key, '{"mtu": 1500, "loss": 0.10}')),
   );
   const lease = await meshstore('lease', 'grant', '1h');
   await meshstore(noun, verb, 'net/a', '{"mtu": 1500, "loss": 0.10}', '--lease', lease);
-  await visit(place);
+  await visit(route);
   await see(HOSTILE);
   await page.getByLabel('Key begins with').fill('net/');
   await click('Find');
@@ -587,7 +587,7 @@ test('the collections of the registry are listed only on request', async () => {
   await row('registry.contracts').waitFor();
 });
 
-test('the queries of a node that is down are said to be missing', async () => {
+test('the queries of a node that is down are reported as missing', async () => {
   await cluster.kill((await cluster.leader()) === 3 ? 2 : 3);
   await visit('queries');
   await Promise.all([see(/The queries of node \d are missing/), see('On 2 nodes')]);
@@ -604,7 +604,7 @@ test('without permission each view says so, and a reader cannot save', async () 
   const home = `${secure.consoles[0]}/#/data`;
   const guest = await open(browser, home, { token: token.trim() });
   onTestFinished(() => guest.context().close());
-  for (const place of [
+  for (const route of [
     'collections',
     'namespaces',
     'namespaces/default',
@@ -617,7 +617,7 @@ test('without permission each view says so, and a reader cannot save', async () 
   ]) {
     await guest.goto(`${home}/nothing`);
     await see('There is no view', guest);
-    await guest.goto(`${home}/${place}`);
+    await guest.goto(`${home}/${route}`);
     await see(/Not permitted|that you may read|that you administer/, guest);
   }
   await expectSound(guest, { failedCalls: true });

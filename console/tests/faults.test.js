@@ -14,7 +14,7 @@ let browser;
 beforeAll(async () => (browser = await launch()));
 afterAll(() => browser?.close());
 
-const click = (place, name) => place.getByRole('button', { name, exact: true }).click();
+const click = (parent, name) => parent.getByRole('button', { name, exact: true }).click();
 
 async function visit(url) {
   const page = await open(browser, url);
@@ -83,11 +83,11 @@ test('a partition causes an election, and Heal also works when every node is dow
     await click(node(id), 'Kill');
     await node(id).getByText('down').waitFor();
   }
-  await page.getByText('No node answers').first().waitFor();
+  await page.getByText('No node responds').first().waitFor();
   await click(page, 'Partition the leader');
   await page.getByText('there is no leader: no majority').waitFor();
   await click(page, 'Heal');
-  await page.getByText('3 of 3 nodes answer').waitFor();
+  await page.getByText('3 of 3 nodes respond').waitFor();
 
   await click(page, 'Add a node');
   await page.getByRole('log').getByText('added node 4').waitFor();
@@ -105,6 +105,6 @@ test('there are no buttons without the key, and none in production', async () =>
   await page.getByText("the key is not this cluster's").waitFor();
 
   await page.goto(`${await productionConsole()}/${new URL(url).hash}`);
-  await page.getByText('1 of 1 node answers').waitFor();
+  await page.getByText('1 of 1 node responds').waitFor();
   expect(await page.getByText(/\bfaults\b/i).count()).toBe(0);
 });

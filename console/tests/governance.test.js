@@ -15,7 +15,7 @@ const USERS = 20_000;
 const tokens = {};
 let browser, cluster, page;
 
-/** Calls the API as one of `tokens`. A refusal is an answer with a `code`. */
+/** Calls the API as one of `tokens`. A refusal is a response with a `code`. */
 async function attempt(method, body, as = 'admin') {
   const headers = { 'content-type': 'application/json', authorization: `Bearer ${tokens[as]}` };
   const options = { method: 'POST', headers, ca: cluster.read('tls/ca.crt') };
@@ -24,12 +24,12 @@ async function attempt(method, body, as = 'admin') {
 }
 
 async function call(method, body, as) {
-  const answer = await attempt(method, body, as);
-  expect(answer.message).toBeUndefined();
-  return answer;
+  const response = await attempt(method, body, as);
+  expect(response.message).toBeUndefined();
+  return response;
 }
 
-const visit = (place, on = page) => on.evaluate((hash) => (location.hash = hash), `#/${place}`);
+const visit = (route, on = page) => on.evaluate((hash) => (location.hash = hash), `#/${route}`);
 const see = (words, on = page) => on.getByText(words).first().waitFor();
 const button = (name, within = page) => within.getByRole('button', { name, exact: true });
 const rows = (table) => page.getByRole('table', { name: table, exact: true }).locator('tbody tr');
@@ -70,8 +70,8 @@ beforeAll(async () => {
 
 afterAll(() => Promise.all([browser?.close(), cluster?.stop()]));
 
-test('an empty store says so in each place', async () => {
-  for (const [place, words] of [
+test('an empty store says so on each page', async () => {
+  for (const [route, words] of [
     ['audit', 'Nothing is recorded yet'],
     ['grants', 'Nothing is granted yet'],
     ['grants/quotas', 'Nobody has a quota'],
@@ -81,7 +81,7 @@ test('an empty store says so in each place', async () => {
     ['migrations?service=shop', 'shop has no migrations'],
     ['migrations', 'No service has collections'],
   ]) {
-    await visit(place);
+    await visit(route);
     await see(words);
   }
   await expectSound(page);
@@ -336,9 +336,9 @@ describe('migrations', () => {
   });
 });
 
-test('without permission each place says what is missing', async () => {
+test('without permission each page says what is missing', async () => {
   const denied = await open(browser, `${cluster.consoles[1]}/#/audit`, { token: tokens.eve });
-  for (const [place, words] of [
+  for (const [route, words] of [
     ['audit', "admin 'audit'"],
     ['grants', "read 'policy'"],
     ['grants/requests', "read 'collection'"],
@@ -347,7 +347,7 @@ test('without permission each place says what is missing', async () => {
     ['grants/why?principal=person/eve&needed=read+config', "read 'policy'"],
     ['migrations', "read 'collection'"],
   ]) {
-    await visit(place, denied);
+    await visit(route, denied);
     await see(`meshstore policy grant person/eve ${words}`, denied);
   }
   await expectSound(denied, { failedCalls: true });

@@ -67,7 +67,9 @@ describe('one node without logins', () => {
   });
 
   test('a page of another origin can neither frame, nor read, nor call the console', async () => {
-    const site = createServer((_, answer) => answer.setHeader('content-type', 'text/html').end('<title>other</title>'));
+    const site = createServer((_, response) =>
+      response.setHeader('content-type', 'text/html').end('<title>other</title>'),
+    );
     await once(site.listen(0, '127.0.0.1'), 'listening');
     onTestFinished(() => site.close().closeAllConnections());
     const origin = `http://127.0.0.1:${site.address().port}`;
@@ -92,7 +94,7 @@ describe('one node without logins', () => {
       const read = await page.evaluate(
         (given) =>
           fetch(...given).then(
-            (answer) => answer.text(),
+            (response) => response.text(),
             () => '',
           ),
         tried,
@@ -214,10 +216,10 @@ test(
     const cluster = await start();
     const page = await visit(`${cluster.consoles[0]}/#/mesh`);
     await page.getByText('There is no mesh yet').waitFor();
-    // The page learns of the restart from the refusal: until then it gets no answer about the node.
+    // The page learns of the restart from the refusal: until then it gets no response about the node.
     let isRefused = false;
     const refusal = page
-      .waitForResponse((answer) => answer.status() === 403 && answer.url().endsWith('/History'))
+      .waitForResponse((response) => response.status() === 403 && response.url().endsWith('/History'))
       .then(() => (isRefused = true));
     await page.route('**/console/node', (route) => (isRefused ? route.continue() : route.abort()));
     await cluster.kill(1);
@@ -237,7 +239,7 @@ describe('logins', () => {
     for (const title of PAGES) {
       await turnTo(page, title);
       await page.waitForFunction(() => !document.querySelector('.loading'));
-      expect(await page.locator('main').textContent()).not.toMatch(/Failed|No node answers/);
+      expect(await page.locator('main').textContent()).not.toMatch(/Failed|No node responds/);
     }
     await page.goto(`${origin}/tools/mesh/#/data/namespaces/default?filter={name: ada}`);
     await page.getByText('ada is not a value').waitFor();
@@ -321,11 +323,11 @@ describe('logins', () => {
     await page.getByText(new RegExp(`through node [^${leader}], as person/admin`)).waitFor();
     await page.getByRole('heading', { name: new RegExp(`Node [^${leader}] Leader`) }).waitFor();
     for (const title of [...PAGES.slice(1), 'Cluster']) {
-      const answered = page.waitForResponse((answer) => answer.request().method() === 'POST' && answer.ok());
+      const responded = page.waitForResponse((response) => response.request().method() === 'POST' && response.ok());
       await turnTo(page, title);
-      await answered;
+      await responded;
       await page.waitForFunction(() => {
-        const failed = /Failed|No node answers|cannot show this page/.test(document.querySelector('main').textContent);
+        const failed = /Failed|No node responds|cannot show this page/.test(document.querySelector('main').textContent);
         return !failed && !document.querySelector('.loading');
       });
     }

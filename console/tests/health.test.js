@@ -25,8 +25,8 @@ const health = (page) => page.getByRole('status', { name: 'Observed health' });
 const expectHealth = (page, text) => eventually(() => health(page).textContent()).toBe(text);
 const items = (page, name) => panel(page).getByRole('list', { name }).getByRole('listitem').allTextContents();
 
-async function visit(place, { on = cluster, token } = {}) {
-  const page = await open(browser, `${on.consoles[0]}/#/mesh/${place}`, { token });
+async function visit(path, { on = cluster, token } = {}) {
+  const page = await open(browser, `${on.consoles[0]}/#/mesh/${path}`, { token });
   onTestFinished(() => page.context().close());
   return page;
 }

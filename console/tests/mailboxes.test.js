@@ -13,8 +13,8 @@ const row = (page, text) => page.getByRole('row').filter({ hasText: text });
 const card = (page, name) => page.getByRole('region', { name, exact: true });
 const revisionOf = async (cluster) => (await call(cluster, 'Mailbox/Count', {})).header.revision;
 
-async function visit(cluster, place, options) {
-  const page = await open(browser, `${cluster.consoles[0]}/#/mailboxes${place}`, options);
+async function visit(cluster, route, options) {
+  const page = await open(browser, `${cluster.consoles[0]}/#/mailboxes${route}`, options);
   onTestFinished(() => page.context().close());
   return page;
 }

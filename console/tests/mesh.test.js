@@ -26,8 +26,8 @@ const station = (page, name) => page.locator('.mesh-node').filter({ hasText: `${
 const differences = (page) => panel(page).getByRole('list', { name: 'Differences' }).getByRole('listitem');
 const texts = async (items) => (await items.allInnerTexts()).map((text) => text.replaceAll(/\s+/g, ' '));
 
-async function visit(place) {
-  const page = await open(browser, `${cluster.consoles[0]}/#/mesh${place}`);
+async function visit(route) {
+  const page = await open(browser, `${cluster.consoles[0]}/#/mesh${route}`);
   onTestFinished(() => page.context().close());
   return page;
 }
@@ -35,9 +35,9 @@ async function visit(place) {
 async function call(method, request) {
   const address = cluster.addresses[(await cluster.leader()) - 1];
   const options = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(request) };
-  const answer = await fetch(`http://${address}/meshstore.v1.${method}`, options);
-  if (!answer.ok) throw new Error(await answer.text());
-  return answer.json();
+  const response = await fetch(`http://${address}/meshstore.v1.${method}`, options);
+  if (!response.ok) throw new Error(await response.text());
+  return response.json();
 }
 
 const apply = (spec, ...words) => applyTo(cluster, spec, ...words);
@@ -65,10 +65,10 @@ function geantRoutingTable() {
 }
 
 /** Where each node is on the screen, by its name. */
-function places(page) {
+function positions(page) {
   return page.locator('.mesh-node').evaluateAll((nodes) => {
-    const placeOf = (node) => node.getAttribute('transform').slice(10, -1).split(',').map(Number);
-    return Object.fromEntries(nodes.map((node) => [node.textContent.split(':')[0], placeOf(node)]));
+    const positionOf = (node) => node.getAttribute('transform').slice(10, -1).split(',').map(Number);
+    return Object.fromEntries(nodes.map((node) => [node.textContent.split(':')[0], positionOf(node)]));
   });
 }
 
@@ -108,28 +108,28 @@ describe('GÉANT', () => {
     const page = await visit('');
     await page.getByText('routing table’s 462 paths').waitFor();
     await page.getByRole('img', { name: '22 nodes and 36 routes' }).waitFor();
-    const at = await places(page);
+    const at = await positions(page);
     expect(at['pt1.pt'][0]).toBeLessThan(at['gr1.gr'][0]);
     expect(at['se1.se'][1]).toBeLessThan(at['it1.it'][1]);
     expect(await page.locator('.mesh-pointer').allTextContents()).toEqual(['← ny1.ny']);
     await picture(page, 'mesh-geant');
     await expectSound(page);
 
-    await eventually(() => places(page)).toEqual(at);
+    await eventually(() => positions(page)).toEqual(at);
     const map = page.getByRole('group', { name: /^Map/ });
     await map.press('ArrowLeft');
-    await eventually(async () => (await places(page))['de1.de'][0]).toBeCloseTo(at['de1.de'][0] + 80, 0);
+    await eventually(async () => (await positions(page))['de1.de'][0]).toBeCloseTo(at['de1.de'][0] + 80, 0);
     const { x, y } = await map.boundingBox();
     await page.mouse.move(x + 60, y + 300);
     await page.mouse.down();
     await page.mouse.move(x + 60, y + 340);
     await page.mouse.up();
-    await eventually(async () => (await places(page))['de1.de'][1]).toBeCloseTo(at['de1.de'][1] + 40, 0);
+    await eventually(async () => (await positions(page))['de1.de'][1]).toBeCloseTo(at['de1.de'][1] + 40, 0);
     await map.press('0');
-    await eventually(() => places(page)).toEqual(at);
+    await eventually(() => positions(page)).toEqual(at);
     await map.press('+');
     const width = (now) => now['at1.at'][0] - now['de1.de'][0];
-    await eventually(async () => width(await places(page)) / width(at)).toBeCloseTo(1.5, 1);
+    await eventually(async () => width(await positions(page)) / width(at)).toBeCloseTo(1.5, 1);
     await page.getByRole('button', { name: 'Show all nodes' }).click();
     await station(page, 'ny1.ny').click();
     await panel(page).getByText('192.0.2.16:8443').waitFor();
@@ -247,14 +247,14 @@ test('nodes without coordinates stay put, and a change that nobody confirms goes
   const page = await visit('/lab');
   const other = await visit('/lab');
   await station(page, 'west-c').waitFor();
-  const before = await places(page);
+  const before = await positions(page);
   expect(new Set(Object.values(before).map(String)).size).toBe(12);
-  await eventually(() => places(other)).toEqual(before);
+  await eventually(() => positions(other)).toEqual(before);
   await mesh('join', 'lab', 'late', '--address', '192.0.2.2');
   await mesh('route', 'change', 'south-a', 'south-gate', '--status', 'disconnected');
   await mesh('change-node', 'south-a', '--status', 'unhealthy');
   await row(page, 'south-a').getByText('unhealthy').waitFor();
-  expect(await places(page)).toMatchObject(before);
+  expect(await positions(page)).toMatchObject(before);
   await picture(page, 'mesh-lab');
   await expectSound(page);
 

@@ -299,11 +299,11 @@ describe('a public client', () => {
     const send = () => finish({ state, code: 'unknown', iss: provider.issuer });
     provider.stalled = [];
     onTestFinished(() => (provider.stalled = undefined));
-    const answers = Array.from({ length: 17 }, send);
-    expect(await Promise.race(answers)).toMatchObject({ status: 503, body: expect.stringContaining('already wait') });
+    const responses = Array.from({ length: 17 }, send);
+    expect(await Promise.race(responses)).toMatchObject({ status: 503, body: expect.stringContaining('already wait') });
     await until('the other logins', () => provider.stalled.length === 16);
     for (const response of provider.stalled) response.writeHead(502).end('no JSON');
-    expect((await Promise.all(answers)).filter(({ body }) => body.includes('gives no token'))).toHaveLength(16);
+    expect((await Promise.all(responses)).filter(({ body }) => body.includes('gives no token'))).toHaveLength(16);
     provider.stalled = undefined;
     expect(await send()).toMatchObject(refusedFor('invalid_grant'));
   });

@@ -12,11 +12,11 @@ const CONTRACT = join(import.meta.dirname, '../../examples/data/contracts/basic-
 
 afterAll(() => Promise.all([browser.close(), cluster.stop()]));
 
-const visit = (place) => page.goto(`${cluster.consoles[0]}/#/${place}`);
+const visit = (route) => page.goto(`${cluster.consoles[0]}/#/${route}`);
 
 test('Cluster shows the nodes and their leader', async () => {
   await visit('cluster');
-  await see('3 of 3 nodes answer');
+  await see('3 of 3 nodes respond');
   await page.getByRole('heading', { name: /Node \d Leader/ }).waitFor();
   await expectSound(page);
 });
@@ -65,8 +65,8 @@ test('Grants shows a grant, and Audit its record', async () => {
 test.each([
   ['backups', 'No scheduled backups yet'],
   ['migrations?service=new', 'new has no migrations'],
-])('%s says that there are none', async (place, words) => {
-  await visit(place);
+])('%s says that there are none', async (route, words) => {
+  await visit(route);
   await see(words);
   await expectSound(page);
 });

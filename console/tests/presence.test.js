@@ -22,8 +22,8 @@ const bubble = (page, name) => page.locator('.mesh-bubble').filter({ hasText: na
 const hops = (page) => page.getByRole('list', { name: 'Hops' }).getByRole('link').allInnerTexts();
 const named = (names) => names.map((name) => ({ name, ip_address: '192.0.2.1' }));
 
-async function visit(place) {
-  const page = await open(browser, `${cluster.consoles[0]}/#/mesh/${place}`);
+async function visit(route) {
+  const page = await open(browser, `${cluster.consoles[0]}/#/mesh/${route}`);
   onTestFinished(() => page.context().close());
   return page;
 }

@@ -51,7 +51,7 @@ function push(document, ...options) {
   return cluster.command('registry', 'push', 'contract.json', '--by', 'ada', ...options);
 }
 
-const visit = (place) => page.evaluate((hash) => (location.hash = hash), `#/registry${place}`);
+const visit = (route) => page.evaluate((hash) => (location.hash = hash), `#/registry${route}`);
 const see = (words) => page.getByText(words).first().waitFor();
 const button = (name, within = page) => within.getByRole('button', { name, exact: true });
 const rows = (table) => page.getByRole('table', { name: table, exact: true }).locator('tbody tr');

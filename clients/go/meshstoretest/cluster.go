@@ -115,7 +115,7 @@ func (o Options) arguments() []string {
 func (c *Cluster) Config() meshstore.Config {
 	c.t.Helper()
 	var now status
-	c.ask("status", &now)
+	c.runJSON("status", &now)
 	return meshstore.Config{
 		Endpoints: now.Endpoints,
 		CAFile:    now.Environment["MESHSTORE_CA"],
@@ -254,16 +254,16 @@ func (c *Cluster) Run(words ...string) string {
 	return string(output)
 }
 
-func (c *Cluster) ask(command string, answer any) {
+func (c *Cluster) runJSON(command string, result any) {
 	c.t.Helper()
-	c.check(json.Unmarshal([]byte(c.Run(command, "--json")), answer))
+	c.check(json.Unmarshal([]byte(c.Run(command, "--json")), result))
 }
 
 func (c *Cluster) askForNode(command string) Nodes {
 	c.t.Helper()
-	var answer struct{ Nodes [1]json.Number }
-	c.ask(command, &answer)
-	return Nodes(answer.Nodes[0])
+	var result struct{ Nodes [1]json.Number }
+	c.runJSON(command, &result)
+	return Nodes(result.Nodes[0])
 }
 
 func (c *Cluster) check(err error) {
@@ -275,9 +275,9 @@ func (c *Cluster) check(err error) {
 
 // failure is the error of a failed command, which it wrote in JSON or as text.
 func failure(exit error, stderr string) error {
-	var answer struct{ Error struct{ Message string } }
-	if json.Unmarshal([]byte(stderr), &answer) == nil {
-		stderr = answer.Error.Message
+	var result struct{ Error struct{ Message string } }
+	if json.Unmarshal([]byte(stderr), &result) == nil {
+		stderr = result.Error.Message
 	}
 	return fmt.Errorf("%s (%v)", strings.TrimPrefix(strings.TrimSpace(stderr), "error: "), exit)
 }

@@ -49,7 +49,7 @@ type GlobalConfig interface {
 //
 //	storage.type                  "meshstore"
 //	storage.endpoints             a connection string, or addresses with commas between them
-//	storage.ca                    the file with the certificate of the cluster's authority
+//	storage.ca                    the file with the certificate of the cluster's CA
 //	storage.cert, storage.key     the files with the program's certificate and key
 //	storage.server_id             the SPIFFE ID that nodes must have
 //	storage.token_file            the file with the program's token

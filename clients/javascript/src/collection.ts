@@ -120,13 +120,13 @@ export class Collection<T extends object = Record<string, unknown>> {
 
   /** Reads a document with its revision and timestamps. */
   async getEntry(id: string, options: AbortableOrIndex = {}): Promise<DocumentEntry<T>> {
-    const answer = await this.#scope
+    const response = await this.#scope
       .until(options)
       .call(method.getDocument, { ...this.#collection, id: text(id, 'id') });
-    const { json, revision, version, createdAtMs, updatedAtMs } = expected(answer.document);
+    const { json, revision, version, createdAtMs, updatedAtMs } = expected(response.document);
     const times = { createdAt: results.date(createdAtMs), updatedAt: results.date(updatedAtMs) };
     return this.#scope.result({
-      document: this.#scope.parse<Stored<T>>(json, answer.typedFields),
+      document: this.#scope.parse<Stored<T>>(json, response.typedFields),
       revision,
       version: Number(version),
       ...times,
@@ -142,9 +142,9 @@ export class Collection<T extends object = Record<string, unknown>> {
       const { scope, limit, skip, ...rest } = this.#scope.forCall(options, { ...FIND_ONE, limit: uint32 });
       const request = { ...this.#collection, filterJson: filterJson(filter, 'filter'), ...rest };
       const read = async ({ offset, ...page }: PageRequest): Promise<Page<Found<T, P, R>>> => {
-        const answer = await scope.call(method.find, { ...request, ...page, skip: offset });
-        const documents = answer.documents.map(({ json }) => scope.parse<Found<T, P, R>>(json, answer.typedFields));
-        return this.#scope.result(results.page(documents, answer));
+        const response = await scope.call(method.find, { ...request, ...page, skip: offset });
+        const documents = response.documents.map(({ json }) => scope.parse<Found<T, P, R>>(json, response.typedFields));
+        return this.#scope.result(results.page(documents, response));
       };
       return pages(read, { pageLimit: scope.pageLimit, limit, offset: skip });
     });
@@ -172,8 +172,8 @@ export class Collection<T extends object = Record<string, unknown>> {
   ): Promise<DistinctValue<Stored<T>, Field>[]> {
     const request = { ...this.#collection, field: text(field, 'field'), filterJson: filterJson(filter, 'filter') };
     const scope = this.#computing(options);
-    const answer = await scope.call(method.distinct, request);
-    return answer.valuesJson.map((json) => scope.parse(json, answer.typedFields));
+    const response = await scope.call(method.distinct, request);
+    return response.valuesJson.map((json) => scope.parse(json, response.typedFields));
   }
 
   /** Runs an aggregation pipeline in the store, at one revision. `R` is the type of its results, and is not checked. */
@@ -182,10 +182,10 @@ export class Collection<T extends object = Record<string, unknown>> {
       const scope = this.#computing(options);
       const pipelineJson = `[${listOf(expressionJson)(pipeline, 'pipeline').join(',')}]`;
       return pages(async ({ cursor }) => {
-        const answer = await scope.call(method.aggregate, { ...this.#collection, pipelineJson, cursor });
+        const response = await scope.call(method.aggregate, { ...this.#collection, pipelineJson, cursor });
         return {
-          items: answer.documentsJson.map((json) => scope.parse<R>(json, answer.typedFields)),
-          nextCursor: answer.nextCursor,
+          items: response.documentsJson.map((json) => scope.parse<R>(json, response.typedFields)),
+          nextCursor: response.nextCursor,
         };
       }, scope);
     });
@@ -223,8 +223,8 @@ export class Collection<T extends object = Record<string, unknown>> {
         before: flag,
       });
       const request = { ...this.#collection, ...modification({ filter, update, upsert }), ...rest };
-      const answer = await scope.call(method.findAndUpdate, request);
-      return answer.document && scope.parse<Found<T, P>>(answer.document.json, answer.typedFields);
+      const response = await scope.call(method.findAndUpdate, request);
+      return response.document && scope.parse<Found<T, P>>(response.document.json, response.typedFields);
     });
   }
 
@@ -374,8 +374,8 @@ export class Collection<T extends object = Record<string, unknown>> {
   }
 
   async #insert(documentsJson: string[], options: AbortableOrIndex): Promise<string[]> {
-    const answer = await this.#scope.until(options).call(method.insert, { ...this.#collection, documentsJson });
-    return answer.results.map(({ id }) => id);
+    const response = await this.#scope.until(options).call(method.insert, { ...this.#collection, documentsJson });
+    return response.results.map(({ id }) => id);
   }
 
   async #update(filter: unknown, update: unknown, { scope, upsert, ...rest }: CheckedChange): Promise<Updated> {

@@ -61,9 +61,9 @@ export class Collections {
   ): Promise<AppliedManifest> {
     const { scope, dryRun } = this.#scope.forCall(options, { dryRun: flag });
     const content = (typeof manifest === 'string' ? text : jsonObject)(manifest, 'manifest');
-    const answer = await scope.call(method.applyManifest, { service: this.#service, manifest: content, dryRun });
+    const response = await scope.call(method.applyManifest, { service: this.#service, manifest: content, dryRun });
     return {
-      collections: answer.collections.map(({ name, created, changed, addedIndexes, droppedIndexes, error }) => ({
+      collections: response.collections.map(({ name, created, changed, addedIndexes, droppedIndexes, error }) => ({
         name,
         created,
         changed,
@@ -71,12 +71,12 @@ export class Collections {
         droppedIndexes,
         ...(error && { error }),
       })),
-      requests: answer.requests.map(({ collection, state, error }) => ({
+      requests: response.requests.map(({ collection, state, error }) => ({
         collection,
         state: error ? 'failed' : STATES[state],
         ...(error && { error }),
       })),
-      warnings: answer.warnings,
+      warnings: response.warnings,
     };
   }
 }

@@ -8,7 +8,7 @@ import { nonEmptyText, type Check } from './input.js';
  * host.
  */
 const PARTS =
-  /^(?<scheme>[a-z+]+):\/\/(?:(?<user>[^:/?#]*)(?::(?<password>[^/?#]*))?@)?(?<place>[^@?]*)(?<query>\?[^@]*)?$/;
+  /^(?<scheme>[a-z+]+):\/\/(?:(?<user>[^:/?#]*)(?::(?<password>[^/?#]*))?@)?(?<location>[^@?]*)(?<query>\?[^@]*)?$/;
 const SECRET_PARAMETER = /[?&][^=&]*(?:password|secret|token|properties)[^=&]*=([^&]*)/gi;
 
 export function databaseUrl(schemes: readonly string[]): Check<string> {
@@ -29,8 +29,8 @@ export function databaseUrl(schemes: readonly string[]): Check<string> {
 
 /** The URL without its password and its parameters. */
 export function publicUrl(url: string): string {
-  const { scheme, user, place } = PARTS.exec(url)?.groups ?? {};
-  return `${scheme}://${user ? `${user}@` : ''}${place}`;
+  const { scheme, user, location } = PARTS.exec(url)?.groups ?? {};
+  return `${scheme}://${user ? `${user}@` : ''}${location}`;
 }
 
 /** The passwords in a URL, in both encoded and decoded form. */

@@ -95,10 +95,10 @@ export class Lease {
     if (!this.lost) this.#expiryTimer = backgroundTimer(() => this.#watchExpiry(), this.ttlMs - this.#sinceRenewalMs());
   }
 
-  #end(why: string): void {
+  #end(reason: string): void {
     clearTimeout(this.#renewalTimer);
     clearTimeout(this.#expiryTimer);
-    this.#ended.abort(new LockLost(`the lease ${this.id} ${why}`, { lease: String(this.id) }));
+    this.#ended.abort(new LockLost(`the lease ${this.id} ${reason}`, { lease: String(this.id) }));
   }
 }
 

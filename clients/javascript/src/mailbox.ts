@@ -711,7 +711,7 @@ function subscriptionOf(stored: SubscriptionMessage): Subscription {
 function messageOf(stored: Pick<GetMessageResponse, 'message' | 'version'>, scope: Scope): Message {
   const { id, from, to, content, large, timestamp } = expected(stored.message);
   const arrivedAt = new Date(Number(expected(stored.version).updatedAtMs));
-  // A copy, so that it is a plain `Uint8Array` on every backend, and does not keep the whole answer in memory.
+  // A copy, so that it is a plain `Uint8Array` on every backend, and does not keep the whole response in memory.
   return scope.result({ id, from, to, ...(!large && { content: new Uint8Array(content) }), timestamp, arrivedAt });
 }
 

@@ -141,8 +141,8 @@ export class Namespace<T = unknown> {
         if (!set.ttlMs && !set.lease) Object.assign(set, { ttlMs, lease });
         if (set.lease) this.#scope.connection.need('locks');
       }
-      const answer = await scope.call(method.setMany, { namespace: this.name, sets, perKey });
-      return answer.results.map(({ key, version, error }) => ({
+      const response = await scope.call(method.setMany, { namespace: this.name, sets, perKey });
+      return response.results.map(({ key, version, error }) => ({
         key,
         version: Number(version),
         ...(error && { error }),
@@ -155,13 +155,13 @@ export class Namespace<T = unknown> {
     return this.#scope.write(async () => {
       const { scope, ...checked } = this.#scope.forCall(options, { perKey: flag });
       const deletions = listOf(requests.deletion)(keys, 'keys');
-      const answer = await scope.call(method.deleteMany, {
+      const response = await scope.call(method.deleteMany, {
         namespace: this.name,
         keys: deletions.map((deletion) => deletion.key),
         conditions: deletions.map((deletion) => deletion.condition ?? {}),
         ...checked,
       });
-      return answer.results.map(({ key, deleted, error }) => ({ key, deleted, ...(error && { error }) }));
+      return response.results.map(({ key, deleted, error }) => ({ key, deleted, ...(error && { error }) }));
     });
   }
 
@@ -179,8 +179,8 @@ export class Namespace<T = unknown> {
       ...request
     } = this.#scope.forCall(options, { ...LIST, cursor: text, keepRevision: flag });
     const read = keep ? { keep } : undefined;
-    const answer = await scope.call(method.list, { namespace: this.name, read, ...request });
-    return this.#scope.result(results.page(answer.keys, answer));
+    const response = await scope.call(method.list, { namespace: this.name, read, ...request });
+    return this.#scope.result(results.page(response.keys, response));
   }
 
   /** The matching values of all pages, at one revision. */
@@ -188,8 +188,8 @@ export class Namespace<T = unknown> {
     const { scope, limit, offset, ...rest } = this.#scope.forCall(options, QUERY);
     const request = { namespace: this.name, filter: requests.filter(filter, 'filter'), ...rest };
     const read = async (page: PageRequest): Promise<t.Page<t.Entry<T>>> => {
-      const answer = await scope.call(method.query, { ...request, ...page });
-      return this.#scope.result(results.page(this.#entries(answer), answer));
+      const response = await scope.call(method.query, { ...request, ...page });
+      return this.#scope.result(results.page(this.#entries(response), response));
     };
     return allPages(read, { pageLimit: this.#scope.pageLimit, limit, offset });
   }
@@ -199,8 +199,8 @@ export class Namespace<T = unknown> {
     filter: t.Filter | t.ValueFilter,
     options: t.QueryOptions & t.Cursor = {},
   ): Promise<t.Page<t.Entry<T>>> {
-    const answer = await this.#query(filter, options, { explain: false });
-    return this.#scope.result(results.page(this.#entries(answer), answer));
+    const response = await this.#query(filter, options, { explain: false });
+    return this.#scope.result(results.page(this.#entries(response), response));
   }
 
   /** One page of `query`, with its query plan. */
@@ -209,9 +209,13 @@ export class Namespace<T = unknown> {
     options: t.QueryOptions & t.Cursor = {},
   ): Promise<Omit<t.Page<t.Entry<T>>, 'revision'> & { explanation: t.Explanation }> {
     this.#scope.connection.need('indexes');
-    const answer = await this.#query(filter, options, { explain: true });
-    const explanation = results.explanation(expected(answer.explanation));
-    return { items: this.#entries(answer), explanation, ...(answer.nextCursor && { nextCursor: answer.nextCursor }) };
+    const response = await this.#query(filter, options, { explain: true });
+    const explanation = results.explanation(expected(response.explanation));
+    return {
+      items: this.#entries(response),
+      explanation,
+      ...(response.nextCursor && { nextCursor: response.nextCursor }),
+    };
   }
 
   /** Counts all values, or those that match. */
@@ -223,8 +227,8 @@ export class Namespace<T = unknown> {
   }
 
   async getMetadata(key: string, options: t.AbortableOrIndex = {}): Promise<{ metadata: t.Metadata; info: t.Info }> {
-    const answer = await this.#scope.until(options).call(method.getMetadata, this.#keyRequest(key));
-    const { metadata, info } = results.metadataAndInfo(expected(answer.metadata), this.#scope);
+    const response = await this.#scope.until(options).call(method.getMetadata, this.#keyRequest(key));
+    const { metadata, info } = results.metadataAndInfo(expected(response.metadata), this.#scope);
     return { metadata: expected(metadata), info };
   }
 
@@ -247,9 +251,9 @@ export class Namespace<T = unknown> {
     const versions: t.Version<T>[] = [];
     let before: bigint | undefined;
     do {
-      const answer = await this.#scope.until(options).call(method.history, { ...this.#keyRequest(key), before });
-      versions.push(...answer.versions.map((version) => results.version<T>(version, this.#scope)));
-      before = answer.moreBefore;
+      const response = await this.#scope.until(options).call(method.history, { ...this.#keyRequest(key), before });
+      versions.push(...response.versions.map((version) => results.version<T>(version, this.#scope)));
+      before = response.moreBefore;
     } while (before !== undefined);
     return versions;
   }

@@ -50,10 +50,10 @@ export class Namespaces {
   }
 
   async show(namespace: string, options: AbortableOrIndex = {}): Promise<NamespaceInfo> {
-    const answer = await this.#scope
+    const response = await this.#scope
       .until(options)
       .call(method.showNamespace, { name: nonEmptyText(namespace, 'namespace') });
-    return results.namespace(expected(answer.namespace), this.#scope);
+    return results.namespace(expected(response.namespace), this.#scope);
   }
 
   /** All namespaces, ordered by name. */
@@ -66,9 +66,9 @@ export class Namespaces {
 
   async listPage(options: Cursor & Abortable & { limit?: number } = {}): Promise<Page<NamespaceInfo>> {
     const { scope, ...page } = this.#scope.forCall(options, { limit: between(1, this.#scope.pageLimit), cursor: text });
-    const answer = await scope.call(method.listNamespaces, { page });
-    const items = answer.namespaces.map((namespace) => results.namespace(namespace, this.#scope));
-    return this.#scope.result(results.page(items, answer));
+    const response = await scope.call(method.listNamespaces, { page });
+    const items = response.namespaces.map((namespace) => results.namespace(namespace, this.#scope));
+    return this.#scope.result(results.page(items, response));
   }
 
   /** Deletes the values of all namespaces. The namespaces stay. */

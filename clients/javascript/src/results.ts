@@ -59,8 +59,8 @@ export function version<T>({ version: stored }: v1.StorageVersion, scope: Scope)
   return scope.result({ deleted: true, revision: stored.value.revision, deletedAt: date(stored.value.deletedAtMs) });
 }
 
-export function saved(answer: v1.StorageSetResponse, scope: Scope): Saved {
-  return scope.result({ revision: answer.revision, version: Number(answer.version) });
+export function saved(response: v1.StorageSetResponse, scope: Scope): Saved {
+  return scope.result({ revision: response.revision, version: Number(response.version) });
 }
 
 export function page<T>(items: T[], { header, nextCursor }: { header?: ReadHeader; nextCursor: string }): Page<T> {

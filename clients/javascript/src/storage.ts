@@ -275,7 +275,7 @@ export class Storage {
     name: string,
     options: t.NamespaceSettings & Pick<CallOptions, 'transactionId' | 'signal'> = {},
   ): Promise<Answer<{ revision: bigint }>> {
-    return this.#answerWrite(options, async () => {
+    return this.#writeResult(options, async () => {
       object(options, 'options');
       const { transactionId, ...settings } = options;
       return { revision: await this.namespaces({ transactionId }).create(name, settings) };
@@ -286,7 +286,7 @@ export class Storage {
     name: string,
     options: { recursive?: boolean } & t.Abortable = {},
   ): Promise<Answer<{ revision: bigint }>> {
-    return this.#answerWrite(options, async () => ({ revision: await this.namespaces().delete(name, options) }));
+    return this.#writeResult(options, async () => ({ revision: await this.namespaces().delete(name, options) }));
   }
 
   listNamespaces(options: t.Abortable = {}): Promise<Answer<{ namespaces: string[] }, { namespaces: string[] }>> {
@@ -338,7 +338,7 @@ export class Storage {
 
   /** Deletes the values of one namespace, or without the option those of all namespaces. */
   clear(options: { namespace?: string } & t.Abortable = {}): Promise<Answer<{ revision: bigint }>> {
-    return this.#answerWrite(options, async () => {
+    return this.#writeResult(options, async () => {
       members(options, { namespace: unchecked, signal: unchecked });
       const { signal } = options;
       // `{ namespace: undefined }` is most likely a variable that was not set, and must not delete all data.
@@ -372,11 +372,11 @@ export class Storage {
     options: CallOptions & Rest,
     write: (values: Namespace, rest: Rest) => Promise<Result>,
   ): Promise<Answer<Result>> {
-    return this.#answerWrite(options, async () => write(...this.#splitOptions<unknown, Rest>(options)));
+    return this.#writeResult(options, async () => write(...this.#splitOptions<unknown, Rest>(options)));
   }
 
   /** Also used by calls that take no `transactionId`: if one is passed anyway, the call fails, and that must block the commit. */
-  #answerWrite<Result>(options: object | null, write: () => Promise<Result>): Promise<Answer<Result>> {
+  #writeResult<Result>(options: object | null, write: () => Promise<Result>): Promise<Answer<Result>> {
     const transactionId = (options as CallOptions | null)?.transactionId;
     return answer(this.#scope, () => this.#scope.connection.writes.trackStrictly(transactionId, write), {}, options);
   }

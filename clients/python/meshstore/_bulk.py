@@ -153,8 +153,8 @@ def _naming_requests(index: int, count: int) -> Iterator[None]:
     try:
         yield
     except Error as error:
-        place = index if count == 1 else f"{index}:{index + count}"
-        error.args = (f"{error} (in requests[{place}])",)
+        position = index if count == 1 else f"{index}:{index + count}"
+        error.args = (f"{error} (in requests[{position}])",)
         raise
 
 

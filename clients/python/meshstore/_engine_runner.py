@@ -26,7 +26,7 @@ class EngineOptions(RunOptions, total=False):
     """How an engine runs."""
 
     cache: str | os.PathLike[str] | None
-    """Keeps the graph and the services in this file, and answers from it at the next start until the store responds."""
+    """Keeps the graph and the services in this file, and serves reads from it at the next start until the store responds."""
     assume_links: bool
     """Whether the links to all neighbours count as up until the engine reports otherwise. Default: True."""
     handle_transit: bool

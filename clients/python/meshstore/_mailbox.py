@@ -39,7 +39,7 @@ from .errors import Closed, ConditionFailed, NotFound, invalid, wrong_type
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-# The longest time that one request waits. A node answers sooner if the attempt has less time.
+# The longest time that one request waits. A node responds sooner if the attempt has less time.
 POLL_MS = 5_000
 _MAX_PREFETCH = 1_000
 _REPLY_ADDRESS = re.compile("_reply/[0-9a-f]{32}")

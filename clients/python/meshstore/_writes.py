@@ -70,8 +70,8 @@ class WriteTracker:
         if isinstance(failure, TransactionAborted):
             raise failure
         if failure is not None:
-            why = str(failure) or type(failure).__name__
-            raise _not_committed(f"one of its writes has failed: {why}") from failure
+            reason = str(failure) or type(failure).__name__
+            raise _not_committed(f"one of its writes has failed: {reason}") from failure
         if self._indivisible_in_flight or (self._in_flight and not despite_failures):
             raise _not_committed("one of its writes is still under way; wait for each inside the transaction")
 

@@ -158,8 +158,8 @@ def _translate_errors(collection: str) -> Iterator[None]:
     try:
         yield
     except errors.PermissionDenied as error:
-        why = str(error).removeprefix("permission denied: ")
-        raise PermissionDeniedError(f"Permission denied for collection '{collection}': {why}") from error
+        reason = str(error).removeprefix("permission denied: ")
+        raise PermissionDeniedError(f"Permission denied for collection '{collection}': {reason}") from error
     except errors.Error as error:
         if isinstance(error, errors.NotFound) and error.kind == "collection":
             raise CollectionNotFoundError(f"Collection '{collection}' not found") from error

@@ -23,7 +23,7 @@ export function Login({ node }: { node: ConsoleNode }): JSX.Element {
   const failure = useObservable(loginFailure);
   if (node.url !== PAGE_URL) {
     return (
-      <Notice tone="warning" title="The node of this page does not answer">
+      <Notice tone="warning" title="The node of this page does not respond">
         You are not logged in at node {node.nodeId}, which does.{' '}
         <a href={`${node.url}/${location.hash}`}>Go on there</a>.
       </Notice>

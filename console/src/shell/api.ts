@@ -8,18 +8,20 @@ import { currentNode, fetchNode, post, type ConsoleNode } from './nodes';
 
 /** A node that has restarted has a new CSRF token, and refuses the old one before it looks at the call. So that call is sent again. */
 export async function postWithFreshToken(node: ConsoleNode, path: string, request: RequestInit): Promise<Response> {
-  const answer = await post(node, path, request);
-  if (answer.status !== 403) return answer;
+  const response = await post(node, path, request);
+  if (response.status !== 403) return response;
   const now = await fetchNode(node.url).catch(() => node);
-  return now.requestToken === node.requestToken ? answer : post(now, path, request);
+  return now.requestToken === node.requestToken ? response : post(now, path, request);
 }
 
 /** A POST to `node`, or else to the node that is current at the time. Throws `Unavailable` if there is no response. */
 export async function postToNode(path: string, request: RequestInit, node?: ConsoleNode): Promise<Response> {
   const target = node ?? currentNode.value;
-  if (!target) throw new ConnectError('no node has answered yet', Code.Unavailable);
+  if (!target) throw new ConnectError('no node has responded yet', Code.Unavailable);
   return postWithFreshToken(target, path, request).catch((error: unknown) => {
-    throw request.signal?.aborted ? error : new ConnectError(`node ${target.nodeId} does not answer`, Code.Unavailable);
+    throw request.signal?.aborted
+      ? error
+      : new ConnectError(`node ${target.nodeId} does not respond`, Code.Unavailable);
   });
 }
 

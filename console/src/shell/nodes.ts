@@ -1,9 +1,9 @@
 // The node that the page talks to, and failover: it starts with the node that served the page, and switches to another
-// when that stops answering.
+// when that stops responding.
 
 import { Observable } from './observable';
 
-/** What a node answers to `GET /console/node`. */
+/** A node's response to `GET /console/node`. */
 export interface ConsoleInfo {
   nodeId: string;
   cluster: string;
@@ -28,7 +28,7 @@ export interface ConsoleInfo {
 
 export interface ConsoleNode extends ConsoleInfo {
   url: string;
-  /** False: no node answers, and this is the last one that did. */
+  /** False: no node responds, and this is the last one that did. */
   isReachable: boolean;
 }
 
@@ -41,7 +41,7 @@ export const PAGE_PATH = new URL('.', location.href).pathname;
 /** The URL of the console that served the page, without a slash at its end. */
 export const PAGE_URL = location.origin + PAGE_PATH.slice(0, -1);
 
-/** `undefined` until the first answer. */
+/** `undefined` until the first response. */
 export const currentNode = new Observable<ConsoleNode | undefined>(undefined);
 
 /** The origins that the page may call: the members when it was loaded, which its Content-Security-Policy names. */
@@ -59,12 +59,12 @@ function callableConsoles({ nodeId, consoles }: ConsoleInfo): ConsoleInfo['conso
 
 /** Asks the console at `url` which node it is, and who is logged in there. */
 export async function fetchNode(url: string, timeoutMs = TIMEOUT_MS): Promise<ConsoleNode> {
-  const answer = await fetch(`${url}/console/node`, {
+  const response = await fetch(`${url}/console/node`, {
     credentials: 'include',
     signal: AbortSignal.timeout(timeoutMs),
   });
-  if (!answer.ok) throw new Error(await answer.text());
-  const info = (await answer.json()) as ConsoleInfo;
+  if (!response.ok) throw new Error(await response.text());
+  const info = (await response.json()) as ConsoleInfo;
   return { ...info, consoles: callableConsoles(info), url, isReachable: true };
 }
 
@@ -82,7 +82,7 @@ export function hasAccess(node: ConsoleNode): boolean {
 
 /**
  * Keeps the current node while it is usable: the user has access, or it served the page. Else takes the first usable
- * node that answers, else any that answers.
+ * node that responds, else any that responds.
  */
 async function selectNode(last: ConsoleNode | undefined): Promise<ConsoleNode> {
   const current = await fetchNode(last?.url ?? PAGE_URL).catch(() => undefined);
@@ -101,13 +101,13 @@ async function selectNode(last: ConsoleNode | undefined): Promise<ConsoleNode> {
 let lastStarted = 0;
 let lastApplied = 0;
 
-/** Polls the current node, and fails over if it does not answer. */
+/** Polls the current node, and fails over if it does not respond. */
 export async function refreshCurrentNode(): Promise<void> {
   lastStarted += 1;
   const sequence = lastStarted;
   const last = currentNode.value;
   const next = await selectNode(last).catch(() => last && { ...last, isReachable: false });
-  // An answer from before a login must not replace one from after it.
+  // A response from before a login must not replace one from after it.
   if (sequence < lastApplied) return;
   lastApplied = sequence;
   // The login may well be valid, and the form to log in would take the place of unsaved edits.

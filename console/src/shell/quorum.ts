@@ -11,22 +11,22 @@ const NO_QUORUM = /no quorum|the last known leader/;
 
 export const lacksQuorum = new Observable(false);
 
-/** Asks `/readyz`, which needs no login and answers at once. */
+/** Asks `/readyz`, which needs no login and responds at once. */
 async function reportsNoQuorum(url: string): Promise<boolean> {
-  const answer = await fetch(`${url}/readyz`, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
-  return NO_QUORUM.test(await answer.text()) && !answer.ok;
+  const response = await fetch(`${url}/readyz`, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
+  return NO_QUORUM.test(await response.text()) && !response.ok;
 }
 
 async function checkQuorum(): Promise<void> {
   const node = currentNode.value;
-  // If the node does not answer at all, `main.tsx` shows another notice.
+  // If the node does not respond at all, `main.tsx` shows another notice.
   const isLacking = node?.isReachable === true && (await reportsNoQuorum(node.url).catch(() => false));
   if (isLacking && (await switchToReadyNode(node))) return;
   if (isLacking !== lacksQuorum.value) lacksQuorum.value = isLacking;
 }
 
 export async function pollQuorum(): Promise<never> {
-  // The first reads begin as soon as a node has answered, and may fail before the next check is due.
+  // The first reads begin as soon as a node has responded, and may fail before the next check is due.
   currentNode.subscribe(() => void checkQuorum());
   for (;;) {
     await new Promise((resume) => setTimeout(resume, POLL_INTERVAL_MS));

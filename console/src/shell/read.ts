@@ -44,7 +44,7 @@ export function useRead<T>(
   { everyMs, reloadOn }: ReadOptions = {},
 ): Read<T> {
   const key = JSON.stringify(queryKey, (_, part: unknown) => (typeof part === 'bigint' ? String(part) : part));
-  const [answer, setAnswer] = useState<{ key: string; value?: T; error?: ConnectError }>();
+  const [result, setResult] = useState<{ key: string; value?: T; error?: ConnectError }>();
   const [reloads, setReloads] = useState(0);
   const url = useObservable(currentNode)?.url;
   useEffect(() => {
@@ -55,12 +55,12 @@ export function useRead<T>(
       let pauseMs = everyMs;
       try {
         const value = await fetcher({ signal: controller.signal });
-        if (!controller.signal.aborted) setAnswer({ key, value });
+        if (!controller.signal.aborted) setResult({ key, value });
       } catch (thrown) {
         if (controller.signal.aborted) return;
         const error = ConnectError.from(thrown);
         const isRetryable = isTransient(error);
-        setAnswer((last) => ({ key, error, value: isRetryable && last?.key === key ? last.value : undefined }));
+        setResult((last) => ({ key, error, value: isRetryable && last?.key === key ? last.value : undefined }));
         timeouts = error.code === Code.DeadlineExceeded ? timeouts + 1 : 0;
         // A query that has timed out twice in a row is not retried: it would time out again.
         pauseMs = isRetryable && timeouts < 2 ? RETRY_MS : undefined;
@@ -74,7 +74,7 @@ export function useRead<T>(
       clearTimeout(timer);
     };
   }, [key, url, reloads, everyMs, reloadOn]);
-  const current = answer?.key === key ? answer : undefined;
+  const current = result?.key === key ? result : undefined;
   return { value: current?.value, error: current?.error, reload: () => setReloads((count) => count + 1) };
 }
 

@@ -6,7 +6,7 @@ import { Observable } from './observable';
 
 /** The key in `sessionStorage` of the route that this tab showed when it left for the provider. */
 const ROUTE_BEFORE_LOGIN = `meshstore route before login ${PAGE_PATH}`;
-/** The provider's code is lost if the node does not answer in this time, so it is longer than that of a poll. */
+/** The provider's code is lost if the node does not respond in this time, so it is longer than that of a poll. */
 const NODE_TIMEOUT_MS = 30_000;
 
 /** Why the last attempt to log in has failed. */
@@ -15,14 +15,14 @@ export const loginFailure = new Observable<string | undefined>(undefined);
 let hasLoggedOut = false;
 
 async function send(node: ConsoleNode, path: string, body: object): Promise<Response> {
-  const answer = await postWithFreshToken(node, path, {
+  const response = await postWithFreshToken(node, path, {
     headers: { 'content-type': 'application/json' },
     // The cookie is for the page's path only, so that other applications behind the same proxy do not get it.
     body: JSON.stringify({ ...body, path: PAGE_PATH }),
   });
-  if (answer.ok) return answer;
-  const fromProxy = { message: `the server in front of the node answers with HTTP status ${answer.status}` };
-  throw new Error(((await answer.json().catch(() => fromProxy)) as { message: string }).message);
+  if (response.ok) return response;
+  const fromProxy = { message: `the server in front of the node responds with HTTP status ${response.status}` };
+  throw new Error(((await response.json().catch(() => fromProxy)) as { message: string }).message);
 }
 
 /** Sends a request to this node and, best effort, to all others, so that the login state survives a failover. */

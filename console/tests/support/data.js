@@ -22,9 +22,9 @@ export const editor = dialog.getByLabel('Content');
 export async function call(method, request, address) {
   const body = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(request) };
   const node = address ?? cluster.addresses[(await cluster.leader()) - 1];
-  const answer = await (await fetch(`http://${node}/meshstore.v1.${method}`, body)).json();
-  expect(answer.message).toBeUndefined();
-  return answer;
+  const response = await (await fetch(`http://${node}/meshstore.v1.${method}`, body)).json();
+  expect(response.message).toBeUndefined();
+  return response;
 }
 
 export async function fill(collection, documents, ...options) {
@@ -34,11 +34,11 @@ export async function fill(collection, documents, ...options) {
 }
 
 /** Comes from another view, so that nothing of the last test is left. */
-export async function visit(place) {
+export async function visit(route) {
   await page.goto(`${cluster.consoles[0]}/#/data/nothing`);
   await see('There is no view');
   page.errors.length = 0;
-  await page.goto(`${cluster.consoles[0]}/#/data/${place}`);
+  await page.goto(`${cluster.consoles[0]}/#/data/${route}`);
 }
 
 export async function find(text) {

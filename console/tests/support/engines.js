@@ -8,9 +8,9 @@ const HOUR_MS = 3_600_000;
 /** Calls the first node of a cluster that has no logins. */
 export async function call(cluster, method, request) {
   const options = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(request) };
-  const answer = await fetch(`http://${cluster.addresses[0]}/meshstore.v1.${method}`, options);
-  if (!answer.ok) throw new Error(await answer.text());
-  return answer.json();
+  const response = await fetch(`http://${cluster.addresses[0]}/meshstore.v1.${method}`, options);
+  if (!response.ok) throw new Error(await response.text());
+  return response.json();
 }
 
 /** Applies a mesh, given as an object or as the text of a file. Returns the revision. */

@@ -10,8 +10,8 @@ import { onTestFinished } from 'vitest';
 export async function ask(url, headers = {}, message = undefined) {
   const method = message ? 'POST' : 'GET';
   const sent = request(url, { method, headers: { 'content-type': 'application/json', ...headers }, agent: false });
-  const [answer] = await once(sent.end(message && JSON.stringify(message)), 'response');
-  return { status: answer.statusCode, headers: answer.headers, body: await text(answer) };
+  const [response] = await once(sent.end(message && JSON.stringify(message)), 'response');
+  return { status: response.statusCode, headers: response.headers, body: await text(response) };
 }
 
 /** The header that the page sends with each POST to this console. */
@@ -20,24 +20,27 @@ export async function asPage(url) {
 }
 
 /**
- * A proxy that serves consoles below `path`, and answers 404 elsewhere. `strays` collects the requests for other paths. With
+ * A proxy that serves consoles below `path`, and responds with 404 elsewhere. `strays` collects the requests for other paths. With
  * several `urls` it is the worst of load balancers: the first node gets the GETs, and the others get the POSTs in turn.
  */
 export async function proxyTo(urls, path) {
   const [first, ...others] = urls;
   let posts = 0;
   const strays = [];
-  const proxy = createServer((asked, answer) => {
-    if (!asked.url.startsWith(`${path}/`)) {
-      strays.push({ path: asked.url, cookie: asked.headers.cookie });
-      answer.writeHead(404).end('not the console');
+  const proxy = createServer((incoming, response) => {
+    if (!incoming.url.startsWith(`${path}/`)) {
+      strays.push({ path: incoming.url, cookie: incoming.headers.cookie });
+      response.writeHead(404).end('not the console');
       return;
     }
-    const url = asked.method === 'POST' && others.length > 0 ? others[posts++ % others.length] : first;
-    const passed = request(url + asked.url.slice(path.length), { method: asked.method, headers: asked.headers });
-    passed.on('response', (got) => got.pipe(answer.writeHead(got.statusCode, got.headers)));
-    passed.on('error', () => answer.destroy());
-    asked.pipe(passed);
+    const url = incoming.method === 'POST' && others.length > 0 ? others[posts++ % others.length] : first;
+    const passed = request(url + incoming.url.slice(path.length), {
+      method: incoming.method,
+      headers: incoming.headers,
+    });
+    passed.on('response', (upstream) => upstream.pipe(response.writeHead(upstream.statusCode, upstream.headers)));
+    passed.on('error', () => response.destroy());
+    incoming.pipe(passed);
   });
   await once(proxy.listen(0, '127.0.0.1'), 'listening');
   onTestFinished(() => proxy.close().closeAllConnections());

@@ -25,13 +25,13 @@ export class IdentityProvider {
   issuer;
   /** The ID token that was issued last. */
   lastToken;
-  /** While this is a list, requests for tokens get no answer, and their responses are collected in it. */
+  /** While this is a list, requests for tokens stall, and their responses are collected in it. */
   stalled;
   #groups;
   #clients = [];
   #keys = [newKey()];
   #provider;
-  #server = createServer((request, response) => this.#answer(request, response));
+  #server = createServer((request, response) => this.#respond(request, response));
 
   /** `groups` has the groups of each user. A user is an email address, and needs no password. */
   static async start(groups = {}) {
@@ -92,7 +92,7 @@ export class IdentityProvider {
     this.#provider.on('grant.success', (context) => (this.lastToken = context.body.id_token));
   }
 
-  #answer(request, response) {
+  #respond(request, response) {
     if (this.stalled && request.url === '/token') return this.stalled.push(response);
     if (!request.url.startsWith('/interaction/')) return this.#provider.callback()(request, response);
     if (request.method === 'GET') return response.setHeader('content-type', 'text/html').end(FORM);

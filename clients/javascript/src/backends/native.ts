@@ -59,7 +59,7 @@ class NativeBackend implements Backend {
     const path = `/${method.parent.typeName}/${method.name}`;
     const encoded = toBinary(method.input, request);
     const { traceparent, tracestate } = currentTrace(this.#tracing, control?.trace);
-    const answer = await this.#store.call(
+    const response = await this.#store.call(
       path,
       encoded,
       transactionId,
@@ -67,7 +67,7 @@ class NativeBackend implements Backend {
       tracestate,
       nativeControl(control),
     );
-    return fromBinary(method.output, unwrap(answer));
+    return fromBinary(method.output, unwrap(response));
   }
 
   async *watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
@@ -90,11 +90,11 @@ function nativeControl({ signal, fence }: CallControl = {}): NativeCallControl |
 }
 
 /** Returns a result of the native module, or throws it if it is an error. */
-function unwrap<T extends object | null | undefined>(answer: T | Refusal): T {
-  if (!answer || !('status' in answer)) return answer;
-  const { details } = fromBinary(StatusSchema, answer.status);
+function unwrap<T extends object | null | undefined>(response: T | Refusal): T {
+  if (!response || !('status' in response)) return response;
+  const { details } = fromBinary(StatusSchema, response.status);
   throw fromStatus(
-    answer.message,
+    response.message,
     details.map(({ typeUrl, value }) => [typeUrl, value]),
   );
 }

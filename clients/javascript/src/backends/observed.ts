@@ -56,9 +56,9 @@ export class Observed implements Backend {
     if (isMessage(request, v1.RollbackTransactionRequestSchema))
       return call().finally(() => this.#forgetTransaction(request.transaction));
     if (isMessage(request, v1.CommitTransactionRequestSchema)) {
-      const answer = await this.#write(call, () => this.#transactions.get(request.transaction)?.targets ?? []);
+      const response = await this.#write(call, () => this.#transactions.get(request.transaction)?.targets ?? []);
       this.#forgetTransaction(request.transaction);
-      return answer;
+      return response;
     }
     const targets = writeTargets(request);
     if (targets.length === 0) return call();
@@ -95,9 +95,9 @@ export class Observed implements Backend {
 
   #write<R>(call: () => Promise<R>, targets: () => WriteTarget[]): Promise<R> {
     if (this.#observers.size > 0) return this.#serialize(() => this.#observe(call, targets()));
-    const answer = call();
-    this.#unobserved.add(answer);
-    return answer.finally(() => this.#unobserved.delete(answer));
+    const response = call();
+    this.#unobserved.add(response);
+    return response.finally(() => this.#unobserved.delete(response));
   }
 
   async #observe<R>(call: () => Promise<R>, targets: WriteTarget[]): Promise<R> {
@@ -106,7 +106,7 @@ export class Observed implements Backend {
     if (covered.length === 0) return call();
     const distinct = [...new Map(covered.map((one) => [JSON.stringify([one.namespace, one.key]), one])).values()];
     const before = await Promise.all(distinct.map((one) => this.#read(one)));
-    const answer = await call();
+    const response = await call();
     try {
       const now = await Promise.all(distinct.map((one) => this.#read(one)));
       const revision = await this.#revision();
@@ -116,7 +116,7 @@ export class Observed implements Backend {
       // The write was applied, so its caller gets the response. The watches would miss it, so they end.
       for (const observer of observers) observer.fail(error);
     }
-    return answer;
+    return response;
   }
 
   #serialize<R>(work: () => Promise<R>): Promise<R> {
@@ -153,8 +153,8 @@ export class Observed implements Backend {
 
   async #content(observer: Observer): Promise<v1.StorageEntry[]> {
     const read = async (part: PageRequest): Promise<Page<v1.StorageEntry>> => {
-      const answer = await this.#callStore(calls.query, { namespace: observer.namespace, ...part });
-      return page(answer.entries, answer);
+      const response = await this.#callStore(calls.query, { namespace: observer.namespace, ...part });
+      return page(response.entries, response);
     };
     const content: v1.StorageEntry[] = [];
     for await (const entries of pages(read, { pageLimit: this.pageLimit })) {

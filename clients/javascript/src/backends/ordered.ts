@@ -31,12 +31,12 @@ export class Ordered implements Backend {
   ): Promise<MessageShape<O>> {
     const kind = isWrite(method) ? 'writes' : 'reads';
     const earlier = kind === 'writes' ? this.#ended.reads : this.#ended.writes;
-    const answer = earlier.then(() => {
+    const response = earlier.then(() => {
       control?.signal?.throwIfAborted();
       return this.#store.call(method, request, transactionId, control);
     });
-    this.#ended[kind] = Promise.allSettled([this.#ended[kind], answer]).then(() => undefined);
-    return answer;
+    this.#ended[kind] = Promise.allSettled([this.#ended[kind], response]).then(() => undefined);
+    return response;
   }
 
   close(): Promise<void> {

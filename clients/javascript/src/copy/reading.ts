@@ -36,13 +36,13 @@ export function scopeOf(storage: Storage, argument: string, signal: AbortSignal 
 /** All namespaces, or those of the given ones that exist. */
 export async function readNamespaces(store: Scope, names: string[] | undefined): Promise<Map<string, NamespaceInfo>> {
   const read = async ({ limit, cursor }: PageRequest): Promise<Page<NamespaceInfo>> => {
-    const answer = await store.call(method.listNamespaces, { page: { limit, cursor } });
-    return page(answer.namespaces, answer);
+    const response = await store.call(method.listNamespaces, { page: { limit, cursor } });
+    return page(response.namespaces, response);
   };
   const found = names ? [] : await allPages(read, PAGING);
   for (const name of names ?? []) {
-    const answer = await unlessMissing(store.call(method.showNamespace, { name }));
-    if (answer) found.push(expected(answer.namespace));
+    const response = await unlessMissing(store.call(method.showNamespace, { name }));
+    if (response) found.push(expected(response.namespace));
   }
   return new Map(found.map((namespace) => [namespace.name, namespace]));
 }
@@ -50,16 +50,16 @@ export async function readNamespaces(store: Scope, names: string[] | undefined):
 /** Yields the values of a namespace, in batches. */
 export async function* readValues(store: Scope, namespace: string): AsyncGenerator<Value[], void> {
   const read = async (part: PageRequest): Promise<Page<StorageEntry>> => {
-    const answer = await store.call(method.query, { namespace, includeMetadata: true, ...part });
-    return page(answer.entries, answer);
+    const response = await store.call(method.query, { namespace, includeMetadata: true, ...part });
+    return page(response.entries, response);
   };
   for await (const entries of pages(read, PAGING)) yield await valuesOf(store, namespace, entries);
 }
 
 export function readKeys(store: Scope, namespace: string): AsyncGenerator<string[], void> {
   return pages(async (part) => {
-    const answer = await store.call(method.list, { namespace, ...part });
-    return page(answer.keys, answer);
+    const response = await store.call(method.list, { namespace, ...part });
+    return page(response.keys, response);
   }, PAGING);
 }
 

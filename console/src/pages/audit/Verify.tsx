@@ -128,7 +128,7 @@ function Result({ verification, hasSeal }: { verification: Verification; hasSeal
         </dl>
         {lastSeal && (
           <>
-            <p>Keep the last seal in another place. With it you notice even if somebody makes all seals again.</p>
+            <p>Keep the last seal in another location. With it you notice even if somebody makes all seals again.</p>
             <code class="command">{lastSeal}</code>
           </>
         )}

@@ -84,7 +84,7 @@ export function ScheduleCard({ backups }: { backups: ScheduledBackups }): JSX.El
   const facts = {
     Next: running ? 'is being made' : dueMs > Date.now() ? time(dueMs) : 'is due',
     'Made so far': count(made),
-    ...(last && { Location: <code>{placeOf(last.backup)}</code> }),
+    ...(last && { Location: <code>{locationOf(last.backup)}</code> }),
   };
   return (
     <Card
@@ -95,7 +95,7 @@ export function ScheduleCard({ backups }: { backups: ScheduledBackups }): JSX.El
   );
 }
 
-export function placeOf(backup: string): string {
+export function locationOf(backup: string): string {
   return backup.slice(0, backup.lastIndexOf('/'));
 }
 

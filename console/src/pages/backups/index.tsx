@@ -12,7 +12,7 @@ import { client } from '../../shell/api';
 import { currentNode } from '../../shell/nodes';
 import { useRead } from '../../shell/read';
 import { statusAt } from '../cluster/probes';
-import { LastBackupCard, RunningCard, ScheduleCard, TrialCard, placeOf } from './Cards';
+import { LastBackupCard, RunningCard, ScheduleCard, TrialCard, locationOf } from './Cards';
 
 const EXAMPLE = `[backup]
 place = "/var/backups/mesh"  # or s3://BUCKET/PREFIX
@@ -36,7 +36,7 @@ export function BackupsPage(): JSX.Element {
         {({ backups }) => (
           <>
             {backups ? <Scheduled backups={backups} /> : <Unscheduled />}
-            <Commands place={backups?.last ? shellQuote(placeOf(backups.last.backup)) : 'LOCATION'} />
+            <Commands location={backups?.last ? shellQuote(locationOf(backups.last.backup)) : 'LOCATION'} />
           </>
         )}
       </Loaded>
@@ -81,13 +81,13 @@ function Unscheduled(): JSX.Element {
   );
 }
 
-function Commands({ place }: { place: string }): JSX.Element {
+function Commands({ location }: { location: string }): JSX.Element {
   const commands = {
-    'Make one now': `create ${place}`,
-    'List them': `list ${place}`,
-    'Check that the newest can be restored': `verify ${place} --restore`,
-    'Restore one collection under a new name': `extract ${place} --collection NAME --to NEW-NAME`,
-    'Start a new cluster, if this one is lost': `restore ${place} --config cluster.toml --node 1 --data DIRECTORY`,
+    'Make one now': `create ${location}`,
+    'List them': `list ${location}`,
+    'Check that the newest can be restored': `verify ${location} --restore`,
+    'Restore one collection under a new name': `extract ${location} --collection NAME --to NEW-NAME`,
+    'Start a new cluster, if this one is lost': `restore ${location} --config cluster.toml --node 1 --data DIRECTORY`,
   };
   return (
     <section class="card backup" aria-label="Commands">

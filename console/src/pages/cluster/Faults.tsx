@@ -63,8 +63,8 @@ function NodeFaults({ node, send }: { node: DevNode; send: Supervisor['send'] })
   return (
     <div class="row" role="group" aria-label={`Faults of node ${node.id}`}>
       <strong>Node {node.id}</strong>
-      {Object.entries(requestsFor(node)).map(([label, request], place) => (
-        <button key={place} disabled={!request} onClick={() => request && send(request)}>
+      {Object.entries(requestsFor(node)).map(([label, request], index) => (
+        <button key={index} disabled={!request} onClick={() => request && send(request)}>
           {label}
         </button>
       ))}

@@ -12,8 +12,8 @@ const HEALTH: Record<Health, [Tone, string]> = {
   asking: ['plain', 'Asking…'],
   ready: ['good', 'Ready'],
   unready: ['warning', 'Not ready'],
-  indirect: ['good', 'Answers the leader'],
-  silent: ['bad', 'Does not answer'],
+  indirect: ['good', 'Responds to the leader'],
+  silent: ['bad', 'Does not respond'],
 };
 
 const POSITIONS = [

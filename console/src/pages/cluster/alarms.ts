@@ -15,14 +15,14 @@ export interface Alarm {
 const TONES = ['bad', 'warning', 'plain'];
 
 export function alarms({ members, bestStatus }: Overview): Alarm[] {
-  const answering = members.filter(({ health }) => health !== 'silent');
+  const responding = members.filter(({ health }) => health !== 'silent');
   const noQuorum = quorumAlarm(members);
   const found = [
     noQuorum,
     ...members.map((member) => member.health === 'silent' && unreachableAlarm(member)),
     // Without a leader all nodes are unready for that one reason.
-    ...answering.map((member) => member.health === 'unready' && !noQuorum && notReadyAlarm(member)),
-    ...answering.flatMap((member) => [
+    ...responding.map((member) => member.health === 'unready' && !noQuorum && notReadyAlarm(member)),
+    ...responding.flatMap((member) => [
       writesRefusedAlarm(member),
       divergenceAlarm(member),
       diskAlarm(member),
@@ -34,7 +34,7 @@ export function alarms({ members, bestStatus }: Overview): Alarm[] {
       text: `${bestStatus.backups.alarm}.`,
       command: 'meshstore backup status',
     },
-    mixedVersionsAlarm(answering),
+    mixedVersionsAlarm(responding),
   ].filter(Boolean) as Alarm[];
   const distinct = new Map(found.map((alarm) => [alarm.title, alarm]));
   return [...distinct.values()].toSorted((one, other) => TONES.indexOf(one.tone) - TONES.indexOf(other.tone));
@@ -42,25 +42,25 @@ export function alarms({ members, bestStatus }: Overview): Alarm[] {
 
 function quorumAlarm(members: Member[]): Alarm | undefined {
   const voters = members.filter(({ isVoter }) => isVoter);
-  const answering = voters.filter(({ health }) => health !== 'silent');
+  const responding = voters.filter(({ health }) => health !== 'silent');
   const needed = Math.floor(voters.length / 2) + 1;
-  // If no node answers, `main.tsx` says so; it may be the browser that is cut off.
-  if (answering.length === 0) return undefined;
-  if (answering.length < needed) {
+  // If no node responds, `main.tsx` says so; it may be the browser that is cut off.
+  if (responding.length === 0) return undefined;
+  if (responding.length < needed) {
     return {
       tone: 'bad',
       title: 'No quorum: writes are not accepted',
       text:
-        `Only ${answering.length} of ${voters.length} voters can be reached, and ${needed} are needed. ` +
+        `Only ${responding.length} of ${voters.length} voters can be reached, and ${needed} are needed. ` +
         'Start the others, or check the network. If they are lost for good, begin the recovery with:',
       command: 'meshstore recover plan --help',
     };
   }
-  if (answering.some(({ health }) => health !== 'unready')) return undefined;
+  if (responding.some(({ health }) => health !== 'unready')) return undefined;
   return {
     tone: 'bad',
     title: 'No node is ready',
-    text: `${toSentence(answering[0]?.reason ?? '')} If this lasts, check the network between the nodes.`,
+    text: `${toSentence(responding[0]?.reason ?? '')} If this lasts, check the network between the nodes.`,
     command: 'meshstore status --watch',
   };
 }
@@ -68,7 +68,7 @@ function quorumAlarm(members: Member[]): Alarm | undefined {
 function unreachableAlarm({ id }: Member): Alarm {
   return {
     tone: 'bad',
-    title: `Node ${id} does not answer`,
+    title: `Node ${id} does not respond`,
     text: 'Check its machine and the network. If it has stopped, start it again; it catches up by itself.',
     command: `meshstore serve --config cluster.toml --node ${id} --data DIRECTORY`,
   };
@@ -89,7 +89,7 @@ function writesRefusedAlarm({ status, metrics }: Member): Alarm | undefined {
   return {
     tone: 'bad',
     title: 'Writes that grow the data are refused',
-    text: `${toSentence(status?.writesRefused ?? 'too few voters have room on their disks')} To see what takes the space:`,
+    text: `${toSentence(status?.writesRefused ?? 'too few voters have free space on their disks')} To see what takes the space:`,
     command: 'meshstore data analyze',
   };
 }

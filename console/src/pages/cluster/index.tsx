@@ -57,14 +57,14 @@ export function ClusterPage(): JSX.Element {
 
 function Summary({ members, activeAlarms }: { members: Member[]; activeAlarms: Alarm[] }): JSX.Element {
   if (members.some(({ health }) => health === 'asking')) return <span class="quiet loading">Asking the nodes…</span>;
-  const answering = members.filter(({ health }) => health !== 'silent').length;
+  const responding = members.filter(({ health }) => health !== 'silent').length;
   const worst = activeAlarms.find(({ tone }) => tone !== 'plain');
-  const nodes = members.length === 1 ? 'node answers' : 'nodes answer';
+  const nodes = members.length === 1 ? 'node responds' : 'nodes respond';
   return (
     <span class="row cluster-health">
       <Badge tone={worst?.tone ?? 'good'}>{worst ? 'Needs attention' : 'Healthy'}</Badge>
       <span class="quiet">
-        {answering} of {members.length} {nodes}
+        {responding} of {members.length} {nodes}
       </span>
     </span>
   );

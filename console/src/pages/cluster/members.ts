@@ -28,7 +28,7 @@ export interface Member extends Probe {
   memoryBytes?: bigint;
 }
 
-/** The answer to `ListMembers`. Neither field is set while the first call is under way. */
+/** The response to `ListMembers`. Neither field is set while the first call is under way. */
 export interface MemberListRead {
   value?: ListMembersResponse;
   error?: unknown;
@@ -83,7 +83,7 @@ export function overview(probes: ReadonlyMap<string, Probe>, memberList: MemberL
   return { members, bestStatus };
 }
 
-/** Higher for a more up-to-date node: first by whether it answers, then by term, then the leader. */
+/** Higher for a more up-to-date node: first by whether it responds, then by term, then the leader. */
 function rank({ readiness, status, metrics }: Probe): number {
   const term = Number(status?.term ?? integerMetric(metrics, 'term') ?? 0);
   const isLeader = status ? status.role === 'leader' : integerMetric(metrics, 'is_leader') === 1n;

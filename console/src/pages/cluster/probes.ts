@@ -14,16 +14,16 @@ import { histogramBetween, parse, type Histogram, type Metrics } from './metrics
 const READINESS_INTERVAL_MS = 400;
 const SILENT_AFTER_MS = 1_200;
 const METRICS_INTERVAL_MS = 1_000;
-/** Longer than `SILENT_AFTER_MS`, so that the answer of a node that is only slow still arrives. */
+/** Longer than `SILENT_AFTER_MS`, so that the response of a node that is only slow still arrives. */
 const TIMEOUT_MS = 5_000;
 
-/** The latest results for one node. Status and metrics are kept when it stops answering. */
+/** The latest results for one node. Status and metrics are kept when it stops responding. */
 export interface Probe {
   /** `undefined` until the first request has ended. */
   readiness?: 'ready' | 'unready' | 'silent';
   /** Why the node is not ready. */
   reason?: string;
-  /** When the node last answered, in milliseconds since 1970. */
+  /** When the node last responded, in milliseconds since 1970. */
   lastSeenAtMs?: number;
   /** `undefined` also if the browser is not logged in at this node. */
   status?: StatusResponse;
@@ -77,8 +77,8 @@ async function poll(step: () => Promise<void>, everyMs: number, signal: AbortSig
 }
 
 async function get(url: string): Promise<{ ok: boolean; text: string }> {
-  const answer = await fetch(url, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
-  return { ok: answer.ok, text: await answer.text() };
+  const response = await fetch(url, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
+  return { ok: response.ok, text: await response.text() };
 }
 
 async function checkReadiness(url: string, update: UpdateProbe): Promise<void> {

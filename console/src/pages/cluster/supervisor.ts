@@ -28,11 +28,11 @@ export interface Supervisor {
 
 async function ask(url: string, key: string, request: Request): Promise<DevStatus> {
   const response = await fetch(url, { method: 'POST', body: JSON.stringify({ key, request }) }).catch(() => {
-    throw new Error('meshstore dev does not answer. It may have been stopped.');
+    throw new Error('meshstore dev does not respond. It may have been stopped.');
   });
-  const answer = (await response.json()) as { status: DevStatus; message?: string };
-  if (!response.ok) throw new Error(answer.message);
-  return answer.status;
+  const body = (await response.json()) as { status: DevStatus; message?: string };
+  if (!response.ok) throw new Error(body.message);
+  return body.status;
 }
 
 export function useSupervisor(url: string, key: string): Supervisor {

@@ -35,22 +35,22 @@ const TIMEOUT_MS = 10_000;
 const BUILD_CHECK_MS = 1_000;
 
 interface Statistics {
-  answers: ShowQueriesResponse[];
-  failures: { nodeId: string; why: string }[];
+  responses: ShowQueriesResponse[];
+  failures: { nodeId: string; reason: string }[];
 }
 
 /** Each node knows only its own queries. It is an error only if the node that serves the page refuses. */
 async function fetchStatistics({ signal }: { signal: AbortSignal }): Promise<Statistics> {
   const others = currentNode.value?.consoles.filter(({ nodeId }) => nodeId !== currentNode.value?.nodeId) ?? [];
-  const statistics: Statistics = { answers: [await client(Insight).showQueries({}, { signal })], failures: [] };
+  const statistics: Statistics = { responses: [await client(Insight).showQueries({}, { signal })], failures: [] };
   const requests = others.map(async ({ nodeId, url }) => {
     try {
       const node = await fetchNode(url, TIMEOUT_MS);
-      statistics.answers.push(await client(Insight, node).showQueries({}, { signal, timeoutMs: TIMEOUT_MS }));
+      statistics.responses.push(await client(Insight, node).showQueries({}, { signal, timeoutMs: TIMEOUT_MS }));
     } catch (thrown) {
       statistics.failures.push({
         nodeId,
-        why: thrown instanceof ConnectError ? thrown.rawMessage : 'it does not answer',
+        reason: thrown instanceof ConnectError ? thrown.rawMessage : 'it does not respond',
       });
     }
   });
@@ -103,14 +103,14 @@ export function SlowQueries(): JSX.Element {
   };
   return (
     <Loaded read={statistics}>
-      {({ answers, failures }) => {
-        const shapes = shapesOf(answers);
-        const sinceMs = Math.min(...answers.map((answer) => Number(answer.sinceMs)));
+      {({ responses, failures }) => {
+        const shapes = shapesOf(responses);
+        const sinceMs = Math.min(...responses.map((response) => Number(response.sinceMs)));
         return (
           <>
-            {failures.map(({ nodeId, why }) => (
+            {failures.map(({ nodeId, reason }) => (
               <Notice key={nodeId} tone="warning" title={`The queries of node ${nodeId} are missing`}>
-                Reason: {why}.
+                Reason: {reason}.
               </Notice>
             ))}
             {shapes.length > 0 && <Suggestions shapes={shapes} sizes={sizes} />}
@@ -119,9 +119,9 @@ export function SlowQueries(): JSX.Element {
               <button onClick={refresh}>Refresh</button>
             </div>
             <p class="quiet">
-              On {pluralize(answers.length, 'node')}, each since its start, the first since {time(sinceMs)}. Queries
+              On {pluralize(responses.length, 'node')}, each since its start, the first since {time(sinceMs)}. Queries
               that differ only in their values count as one.{' '}
-              {(shapes.length > MAX_ROWS || answers.some(({ forgotten }) => forgotten)) && 'Minor ones are left out.'}
+              {(shapes.length > MAX_ROWS || responses.some(({ forgotten }) => forgotten)) && 'Minor ones are left out.'}
             </p>
             {shapes.length > 0 ? (
               <Table label="Queries" columns={COLUMNS} rows={shapes.slice(0, MAX_ROWS)} />
@@ -185,7 +185,7 @@ function Suggestions({ shapes, sizes }: { shapes: Shape[]; sizes: Read<Collectio
 }
 
 function SuggestionCard(props: Suggestion & { onCreated: (collection: string, name: string) => void }): JSX.Element {
-  const { fields, why, onCreated } = props;
+  const { fields, reason, onCreated } = props;
   const collection = props.collection.name;
   const fieldNames = fields.map(({ field }) => field).join(' and ');
   const create = async (): Promise<void> => {
@@ -202,7 +202,7 @@ function SuggestionCard(props: Suggestion & { onCreated: (collection: string, na
         <h3>
           On {fieldNames} in <CollectionLink name={collection} />
         </h3>
-        <p>{why}</p>
+        <p>{reason}</p>
         {unusedIndexName(props.collection, fields).isUsual && (
           <code class="command">{`meshstore broker declare ${collection} --index=${shellQuote(formatOrder(fields))}`}</code>
         )}

@@ -22,7 +22,7 @@ export type Shape = QueryShape & { calls: bigint };
 export interface Suggestion {
   collection: Collection;
   fields: Order[];
-  why: string;
+  reason: string;
 }
 
 const atLeastOne = (number: bigint): bigint => (number > 0n ? number : 1n);
@@ -50,9 +50,9 @@ function sumBy(shapes: Shape[], keyOf: (shape: Shape) => string[]): Shape[] {
   return [...groups.values()].map((group) => group.reduce(sum)).toSorted((a, b) => Number(b.totalUs - a.totalUs));
 }
 
-export function shapesOf(answers: ShowQueriesResponse[]): Shape[] {
+export function shapesOf(responses: ShowQueriesResponse[]): Shape[] {
   const calls = ({ times }: QueryShape): bigint => Object.values(times).reduce((all, some) => all + some, 0n);
-  const shapes = answers.flatMap((answer) => answer.shapes).map((shape) => ({ ...shape, calls: calls(shape) }));
+  const shapes = responses.flatMap((response) => response.shapes).map((shape) => ({ ...shape, calls: calls(shape) }));
   return sumBy(shapes, ({ collection, operation, filter, sort }) => [collection, operation, filter, sort]);
 }
 
@@ -92,10 +92,10 @@ export function suggestions(shapes: Shape[], collections: Collection[]): Suggest
   return sumBy(slow, ({ collection, wanted }) => [collection, ...wanted.map(({ field }) => field)]).flatMap((shape) => {
     const collection = collections.find(({ name }) => name === shape.collection);
     if (!collection || hasIndexFor(collection, shape.wanted)) return [];
-    const why = shape.scans
+    const reason = shape.scans
       ? `${pluralize(shape.scans, 'call')} went through all ${pluralize(collection.documents, 'document')}.`
       : `${pluralize(shape.calls, 'call')} examined ${count(examinedPerResult(shape))} documents per result.`;
-    return [{ collection, fields: shape.wanted, why }];
+    return [{ collection, fields: shape.wanted, reason }];
   });
 }
 

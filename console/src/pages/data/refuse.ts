@@ -2,6 +2,6 @@
 
 import { Code, ConnectError } from '@connectrpc/connect';
 
-export function refuse(why: string): never {
-  throw new ConnectError(why, Code.InvalidArgument);
+export function refuse(reason: string): never {
+  throw new ConnectError(reason, Code.InvalidArgument);
 }

@@ -29,7 +29,7 @@ const JSON_NOTE = 'The value is JSON, so text goes in double quotes.';
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 function required<T>(part: T | undefined): T {
-  if (part === undefined) throw new ConnectError('the answer of the node is incomplete', Code.Internal);
+  if (part === undefined) throw new ConnectError('the response of the node is incomplete', Code.Internal);
   return part;
 }
 

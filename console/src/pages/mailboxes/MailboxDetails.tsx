@@ -120,9 +120,9 @@ function Settings({ settings }: { settings: MailboxSettings | undefined }): JSX.
 async function purge(mailbox: string, { deadLettersOnly = false } = {}): Promise<void> {
   let untilRevision = 0n;
   for (;;) {
-    const answer = await client(Mailbox).purge({ mailbox, deadLettersOnly, untilRevision });
-    if (answer.count === 0n) return;
-    untilRevision = answer.untilRevision;
+    const response = await client(Mailbox).purge({ mailbox, deadLettersOnly, untilRevision });
+    if (response.count === 0n) return;
+    untilRevision = response.untilRevision;
   }
 }
 
@@ -130,9 +130,9 @@ async function purge(mailbox: string, { deadLettersOnly = false } = {}): Promise
 async function redriveAll(mailbox: string, total: bigint): Promise<void> {
   let left = total;
   while (left > 0n) {
-    const answer = await client(Mailbox).redrive({ mailbox });
-    if (answer.count === 0n) return;
-    left -= answer.count;
+    const response = await client(Mailbox).redrive({ mailbox });
+    if (response.count === 0n) return;
+    left -= response.count;
   }
 }
 

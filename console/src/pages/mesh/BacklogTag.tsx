@@ -41,7 +41,7 @@ export interface BacklogOwner {
   radius: number;
 }
 
-/** Unlike a name, a tag is drawn even where there is no room for it. */
+/** Unlike a name, a tag is drawn even where there is no space for it. */
 export function backlogTag({ key, backlog, position, radius }: BacklogOwner, placer: LabelPlacer): JSX.Element {
   let width = 0;
   const segments = kindsIn(backlog).map((kind) => {

@@ -233,9 +233,9 @@ function ShortestPathDetails({ path, scene }: { path: ShortestPath; scene: Scene
       <Heading
         kind={observed ? 'Shortest path, live' : 'Shortest path, as configured'}
       >{`${path.from} → ${path.to}`}</Heading>
-      <Loaded read={path.answer}>
-        {(answer) => {
-          if (!answer) {
+      <Loaded read={path.result}>
+        {(result) => {
+          if (!result) {
             const cause = observed ? 'No links that are up lead there.' : 'No routes lead there.';
             return (
               <Notice tone="warning" title="There is no path">
@@ -244,14 +244,14 @@ function ShortestPathDetails({ path, scene }: { path: ShortestPath; scene: Scene
             );
           }
           const weight: Facts = path.byLatency
-            ? { 'Latency, ms': decimal(Number(answer.cost) / 1_000) }
-            : { Cost: count(answer.cost) };
+            ? { 'Latency, ms': decimal(Number(result.cost) / 1_000) }
+            : { Cost: count(result.cost) };
           return (
             <>
-              <Figures figures={{ Hops: count(answer.nodes.length - 1), ...weight }} />
+              <Figures figures={{ Hops: count(result.nodes.length - 1), ...weight }} />
               <Hops path={path} observed={observed} />
-              {answer.nextHops.length > 1 && (
-                <p class="quiet small">Equally short: over {answer.nextHops.slice(1).join(', ')}.</p>
+              {result.nextHops.length > 1 && (
+                <p class="quiet small">Equally short: over {result.nextHops.slice(1).join(', ')}.</p>
               )}
             </>
           );

@@ -308,7 +308,7 @@ function History({ scene: { steps, step: current } }: { scene: Scene }): JSX.Ele
     { title: 'Time', cell: ({ atMs }) => time(atMs) },
     { title: 'Who', cell: ({ author }) => author },
     { title: 'What', cell: causeOf },
-    { title: 'Why', cell: ({ reason }) => reason },
+    { title: 'Reason', cell: ({ reason }) => reason },
     { title: 'Items', cell: ({ edits }) => count(edits.length), isNumber: true },
   ];
   const searchText = (step: Step): string => `${step.revision} ${time(step.atMs)} ${step.author} ${step.reason}`;

@@ -140,7 +140,11 @@ export function Markers({
     all.length - inView.length <= MAX_POINTERS ? all.filter(({ position }) => !isWithin(position, size)) : [];
   const pointers = offScreen.map(({ node, position }) => pointer(node, scene, position, curves, placer, size));
   const owners = [
-    ...markers.map(({ node, ...place }) => ({ ...place, key: node.id, backlog: backlogOf([node], scene.health) })),
+    ...markers.map(({ node, ...position }) => ({
+      ...position,
+      key: node.id,
+      backlog: backlogOf([node], scene.health),
+    })),
     ...bubbles.map(({ bubble, position }) => ({
       position,
       radius: radiusOf(bubble),
@@ -235,7 +239,7 @@ function serviceNames(node: Node, scene: Scene): string[] {
   return instancesOn([node], scene).map(({ service }) => service.name);
 }
 
-/** The name, and below it the services if there is room. */
+/** The name, and below it the services if there is space. */
 function nodeLabel(
   { node, position, radius }: Marker,
   scene: Scene,

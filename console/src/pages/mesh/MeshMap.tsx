@@ -85,7 +85,7 @@ function Viewport({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.E
     : network.nodes.filter(({ id }) => hasSelection && highlighted?.has(id));
   // The camera does not follow a shortest path that moves: the user may be looking elsewhere.
   const revealKey = selection.shortest
-    ? JSON.stringify([selection.shortest.from, selection.shortest.to, selection.shortest.answer.value === undefined])
+    ? JSON.stringify([selection.shortest.from, selection.shortest.to, selection.shortest.result.value === undefined])
     : nodesToReveal.map(({ id }) => id).join();
   useEffect(() => {
     const points = pointsOf(nodesToReveal);

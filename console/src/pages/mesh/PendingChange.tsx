@@ -30,10 +30,10 @@ function noteOf(fields: FormData): { reason: string } {
 /** The nodes of these meshes that could not apply the revision, or a later one. */
 function useFailedNodes(meshIds: string[], revision: bigint): Read<AppliedInfo[]> {
   const fetcher = async (call: { signal: AbortSignal }): Promise<AppliedInfo[]> => {
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       meshIds.map((meshId) => client(Topology).showApplied({ nodes: { meshId } }, call)),
     );
-    return answers.flatMap(({ nodes }) => nodes).filter(({ failure }) => failure && failure.revision >= revision);
+    return responses.flatMap(({ nodes }) => nodes).filter(({ failure }) => failure && failure.revision >= revision);
   };
   return useRead(fetcher, [meshIds, revision], { everyMs: 2_000 });
 }

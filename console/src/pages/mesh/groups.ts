@@ -1,11 +1,11 @@
-// A large mesh is drawn as groups of nodes, one for each region. A group opens when the zoom gives its nodes enough room.
+// A large mesh is drawn as groups of nodes, one for each region. A group opens when the zoom gives its nodes enough space.
 
 import type { Camera } from './camera';
 import { LARGE_MESH, type Point, type Positions } from './layout';
 import type { Node } from './network';
 
 /** A group opens when each of its nodes has a circle of this radius to itself, in pixels. */
-const ROOM_PX = 22;
+const MIN_SPACING_PX = 22;
 /** Closed groups that are nearer to each other than this, in pixels, share a bubble. */
 const BUBBLE_GAP_PX = 54;
 /** A group that is farther out of view than this, in pixels, stays closed, so that its routes need not be drawn. */
@@ -52,9 +52,9 @@ function groupOf(region: string | undefined, nodes: Node[], positions: Positions
   const centre: Point = [mean(0), mean(1)];
   const distances = points.map((point) => distance(point, centre));
   const radius = Math.max(...distances);
-  const room = radius / Math.sqrt(nodes.length);
+  const spacing = radius / Math.sqrt(nodes.length);
   const name = region ?? `near ${nodes[distances.indexOf(Math.min(...distances))]?.name}`;
-  return { region, name, nodes, centre, radius, openingScale: Math.min(ROOM_PX / room, MAX_OPENING_SCALE) };
+  return { region, name, nodes, centre, radius, openingScale: Math.min(MIN_SPACING_PX / spacing, MAX_OPENING_SCALE) };
 }
 
 /** The groups of a mesh, the largest first. A small mesh has none. */

@@ -163,7 +163,7 @@ function simulateRegions(newNodes: NodeInfo[], edges: [string, string][]): Body[
   );
 }
 
-/** The places of all nodes that the mesh has ever had. `fixed` has those with coordinates. */
+/** The positions of all nodes that the mesh has ever had. `fixed` has those with coordinates. */
 export function layOut(steps: Step[], meshId: string, fixed: Positions): Positions {
   const positions = new Map(fixed);
   const cellOf = ([x, y]: Point): Point => [Math.round(x / CELL), Math.round(y / CELL)];

@@ -19,7 +19,7 @@ export interface PathQuery {
 /** If there is no path, `nodes` has only the two ends, and `links` is empty. */
 export interface ShortestPath extends Path, PathQuery {
   /** `null`: no path reaches the destination. */
-  answer: Read<PathInfo | null>;
+  result: Read<PathInfo | null>;
 }
 
 function cheapestLink(from: Node, to: Node): Link | undefined {
@@ -36,7 +36,7 @@ function pathAlong(names: string[], network: Network): Path | undefined {
     const next = nodes[index + 1];
     return (next && cheapestLink(node, next)) ?? [];
   });
-  // The answer can be newer or older than the network for a moment.
+  // The result can be newer or older than the network for a moment.
   return links.length === names.length - 1 ? { nodes, links } : undefined;
 }
 
@@ -56,15 +56,15 @@ export function useShortestPath(
     const { paths } = await client(Presence).paths({ from, to: [query.to], metric, assumeUp }, call);
     return paths[0] ?? null;
   };
-  const answer = useRead(fetcher, [query, from, assumeUp], { reloadOn: query && graph.version });
-  // An answer that equals the last must not make the map draw again.
-  const answerKey = JSON.stringify(
-    answer.value && [answer.value.nodes, answer.value.nextHops, String(answer.value.cost)],
+  const result = useRead(fetcher, [query, from, assumeUp], { reloadOn: query && graph.version });
+  // A result that equals the last must not make the map draw again.
+  const resultKey = JSON.stringify(
+    result.value && [result.value.nodes, result.value.nextHops, String(result.value.cost)],
   );
   return useMemo(() => {
     if (!query) return undefined;
     const ends = network.nodes.filter(({ name }) => name === query.from || name === query.to);
-    const path = answer.value && pathAlong(answer.value.nodes, network);
-    return { ...query, ...(path ?? { nodes: ends, links: [] }), answer: answer as Read<PathInfo | null> };
-  }, [JSON.stringify(query), answerKey, answer.error, network]);
+    const path = result.value && pathAlong(result.value.nodes, network);
+    return { ...query, ...(path ?? { nodes: ends, links: [] }), result: result as Read<PathInfo | null> };
+  }, [JSON.stringify(query), resultKey, result.error, network]);
 }

@@ -59,7 +59,7 @@ export function ReviewsOf({ contract, onDone }: { contract: Contract; onDone: ()
 }
 
 function Quote({ children }: { children: string }): JSX.Element | null {
-  return children ? <blockquote class="registry-said">{children}</blockquote> : null;
+  return children ? <blockquote class="registry-quote">{children}</blockquote> : null;
 }
 
 function ReviewCard({ contract, onDone }: { contract: Contract; onDone: () => void }): JSX.Element | null {
@@ -123,7 +123,7 @@ function Approvals({ filter, empty, onDone }: { filter: object; empty: string; o
 function ApprovalCard({ request, onDone }: { request: Approval; onDone: () => void }): JSX.Element {
   const { id, contract_id: contract, status, approvers, approvals, rejections } = request;
   const awaited = approvers.filter((name) => !approvals.some(({ approver }) => approver === name));
-  const answers = [
+  const decisions = [
     ...approvals.map(({ approver, comments }) => [`${approver} approved it`, comments] as const),
     ...rejections.map(({ rejector, reason }) => [`${rejector} rejected it`, reason] as const),
   ];
@@ -149,9 +149,9 @@ function ApprovalCard({ request, onDone }: { request: Approval; onDone: () => vo
         <span class="quiet">on {time(request.created_at_ms)}</span>
       </p>
       <Quote>{request.notes}</Quote>
-      {answers.map(([who, comment], index) => (
+      {decisions.map(([summary, comment], index) => (
         <div key={index}>
-          <p>{who}</p>
+          <p>{summary}</p>
           <Quote>{comment}</Quote>
         </div>
       ))}
@@ -172,7 +172,7 @@ interface DecideProps {
 
 function Decide({ subject, deciders, send, onDone, children }: DecideProps): JSX.Element {
   const senderFor = (approves: boolean) => (fields: FormData) =>
-    send(approves, String(fields.get('said')).trim(), String(fields.get('by') ?? '').trim());
+    send(approves, String(fields.get('comment')).trim(), String(fields.get('by') ?? '').trim());
   const name = !useObservable(currentNode)?.authenticates && (
     <label>
       Your name
@@ -186,7 +186,7 @@ function Decide({ subject, deciders, send, onDone, children }: DecideProps): JSX
         {name}
         <label>
           Comment (optional)
-          <textarea name="said" rows={3} />
+          <textarea name="comment" rows={3} />
         </label>
       </ChangeButton>
       <ChangeButton label="Reject" title={`Reject ${subject}?`} isDangerous send={senderFor(false)} onDone={onDone}>
@@ -194,7 +194,7 @@ function Decide({ subject, deciders, send, onDone, children }: DecideProps): JSX
         {name}
         <label>
           Reason
-          <textarea name="said" rows={3} required />
+          <textarea name="comment" rows={3} required />
         </label>
       </ChangeButton>
     </div>

@@ -52,11 +52,11 @@ function isNested(value: unknown): boolean {
 
 export function linesOf(document: unknown): Line[] {
   const fields = schemasOf(document).flatMap((schema) => [schema, ...fieldsOf(schema)]);
-  const places = new Map(fields.map(({ value, fieldPath }) => [value, fieldPath]));
+  const fieldPaths = new Map(fields.map(({ value, fieldPath }) => [value, fieldPath]));
   const lines: Line[] = [];
   // `lead` begins the first line of the value; it has the dash of a list.
   const write = (value: unknown, lead: string, outer: { fieldPath: string; path: string[] }): void => {
-    const own = places.get(value);
+    const own = fieldPaths.get(value);
     const { fieldPath, path } = own === undefined ? outer : { fieldPath: own, path: [] };
     const front = (index: number): string => (index === 0 ? lead : ' '.repeat(lead.length));
     if (!isNested(value)) {

@@ -132,10 +132,10 @@ export class Nodes {
       const stopListening = onAbort(signalsOf(call), (reason) => attempt.abort(reason));
       try {
         const authorization = await token.header(remainingMs(call), signalsOf(call));
-        const answer = await node.patience.watch(attempt, isLast ? Infinity : silenceMs, () =>
+        const response = await node.patience.watch(attempt, isLast ? Infinity : silenceMs, () =>
           node.transport.unary(method, attempt.signal, remainingMs(call), { ...headers, ...authorization }, request()),
         );
-        return answer.message;
+        return response.message;
       } catch (thrown) {
         call.signal?.throwIfAborted();
         const error = errorAt(node, thrown);

@@ -15,7 +15,7 @@ export class Patience {
   readonly #waiting = new Map<AbortController, { lastPeer: number; silentMs: number; limitMs: number }>();
   #sent = 0;
   /** The lowest number of the attempts that got a response since the last tick. */
-  #oldestAnswered = Infinity;
+  #oldestResponded = Infinity;
   #ticker: ReturnType<typeof setInterval> | undefined;
 
   /** Makes an attempt, and aborts `attempt` once the node has been silent for `limitMs`. */
@@ -26,7 +26,7 @@ export class Patience {
     try {
       return await send();
     } finally {
-      if (!attempt.signal.aborted) this.#oldestAnswered = Math.min(this.#oldestAnswered, number);
+      if (!attempt.signal.aborted) this.#oldestResponded = Math.min(this.#oldestResponded, number);
       this.#waiting.delete(attempt);
       if (this.#waiting.size === 0) {
         clearInterval(this.#ticker);
@@ -48,9 +48,9 @@ export class Patience {
   #tick(elapsedMs: number): void {
     for (const [attempt, wait] of this.#waiting) {
       wait.lastPeer = Math.min(wait.lastPeer, this.#sent);
-      wait.silentMs = this.#oldestAnswered <= wait.lastPeer ? 0 : wait.silentMs + elapsedMs;
+      wait.silentMs = this.#oldestResponded <= wait.lastPeer ? 0 : wait.silentMs + elapsedMs;
       if (wait.silentMs >= wait.limitMs) attempt.abort(new Error(`no answer for ${wait.limitMs} ms`));
     }
-    this.#oldestAnswered = Infinity;
+    this.#oldestResponded = Infinity;
   }
 }

@@ -12,7 +12,7 @@ const WINDOW = 1_000;
 export class Session {
   readonly id: bigint;
   /** In ascending order, because numbers are added in that order. */
-  readonly #unanswered = new Set<number>();
+  readonly #pending = new Set<number>();
   readonly #waiting = new Map<number, () => void>();
   #next = 1;
 
@@ -23,7 +23,7 @@ export class Session {
   /** Gives a write its number. `write` calls `nextAttempt` for each request that it sends. */
   async run<R>(write: (nextAttempt: () => Attempt) => Promise<R>): Promise<R> {
     const sequence = this.#next++;
-    this.#unanswered.add(sequence);
+    this.#pending.add(sequence);
     let attempts = 0;
     try {
       // The writes that this one waits for have earlier deadlines, so the wait needs none of its own.
@@ -37,13 +37,13 @@ export class Session {
         }),
       );
     } finally {
-      this.#unanswered.delete(sequence);
+      this.#pending.delete(sequence);
       this.#resumeWaiting();
     }
   }
 
   get #lowest(): number {
-    return this.#unanswered.values().next().value ?? this.#next;
+    return this.#pending.values().next().value ?? this.#next;
   }
 
   #resumeWaiting(): void {

@@ -2,7 +2,7 @@
 // the empty key. Scripts make reads and commits atomic.
 //
 // Redis evicts whole keys, so an eviction takes half of the store or all of it. Half a store is refused. A store that is gone
-// altogether cannot be told from a new one, so it continues empty, as after `FLUSHALL`, with a warning.
+// altogether cannot be distinguished from a new one, so it continues empty, as after `FLUSHALL`, with a warning.
 
 import type * as redis from 'redis';
 

@@ -97,10 +97,10 @@ export class LayeredBackend implements Backend {
       if (transactionId !== undefined) return this.#transactions.call(transactionId, call, deadline);
       return call.isWrite ? this.#write(call, deadline) : deadline.retry(() => this.#read(call, deadline));
     };
-    const answer = await Deadline.run(deadlineMs, dispatch, control?.signal);
+    const response = await Deadline.run(deadlineMs, dispatch, control?.signal);
     // The call has succeeded. What cannot be removed now is left to the next sweep.
     if (call?.leavesGarbage) await Deadline.run(deadlineMs, () => this.#sweeper.removeGarbage()).catch(() => undefined);
-    return create(method.output, answer as MessageInitShape<O>);
+    return create(method.output, response as MessageInitShape<O>);
   }
 
   async close(): Promise<void> {
@@ -124,9 +124,9 @@ export class LayeredBackend implements Backend {
 
   async #read(call: Call, deadline: Deadline): Promise<object> {
     const read = async (workspace: Workspace): Promise<object> => {
-      const answer = await call.work(new Tables({ ...workspace, revision: workspace.snapshot.revision, deadline }));
-      if ('nextCursor' in answer && answer.nextCursor) this.#snapshots.keep(workspace.snapshot);
-      return answer;
+      const response = await call.work(new Tables({ ...workspace, revision: workspace.snapshot.revision, deadline }));
+      if ('nextCursor' in response && response.nextCursor) this.#snapshots.keep(workspace.snapshot);
+      return response;
     };
     if (call.cursor) return read(this.#snapshots.at(call.cursor.head, call.cursor.nowMs));
     if (call.revision !== undefined) return read(await this.#snapshots.atRevision(call.revision));

@@ -59,7 +59,7 @@ export class Transaction {
     if (!this.#isSerializable) await this.#refresh(footprint, deadline);
     const context = { ...this.#base, revision: UNCOMMITTED, deadline };
     const fingerprints = await fingerprintsOf(context, footprint);
-    // A call that fails has told its caller something about the data, too.
+    // A call that fails also reveals something about the data to its caller.
     if (this.#isSerializable ? !call.isBlind : call.isConditional) this.#dependencies.push({ footprint, fingerprints });
     const draft = new Draft(this.#draft);
     const { result } = await Tables.run({ ...context, draft }, call.work);
@@ -109,12 +109,12 @@ async function fingerprintsOf(context: CallContext, footprint: Footprint): Promi
   await tables.prefetch([footprint]);
   const fingerprints: Fingerprints = new Map();
   for (const table of await tables.tables(namespace === undefined ? undefined : [namespace])) {
-    const place = `namespace ${table.info.name}`;
+    const location = `namespace ${table.info.name}`;
     // The count also changes when a value expires.
-    if (!keys) fingerprints.set(`the ${place}`, `${table.changedRevision} ${(await table.show()).entries}`);
+    if (!keys) fingerprints.set(`the ${location}`, `${table.changedRevision} ${(await table.show()).entries}`);
     for (const { entry } of await table.values(keys ?? [])) {
       fingerprints.set(
-        `${entry.key} in ${place}`,
+        `${entry.key} in ${location}`,
         `${entry.metadata?.modRevision} ${entry.metadata?.attributesRevision}`,
       );
     }

@@ -42,7 +42,7 @@ interface Job extends Write<unknown> {
 /** The writes of one commit, after they have run. */
 interface Group {
   /** Delivers each job's result. A refusal waits for the commit, too, since it may be caused by an earlier write of the group. */
-  answers: Map<Job, () => void>;
+  settlers: Map<Job, () => void>;
   /** Those that have changed something. */
   changing: Job[];
 }
@@ -114,12 +114,12 @@ export class Writer {
       await pauseUpTo(TURN_PAUSE_MS);
       return false;
     }
-    const { answers, changing } = await runGroup(workspace, jobs);
+    const { settlers, changing } = await runGroup(workspace, jobs);
     if (changing.length === 0) await turn.end();
     else if (!(await this.#commit(workspace, changing, turn))) return false;
-    for (const [job, answer] of answers) {
+    for (const [job, settle] of settlers) {
       this.#queue.delete(job);
-      answer();
+      settle();
     }
     return true;
   }
@@ -188,7 +188,7 @@ export class Writer {
 
 /** Runs jobs sequentially on the draft, as many as fit into a commit. */
 async function runGroup(workspace: Workspace, jobs: Job[]): Promise<Group> {
-  const group: Group = { answers: new Map(), changing: [] };
+  const group: Group = { settlers: new Map(), changing: [] };
   const newestRevision = (): bigint => workspace.snapshot.revision + BigInt(group.changing.length);
   for (const job of jobs) {
     const context = { ...workspace, revision: newestRevision() + 1n, deadline: job.deadline };
@@ -197,10 +197,10 @@ async function runGroup(workspace: Workspace, jobs: Job[]): Promise<Group> {
       const { result, hasChanged } = await Tables.run(context, job.work);
       if (hasChanged) group.changing.push(job);
       const revision = newestRevision();
-      group.answers.set(job, () => job.resolve({ result, revision }));
+      group.settlers.set(job, () => job.resolve({ result, revision }));
     } catch (error) {
       if (error instanceof ConnectionLost || error instanceof ViewTooOld) throw error;
-      group.answers.set(job, () => job.reject(error));
+      group.settlers.set(job, () => job.reject(error));
     }
     if (workspace.draft.bytes >= GROUP_BYTES) break;
   }

@@ -11,7 +11,7 @@ import { checkCount, checkKey, compilePattern, storedBytes, sum } from './rules.
 import { matches, search } from './search.js';
 
 const MAX_KEYS = 1_000;
-const ANSWER_BYTES = 3 << 20;
+const MAX_RESPONSE_BYTES = 3 << 20;
 
 export const reads: Handlers = {
   async get(tables, { namespace, key, includeMetadata, asOfRevision }) {
@@ -27,8 +27,11 @@ export const reads: Handlers = {
   async getMany(tables, { namespace, keys, includeMetadata }, { isBounded }) {
     const table = await tables.table(namespace);
     const values = await findValues(table, keys);
-    if (isBounded && sum(values.map(({ entry, bytes }) => bytes - storedBytes(entry.key, undefined))) > ANSWER_BYTES) {
-      throw invalid('keys', `must name values with at most ${ANSWER_BYTES} bytes together`);
+    if (
+      isBounded &&
+      sum(values.map(({ entry, bytes }) => bytes - storedBytes(entry.key, undefined))) > MAX_RESPONSE_BYTES
+    ) {
+      throw invalid('keys', `must name values with at most ${MAX_RESPONSE_BYTES} bytes together`);
     }
     const entries: StorageEntry[] = [];
     for await (const entry of table.entries(values)) entries.push(projectEntry(entry, includeMetadata));

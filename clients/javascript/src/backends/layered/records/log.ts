@@ -63,7 +63,7 @@ export async function commitOf(draft: Draft, options: CommitOptions): Promise<Lo
   return { ...commit, trimOffset: trimOffsetAfter(start, end, maxLogBytes) };
 }
 
-/** Of the commits of all processes, the one whose entry crosses a multiple of the step trims. It leaves room for the next step. */
+/** Of the commits of all processes, the one whose entry crosses a multiple of the step trims. It leaves space for the next step. */
 function trimOffsetAfter(start: bigint, end: bigint, maxLogBytes: bigint): bigint | undefined {
   const step = maxLogBytes / TRIMS_PER_LOG + 1n;
   return start / step === end / step ? undefined : end + step - maxLogBytes;

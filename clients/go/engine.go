@@ -28,7 +28,7 @@ type EngineConfig struct {
 //
 // The presence ends with Close, when another process joins under the same name, when the node is evicted, or when the store has not
 // heard from it for its TTL. Its link reports, state and claims end with it. From then on the store refuses its writes with
-// ErrFenced. While the store cannot be reached, the engine keeps its paths and goes on trying.
+// ErrFenced. While the store cannot be reached, the engine keeps its paths and keeps trying.
 type Engine struct {
 	// client sends the fence of the presence with its writes.
 	client   *Client

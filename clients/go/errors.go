@@ -61,7 +61,7 @@ var (
 	// ErrLeaseLost: a lease has expired, or may have.
 	ErrLeaseLost = errors.New("lease lost")
 	// ErrUnexpected: a response that this client does not understand.
-	ErrUnexpected = errors.New("unexpected answer")
+	ErrUnexpected = errors.New("unexpected response")
 	// ErrClosed: the client, engine or lease was closed, or the runner has ended.
 	ErrClosed = errors.New("closed")
 )
@@ -284,7 +284,7 @@ func fromConnect(cause error) *Error {
 func fromHandshake(text string) *Error {
 	switch {
 	case strings.Contains(text, "x509: certificate signed by unknown authority"):
-		return invalid("ca", "the node's certificate is not signed by the given authority; give the cluster's ca.crt")
+		return invalid("ca", "the node's certificate is not signed by the given CA; give the cluster's ca.crt")
 	case strings.Contains(text, "x509: certificate is valid for"), strings.Contains(text, "x509: cannot validate certificate for"),
 		strings.Contains(text, "x509: certificate is not valid for any names"):
 		return invalid("endpoint", "call the node by a name in its certificate, or set ServerID to its SPIFFE ID (%s)", text)

@@ -16,10 +16,10 @@ groups:
       - record: meshstore:old_mail_seconds
         expr: vector(900)
 
-      # 1 on a leader that a quorum has answered lately. A leader that is cut off goes on calling itself leader.
+      # 1 on a leader that a quorum has responded to lately. A leader that is cut off keeps calling itself leader.
       - record: meshstore:leads
         expr: meshstore_is_leader == 1 and meshstore_data_age_seconds < 5
-      # The leader lists the members that have answered it since its election, also those that service discovery has dropped.
+      # The leader lists the members that have responded to it since its election, also those that service discovery has dropped.
       - record: meshstore:listed_members
         expr: |
           max by (job, namespace, cluster) (count without (member) (meshstore_member_lag_entries) and meshstore:leads)
@@ -64,7 +64,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus."
+          summary: "{{ $labels.instance }} does not respond to Prometheus."
           runbook: docs/guides/runbooks/connection-lost.md
 
       - alert: MeshstoreNodeMissing

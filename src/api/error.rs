@@ -135,7 +135,7 @@ pub enum Error {
     #[error("the transaction was aborted: {0}")]
     TransactionAborted(String),
     /// The server sent a response that this client does not understand.
-    #[error("unexpected answer: {0}")]
+    #[error("unexpected response: {0}")]
     Unexpected(String),
 }
 

@@ -160,7 +160,7 @@ pub const MEMORY_BYTES: usize = 1 << 30;
 pub const UNREAD_BYTES: usize = MEMORY_BYTES / 4;
 /// Most bytes of memory that the unauthenticated calls of one connection can reserve.
 pub const STRANGER_BYTES: usize = 128 << 10;
-/// Most connections of a listener on which nobody has authenticated. Beyond this, the oldest is closed.
+/// Most unauthenticated connections of a listener. Beyond this, the oldest is closed.
 pub const STRANGERS: usize = 1_024;
 /// Longest time in which a caller may send nothing in the middle of a request, in milliseconds.
 pub const SILENCE_MS: u64 = 30_000;

@@ -111,7 +111,7 @@ impl Failure {
                 Some("the change may or may not have been made: read it back before you try again")
             }
             Self::Api(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }) => {
-                Some("`meshstore status` shows which nodes answer; --endpoints names the nodes to contact")
+                Some("`meshstore status` shows which nodes respond; --endpoints names the nodes to contact")
             }
             Self::Api(Error::Unauthenticated(_)) => Some(
                 "identify yourself with --token-file, or with --cert and --key; --ca names the cluster's CA certificate",

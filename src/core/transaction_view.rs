@@ -279,7 +279,7 @@ fn check_limits(reads: &mut Reads) -> Result<()> {
     reads.clear();
     let ReadLimits { compares, bytes } = reads.limits;
     Err(Error::Refused(format!(
-        "the transaction has read more than can be checked at the commit, which has room for {compares} more records or \
+        "the transaction has read more than can be checked at the commit, which can take {compares} more records or \
          lists with {bytes} bytes of keys: read less, read whole lists instead of single records, or use a \
          read-committed transaction"
     )))

@@ -34,7 +34,7 @@ struct Envelope {
 pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Reply> {
     let announcement = Announcement::find(directory)?;
     let contact = &announcement.contact;
-    let no_response = |error| Error::Failed(format!("the supervisor at {} has not answered: {error}", contact.url));
+    let no_response = |error| Error::Failed(format!("the supervisor at {} has not responded: {error}", contact.url));
     let is_stop = matches!(request, Request::Stop);
     // reqwest wants its TLS set up even for plain text. An error means that it is set up already.
     let _ = rustls::crypto::ring::default_provider().install_default();

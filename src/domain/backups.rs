@@ -276,12 +276,13 @@ mod tests {
 
     #[test]
     fn a_failing_first_backup_is_soon_overdue() {
-        let failed = Some(Failures { node: 1, why: "node 3 does not answer".into(), ..Failures::default() });
+        let failed = Some(Failures { node: 1, why: "node 3 does not respond".into(), ..Failures::default() });
         let none = Ledger { last: None, made: 0, ..ledger() };
         assert_eq!((none.alarm(11 * 60_000), none.alarm(49 * HOUR_MS).is_some()), (None, true));
         let none = Ledger { failed, ..none };
         assert_eq!(none.alarm(9 * 60_000), None);
-        let verdict = "no backup was made in 10 min; one should be made every 1440 min: node 1: node 3 does not answer";
+        let verdict =
+            "no backup was made in 10 min; one should be made every 1440 min: node 1: node 3 does not respond";
         assert_eq!(none.alarm(10 * 60_000 + 2).unwrap(), verdict);
     }
 

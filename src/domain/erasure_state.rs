@@ -71,7 +71,7 @@ impl Stage {
             Self::Topology => "compacting the history of the topology",
             Self::Messages => "removing the contents of deleted messages",
             Self::Audit => "deleting the audit trail",
-            Self::Sessions => "forgetting the answers that sessions remember",
+            Self::Sessions => "forgetting the results that sessions keep",
             Self::Files => "rewriting the files of the nodes",
         }
     }

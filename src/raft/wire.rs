@@ -92,7 +92,7 @@ pub struct SnapshotHead {
 ///
 /// Errors: it belongs to another call.
 pub fn answers(call: u64, echoed_call: u64) -> Result<(), DecodeError> {
-    if echoed_call == 0 || echoed_call == call { Ok(()) } else { Err(mismatch("the answer to this call")) }
+    if echoed_call == 0 || echoed_call == call { Ok(()) } else { Err(mismatch("the response to this call")) }
 }
 
 /// Checksum of a read index and the call that it belongs to.
@@ -107,7 +107,7 @@ pub fn open_read_index(call: u64, response: v1::ReadIndexResponse) -> Result<u64
     let v1::ReadIndexResponse { index, call: echoed_call, crc32c } = response;
     // Older binaries send neither.
     if (echoed_call, crc32c) != (0, 0) && (echoed_call, crc32c) != (call, read_index_sum(index, call)) {
-        return Err(mismatch("the answer to this call"));
+        return Err(mismatch("the response to this call"));
     }
     Ok(index)
 }
@@ -125,7 +125,7 @@ pub fn open_follows(request: &v1::FollowsRequest, response: &v1::FollowsResponse
     if response.crc32c == follows_sum(request, response.follows) {
         Ok(response.follows)
     } else {
-        Err(mismatch("the answer to this call"))
+        Err(mismatch("the response to this call"))
     }
 }
 
@@ -240,7 +240,7 @@ pub fn open_append_answer(response: &v1::AppendResponse) -> Result<Appended, Dec
 ///
 /// Errors: the bytes are damaged, or another message. So with all functions whose names begin with `open`.
 pub fn open_appended(bytes: &[u8]) -> Result<Appended, DecodeError> {
-    let Message::Appended(response) = open(bytes)? else { return Err(mismatch("the answer to an append")) };
+    let Message::Appended(response) = open(bytes)? else { return Err(mismatch("the response to an append")) };
     Ok(match response {
         AppendAnswer::Success => Appended::Success,
         AppendAnswer::Partial(position) => Appended::PartialSuccess(position.map(log_id_of)),
@@ -275,7 +275,7 @@ pub fn voted(response: &VoteResponse) -> Bytes {
 
 /// Decodes the response to a request for a vote.
 pub fn open_voted(bytes: &[u8]) -> Result<VoteResponse, DecodeError> {
-    let Message::Voted { vote, granted, last } = open(bytes)? else { return Err(mismatch("the answer to a vote")) };
+    let Message::Voted { vote, granted, last } = open(bytes)? else { return Err(mismatch("the response to a vote")) };
     Ok(VoteResponse { vote: vote.into(), vote_granted: granted, last_log_id: last.map(log_id_of) })
 }
 
@@ -309,7 +309,7 @@ pub fn transferred(response: &Transferred) -> Bytes {
 
 /// Decodes the response to a request for a leadership transfer.
 pub fn open_transferred(bytes: &[u8]) -> Result<Transferred, DecodeError> {
-    let Message::Transferred(response) = open(bytes)? else { return Err(mismatch("the answer to a transfer")) };
+    let Message::Transferred(response) = open(bytes)? else { return Err(mismatch("the response to a transfer")) };
     Ok(match response {
         TransferAnswer::Accepted => Ok(()),
         TransferAnswer::VoteChanged { expected, actual } => {
@@ -376,7 +376,7 @@ pub fn installed(response: &Installed) -> Bytes {
 
 /// Decodes the response to a snapshot.
 pub fn open_installed(bytes: &[u8]) -> Result<Installed, DecodeError> {
-    let Message::Installed { vote } = open(bytes)? else { return Err(mismatch("the answer to a snapshot")) };
+    let Message::Installed { vote } = open(bytes)? else { return Err(mismatch("the response to a snapshot")) };
     Ok(Installed { vote: vote.into() })
 }
 

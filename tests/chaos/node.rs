@@ -273,7 +273,7 @@ impl Node {
         client.connect_lazy().unwrap().pin(&self.client).unwrap()
     }
 
-    /// The status that the node reports; `None` if it does not answer.
+    /// The status that the node reports; `None` if it does not respond.
     pub async fn status(&self, with_hash: bool) -> Option<Status> {
         self.pinned(Duration::from_secs(2)).cluster().status(with_hash).await.ok()
     }

@@ -227,7 +227,7 @@ pub async fn check_all(cluster: &Cluster, ledger: &Ledger) -> Vec<String> {
                 Ok(found) => {
                     wrong.extend(found.into_iter().map(|description| format!("on node {}: {description}", node.id)))
                 }
-                Err(error) => wrong.push(format!("node {} did not answer: {error}", node.id)),
+                Err(error) => wrong.push(format!("node {} did not respond: {error}", node.id)),
             }
         }
     }

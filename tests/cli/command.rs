@@ -151,7 +151,7 @@ fn status_lists_unreachable_nodes() {
     let (code, stdout, stderr) = run(&["status"]);
     assert_eq!(code, 4);
     assert!(stdout.contains(NOBODY) && stdout.contains("unreachable"), "{stdout}");
-    assert!(stderr.starts_with("error: no node answers"), "{stderr}");
+    assert!(stderr.starts_with("error: no node responds"), "{stderr}");
     let (code, stdout, _) = run(&["status", "--json", "--endpoints", "127.0.0.1:1,127.0.0.1:2"]);
     let status: serde_json::Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!(code, 4);

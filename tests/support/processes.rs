@@ -389,7 +389,7 @@ impl Node {
         client.connect_lazy().unwrap().pin(&self.client).unwrap()
     }
 
-    /// The status of the node; `None` if it does not answer.
+    /// The status of the node; `None` if it does not respond.
     pub async fn status(&self, with_hash: bool) -> Option<Status> {
         self.pinned().with_deadline(Duration::from_secs(2)).cluster().status(with_hash).await.ok()
     }

@@ -242,7 +242,7 @@ export function withContext(error: unknown, context: string, details: Details): 
 
 /** Unwraps a field that every response must have. Throws `OutcomeUnknown` if it is missing. */
 export function expected<T>(field: T | undefined): T {
-  if (field === undefined) throw new OutcomeUnknown('unexpected answer: a required field is missing');
+  if (field === undefined) throw new OutcomeUnknown('unexpected response: a required field is missing');
   return field;
 }
 

@@ -286,8 +286,7 @@ fn from_handshake(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
             unavailable("the node's certificate has expired".into())
         }
         Some(Tls::InvalidCertificate(Certificate::UnknownIssuer | Certificate::BadSignature)) => {
-            let rule =
-                "must be that of the cluster: the node's certificate is not signed by the given authority (--ca)";
+            let rule = "must be that of the cluster: the node's certificate is not signed by the given CA (--ca)";
             Some(Error::invalid(CA, "", rule))
         }
         Some(Tls::InvalidCertificate(Certificate::NotValidForName)) => Some(host_mismatch(&[])),

@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(300);
 #[command(
     group = ArgGroup::new("action").args(["confirm", "status"]),
     after_help = "Delete the data first. The command then discards all histories and older versions up to now, and has every node \
-                  rewrite its log and its files. The cluster serves meanwhile, and goes on if the command is interrupted. It \
+                  rewrite its log and its files. The cluster serves meanwhile, and continues if the command is interrupted. It \
                   deletes no backups, but names those that still have the data.\n\nExamples:\n  \
                   meshstore erase --confirm\n  \
                   meshstore erase --confirm --audit --keep config --keep topology\n  \
@@ -107,7 +107,7 @@ async fn stages(client: &Client, erasure: &Erasure) -> Vec<String> {
     let stage = |node: &u64| match responses.get(node) {
         Some(response) if response.node_stage.is_empty() => format!("node {node}: rewriting its files"),
         Some(response) => format!("node {node}: {}", response.node_stage),
-        None => format!("node {node} does not answer: start it, or remove it and wipe its disk"),
+        None => format!("node {node} does not respond: start it, or remove it and wipe its disk"),
     };
     erasure.pending_nodes.iter().map(stage).collect()
 }
@@ -172,7 +172,7 @@ fn remains(erasure: &Erasure, copies: Copies) -> Vec<String> {
     lines.extend(copies.backups.iter().map(|backup| format!("the backup {backup}")));
     lines.extend(copies.problems.iter().map(|problem| format!("backups that could not be listed: {problem}")));
     let clean = erasure.clean_revision.unwrap_or_default();
-    lines.push(format!("backups from before revision {clean} in other places, exports, and archives of documents"));
+    lines.push(format!("backups from before revision {clean} in other locations, exports, and archives of documents"));
     lines.push("deleted backups and archives in a bucket with versioning, until you delete their versions".into());
     lines
 }

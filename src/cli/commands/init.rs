@@ -255,7 +255,7 @@ impl Plan {
         let listed: Vec<_> = earlier.values().map(|data| shell_quote(data)).collect();
         let mut text = format!(
             "\n\nwarning: the commands above start an empty cluster. The data of an earlier `meshstore serve` is in {}.\n\
-             To go on with that data, stop the earlier nodes, and ",
+             To keep using that data, stop the earlier nodes, and ",
             listed.join(", ")
         );
         let is_listed = |id: &u64| cluster.nodes.iter().any(|node| node.id == *id);

@@ -87,7 +87,7 @@ impl Command {
             Self::KeepAlive { ids, once, .. } => {
                 keep_alive(session, ids).await?;
                 if !once && !out.json && io::stderr().is_terminal() {
-                    out.note("renewed once; --forever goes on until you interrupt it");
+                    out.note("renewed once; --forever continues until you interrupt it");
                 }
                 Ok(())
             }

@@ -373,7 +373,7 @@ impl<'a> Call<'a> {
                     if self.may_have_applied =>
                 {
                     Error::Unknown(format!(
-                        "the answer to an earlier attempt was lost, and a later attempt was refused: {error}"
+                        "the response to an earlier attempt was lost, and a later attempt was refused: {error}"
                     ))
                 }
                 // Several attempts may have failed, so the error lists all of them.
@@ -429,7 +429,7 @@ impl<'a> Call<'a> {
         };
         Error::DeadlineExceeded {
             deadline_ms: millis(self.budget),
-            waiting_for: format!("an answer to {} ({detail})", self.name),
+            waiting_for: format!("a response to {} ({detail})", self.name),
             may_have_applied: self.may_have_applied,
         }
     }

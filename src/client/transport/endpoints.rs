@@ -325,7 +325,7 @@ fn normalize_address(address: &str, tls: bool) -> Result<String> {
         return Err(invalid(if tls {
             "must begin with https:// or with the host: this client speaks TLS only"
         } else {
-            "is for TLS, which needs the certificate of the cluster's authority (--ca)"
+            "is for TLS, which needs the certificate of the cluster's CA (--ca)"
         }));
     }
     let authority = authority.strip_prefix(scheme).unwrap_or(authority);

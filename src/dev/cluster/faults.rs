@@ -199,7 +199,7 @@ fn apply_fault(state: &mut State, layout: &Layout, fault: &Fault, groups: Vec<Ve
         }
         Fault::DropAnswers { percent, .. } => {
             change(&|faults| faults.dropped_answers_percent = percent);
-            format!("made {nodes} drop {percent}% of the answers to writes")
+            format!("made {nodes} drop {percent}% of the responses to writes")
         }
         Fault::Throttle { bits_per_second, .. } => {
             parties.iter().for_each(|party| state.links.throttle(*party, bits_per_second));

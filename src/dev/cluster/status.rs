@@ -99,6 +99,6 @@ fn in_process_faults(member: &Member) -> Vec<String> {
             (!faults.is_disk_full && member.report().is_some_and(|report| report.lacks_space))
                 .then(|| "short of disk space".into()),
         )
-        .chain((percent > 0).then(|| format!("drops {percent}% of answers")))
+        .chain((percent > 0).then(|| format!("drops {percent}% of responses")))
         .collect()
 }

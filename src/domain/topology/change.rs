@@ -162,7 +162,7 @@ pub fn join_key_hash(draft: &Draft<'_>, mesh_id: &str) -> Result<Option<String>>
         JoinPolicy::Open => Ok(None),
         JoinPolicy::KeyRequired => Ok(mesh.join_key_hash),
         JoinPolicy::Closed => {
-            Err(Error::PermissionDenied(format!("the mesh {:?} is closed: nobody may join", mesh.name)))
+            Err(Error::PermissionDenied(format!("the mesh {:?} is closed: no node may join", mesh.name)))
         }
     }
 }

@@ -243,7 +243,7 @@ impl AddressCheck {
         match tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_) => Err("does not answer".into()),
+            Err(_) => Err("does not respond".into()),
         }
     }
 }

@@ -167,7 +167,7 @@ impl Bootstrap<'_> {
                 break responses;
             }
             self.waiting.log(format_args!(
-                "all nodes to answer, which is needed to form the cluster; {}",
+                "all nodes to respond, which is needed to form the cluster; {}",
                 unreachable.join("; ")
             ));
             tokio::time::sleep(PAUSE).await;
@@ -259,7 +259,7 @@ impl Bootstrap<'_> {
                 response.node_id
             )));
         }
-        let malformed = || Fault::new(format!("{peer_name} answers with a malformed id; is it a meshstore node?"));
+        let malformed = || Fault::new(format!("{peer_name} responded with a malformed id; is it a meshstore node?"));
         let directory = from_hex(&response.directory).ok_or_else(malformed)?;
         if node == self.node {
             return match directory == self.identity.directory() {
@@ -340,8 +340,8 @@ impl Bootstrap<'_> {
                     let text = format!("{} refuses to join the cluster: {}", self.describe(node), status.message());
                     return Err(Fault::new(text));
                 }
-                Ok(Err(status)) => format!("answers {}", status_text(&status)),
-                Err(_) => "does not answer".into(),
+                Ok(Err(status)) => format!("returned {}", status_text(&status)),
+                Err(_) => "does not respond".into(),
             };
             self.waiting.log(format_args!("{} to join the cluster; it {problem}", self.describe(node)));
             tokio::time::sleep(PAUSE).await;
@@ -375,7 +375,7 @@ pub(crate) async fn identify_with_report(channel: Channel) -> Result<(IdentifyRe
             Ok((response.into_inner(), report))
         }
         Ok(Err(status)) => Err(describe_failure(&status)),
-        Err(_) => Err("does not answer".into()),
+        Err(_) => Err("does not respond".into()),
     }
 }
 
@@ -391,7 +391,7 @@ fn describe_failure(status: &Status) -> String {
         _ if status.code() == Code::Unimplemented => {
             format!("is a node's client address, or no meshstore node: {advice}")
         }
-        _ => format!("answers {}", status_text(status)),
+        _ => format!("returned {}", status_text(status)),
     }
 }
 

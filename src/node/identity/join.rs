@@ -142,9 +142,9 @@ impl Joining<'_> {
                 _ if status.code() == tonic::Code::FailedPrecondition => {
                     Err(Fault::new(format!("the cluster refuses this node: {}", status.message())))
                 }
-                _ => Ok(JoinReply::Retry(format!("answers {}", status_text(&status)))),
+                _ => Ok(JoinReply::Retry(format!("returned {}", status_text(&status)))),
             },
-            Err(_) => Ok(JoinReply::Retry("does not answer".into())),
+            Err(_) => Ok(JoinReply::Retry("does not respond".into())),
         }
     }
 

@@ -115,10 +115,10 @@ impl Repair<'_> {
     /// Deletes the storage, and fetches a snapshot in its place. Errors: as of [`Repair::run`].
     pub(crate) async fn replace_outdated(self, outdated: Outdated) -> Result<(), Fault> {
         let storage = self.storage.display();
-        tracing::warn!(%storage, "a snapshot does not fit on the disk beside the outdated data: deleting that, and \
+        tracing::warn!(%storage, "a snapshot does not fit on the disk together with the outdated data: deleting that, and \
                                   fetching a snapshot from a peer before Raft starts");
         outdated.delete_store(self.environment.disk.as_ref())?;
-        let fault = Fault::new(format!("{storage} was deleted to make room for a snapshot"));
+        let fault = Fault::new(format!("{storage} was deleted to make space for a snapshot"));
         self.fetch_from_any_peer(fault).await
     }
 
@@ -210,7 +210,7 @@ impl Repair<'_> {
         let request = FetchSnapshotRequest { least_index: min_position.index };
         let stream = match tokio::time::timeout(SNAPSHOT_START_TIMEOUT, client.fetch_snapshot(request)).await {
             Ok(Ok(stream)) => stream.into_inner(),
-            Ok(Err(status)) => return Ok(Err(FetchError::Temporary(format!("answers {}", status_text(&status))))),
+            Ok(Err(status)) => return Ok(Err(FetchError::Temporary(format!("returned {}", status_text(&status))))),
             Err(_) => return Ok(Err(FetchError::Temporary("does not begin to send its snapshot".into()))),
         };
         let replacement = Replacement::begin(self.environment, &self.storage, self.cluster, Arc::new(Accounts))?;
@@ -245,7 +245,7 @@ impl Repair<'_> {
             (Some(_), Some(directory)) => Ok(directory),
             (None, Some(_)) => Err(FetchError::Permanent("belongs to no cluster".into())),
             (_, None) => {
-                Err(FetchError::Permanent(format!("does not run there: node {} answers instead", response.node_id)))
+                Err(FetchError::Permanent(format!("does not run there: node {} responded instead", response.node_id)))
             }
         })
     }

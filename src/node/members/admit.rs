@@ -140,7 +140,7 @@ impl Node {
                 Error::Unavailable { .. } | Error::Unknown(_) => Err(unavailable(node, &status_text(&status))),
                 other => Err(other),
             },
-            Err(_) => Err(unavailable(node, "it does not answer")),
+            Err(_) => Err(unavailable(node, "it does not respond")),
         }
     }
 
@@ -158,9 +158,9 @@ impl Node {
             ))
         })?;
         if response.node_id != node {
-            return Err(refused(format!("node {} answers at {peer_address}", response.node_id)));
+            return Err(refused(format!("node {} is running at {peer_address}", response.node_id)));
         }
-        let malformed = || refused(format!("the program that answers at {peer_address} is not meshstore"));
+        let malformed = || refused(format!("the process listening at {peer_address} is not meshstore"));
         let directory = from_hex(&response.directory).ok_or_else(malformed)?;
         match from_hex(&response.cluster) {
             None if !response.empty => return Err(refused("it has data, but belongs to no cluster".into())),
@@ -188,7 +188,7 @@ fn validate(newcomer: Newcomer) -> Result<Newcomer> {
 }
 
 fn unavailable(node: u64, problem: &str) -> Error {
-    let reason = format!("node {node} could not be told that it was added: {problem}");
+    let reason = format!("node {node} could not be notified that it was added: {problem}");
     Error::Unavailable { reason, leader: None }
 }
 

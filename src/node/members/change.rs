@@ -180,14 +180,14 @@ impl Node {
             }
             let reachable = node.reachable_voters(&members, None).await;
             if id != 0 && !reachable.contains(&id) {
-                return Err(Error::Refused(format!("node {id} does not answer, so it cannot become leader")));
+                return Err(Error::Refused(format!("node {id} does not respond, so it cannot become leader")));
             }
             let own = node.id();
             let eligible = |voter| voter != own && reachable.contains(&voter) && (id == 0 || voter == id);
             let Some(to) = node.shared.consensus.voter_to_lead(eligible).await else {
                 // It may have lost leadership in the meantime.
                 node.check_leads()?;
-                let rule = "no other voter answers that could become leader, or it is too far behind";
+                let rule = "no other voter responds that could become leader, or it is too far behind";
                 return Err(Error::Refused(rule.into()));
             };
             tracing::info!(to, "transferring leadership, as requested");
@@ -322,7 +322,7 @@ impl Node {
         };
         let reason = match to {
             Some(_) => format!("node {own} is leader, and transfers leadership before it is removed"),
-            None => format!("node {own} is leader, and no other voter answers that is up to date and could take over"),
+            None => format!("node {own} is leader, and no other voter responds that is up to date and could take over"),
         };
         Error::Unavailable { reason, leader }
     }

@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn members_below_the_feature_level_are_named() {
-        let silent = || Err::<IdentifyResponse, _>("does not answer".to_owned());
+        let silent = || Err::<IdentifyResponse, _>("does not respond".to_owned());
         let outdated = |responses: &[(NodeId, Result<IdentifyResponse, String>)]| {
             outdated_members(2, responses.iter().map(|(id, response)| (id, response)))
         };
@@ -306,7 +306,7 @@ mod tests {
         );
         assert_eq!(
             outdated(&[(2, silent()), (3, identify_response("0.2.0", 2))]),
-            Err("node 2 does not answer".into())
+            Err("node 2 does not respond".into())
         );
     }
 

@@ -182,7 +182,7 @@ impl Node {
     ) -> Result<(IdentifyResponse, Report), String> {
         let channel = self.shared.network.channel(id, member, Lane::Liveness).map_err(|error| error.to_string())?;
         let response = tokio::time::timeout(RPC_TIMEOUT, identity::identify_with_report(channel)).await;
-        let (response, report) = response.map_err(|_| "does not answer")??;
+        let (response, report) = response.map_err(|_| "does not respond")??;
         check_identity(&response, id, member.directory)?;
         match from_hex(&response.cluster) {
             cluster if cluster == self.shared.cluster() => {
@@ -222,7 +222,7 @@ fn check_identity(response: &IdentifyResponse, id: NodeId, directory: u128) -> R
         Some(found) if response.node_id == id => {
             Err(format!("has data directory {}, not {}", hex(found), hex(directory)))
         }
-        _ => Err(format!("does not run there: node {} answers instead", response.node_id)),
+        _ => Err(format!("does not run there: node {} responded instead", response.node_id)),
     }
 }
 

@@ -83,7 +83,7 @@ impl Node {
         let is_voter = members.voters.contains(&node);
         if is_voter && others < needed {
             let reason = format!(
-                "node {node} is no longer at its recorded address, and only {others} of the other voters answer, but \
+                "node {node} is no longer at its recorded address, and only {others} of the other voters respond, but \
                  {needed} are needed to record the new one; if no other process runs with its data directory, run: {}",
                 update_command(node, &moved.peer_address, &moved.client_address)
             );

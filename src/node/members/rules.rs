@@ -28,7 +28,7 @@ pub(super) fn check_quorum(change: &str, after: &BTreeSet<NodeId>, reachable: &B
     }
     let silent: Vec<String> = after.difference(reachable).map(NodeId::to_string).collect();
     Err(Error::Refused(format!(
-        "{change} would lose the quorum: only {alive} of the voters {} would answer, but {needed} are needed; bring \
+        "{change} would lose the quorum: only {alive} of the voters {} would respond, but {needed} are needed; bring \
          back node {} first",
         list(after.iter()),
         silent.join(", ")
@@ -121,7 +121,7 @@ pub(super) fn check_caught_up(node: NodeId, matched: Option<u64>, last_index: u6
             "node {node} is {lag} entries behind, and would delay writes as a voter; at most {MAX_PROMOTION_LAG} are allowed: \
              wait until it has caught up"
         ))),
-        None => Err(Error::Refused(format!("node {node} has not answered yet: it must catch up before it can vote"))),
+        None => Err(Error::Refused(format!("node {node} has not responded yet: it must catch up before it can vote"))),
     }
 }
 
@@ -225,7 +225,7 @@ mod tests {
         let refused = check_quorum("removing node 3", &ids(&[1, 2]), &ids(&[1, 3])).unwrap_err().to_string();
         assert_eq!(
             refused,
-            "refused: removing node 3 would lose the quorum: only 1 of the voters 1, 2 would answer, but 2 are \
+            "refused: removing node 3 would lose the quorum: only 1 of the voters 1, 2 would respond, but 2 are \
              needed; bring back node 2 first"
         );
         assert!(check_quorum("x", &ids(&[]), &ids(&[1])).is_err());

@@ -34,7 +34,7 @@ impl Elections {
         let suggested_min_ms = (latency_ms * 3 / 2).next_multiple_of(50);
         let suggested_max_ms = (suggested_min_ms * 5 / 3).next_multiple_of(50);
         Some(format!(
-            "a quorum answers this node only after {latency_ms} ms, which is longer than election_min_ms = {min_ms}: \
+            "a quorum responds to this node only after {latency_ms} ms, which is longer than election_min_ms = {min_ms}: \
              set election_min_ms = {suggested_min_ms} and election_max_ms = {suggested_max_ms} in cluster.toml on all nodes"
         ))
     }

@@ -79,7 +79,7 @@ impl Vitals {
             (_, age_ms) if u128::from(age_ms) <= max_silence.as_millis() => Ok(()),
             // The leader that a stored vote names may be long gone.
             (Leader::Me | Leader::Unknown, _) => {
-                Err(with_distance("this node is leader, but no quorum answers it in time".into()))
+                Err(with_distance("this node is leader, but no quorum responds to it in time".into()))
             }
             (Leader::Other(id), u64::MAX) => Err(format!("node {id}, the last known leader, has sent nothing yet")),
             (Leader::Other(id), age_ms) => {
@@ -228,9 +228,9 @@ mod tests {
             ("", Vitals { writes_refused: Some("no room".into()), disk: Some("full".into()), ..healthy() }),
             ("differs from the majority", Vitals { diverged: true, ..healthy() }),
             ("no leader is known", Vitals { leader: Leader::Unknown, ..healthy() }),
-            ("no quorum answers it", Vitals { age_ms: 701, ..healthy() }),
+            ("no quorum responds to it", Vitals { age_ms: 701, ..healthy() }),
             (
-                "no quorum answers it in time; too far",
+                "no quorum responds to it in time; too far",
                 Vitals { age_ms: 701, too_far: Some("too far".into()), ..healthy() },
             ),
             (
@@ -238,7 +238,7 @@ mod tests {
                 Vitals { leader: Leader::Unknown, too_far: Some("too far".into()), ..healthy() },
             ),
             ("", Vitals { too_far: Some("too far".into()), ..healthy() }),
-            ("no quorum answers it", Vitals { age_ms: u64::MAX, ..healthy() }),
+            ("no quorum responds to it", Vitals { age_ms: u64::MAX, ..healthy() }),
             ("the last known leader, is 4001 ms old", follower(4_001)),
             ("node 2, the last known leader, has sent nothing yet", follower(u64::MAX)),
             (

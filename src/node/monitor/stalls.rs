@@ -104,7 +104,7 @@ impl ReplicationTimers {
             let cause = match sample.full_disks.contains(id) {
                 true => "its disk is full".to_owned(),
                 false => {
-                    format!("it answers, so its disk hangs, or entries do not get through to {}", member.peer_address)
+                    format!("it responds, so its disk hangs, or entries do not get through to {}", member.peer_address)
                 }
             };
             let seconds = stalled.as_secs();

@@ -126,7 +126,7 @@ impl Authority {
         if !self.trusted.iter().any(|ca| is_signed_by(&der, ca)) {
             return Err("no trusted CA has signed it".into());
         }
-        match certified(&der).name.parse().map_err(|_| "it names nobody")? {
+        match certified(&der).name.parse().map_err(|_| "it names no principal")? {
             Principal::Node(id) => self.node(id, &hosts_of(&der), now_ms, lifetime),
             client => self.client(&client, now_ms, lifetime),
         }

@@ -164,7 +164,7 @@ impl Security {
     fn identify_certificate(&self, certified: &Certified, now_ms: u64) -> Result<Identity, String> {
         if certified.name.is_empty() {
             return Err(format!(
-                "the client's certificate names nobody: it needs one name like {SCHEME}service/NAME among its \
+                "the client's certificate names no principal: it needs one name like {SCHEME}service/NAME among its \
                  alternative names, or a SPIFFE ID of a trust domain under [[auth.spiffe]]. To identify a certificate \
                  with host names by its common name, as etcd does, write common_names = true under [auth]"
             ));

@@ -377,7 +377,7 @@ fn only_a_token_or_certificate_identifies_the_caller() {
         Ok(Principal::Service("billing".into()))
     );
     assert_eq!(node1.authenticate(&proof_for("node/2"), &no_headers), Ok(Principal::Node(2)));
-    assert_unauthenticated(node1.authenticate(&proof_for(""), &no_headers), "names nobody");
+    assert_unauthenticated(node1.authenticate(&proof_for(""), &no_headers), "names no principal");
     assert_unauthenticated(node1.authenticate(&proof_for(""), &no_headers), "write common_names = true");
     assert_unauthenticated(node1.authenticate(&proof_for("root/x"), &no_headers), "is not a principal");
     assert_unauthenticated(node1.authenticate(&Proof::Encrypted, &no_headers), "neither a token nor a certificate");

@@ -17,7 +17,7 @@ use super::Consensus;
 use crate::types::TypeConfig;
 
 /// The reason given for a write that openraft refuses because no quorum responds. Such a write is certainly not in the log.
-pub(crate) const NO_QUORUM: &str = "this node is leader, but no quorum answers it in time";
+pub(crate) const NO_QUORUM: &str = "this node is leader, but no quorum responds to it in time";
 /// Writes wait until the quorum has been silent for this many of the longest election timeouts.
 const MAX_SILENT_TIMEOUTS: u32 = 4;
 

@@ -257,7 +257,7 @@ impl<D> Incoming<'_, D> {
             let started = oldest.map_or_else(Instant::now, |sent| sent.at.max(self.last_response_at));
             return match self.link.timeout(started, limit, self.responses.message()).await {
                 Some(Ok(Some(response))) => Some(self.on_response(&response)),
-                Some(Ok(None)) => oldest.map(|_| Err(unreachable("the stream of appends ended before its answers"))),
+                Some(Ok(None)) => oldest.map(|_| Err(unreachable("the stream of appends ended before its responses"))),
                 Some(Err(status)) => Some(Err(self.connection.on_error_status(lane, &status))),
                 None if oldest.is_some() => Some(Err(self.connection.on_timeout(lane, RPCTypes::AppendEntries, limit))),
                 // The end of the request or of the responses was lost. Keep-alives do not notice that.
@@ -270,7 +270,7 @@ impl<D> Incoming<'_, D> {
 
     /// Matches a response with the oldest append that has none.
     fn on_response(&mut self, response: &AppendResponse) -> AppendOutcome {
-        let oldest = self.in_flight.lock().pop_front().ok_or_else(|| unreachable("an answer without a request"))?;
+        let oldest = self.in_flight.lock().pop_front().ok_or_else(|| unreachable("a response without a request"))?;
         self.last_response_at = Instant::now();
         let result = self.connection.on_append_response(&oldest.sent, response)?;
         if result.as_ref().is_ok_and(|matched| *matched != oldest.sent.last) {

@@ -89,7 +89,7 @@ impl Peers {
     pub async fn read_index(&self, leader: NodeId, member: &Member, timeout: Duration) -> Result<u64> {
         let unavailable = |error: &dyn fmt::Display| Error::Unavailable {
             reason: format!(
-                "node {leader}, the last known leader, did not confirm the read ({error}); if it is down, reads go on once a \
+                "node {leader}, the last known leader, did not confirm the read ({error}); if it is down, reads resume once a \
                  quorum has elected another"
             ),
             leader: None,

@@ -119,7 +119,7 @@ impl Timeout {
 
     /// The error at [`Timeout::stream_deadline`].
     pub(crate) fn stream_ended(self) -> Error {
-        exceeded(self.allowed.unwrap_or_default(), "more changes; a watch without a timeout goes on", false)
+        exceeded(self.allowed.unwrap_or_default(), "more changes; a watch without a timeout continues", false)
     }
 }
 

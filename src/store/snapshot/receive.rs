@@ -109,7 +109,7 @@ impl Incoming {
             // The workers may free space for the next attempt.
             self.shared.wake_workers();
             return Err(Fault::full(format!(
-                "there is no room for a snapshot in {directory}: {} MiB are free",
+                "there is no space for a snapshot in {directory}: {} MiB are free",
                 free >> 20
             )));
         }

@@ -300,7 +300,7 @@ fn receiving_a_snapshot_does_not_use_up_the_last_free_space() {
     let mut incoming = bench.store.receive().unwrap();
     let mut pieces = donor.store.snapshot().unwrap().reader().unwrap();
     let refused = pieces.find_map(|piece| incoming.push(&piece.unwrap()).err()).unwrap().to_string();
-    assert!(refused.starts_with("there is no room for a snapshot in /data/store"), "{refused}");
+    assert!(refused.starts_with("there is no space for a snapshot in /data/store"), "{refused}");
     drop(incoming);
     assert!(disk.available_bytes("/data".as_ref()).unwrap() > 19 << 20, "nothing is left behind");
     disk.fill_up(1 << 19);

@@ -49,7 +49,7 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
             for node in &mut world.cluster.nodes {
                 node.change_faults(|faults| faults.dropped_answers_percent = 50);
             }
-            "half of the answers to writes are lost".into()
+            "half of the responses to writes are lost".into()
         }
         _ => unreachable!("{nemesis:?} is of another family"),
     }

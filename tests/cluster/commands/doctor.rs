@@ -41,7 +41,7 @@ async fn the_doctor_finds_problems_in_a_cluster() {
     let (code, found) = doctor(&["--endpoints", &cluster.nodes[0].client]);
     assert_eq!(code, 5);
     for line in [
-        "problem ports: node 3 does not answer clients at",
+        "problem ports: node 3 does not respond to clients at",
         "problem settings: heartbeat_ms is 100 on node 1; 90 on node 2\n",
         "warning limits: node 2: 1024 open files",
     ] {

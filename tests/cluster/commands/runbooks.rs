@@ -135,7 +135,7 @@ async fn connection_lost() {
     cluster.node(leader).kill();
     client.state().put("meanwhile", "1").await.unwrap();
     let (_, out, _) = run(&["--endpoints", &endpoints, "status"]);
-    assert!(out.lines().any(|line| line.contains("does not answer") || line.contains("unreachable")), "{out}");
+    assert!(out.lines().any(|line| line.contains("does not respond") || line.contains("unreachable")), "{out}");
     // Two of three nodes are down: writes wait, and their errors say whether they may have been executed.
     cluster.node(other).kill();
     let last = cluster.nodes.iter().map(|node| node.id).find(|id| ![leader, other].contains(id)).unwrap();

@@ -38,7 +38,7 @@ async fn erase_every_surface(keys: Option<&KeyFile>) {
     let client = cluster.client();
     let only_3_is_left = async || client.cluster().erasure().await.ok().filter(|erasure| erasure.pending_nodes == [3]);
     until("the running nodes to finish", only_3_is_left).await;
-    expect(&cluster, "m erase --status", 5, "node 3 does not answer");
+    expect(&cluster, "m erase --status", 5, "node 3 does not respond");
     cluster.start_all().await;
     wait_until_complete(&cluster).await;
     cluster.kill_all();

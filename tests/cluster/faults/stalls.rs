@@ -254,7 +254,7 @@ async fn a_write_waits_for_a_quorum_that_is_silent_for_a_while() {
     let patient = put_once(&leader, "patient", 60);
     let refused = put_once(&leader, "impatient", 4).await.unwrap().unwrap_err();
     let Error::Unavailable { reason, .. } = &refused else { panic!("{refused}") };
-    assert_eq!(reason, "this node is leader, but no quorum answers it in time");
+    assert_eq!(reason, "this node is leader, but no quorum responds to it in time");
     cluster.heal();
 
     in_the_log.await.unwrap().unwrap();

@@ -160,7 +160,7 @@ async fn a_cluster_reports_a_missing_quorum() {
         (code == 4).then_some(error)
     })
     .await;
-    assert!(message.contains("1 of 3 voters answer, 2 are needed"), "{message}");
+    assert!(message.contains("1 of 3 voters respond, 2 are needed"), "{message}");
     // After a restart, the stored vote still names this node as the leader, but it must not act as one without a quorum.
     cluster.node(leader).kill();
     cluster.node(leader).start();

@@ -173,7 +173,7 @@ async fn a_change_that_would_lose_the_quorum_is_refused() {
     let message = refused(client.cluster().remove(other).await);
     assert!(message.contains(&format!("removing node {other} would lose the quorum")), "{message}");
     assert!(message.ends_with(&format!("bring back node {down} first")), "{message}");
-    assert!(refused(client.cluster().transfer_leadership(down).await).contains("does not answer"));
+    assert!(refused(client.cluster().transfer_leadership(down).await).contains("does not respond"));
     // The node that is down can be removed, since the two others remain a quorum.
     client.cluster().remove(down).await.unwrap();
     cluster.nodes.retain(|node| node.id != down);
@@ -249,7 +249,7 @@ async fn a_member_of_another_cluster_is_refused() {
     cluster.voter(2).await;
     let peer = cluster.node(2).peer.clone();
     let message = refused(other_cluster.client().cluster().add(9, &peer, false).await);
-    assert!(message.contains("node 2 answers at"), "{message}");
+    assert!(message.contains("node 2 is running at"), "{message}");
     let message = refused(other_cluster.client().cluster().add(2, &peer, false).await);
     assert!(message.contains("it belongs to cluster "), "{message}");
     assert!(cluster.node(2).terminate().await.success());
@@ -290,7 +290,7 @@ async fn a_join_is_refused_if_the_node_is_not_reachable_at_its_address() {
     let other = Cluster::start(1, Settings::default()).await;
     let another = join(&other.nodes[0].peer).await;
     assert_eq!(another.code(), Code::FailedPrecondition, "{another}");
-    assert!(another.message().contains("it does not run there: node 1 answers instead"), "{another}");
+    assert!(another.message().contains("it does not run there: node 1 responded instead"), "{another}");
     let members = cluster.client().cluster().members().await.unwrap();
     assert_eq!((members.members.len(), members.removed.len()), (1, 0), "{members:?}");
 }

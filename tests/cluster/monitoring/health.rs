@@ -57,7 +57,7 @@ async fn a_node_reports_a_missing_quorum_with_the_reason() {
     until("the node to say that it does not serve", refuses).await;
     let (code, reason) = http_get(&http, "/readyz").await.unwrap();
     assert_eq!(code, 503);
-    let truth = ["no quorum answers it", "no leader is known"];
+    let truth = ["no quorum responds to it", "no leader is known"];
     assert!(reason.starts_with("not ready: ") && truth.iter().any(|truth| reason.contains(truth)), "{reason}");
     assert_eq!(cluster.node(leader).metric("ready").await, Some(0));
     assert_eq!(http_get(&http, "/livez").await.unwrap().0, 200);

@@ -184,7 +184,7 @@ async fn invalid_responses_of_an_issuer_are_reported() {
     for (path, head, body, expected) in [
         ("/keys", "200 OK", json!("x".repeat(1 << 20)), "longer than 1048576 bytes"),
         ("/keys", "200 OK", json!({ "keys": vec![Key(1).public(); 101] }), "more than 100 keys"),
-        ("/keys", "302 Found\r\nlocation: /elsewhere", json!({}), "answers 302"),
+        ("/keys", "302 Found\r\nlocation: /elsewhere", json!({}), "returned 302"),
         ("/keys", "403 Forbidden", json!({}), "token_file must have a token"),
         (DISCOVERY, "200 OK", json!({ "issuer": "other", "jwks_uri": "" }), "is that of the issuer \"other\""),
         (DISCOVERY, "200 OK", json!({ "issuer": issuer.url, "jwks_uri": "urn:keys" }), "must be a URL with https://"),

@@ -210,7 +210,7 @@ async fn certificates_in_the_formats_of_other_systems() {
         (&constrained.svid(CART), "under constraints on URIs or directory names, which are not supported"),
         (&named(SanType::DnsName("db-1.example".try_into().unwrap())), "is service/patroni by certificate"),
         (&named(uri("meshstore://service/cart")), "is service/cart"),
-        (&named(uri("spiffe://other/app")), "names nobody"),
+        (&named(uri("spiffe://other/app")), "names no principal"),
         (&foreign, "that is not configured"),
     ] {
         outcomes.push((who_am_i(channel_to(&secured, certificate)).await, expected));
@@ -386,9 +386,9 @@ async fn the_client_verifies_nodes_by_their_spiffe_id() {
         (tls(&prod).server_id("spiffe://prod/node/*"), "accepted"),
         (tls(&prod), "name its SPIFFE ID (--server-id)"),
         (tls(&prod).server_id("spiffe://prod/*"), "it is for spiffe://prod/node/1"),
-        (tls(&Authority::new("prod")).server_id("spiffe://prod/node/*"), "not signed by the given authority"),
+        (tls(&Authority::new("prod")).server_id("spiffe://prod/node/*"), "not signed by the given CA"),
         (federated(partner.clone()), "mixes the CAs of several trust domains"),
-        (federated(partner + &Authority::of_domain("prod").bundle()), "not signed by the given authority"),
+        (federated(partner + &Authority::of_domain("prod").bundle()), "not signed by the given CA"),
     ] {
         let outcome = client.clone().tls(tls).connect().await;
         outcomes.push((outcome.map_or_else(|error| error.to_string(), |_| "accepted".into()), expected));

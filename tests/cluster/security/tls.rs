@@ -162,7 +162,7 @@ async fn only_authenticated_callers_are_served() {
         (&["--ca", &ca], 5, "neither a token nor a certificate"),
         (&["--ca", &ca, "--token-file", &wrong_token], 5, "the token is unknown here, or was revoked"),
         (&["--ca", &ca, "--cert", &cert, "--key", &wrong_key], 2, "certificate and key must belong together"),
-        (&["--ca", &wrong_ca, "--token-file", &admin], 2, "is not signed by the given authority (--ca)"),
+        (&["--ca", &wrong_ca, "--token-file", &admin], 2, "is not signed by the given CA (--ca)"),
         (&["--ca", &ca, "--cert", &wrong_cert, "--key", &wrong_key], 5, "which is not signed by a certificate of ca"),
     ] {
         let (found, stdout, stderr) = secured.put(flags);

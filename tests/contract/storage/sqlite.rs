@@ -131,7 +131,7 @@ async fn damage_is_reported_as_an_error() {
     let storage = Sqlite::open(&path).unwrap();
     let error = storage.get("k", Default::default()).await.unwrap_err().to_string();
     assert!(error.contains("the store has stopped") && error.contains("checksum"), "{error}");
-    // The store stays stopped: it does not answer calls for undamaged data either.
+    // The store stays stopped: it does not serve calls for undamaged data either.
     assert!(storage.get_status().await.is_err());
 }
 

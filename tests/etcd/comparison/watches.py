@@ -229,7 +229,7 @@ class Watches:
             self._send({"cancel_request": {"watch_id": 999_999}})
 
     def _cancel_one(self, watch: int) -> None:
-        """The request for progress behind it shows at once if we do not answer."""
+        """The request for progress behind it shows at once if we do not respond."""
         request = {"cancel_request": {"watch_id": watch}}
         self._send(request)
         self._ours.stream.send({"progress_request": {}})

@@ -39,7 +39,7 @@ pub(crate) enum Command {
     /// Back up the whole cluster, as of one revision, to a file or a backup location
     #[command(
         after_help = format!("\
-            Any node can make the backup, and writes go on meanwhile. With the default read mode it contains every \
+            Any node can make the backup, while writes continue. With the default read mode it contains every \
             write that was acknowledged before. A file gets its name only when it is complete, checked and on disk; \
             in a location the backup is named automatically.\n\n\
             {LOCATIONS}\n\n\

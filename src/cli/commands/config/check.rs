@@ -115,7 +115,7 @@ fn check_files(setup: &Setup, settings: &Settings) -> Result<(), String> {
     match config.tls_addresses().into_iter().find(|address| !security.is_valid_for(address.host())) {
         None => Ok(()),
         Some(address) => Err(format!(
-            "{} is not valid for {}, so nobody could connect to {address}; make a new one with `meshstore security cert`",
+            "{} is not valid for {}, so no client could connect to {address}; make a new one with `meshstore security cert`",
             tls.cert.display(),
             address.host()
         )),

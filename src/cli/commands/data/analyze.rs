@@ -102,7 +102,7 @@ impl Analysis {
             parts.push(format!("{forgotten} other shapes were used so rarely that their statistics were dropped"));
         }
         let missing = unreachable.iter().map(|(address, error)| {
-            visible(&format!("{address} does not answer, so its queries are missing here: {error}")).into_owned()
+            visible(&format!("{address} does not respond, so its queries are missing here: {error}")).into_owned()
         });
         parts.extend(missing);
         if !self.sizes.is_empty() {

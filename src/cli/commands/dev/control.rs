@@ -100,7 +100,7 @@ pub(super) enum Command {
     },
     /// Simulate a full disk on nodes
     #[command(
-        after_help = "Without a majority that has free space, writes are refused; reads and deletes go on. No real disk is \
+        after_help = "Without a majority that has free space, writes are refused; reads and deletes continue. No real disk is \
         filled.\n\nExample:\n  meshstore dev fill-disk"
     )]
     FillDisk(AllByDefault),

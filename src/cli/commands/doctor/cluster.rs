@@ -162,7 +162,7 @@ fn unreachable_failure(responses: &Responses) -> Failure {
     }
     let reasons: String = errors().map(|(address, error)| format!("  {address}: {}\n", reason(error))).collect();
     Failure::Unavailable(format!(
-        "no node answers:\n{}`meshstore doctor machine` checks a machine whose node does not start",
+        "no node responds:\n{}`meshstore doctor machine` checks a machine whose node does not start",
         visible(&reasons)
     ))
 }
@@ -171,7 +171,7 @@ fn unreachable_failure(responses: &Responses) -> Failure {
 fn endpoints(responses: &Responses, newest: &Status) -> Vec<Finding> {
     let mut findings = Vec::new();
     if responses.iter().any(|(_, status)| status.as_ref().is_ok_and(|status| status.cluster_id != newest.cluster_id)) {
-        let finding = Finding::ok("members", "the nodes that answer belong to different clusters");
+        let finding = Finding::ok("members", "the nodes that respond belong to different clusters");
         findings.push(
             finding.problem("stop a node that was started without its data, or name only one cluster in --endpoints; `meshstore status --json` has the ids"),
         );
@@ -209,7 +209,7 @@ fn versions(statuses: &[&Status], nodes: &[NodeReport]) -> Finding {
     }
     let finding = Finding::ok(
         "versions",
-        statuses.first().map(|status| program(status)).unwrap_or_default() + " on all nodes that answer",
+        statuses.first().map(|status| program(status)).unwrap_or_default() + " on all nodes that respond",
     );
     match nodes.iter().any(|node| node.response.session_checks_off) {
         true => finding.warning("the data is kept readable for an earlier release, so a retried write may not get its result, mailboxes are slower, and mail does not follow a renamed node. Once you will not go back, run `meshstore member finish-upgrade`"),
@@ -267,7 +267,7 @@ fn latencies(nodes: &[NodeReport]) -> Vec<Finding> {
         trips().filter(|(_, trip)| trip.problem.is_empty()).max_by_key(|(_, trip)| trip.microseconds)
     {
         if findings.is_empty() {
-            findings.push(Finding::ok("ports", "the nodes that answer reach each other"));
+            findings.push(Finding::ok("ports", "the nodes that respond reach each other"));
         }
         let election_ms = node.response.settings.get("election_min_ms").and_then(|ms| ms.parse().ok());
         let between = format!("{} to node {}, the farthest", node.name(), trip.node_id);
@@ -283,7 +283,7 @@ fn reconnections(nodes: &[NodeReport]) -> Vec<Finding> {
     let failing = trips.filter(|(_, trip)| !trip.reconnect_problem.is_empty()).map(|(node, trip)| {
         let finding = format!("{} cannot open a new connection to node {}, which {}", node.name(), trip.node_id, trip.reconnect_problem);
         Finding::ok("ports", finding).problem(
-            "restart neither until this is mended: check that both have the same ca.crt and valid certificates, and that the \
+            "restart neither until this is fixed: check that both have the same ca.crt and valid certificates, and that the \
              port is open",
         )
     });

@@ -86,7 +86,7 @@ async fn port(environment: &Environment, purpose: &str, address: &Address) -> Fi
     };
     Finding::ok("ports", format!("cannot listen for {purpose} on {address}: {error}")).problem(match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "stop the program that has this port, or choose another; if the node runs already, use `meshstore doctor`"
+            "stop the process that uses this port, or choose another; if the node runs already, use `meshstore doctor`"
         }
         io::ErrorKind::PermissionDenied => "choose a port above 1023",
         _ => "use a name or address of this machine; behind address translation pass --listen 0.0.0.0",

@@ -73,7 +73,8 @@ impl Quorum {
             )
             .problem("copy the current ca.crt and tokens.toml to all nodes, which need no restart");
         }
-        let seen = Finding::ok("ports", format!("node {node_id} does not answer clients at {client_address}{cause}"));
+        let seen =
+            Finding::ok("ports", format!("node {node_id} does not respond to clients at {client_address}{cause}"));
         seen.problem(if error.is_some_and(is_endpoint_error) {
             "check its certificate and its addresses with `meshstore doctor machine` on its machine".into()
         } else if self.running.contains(node_id) {

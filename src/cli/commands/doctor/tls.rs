@@ -18,7 +18,7 @@ use crate::{
     input::options::{Options, file},
 };
 
-const REPLACE_CA_ADVICE: &str = "replace the authority, and then all certificates: begin with `meshstore security ca add`. If it \
+const REPLACE_CA_ADVICE: &str = "replace the CA, and then all certificates: begin with `meshstore security ca add`. If it \
                                  signs nothing any more: `meshstore security ca retire`";
 
 const THIS_CLIENT: &str = "this client";
@@ -64,7 +64,7 @@ impl TlsEndpoint {
         let last_ca_expiry_ms = self.authorities().filter_map(|ca| ca.expires_at_ms).max();
         // No certificate is issued for longer than its CA lasts.
         let advice = if last_ca_expiry_ms.is_some_and(|last_ms| last_ms <= expires_at_ms) {
-            "it ends with its authority, so renewing it does not help: replace the CA first"
+            "it expires with its CA, so renewing it does not help: replace the CA first"
         } else {
             "renew it with `meshstore security cert --replace`, and copy it to where it is used; a node needs no restart"
         };

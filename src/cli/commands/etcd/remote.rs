@@ -114,7 +114,7 @@ impl Remote {
     pub(super) fn failure(&self, status: &Status) -> Failure {
         let advice = match TOO_LARGE.is(status) {
             true => "raise its limit (`request_kib` under [etcd], or etcd's --max-request-bytes)",
-            false => "repeat the command to go on",
+            false => "repeat the command to continue",
         };
         Failure::Failed(format!("{}: {}; {advice}", self.name, status.message()))
     }

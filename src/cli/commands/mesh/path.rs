@@ -97,7 +97,7 @@ impl PathArgs {
         })?;
         if !self.assume_up && !session.out.json && !graph.is_present(&self.from) {
             let from = output::visible(&self.from);
-            session.out.note(&format!("{from} is not present; --assume-up answers for the mesh as it is configured"));
+            session.out.note(&format!("{from} is not present; --assume-up uses the mesh as it is configured"));
         }
         if self.to.is_some() && paths.is_empty() { Err(Failure::Exit(NOT_FOUND)) } else { Ok(()) }
     }

@@ -68,7 +68,7 @@ fn add(out: &Output, dir: &Path, now_ms: u64) -> Result<(), Failure> {
     write_all(&files, true)?;
     out.print(&json!({ "files": paths(&files) }), || {
         format!(
-            "created a new authority; ca.crt still has the old one, too\n\
+            "created a new CA; ca.crt still has the old one, too\n\
              Next: copy ca.crt to all nodes and clients. Then: meshstore security renew {}",
             shell_quote(dir)
         )
@@ -103,7 +103,7 @@ fn retire(out: &Output, dir: &Path) -> Result<(), Failure> {
     let ca = open(dir)?;
     if let Some(Certificate { name, .. }) = certificates(dir)?.iter().find(|found| !ca.has_signed(&found.pem)) {
         return Err(Failure::Failed(format!(
-            "{name}.crt is signed by an old authority; nothing was written. Run `meshstore security renew {}` first, or delete \
+            "{name}.crt is signed by an old CA; nothing was written. Run `meshstore security renew {}` first, or delete \
              the file if nobody needs it",
             shell_quote(dir)
         )));
@@ -114,7 +114,7 @@ fn retire(out: &Output, dir: &Path) -> Result<(), Failure> {
     out.print(&json!({ "retired": retired }), || match retired {
         0 => "ca.crt has no old CA".into(),
         _ => format!(
-            "ca.crt now has only the new authority\n\
+            "ca.crt now has only the new CA\n\
              Next: check with `meshstore doctor --ca {}` that every node has its new certificate. Then copy ca.crt to all nodes and clients",
             shell_quote(&dir.join(CA_CERT))
         ),

@@ -322,7 +322,7 @@ fn next_steps(dir: &Path, ids: &[u64]) -> String {
     let display_dir = dir.display();
     let ids = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     format!(
-        "created an authority, certificates for the nodes {ids}, and a certificate and a token for person/admin
+        "created a CA, certificates for the nodes {ids}, and a certificate and a token for person/admin
 
 Next:
 1. Keep {display_dir}/ca.key in a safe place, not on a node: whoever has it can impersonate anybody.

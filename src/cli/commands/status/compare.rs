@@ -29,7 +29,7 @@ pub(super) fn without_quorum(responses: &Responses) -> Option<String> {
         "an election may be under way: ask again in a few seconds"
     };
     Some(format!(
-        "no quorum, so writes are not accepted: {reachable} of {} voters answer, {needed} are needed, and none leads with a quorum; {reason}",
+        "no quorum, so writes are not accepted: {reachable} of {} voters respond, {needed} are needed, and none leads with a quorum; {reason}",
         voters.len()
     ))
 }
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(without_quorum(&vec![follower(1), node(2, "leader", false)]), None);
         let message = without_quorum(&vec![follower(1)]).unwrap();
         assert!(
-            message.contains("1 of 3 voters answer, 2 are needed") && message.contains("start the others"),
+            message.contains("1 of 3 voters respond, 2 are needed") && message.contains("start the others"),
             "{message}"
         );
         assert!(without_quorum(&vec![node(2, "leader", true)]).unwrap().contains("1 of 3 voters"), "it is cut off");

@@ -55,7 +55,7 @@ fn why_no_status(responses: &Responses) -> String {
     } else if let Some(error) = errors().find(is_rejection) {
         format!("the cluster rejected the request; check your credentials: {}", output::visible(&error.to_string()))
     } else {
-        "no node answers".into()
+        "no node responds".into()
     }
 }
 

@@ -104,7 +104,7 @@ impl Writer {
     fn append(&mut self, value: &str) -> Result<()> {
         if self.0.len() + value.len() > limits::LIST_BYTES {
             return Err(Error::Refused(format!(
-                "the pipeline would make a document of more than {} bytes, the limit of one answer; collect fewer or smaller \
+                "the pipeline would make a document of more than {} bytes, the limit of one response; collect fewer or smaller \
                  values in it",
                 limits::LIST_BYTES
             )));

@@ -171,7 +171,7 @@ impl Join<'_> {
 
 fn too_large(id: &str) -> Error {
     Error::Refused(format!(
-        "the document {id} and its related documents have more than {} bytes, the limit of one answer: follow fewer \
+        "the document {id} and its related documents have more than {} bytes, the limit of one response: follow fewer \
          relations at once, or find the related documents with a separate query",
         limits::LIST_BYTES
     ))

@@ -109,9 +109,9 @@ pub(super) async fn get(config: &JwtIssuer, url: &str) -> Result<Vec<u8>, String
     match response.status() {
         StatusCode::OK => read_body(response).await.map_err(|reason| format!("{url}: {reason}")),
         status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
-            Err(format!("{url} answers {status}: token_file must have a token that may read it"))
+            Err(format!("{url} returned {status}: token_file must have a token that may read it"))
         }
-        status => Err(format!("{url} answers {status}")),
+        status => Err(format!("{url} returned {status}")),
     }
 }
 

@@ -72,7 +72,7 @@ struct UnauthenticatedConnection {
 }
 
 pub(crate) struct Options {
-    /// The most connections on which nobody has authenticated.
+    /// The most unauthenticated connections.
     pub(crate) max_unauthenticated: usize,
     /// Whether requests carry a [`HangUp`].
     pub(crate) can_hang_up: bool,
@@ -123,7 +123,7 @@ fn close_oldest(unauthenticated: &mut VecDeque<UnauthenticatedConnection>, max: 
     if unauthenticated.len() > max
         && let Some(oldest) = unauthenticated.pop_front()
     {
-        tracing::debug!(most = max, "closing the oldest connection on which nobody has authenticated");
+        tracing::debug!(most = max, "closing the oldest connection that has not authenticated");
         oldest.task.abort();
     }
 }

@@ -222,7 +222,7 @@ impl Forwarder {
                 });
             }
         };
-        let text = format!("the leader, node {id}, did not answer: {}", error_chain(&error));
+        let text = format!("the leader, node {id}, did not respond: {}", error_chain(&error));
         Err(if sent.any() { Error::Unknown(text) } else { unavailable(text) })
     }
 

@@ -85,7 +85,7 @@ pub(crate) async fn try_level<C: Core>(core: &C, caller: &Caller, level: u32) ->
     match timeout(LEVEL_TIMEOUT, core.require(level, caller.deadline)).await {
         Ok(Ok(())) => return true,
         Ok(Err(error)) => tracing::debug!(%error, "using the older storage format, which all members can read"),
-        Err(_) => tracing::debug!("using the older storage format: some members do not answer"),
+        Err(_) => tracing::debug!("using the older storage format: some members do not respond"),
     }
     false
 }

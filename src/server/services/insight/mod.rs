@@ -98,7 +98,7 @@ impl Insight {
     /// The archives. Errors: `Refused` if there is no location for them.
     fn archives(&self) -> Result<&Archives> {
         self.state.archives.as_ref().ok_or_else(|| {
-            let reason = "archives are kept where the cluster keeps its backups, but no such place is configured: add \
+            let reason = "archives are kept where the cluster keeps its backups, but no backup location is configured: add \
                        [backup] to cluster.toml on all nodes and restart them, or turn off the archive";
             Error::Refused(reason.into())
         })

@@ -61,7 +61,7 @@ async fn only_an_empty_node_that_waits_is_added(client: &Client) {
     let id = member.node_id;
     assert!(refused(cluster.add(id, &member.peer_address, false).await).contains("is a member already"));
     let other = refused(cluster.add(NOBODY, &member.peer_address, false).await);
-    assert!(other.contains(&format!("node {id} answers at {}", member.peer_address)), "{other}");
+    assert!(other.contains(&format!("node {id} is running at {}", member.peer_address)), "{other}");
     let nobody = refused(cluster.add(NOBODY, "127.0.0.1:1", false).await);
     assert!(nobody.contains("start the node there first"), "{nobody}");
     assert_missing(cluster.remove(NOBODY).await, "member", "node 9999");
@@ -89,7 +89,7 @@ async fn the_last_voter_stays_and_leadership_is_transferred(client: &Client) {
     if let [only] = listed.members.as_slice() {
         let id = only.member.as_ref().unwrap().node_id;
         assert!(refused(cluster.remove(id).await).contains("is the last voter"));
-        assert!(refused(cluster.transfer_leadership(0).await).contains("no other voter answers"));
+        assert!(refused(cluster.transfer_leadership(0).await).contains("no other voter responds"));
         cluster.transfer_leadership(id).await.unwrap();
         return;
     }

@@ -216,7 +216,9 @@ function signalsOf({ signal }: Call): AbortSignal[] {
 function finalError(error: MeshstoreError, call: Call): MeshstoreError {
   const early = [Unauthenticated, PermissionDenied, InvalidArgument].some((kind) => error instanceof kind);
   if (!early || !call.mayHaveApplied) return error;
-  return new OutcomeUnknown(`the answer to an earlier attempt was lost, and a later one was refused: ${error.message}`);
+  return new OutcomeUnknown(
+    `the response to an earlier attempt was lost, and a later one was refused: ${error.message}`,
+  );
 }
 
 function nodeAt(address: string, index: number): Node {

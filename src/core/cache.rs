@@ -77,6 +77,12 @@ impl ScopeCache {
         self.put_by_key(&self.scope.key(name.as_bytes()), result, bytes);
     }
 
+    /// The size of the largest result that is kept.
+    #[doc(hidden)]
+    pub fn max_result_bytes(&self) -> usize {
+        self.cache.max_bytes / 2
+    }
+
     pub(crate) fn get_by_key<T: Any + Send + Sync>(&self, name: &Key) -> Option<Arc<T>> {
         let results = self.cache.results();
         let entry = results.get(name).filter(|entry| entry.version == self.version)?;
@@ -84,7 +90,7 @@ impl ScopeCache {
     }
 
     pub(crate) fn put_by_key(&self, name: &Key, result: Arc<dyn Any + Send + Sync>, bytes: usize) {
-        if bytes <= self.cache.max_bytes / 2 {
+        if bytes <= self.max_result_bytes() {
             // Copied, since it may be a slice of a whole request.
             let name = self.scope.key(&name.user_bytes());
             self.cache.results().insert(name, CacheEntry { version: self.version, result, bytes });

@@ -12,6 +12,7 @@ mod engines;
 mod etcd;
 mod harness;
 mod history;
+mod large_data;
 mod leases;
 mod lost_responses;
 mod mailboxes;

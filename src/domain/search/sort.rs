@@ -1,7 +1,7 @@
 //! Sorting without an index: a top-k sort over everything that the plan finds.
 //!
-//! A first page keeps only the keys that may appear on it. Whoever asks for a second is likely to read all, so that page sorts far
-//! ahead, and leaves the keys in the node's cache. Otherwise every page would read all records again. The keys are cached under the
+//! A first page keeps only the keys that may appear on it. Whoever asks for a second is likely to read all, so that page sorts
+//! ahead, as many keys as the node's cache accepts. Otherwise every page would read all records again. The keys are cached under the
 //! query and its revision, so they are never out of date.
 
 use std::{cmp::Ordering, collections::BinaryHeap, sync::Arc};
@@ -16,8 +16,6 @@ use super::{
     plan::Plan,
 };
 
-/// How many keys a page sorts ahead, if they fit into [`limits::SORT_BYTES`].
-const READ_AHEAD_KEYS: usize = 1 << 16;
 /// Memory for a key that is kept for sorting, beyond its bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
@@ -30,7 +28,7 @@ impl<S: Searchable> Executor<'_, S> {
         let after = after.map(|last| SortEntry { sort_key: last.sort_key, key: last.name });
         let cache = after.as_ref().and_then(|_| self.view.cache(self.source.records()));
         let (Some(after), Some(cache), Some(query)) = (&after, cache, self.source.cache_name()) else {
-            let sorted = self.sort(plan, after.as_ref(), TopK::new(needed, needed))?;
+            let sorted = self.sort(plan, after.as_ref(), TopK::new(needed))?;
             return self.push_keys(sorted.keys.get(self.paging.offset..).unwrap_or_default());
         };
         let name = format!("sorted at {}: {query}", self.view.revision());
@@ -38,7 +36,8 @@ impl<S: Searchable> Executor<'_, S> {
         if let Some(keys) = cached.as_ref().and_then(|cached| cached.after(&after.key, needed)) {
             return self.push_keys(keys);
         }
-        let sorted = Arc::new(self.sort(plan, Some(after), TopK::new(needed, needed.max(READ_AHEAD_KEYS)))?);
+        let first = TopK::reading_ahead(needed, cache.max_result_bytes());
+        let sorted = Arc::new(self.sort(plan, Some(after), first)?);
         cache.put(name, Arc::clone(&sorted), sorted.memory_bytes());
         self.push_keys(&sorted.keys)
     }
@@ -93,13 +92,20 @@ struct TopK {
     bytes: usize,
     /// How many entries must be kept.
     needed: usize,
-    /// How many are kept. It shrinks towards `needed` if they take too much memory.
+    /// How many are kept. It shrinks towards `needed` while they take more than `max_bytes`.
     capacity: usize,
+    max_bytes: usize,
 }
 
 impl TopK {
-    fn new(needed: usize, capacity: usize) -> Self {
-        Self { heap: BinaryHeap::new(), bytes: 0, needed, capacity }
+    /// Keeps `needed` entries.
+    fn new(needed: usize) -> Self {
+        Self { heap: BinaryHeap::new(), bytes: 0, needed, capacity: needed, max_bytes: limits::SORT_BYTES }
+    }
+
+    /// Keeps more, as long as all fit into `max_bytes`.
+    fn reading_ahead(needed: usize, max_bytes: usize) -> Self {
+        Self { capacity: usize::MAX, max_bytes: max_bytes.min(limits::SORT_BYTES), ..Self::new(needed) }
     }
 
     /// Whether the heap is full of entries that sort before this one.
@@ -112,15 +118,12 @@ impl TopK {
     fn push(&mut self, entry: SortEntry) -> Result<()> {
         self.bytes += entry.memory_bytes();
         self.heap.push(entry);
-        while self.heap.len() > self.capacity || self.bytes > limits::SORT_BYTES {
-            if self.heap.len() <= self.needed {
-                return Err(sort_limit_exceeded());
-            }
+        while self.heap.len() > self.capacity || (self.heap.len() > self.needed && self.bytes > self.max_bytes) {
             self.bytes -= self.heap.pop().as_ref().map_or(0, SortEntry::memory_bytes);
             // A later entry must not take the place of one that sorts before it.
             self.capacity = self.heap.len();
         }
-        Ok(())
+        if self.bytes > limits::SORT_BYTES { Err(sort_limit_exceeded()) } else { Ok(()) }
     }
 
     fn into_sorted(self) -> SortedKeys {
@@ -169,7 +172,7 @@ mod tests {
 
     #[test]
     fn read_ahead_respects_the_memory_limit_without_leaving_a_gap() {
-        let mut first = TopK::new(1, 100);
+        let mut first = TopK::reading_ahead(1, limits::SORT_BYTES);
         for entry in [entry(1, 3), entry(2, 3), entry(3, 3), entry(4, 1_000)] {
             first.push(entry).unwrap();
         }
@@ -181,7 +184,7 @@ mod tests {
 
     #[test]
     fn the_needed_entries_are_not_dropped() {
-        let mut first = TopK::new(3, 100);
+        let mut first = TopK::reading_ahead(3, 1);
         first.push(entry(1, 3)).unwrap();
         first.push(entry(2, 3)).unwrap();
         assert!(matches!(first.push(entry(3, 3)), Err(Error::Refused(_))));

@@ -204,3 +204,24 @@ fn an_unindexed_sort_caches_two_pages_of_keys_per_query_and_revision() {
         store.insert(&format!("later{revision}"), &json!({"a": 5, "b": 1}));
     }
 }
+
+#[test]
+fn an_unindexed_sort_reads_ahead_as_far_as_a_small_cache_allows() {
+    let mut store = Store::new(&[]);
+    for number in 0..200 {
+        store.insert(&format!("{number:03}"), &json!({"a": -number}));
+    }
+    let view = with_cache(&store.0.view(9), &Cache::new(8_000));
+    let mut query = DocumentQuery { sort: vec![SortField::ascending("a")], limit: Some(5), ..DocumentQuery::default() };
+    let mut ids = Vec::new();
+    let mut scans = 0;
+    for _ in 0..40 {
+        let page = read::search(&shop(), COLLECTION, &query).unwrap().read(&view).unwrap();
+        ids.extend(page.documents.into_iter().map(|document| document.id));
+        scans += usize::from(page.explanation.values_examined > 0);
+        query.cursor = page.next_cursor;
+    }
+    assert!(query.cursor.is_empty());
+    assert_eq!(ids, (0..200).rev().map(|number| format!("{number:03}")).collect::<Vec<_>>());
+    assert!((3..10).contains(&scans), "{scans}");
+}

@@ -246,13 +246,13 @@ pub(super) async fn update_or_replace<C: Core>(
     replacement: Option<&str>,
 ) -> Result<(u64, Modified)> {
     core.counts_reads();
-    let retries = UpsertRetries::new(caller.deadline);
+    let retries = UpsertRetries::default();
     let executed = change_with_result(core, caller, DependsOn::View, Keep::Found, |view| {
-        let (write, found) = blocking(|| match replacement {
+        let decision = blocking(|| match replacement {
             Some(document) => write::replace_first(view, actor, name, modification, document),
             None => write::update(view, actor, name, modification),
-        })?;
-        retries.check(name, write.as_ref())?;
+        });
+        let (write, found) = retries.check(name, decision)?;
         Ok(Decision { write: within_quota(core, view, actor, name, write)?, found })
     })
     .await?;
@@ -274,10 +274,9 @@ pub async fn find_and_update<C: Core>(
     // Checks the projection before anything is changed.
     write::returned_document(&core.at_hand()?, actor, name, None, include, exclude)?;
     core.counts_reads();
-    let retries = UpsertRetries::new(caller.deadline);
+    let retries = UpsertRetries::default();
     let executed = change_with_result(core, caller, DependsOn::View, Keep::FoundAndOperations, |view| {
-        let (write, found) = blocking(|| write::find_and_update(view, actor, name, update))?;
-        retries.check(name, write.as_ref())?;
+        let (write, found) = retries.check(name, blocking(|| write::find_and_update(view, actor, name, update)))?;
         Ok(Decision { write: within_quota(core, view, actor, name, write)?, found })
     })
     .await?;

@@ -5,60 +5,60 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use meshstore_api::{Error, Result};
+use meshstore_api::{Error, Result, model::document::Modified};
 use meshstore_domain::{Write, transaction::is_whole_scan};
-use tokio::time::Instant;
 
-/// So many searches in a row must have been outdated by other writes.
-const MIN_RETRIES: u32 = 2;
+/// From so many lost races on, a deadline is attributed to them.
+const MIN_LOST_RACES: u32 = 2;
 
-/// Counts the decisions of one call that depend on the whole collection.
-pub(super) struct UpsertRetries {
-    started_at: Instant,
-    deadline: Instant,
-    decisions: AtomicU32,
-}
+/// Counts the decisions of one call that depended on the whole collection. If another follows, they have all lost a race.
+#[derive(Default)]
+pub(super) struct UpsertRetries(AtomicU32);
 
 impl UpsertRetries {
-    pub(super) fn new(deadline: Instant) -> Self {
-        Self { started_at: Instant::now(), deadline, decisions: AtomicU32::new(0) }
-    }
-
-    /// Notes a decision. Errors: `Refused` if it is a retry, and there is hardly time for another.
-    pub(super) fn check(&self, collection: &str, write: Option<&Write>) -> Result<()> {
-        if !write.is_some_and(|write| write.guards.iter().any(is_whole_scan)) {
-            return Ok(());
+    /// Passes a decision on. Errors: those of the decision, with `Refused` for a deadline that passed during a retry.
+    pub(super) fn check(
+        &self,
+        collection: &str,
+        decision: Result<(Option<Write>, Modified)>,
+    ) -> Result<(Option<Write>, Modified)> {
+        let lost_races = self.0.load(Ordering::Relaxed);
+        match &decision {
+            Ok((Some(write), _)) if write.guards.iter().any(is_whole_scan) => {
+                self.0.store(lost_races + 1, Ordering::Relaxed);
+                decision
+            }
+            Err(Error::DeadlineExceeded { .. }) if lost_races >= MIN_LOST_RACES => Err(Error::Refused(format!(
+                "the upsert was not applied: other writes to {collection} outdated its search {lost_races} times in a row; add an \
+                 index on the fields of its filter"
+            ))),
+            _ => decision,
         }
-        let retries = self.decisions.fetch_add(1, Ordering::Relaxed);
-        let time_per_decision = self.started_at.elapsed() / (retries + 1);
-        if retries < MIN_RETRIES || Instant::now() + 3 * time_per_decision < self.deadline {
-            return Ok(());
-        }
-        Err(Error::Refused(format!(
-            "the upsert was not applied: other writes to {collection} outdated its search {retries} times in a row; add an index on \
-             the fields of its filter"
-        )))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use meshstore_api::model::{ScopeId, keyspace, transaction::Compare};
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn only_an_upsert_without_an_index_is_refused_and_only_near_its_deadline() {
-        let guard = Compare::unchanged_since(ScopeId::new(keyspace::DOCUMENTS, 1_000), 7);
-        let unindexed = Write::guarded(vec![guard], vec![]);
-        let indexed = Write::guarded(vec![], vec![]);
-        let retries = UpsertRetries::new(Instant::now() + Duration::from_secs(10));
-        for second in 1..10 {
-            tokio::time::advance(Duration::from_secs(1)).await;
-            retries.check("shop.orders", Some(&indexed)).unwrap();
-            assert_eq!(retries.check("shop.orders", Some(&unindexed)).is_err(), second >= 7, "after {second} s");
+    /// The error of a call whose deadline passes after these decisions.
+    fn error_after(decisions: usize, guards: &[Compare]) -> Error {
+        let retries = UpsertRetries::default();
+        for _ in 0..decisions {
+            let write = Write::guarded(guards.to_vec(), vec![]);
+            retries.check("shop.orders", Ok((Some(write), Modified::default()))).unwrap();
         }
+        let timeout = Error::DeadlineExceeded { deadline_ms: 1, waiting_for: "it".into(), may_have_applied: false };
+        retries.check("shop.orders", Err(timeout)).map(drop).unwrap_err()
+    }
+
+    #[test]
+    fn only_repeated_races_for_the_whole_collection_explain_a_deadline() {
+        let unindexed = [Compare::unchanged_since(ScopeId::new(keyspace::DOCUMENTS, 1_000), 7)];
+        assert!(matches!(error_after(5, &unindexed), Error::Refused(reason) if reason.contains("5 times")));
+        assert!(matches!(error_after(1, &unindexed), Error::DeadlineExceeded { .. }));
+        assert!(matches!(error_after(5, &[]), Error::DeadlineExceeded { .. }));
     }
 }

@@ -13,11 +13,14 @@ import meshstore
 
 def handle(delivery: meshstore.Delivery) -> None:
     envelope = delivery.envelope
-    print(f"{name} got {delivery.content()!r} from {envelope.origin} in {envelope.hops} hops", flush=True)
+    origin = envelope.origin or delivery.message.sender
+    print(f"{name} got {delivery.content()!r} from {origin} in {envelope.hops} hops", flush=True)
     if delivery.is_request:
         delivery.reply("hello")
 
 
+if len(sys.argv) != 3:
+    sys.exit("usage: mesh_engine.py MESH NODE")
 mesh, name = sys.argv[1:]
 engine = meshstore.connect(lazy=True).engine(mesh, name, cache=f"{name}.graph")
 engine.advertise("greeter")

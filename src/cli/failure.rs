@@ -110,6 +110,9 @@ impl Failure {
             Self::Api(error) if error.may_have_applied() && !matches!(error, Error::Unexpected(_)) => {
                 Some("the change may or may not have been made: read it back before you try again")
             }
+            Self::Api(Error::DeadlineExceeded { waiting_for, .. }) if waiting_for.ends_with("held by others") => {
+                Some("wait longer with --wait")
+            }
             Self::Api(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }) => {
                 Some("`meshstore status` shows which nodes respond; --endpoints names the nodes to contact")
             }

@@ -21,6 +21,17 @@ const ALIASES: [(&str, &[&str]); 5] = [
     ("put", &["set", "save", "store"]),
 ];
 
+/// Commands and options of `etcdctl` that do not exist here, and what to use instead.
+const EQUIVALENTS: [(&[&str], &str); 7] = [
+    (&["put", "get", "del"], "keys are in `meshstore kv` (JSON, in namespaces) or `meshstore state` (bytes)"),
+    (&["snapshot"], "use `meshstore backup create` and `meshstore backup restore`"),
+    (&["health", "endpoint", "alarm"], "use `meshstore status` or `meshstore doctor`"),
+    (&["user", "role", "auth"], "use `meshstore security` for credentials, and `meshstore policy` for permissions"),
+    (&["elect"], "use `meshstore election campaign`"),
+    (&["--rev"], "a watch takes --after REVISION, which is exclusive, and a read takes --at REVISION"),
+    (&["--ttl"], "`meshstore kv set` takes --ttl; other keys expire with a lease (`meshstore lease grant`, --lease)"),
+];
+
 /// All commands, with their aliases and the options for tables.
 pub(crate) fn command() -> Command {
     with_aliases(lists::with_table_options(Cli::command(), "meshstore"))
@@ -71,13 +82,16 @@ pub(crate) fn name(matches: &ArgMatches) -> String {
 }
 
 /// A tip for a mistake that the error does not show: a no-break space in a command that was pasted, a program without `--`
-/// before it, or a missing value that was taken for an option because it begins with `--`.
+/// before it, a name from `etcdctl`, or a missing value that was taken for an option because it begins with `--`.
 pub(crate) fn usage_tip(error: &clap::Error) -> String {
     if let Some(space) = std::env::args_os().find_map(|argument| lookalike::odd_space_in(&argument.to_string_lossy())) {
         return format!("\n  tip: the command line has {space}\n");
     }
     if let Some(word) = stray_program(error) {
         return format!("\n  tip: there is no command {word:?}; if it is a program to run, put '--' before it\n");
+    }
+    if let Some(equivalent) = equivalent(error) {
+        return format!("\n  tip: {equivalent}\n");
     }
     let typed: Vec<_> = std::env::args_os().skip(1).take_while(|argument| argument != "--").collect();
     let option = typed.last().and_then(|last| last.to_str()).filter(|last| last.starts_with("--"));
@@ -87,6 +101,20 @@ pub(crate) fn usage_tip(error: &clap::Error) -> String {
         }
         _ => String::new(),
     }
+}
+
+/// What to use instead of an unknown option, or of an unknown first command.
+fn equivalent(error: &clap::Error) -> Option<&'static str> {
+    let usage = error.get(ContextKind::Usage)?.to_string();
+    let unknown = match error.kind() {
+        ErrorKind::InvalidSubcommand if usage.contains("meshstore [") => error.get(ContextKind::InvalidSubcommand),
+        ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg),
+        _ => None,
+    };
+    let unknown = unknown?.to_string();
+    let is_option = unknown.starts_with("--");
+    let (_, equivalent) = EQUIVALENTS.into_iter().find(|(names, _)| names.contains(&unknown.as_str()))?;
+    (is_option || error.kind() == ErrorKind::InvalidSubcommand).then_some(equivalent)
 }
 
 /// The unexpected word of a command that takes either a command of its own or `-- PROGRAM`.
@@ -99,6 +127,16 @@ fn stray_program(error: &clap::Error) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_from_etcdctl_point_to_their_equivalents() {
+        let tip = |typed| equivalent(&parse(format!("meshstore {typed}").split(' ').map(OsString::from)).unwrap_err());
+        assert!(tip("snapshot save a").unwrap().contains("backup create"));
+        assert!(tip("watch state --rev 3").unwrap().contains("--after"));
+        assert!(tip("state put a 1 --ttl 5s").unwrap().contains("--lease"));
+        assert_eq!(tip("member put"), None);
+        assert_eq!(tip("status health"), None);
+    }
 
     #[test]
     fn aliases_work_in_every_command_group() {

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, Subcommand};
+use clap::{ArgMatches, Args, Subcommand, parser::ValueSource};
 use meshstore_api::model::{millis, principal::LOGIN_TOKEN_PREFIX, text_file};
 use meshstore_client::{
     Builder, Client, CredentialSource, Fence, ReadMode, Tls,
@@ -140,6 +140,16 @@ impl Options {
             builder = builder.token_file(self.token_source(token));
         }
         Ok(builder.tls(tls))
+    }
+
+    /// The environment variable whose token overrides a certificate that was given on the command line.
+    pub(crate) fn token_overriding_cert(&self, matches: &ArgMatches) -> Option<&'static str> {
+        let variable = match matches.value_source("token_file") {
+            Some(ValueSource::EnvVariable) => Some("MESHSTORE_TOKEN_FILE"),
+            Some(_) => None,
+            None => std::env::var_os(TOKEN).map(|_| TOKEN),
+        };
+        variable.filter(|_| self.tls_ca.is_some() && matches.value_source("tls_cert") == Some(ValueSource::CommandLine))
     }
 
     fn token_source(&self, token: String) -> CredentialSource {

@@ -421,7 +421,8 @@ pub fn check_membership(directory: &Directory, response: &IdentifyResponse) -> R
 /// The fault of a directory if the cluster knows another one under this id.
 fn replaced_fault(node: NodeId, known: u128, own: u128) -> Fault {
     Fault::new(format!(
-        "node {node}'s data directory was wiped or replaced (the cluster knows directory {}, this one is {}): {}",
+        "node {node}'s data directory was wiped or replaced (the cluster knows directory {}, this one is {}): if its data is \
+         elsewhere, pass that directory with --data; otherwise {}",
         hex(known),
         hex(own),
         new_node_advice(node)
@@ -657,7 +658,7 @@ mod tests {
             let refusal = host.refusal().await;
             let expected = format!(
                 "node {wiped}'s data directory was wiped or replaced (the cluster knows directory \
-             0000000000000000000000000000dead, this one is {}): start it as a new node",
+             0000000000000000000000000000dead, this one is {}): if its data is elsewhere",
                 hex(host.id())
             );
             assert!(refusal.starts_with(&expected), "{refusal}");

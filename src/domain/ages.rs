@@ -24,9 +24,10 @@ use meshstore_core::{
     sweep::{Step, Sweep, SweepContext},
 };
 
-/// A timestamp is in the future if it is later than the present by more than this. Writes continue while a job reads.
-const FUTURE_MS: u64 = 5_000;
-/// The most marks that are kept. Dropping one only delays deletions.
+/// A timestamp is in the future if it is ahead of the current time by more than this. The tolerance allows for writes made
+/// while a job reads.
+const FUTURE_TOLERANCE_MS: u64 = 5_000;
+/// Maximum number of marks that are kept. Dropping one only delays deletions.
 const MAX_MARKS: usize = 64;
 /// The pause between two marks.
 const PAUSE_MS: u64 = 1_000;
@@ -101,14 +102,14 @@ impl Ages {
         Self { now_ms, ..Self::default() }
     }
 
-    /// The present, in milliseconds since 1970.
+    /// The current time, in milliseconds since 1970.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
     /// Whether a timestamp comes from a clock that was ahead.
     pub fn is_future(&self, stamp_ms: u64) -> bool {
-        stamp_ms > self.now_ms.saturating_add(FUTURE_MS)
+        stamp_ms > self.now_ms.saturating_add(FUTURE_TOLERANCE_MS)
     }
 
     /// The time from which the age of a write counts: its timestamp, unless a mark shows that it is older. A write from the future
@@ -147,7 +148,7 @@ fn read(view: &View) -> Result<Vec<Mark>> {
     Ok(pairs.iter().map(mark).collect())
 }
 
-/// If there are too many marks, drops the one whose loss delays deletions least, compared with the age of its writes.
+/// If there are too many marks, drops the one whose loss delays deletions least, relative to the age of its writes.
 fn thin_out(marks: &mut Vec<Mark>) {
     let Some(now_ms) = marks.last().filter(|_| marks.len() > MAX_MARKS).map(|last| last.log_time_ms) else { return };
     let cost = |neighbours: &[Mark]| {

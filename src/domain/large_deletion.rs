@@ -16,7 +16,7 @@ use crate::{Write, list::successor};
 
 /// How many records are read at once.
 const READ_BATCH: usize = 32;
-/// At least what apply counts for a record, excluding its stored bytes.
+/// An upper bound on the overhead that apply charges for a record, in addition to its stored bytes.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// The operation that must precede such a deletion.
@@ -25,7 +25,7 @@ pub const RAISE_LIMITS: Operation = Operation::RaiseLimits {
     replaced_bytes: limits::LARGE_DELETION_BYTES,
 };
 
-/// Whether all members of the cluster know that operation.
+/// Whether all members of the cluster support that operation.
 pub fn is_supported(view: &View) -> Result<bool> {
     view.has_reached(features::HISTORY)
 }

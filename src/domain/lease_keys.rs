@@ -101,7 +101,7 @@ fn check_and_set_counter(view: &View, lease: u64, referrers: Vec<Key>, added_cou
     set_counter(view, lease, attached + added_count + oversized_weight)
 }
 
-/// The names by which callers know these keys. Values in dropped namespaces are left out.
+/// Converts keys to the names that the API uses. Values in dropped namespaces are left out.
 fn describe_keys(view: &View, lease: u64, keys: Vec<Key>) -> Result<Vec<AttachedKey>> {
     let scopes = keys.iter().map(Key::scope).filter(|scope| scope.keyspace == keyspace::VALUES).collect();
     let namespaces = kv::namespace::names_of(view, scopes)?;

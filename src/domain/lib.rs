@@ -2,7 +2,7 @@
 //!
 //! Layers are pure functions. In mesh storage a write is made from its arguments alone, without reading or waiting. Elsewhere it
 //! is decided on a [`View`](meshstore_core::View), a snapshot of one revision, and guarded by what it saw there. A read is a
-//! function of a view; the server decides which node serves the view and how fresh it must be. No layer knows tonic,
+//! function of a view; the server decides which node serves the view and how fresh it must be. No layer depends on tonic,
 //! openraft or tokio.
 //!
 //! Concurrency control is optimistic. A *guard* is a precondition on what the layer read: if it fails at apply, nothing is

@@ -134,7 +134,7 @@ impl Pager {
             // One more than fits on the page, to find out whether there is another page.
             let batch_size = if has_skipped_items { max_batch } else { (self.limit - items.len() + 1).min(max_batch) };
             let chunk = fetch(&start, self.range.end.as_deref(), batch_size)?;
-            let ended = chunk.len() < batch_size;
+            let is_last_batch = chunk.len() < batch_size;
             if let Some((position, _)) = chunk.last() {
                 start = successor(position);
             }
@@ -150,7 +150,7 @@ impl Pager {
                 bytes += size;
                 last_position = position;
             }
-            if ended {
+            if is_last_batch {
                 return Ok(self.page(view, items, None));
             }
             max_batch = (limits::PAGE_BYTES / (bytes / items.len().max(1)).max(1)).clamp(1, READ_BATCH);

@@ -106,7 +106,7 @@ impl Subscription {
         }
     }
 
-    /// The records that it reads now. A change of any other record neither makes an event nor moves the target.
+    /// The records that it reads now. A change of any other record neither produces an event nor moves the target.
     pub fn interests(&self) -> Vec<Interest> {
         match &self.source {
             Source::Values(values) => values.interests(&self.filter),
@@ -181,7 +181,7 @@ impl Subscription {
     }
 
     /// Like [`changes`](Self::changes), for a commit whose records are on disk. It begins at the key `from`, and returns the key at
-    /// which to continue. `outline` has the scopes that the commit drops, and `view` is of the present.
+    /// which to continue. `outline` has the scopes that the commit drops, and `view` shows the current state.
     ///
     /// Errors: `NoLongerCovered` if a history has dropped the commit meanwhile.
     pub fn changes_of_large(
@@ -314,7 +314,7 @@ impl TopologyReplay {
         Self { next: history::after(revision), buffered: VecDeque::new() }
     }
 
-    /// Begins after a revision, unless an erasure has taken some of the changes since. Errors: `NoLongerCovered`.
+    /// Begins after a revision, unless an erasure has removed some of the later changes. Errors: `NoLongerCovered`.
     pub fn begin(view: &View, revision: u64) -> Result<Self> {
         if let Some(oldest) = history::erased_up_to(view, revision)? {
             return Err(Error::NoLongerCovered { revision, oldest });

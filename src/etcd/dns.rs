@@ -25,12 +25,12 @@ use crate::{NAMESPACE, history};
 
 /// For how long resolvers may cache a record, in seconds.
 const TTL_S: u32 = 1;
-/// A transaction ends with the node that makes it larger than this.
+/// No further node is added to a transaction once it has this many operations.
 const BATCH_OPERATIONS: usize = 256;
-/// The writer that the keys name.
+/// The principal that is recorded as the writer of the keys.
 const PRINCIPAL: &str = "node";
 
-/// The next write that brings the keys in line with the services; empty if they are. Without a zone, it deletes them.
+/// The next write that reconciles the keys with the services; empty if they already match. Without a zone, it deletes them.
 pub fn reconcile(view: &View, meshes: &Meshes, zone: Option<&str>) -> Result<Write> {
     if zone.is_none() && raw::scope(view, NAMESPACE)?.is_none() {
         return Ok(Write::default());

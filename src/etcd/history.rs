@@ -1,8 +1,8 @@
 //! Reads at earlier revisions (MVCC) and compaction, on the [history](meshstore_core::history) of the namespace.
 //!
 //! The first write begins that history. A revision is "compacted" if a client has asked for it, if the history's limits have dropped
-//! it, or if the namespace was cleared, replaced or imported since. Until all members of the cluster know histories, the past comes
-//! from the changes that a node keeps in memory ([`History`]).
+//! it, or if the namespace was cleared, replaced or imported since. Until all members of the cluster support histories, the
+//! past comes from the changes that a node keeps in memory ([`History`]).
 
 use meshstore_api::{
     Result,
@@ -83,12 +83,12 @@ pub(crate) fn changes<'c>(
     Ok(Some(changed))
 }
 
-/// Makes a write begin the history of the keys, unless they have one or a member does not know histories.
+/// Makes a write begin the history of the keys, unless they have one or a member does not support histories.
 pub(crate) fn ensure_started(write: &mut Write, view: &View, namespace: &Raw) -> Result<()> {
     if DiskHistory::of(view, namespace.scope())?.is_some() || !view.has_reached(features::HISTORY)? {
         return Ok(());
     }
-    begin_in(write, view, namespace, HistoryLimits::default(), first_start(view, namespace)?)
+    begin_in(write, view, namespace, HistoryLimits::default(), initial_start(view, namespace)?)
 }
 
 /// Begins the history of the keys before their first write. Errors: `InvalidArgument`.
@@ -96,13 +96,13 @@ pub fn begin(view: &View, limits: HistoryLimits) -> Result<Write> {
     history::check_limits(limits)?;
     let namespace = Raw::open(view, NAMESPACE)?;
     let mut write = namespace.write(view, Vec::new(), Vec::new())?;
-    begin_in(&mut write, view, &namespace, limits, first_start(view, &namespace)?)?;
+    begin_in(&mut write, view, &namespace, limits, initial_start(view, &namespace)?)?;
     Ok(write)
 }
 
 /// If there have never been keys, a history can reach back to the first revision.
-fn first_start(view: &View, namespace: &Raw) -> Result<Option<Start>> {
-    Ok((namespace.is_new() && view.record(&begun_key())?.is_none()).then(Start::default))
+fn initial_start(view: &View, namespace: &Raw) -> Result<Option<Start>> {
+    Ok((namespace.is_new() && view.record(&started_marker_key())?.is_none()).then(Start::default))
 }
 
 /// Makes a write restart the history of the keys, and their index if there are none yet.
@@ -113,21 +113,21 @@ pub(crate) fn begin_in(
     limits: HistoryLimits,
     start: Option<Start>,
 ) -> Result<()> {
-    write.transaction.then.push(Operation::Put { key: begun_key(), put: Put::default() });
+    write.transaction.then.push(Operation::Put { key: started_marker_key(), put: Put::default() });
     write.transaction.then.push(Operation::IndexKeys { scope: namespace.scope() });
     history::begin_in(write, view, &namespace.scopes(), limits, start)
 }
 
-fn begun_key() -> Key {
+fn started_marker_key() -> Key {
     ScopeId::new(keyspace::ETCD, NO_SCOPE).key(b"history")
 }
 
-/// The history of the keys, since they have been in their present scope.
+/// The history of the keys, for as long as they have been in their current scope.
 pub fn on_disk(view: &View) -> Result<Option<DiskHistory>> {
     history::of_namespace(view, NAMESPACE)
 }
 
-/// The oldest revision from which a watch can start, as far as the state tells.
+/// The oldest revision from which a watch can start, according to the replicated state.
 pub(crate) fn oldest_event(view: &View) -> Result<u64> {
     Ok(compacted(view)?.max(on_disk(view)?.map_or(0, |history| history.start.revision + 1)))
 }
@@ -196,7 +196,7 @@ pub fn compacted(view: &View) -> Result<u64> {
     bytes.map(u64::from_be_bytes).map_err(|_| view.fault(Fault::bug(format!("{} is not a revision", compaction_key()))))
 }
 
-/// Gives up the states before a revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`].
+/// Compacts the history: discards the states before a revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`].
 pub fn compact(view: &View, revision: i64) -> Result<Write> {
     let before = view.record(&compaction_key())?.map(|record| record.mod_revision);
     let revision = u64::try_from(revision).map_err(|_| COMPACTED)?;

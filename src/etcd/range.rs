@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// A sorted read with a limit drops what cannot be in its response, whenever it holds twice the limit and this many keys more.
+/// A sorted read with a limit sorts and truncates its buffer whenever it holds twice the limit and this many keys more.
 const SORT_SLACK_KEYS: usize = 64;
 /// The memory that a key of a response takes, excluding its bytes.
 const KEY_OVERHEAD_BYTES: usize = 32;
@@ -142,7 +142,8 @@ fn compare(request: &RangeRequest, one: &KeyValue, other: &KeyValue) -> Ordering
     if request.sort_order() == SortOrder::Descend { ascending.reverse() } else { ascending }
 }
 
-/// A checksum of all keys at a revision; 0: the present. It is the same on all nodes, but not etcd's. Errors: those of [`keys_at`].
+/// A checksum of all keys at a revision; 0: the current one. It is the same on all nodes, but differs from etcd's. Errors:
+/// those of [`keys_at`].
 pub fn hash(keys: Keys<'_>, history: &dyn History, revision: i64) -> Result<u32> {
     let all = Span::Many { start: Bytes::new(), end: None };
     let mut hash = 0;

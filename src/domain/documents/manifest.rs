@@ -27,8 +27,8 @@
 //! is the part that is used here; with `strict` also at the top of the manifest. The rest of `spec` belongs to other
 //! programs.
 //!
-//! A manifest is applied in one transaction: what can be done is done, and for the rest the response says why not. A collection
-//! with `indexes` ends up with these and no others. What a manifest does not name stays as it is.
+//! A manifest is applied in one transaction: the valid items take effect, and the response gives an error for each of the
+//! others. A collection with `indexes` ends up with these and no others. What a manifest does not name stays as it is.
 
 use meshstore_api::{
     Error, Result,

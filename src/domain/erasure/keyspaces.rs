@@ -1,7 +1,7 @@
 //! How each keyspace is erased. A test fails for a keyspace that is not declared here.
 //!
-//! Ask of a new keyspace: after a user has deleted something, can any of its keys or values still show a key, a name or a value
-//! of it? Cursors, samples and error messages often do.
+//! For a new keyspace, ask: after a user has deleted something, can its records still reveal a key, a name or a value of the
+//! deleted data? Cursors, samples and error messages often do.
 
 use meshstore_api::{
     Result,
@@ -25,12 +25,12 @@ type Cleanup = fn(&View, &Erasure) -> Result<Progress>;
 
 /// What an erasure has to do about a keyspace, apart from compacting its history and rewriting the files.
 #[derive(Clone, Copy)]
-enum Erased {
+enum Strategy {
     /// Nothing: it holds only numbers, hashes, and the settings of the cluster.
     NoUserData,
-    /// Nothing: it holds only what still exists, and loses that in the transaction that deletes it.
+    /// Nothing: it holds only live data, which is removed by the transaction that deletes it.
     WithItsData,
-    /// A stage of its own drops its copies.
+    /// A dedicated stage drops its copies.
     InStage(#[expect(dead_code, reason = "it tells the reader where to look")] Stage),
     /// This function runs in [`Stage::Orphans`].
     By(Cleanup),
@@ -38,7 +38,7 @@ enum Erased {
     NotReached,
 }
 
-fn declaration(keyspace: Keyspace) -> Option<Erased> {
+fn declaration(keyspace: Keyspace) -> Option<Strategy> {
     Some(match keyspace {
         keyspace::STATE_CHECKS
         | keyspace::SCOPE_NUMBERS
@@ -53,7 +53,7 @@ fn declaration(keyspace: Keyspace) -> Option<Erased> {
         | keyspace::LEASE_LOADS
         | keyspace::LAST_PRESENCES
         | keyspace::AUDIT_SEALS
-        | keyspace::AUDIT_MARKS => Erased::NoUserData,
+        | keyspace::AUDIT_MARKS => Strategy::NoUserData,
 
         keyspace::MESSAGES
         | keyspace::STATE
@@ -82,27 +82,27 @@ fn declaration(keyspace: Keyspace) -> Option<Erased> {
         | keyspace::ENTRIES
         | keyspace::UNIQUE
         | keyspace::QUEUE_LENGTHS
-        | keyspace::KEYS => Erased::WithItsData,
+        | keyspace::KEYS => Strategy::WithItsData,
 
-        keyspace::DOCUMENTS => Erased::InStage(Stage::Documents),
-        keyspace::CHANGES | keyspace::REPLACEMENTS => Erased::InStage(Stage::Histories),
-        keyspace::HISTORY => Erased::InStage(Stage::Versions),
-        keyspace::REFERRERS | keyspace::EXPIRY => Erased::InStage(Stage::Orphans),
-        keyspace::TOPOLOGY_CHANGES => Erased::InStage(Stage::Topology),
-        keyspace::UPLOADS | keyspace::MESSAGE_CHUNKS | keyspace::PUBLICATIONS => Erased::InStage(Stage::Messages),
-        keyspace::AUDIT => Erased::InStage(Stage::Audit),
-        keyspace::RESULTS => Erased::InStage(Stage::Sessions),
+        keyspace::DOCUMENTS => Strategy::InStage(Stage::Documents),
+        keyspace::CHANGES | keyspace::REPLACEMENTS => Strategy::InStage(Stage::Histories),
+        keyspace::HISTORY => Strategy::InStage(Stage::Versions),
+        keyspace::REFERRERS | keyspace::EXPIRY => Strategy::InStage(Stage::Orphans),
+        keyspace::TOPOLOGY_CHANGES => Strategy::InStage(Stage::Topology),
+        keyspace::UPLOADS | keyspace::MESSAGE_CHUNKS | keyspace::PUBLICATIONS => Strategy::InStage(Stage::Messages),
+        keyspace::AUDIT => Strategy::InStage(Stage::Audit),
+        keyspace::RESULTS => Strategy::InStage(Stage::Sessions),
 
-        keyspace::QUEUE_BACKFILL => Erased::By(mailbox::backfill::erase_cursor),
-        keyspace::DISCARDED_MAIL => Erased::By(mailbox::discarded::erase_unused),
-        keyspace::MAIL_MOVES => Erased::By(mailbox::moves::finish_for_erasure),
-        keyspace::NAMESPACE_INDEXES => Erased::By(backfill::erase_cursors::<Namespace>),
-        keyspace::COLLECTION_INDEXES => Erased::By(backfill::erase_cursors::<Collection>),
-        keyspace::MIGRATIONS => Erased::By(migration::erase_cursors),
-        keyspace::DOCUMENT_RETENTION => Erased::By(retention::erase_examples),
-        keyspace::GROWTH => Erased::By(growth::erase_dropped),
+        keyspace::QUEUE_BACKFILL => Strategy::By(mailbox::backfill::erase_cursor),
+        keyspace::DISCARDED_MAIL => Strategy::By(mailbox::discarded::erase_unused),
+        keyspace::MAIL_MOVES => Strategy::By(mailbox::moves::finish_for_erasure),
+        keyspace::NAMESPACE_INDEXES => Strategy::By(backfill::erase_cursors::<Namespace>),
+        keyspace::COLLECTION_INDEXES => Strategy::By(backfill::erase_cursors::<Collection>),
+        keyspace::MIGRATIONS => Strategy::By(migration::erase_cursors),
+        keyspace::DOCUMENT_RETENTION => Strategy::By(retention::erase_examples),
+        keyspace::GROWTH => Strategy::By(growth::erase_dropped),
 
-        keyspace::DEDUP_KEYS | keyspace::REQUESTS => Erased::NotReached,
+        keyspace::DEDUP_KEYS | keyspace::REQUESTS => Strategy::NotReached,
         _ => return None,
     })
 }
@@ -118,7 +118,7 @@ impl Cleanups {
     pub(super) fn step(&mut self, view: &View, erasure: &Erasure) -> Result<Progress> {
         for keyspace in self.next..=Keyspace::MAX {
             self.next = keyspace;
-            if let Some(Erased::By(cleanup)) = declaration(keyspace) {
+            if let Some(Strategy::By(cleanup)) = declaration(keyspace) {
                 match cleanup(view, erasure)? {
                     Progress::Done => {}
                     progress => return Ok(progress),

@@ -9,7 +9,7 @@ use meshstore_core::{View, sweep::SweepContext};
 
 use super::Progress;
 
-/// How many pairs a step looks at.
+/// How many key-value pairs a step examines.
 const STEP_PAIRS: usize = 256;
 
 #[derive(Default)]

@@ -20,7 +20,7 @@ use crate::{
     watch::Subscription,
 };
 
-/// What a change takes in a response, excluding its principal and records, in bytes.
+/// The size of a change in a response, excluding its principal and records, in bytes.
 const OVERHEAD_BYTES: usize = 256;
 
 /// A page of the changes of a key. They never change, so a cursor names only the revision at which to continue. Errors: those of

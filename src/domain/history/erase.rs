@@ -10,7 +10,7 @@ use super::{compact_in, holds_definitions, trim::oldest_start_defined_in};
 use crate::{Write, erasure_state::Progress};
 
 pub(crate) fn erase(view: &View, until: u64, is_retained: impl Fn(ScopeId) -> bool) -> Result<Progress> {
-    let mut too_long = Vec::new();
+    let mut to_compact = Vec::new();
     let mut has_garbage = false;
     for (key, record) in view.records(history::SCOPE, &[], None, usize::MAX)? {
         let history = History::decode(view, &key, &record)?;
@@ -27,15 +27,15 @@ pub(crate) fn erase(view: &View, until: u64, is_retained: impl Fn(ScopeId) -> bo
         if start.revision < until
             && !holds_definitions(scope)
             && !is_retained(scope)
-            && too_long.len() < limits::PAGE_DEFAULT
+            && to_compact.len() < limits::PAGE_DEFAULT
         {
-            too_long.push(scope);
+            to_compact.push(scope);
         }
     }
-    if too_long.is_empty() {
+    if to_compact.is_empty() {
         return Ok(if has_garbage { Progress::Wait } else { Progress::Done });
     }
     let mut write = Write::guarded(vec![], vec![]);
-    compact_in(&mut write, view, &too_long, until)?;
+    compact_in(&mut write, view, &to_compact, until)?;
     Ok(Progress::Write(write.guards, write.transaction.then))
 }

@@ -39,7 +39,7 @@ use crate::{
 struct Location {
     /// The scope of its keys.
     records: ScopeId,
-    /// That of their attributes, for a namespace.
+    /// The scope of their attributes, for a namespace.
     attributes: Option<ScopeId>,
     guards: Vec<Compare>,
 }
@@ -50,13 +50,17 @@ impl Location {
         let table = |keyspace| Self { records: ScopeId::new(keyspace, NO_SCOPE), attributes: None, guards: vec![] };
         Ok(match target {
             HistoryTarget::Namespace(name) => {
-                let found = Namespace::require(view, name)?;
-                Self { records: found.values(), attributes: Some(found.attributes()), guards: vec![found.guard()] }
+                let definition = Namespace::require(view, name)?;
+                Self {
+                    records: definition.values(),
+                    attributes: Some(definition.attributes()),
+                    guards: vec![definition.guard()],
+                }
             }
             HistoryTarget::Collection(name) => {
-                let (found, grant) = access::open_for(view, actor, &actor.full_name(name)?, permission)?;
-                let guards = grant.into_iter().chain([found.guard()]).collect();
-                Self { records: found.documents(), attributes: None, guards }
+                let (definition, grant) = access::open_for(view, actor, &actor.full_name(name)?, permission)?;
+                let guards = grant.into_iter().chain([definition.guard()]).collect();
+                Self { records: definition.documents(), attributes: None, guards }
             }
             HistoryTarget::State => table(keyspace::STATE),
             HistoryTarget::NodeStates => table(keyspace::NODE_STATE),
@@ -79,10 +83,10 @@ impl Location {
                 let scope_in = |old| Ok(Collection::open(view, &name, old)?.documents());
                 let key = collection::record_key(&name);
                 // A collection that was renamed has had this name only since its record was created.
-                let named = view
+                let name_start = view
                     .record(&key)?
                     .map(|record| Start { revision: record.create_revision, at_ms: record.created_at_ms });
-                since_last_swap(view, self.records, &key, scope_in)?.map(|retained| match named {
+                since_last_swap(view, self.records, &key, scope_in)?.map(|retained| match name_start {
                     Some(start) if start.revision > retained.start.revision => History { start, ..retained },
                     _ => retained,
                 })
@@ -99,13 +103,13 @@ pub(crate) fn scopes_of(view: &View, target: &HistoryTarget) -> Result<Vec<Scope
     Ok(Location::find(view, &actor, target, Permission::Read)?.scopes())
 }
 
-/// The history of a namespace's values, since they have had its name.
+/// The history of a namespace's values, since their scope came to belong to that name.
 pub fn of_namespace(view: &View, name: &str) -> Result<Option<History>> {
     let Some(values) = raw::scope(view, name)? else { return Ok(None) };
     since_last_swap(view, values, &raw::record_key(name), |old| raw::scope_in(view, name, &old))
 }
 
-/// The history of a scope, since a definition has led to it. `scope_in` reads the earlier records of that definition.
+/// The history of a scope, since a definition began to point to it. `scope_in` reads the earlier records of that definition.
 fn since_last_swap(
     view: &View,
     scope: ScopeId,
@@ -126,7 +130,7 @@ fn since_last_swap(
     Ok(Some(history))
 }
 
-/// The scope with the definition that leads to a scope.
+/// The scope that holds the definition of the namespace or collection stored in `scope`.
 fn definitions_of(scope: ScopeId) -> Option<ScopeId> {
     match scope.keyspace {
         keyspace::VALUES => Some(ScopeId::new(keyspace::NAMESPACES, NO_SCOPE)),
@@ -160,7 +164,8 @@ pub fn begin_in(
     Ok(())
 }
 
-/// Makes a write give up the states of these scopes before a revision. [`Trim`] then frees the space.
+/// Extends `write` to compact the histories of these scopes, which discards the states before a revision. [`Trim`] then frees
+/// the space.
 pub fn compact_in(write: &mut Write, view: &View, scopes: &[ScopeId], revision: u64) -> Result<()> {
     for history in guarded_histories(write, view, scopes)? {
         write.transaction.then.push(history.compacted(view, revision)?.put());
@@ -210,7 +215,7 @@ pub fn stop(view: &View, actor: &Actor, target: &HistoryTarget) -> Result<Write>
     Ok(write)
 }
 
-/// Gives up the states before a revision. Errors: `InvalidArgument`, `NotFound`, `PermissionDenied`.
+/// Compacts a history: discards the states before a revision. Errors: `InvalidArgument`, `NotFound`, `PermissionDenied`.
 pub fn compact(view: &View, actor: &Actor, target: &HistoryTarget, revision: u64) -> Result<Write> {
     let location = Location::find(view, actor, target, Permission::Admin)?;
     location.history(view, actor, target)?;

@@ -1,4 +1,4 @@
-//! Values with a time to live. The core deletes them, with their attributes, when log time has come.
+//! Values with a time to live. The core deletes them, with their attributes, when log time reaches their expiry.
 
 use meshstore_api::{
     Result, limits,
@@ -14,14 +14,15 @@ pub(super) enum Expiry {
     Never,
     /// At this log time, in milliseconds.
     At(u64),
-    /// So many milliseconds after the commit of the transaction that has written it.
+    /// This many milliseconds after the commit of the transaction that wrote it.
     AfterCommit(u64),
 }
 
 impl Expiry {
     pub(super) fn of(view: &View, key: &Key, record: &Record) -> Result<Self> {
         let Some(ms) = record.expires_at_ms else { return Ok(Self::Never) };
-        // To an uncommitted write log time is 0, unless it has kept the expiry of the committed value.
+        // The expiry of an uncommitted write is relative to log time 0, unless the write has kept the expiry of the committed
+        // value.
         let is_absolute = record.mod_revision != UNCOMMITTED
             || view.committed().record(key)?.is_some_and(|committed| committed.expires_at_ms == Some(ms));
         Ok(if is_absolute { Self::At(ms) } else { Self::AfterCommit(ms) })
@@ -33,7 +34,7 @@ pub(super) fn check_ttl(ttl_ms: u64) -> Result<u64> {
     check::check_range("ttl_ms", ttl_ms, 1..=limits::TTL_MAX_MS).map(|()| ttl_ms)
 }
 
-/// Those of the keys that have a value, each with the milliseconds until it expires; 0 if it does not. `now_ms`: log time. Errors:
+/// The keys that exist, each with the milliseconds until it expires; 0 if it never does. `now_ms`: log time. Errors:
 /// `InvalidArgument`.
 pub fn remaining(view: &View, namespace: &str, keys: Vec<String>, now_ms: u64) -> Result<Vec<(String, u64)>> {
     check::check_count("keys", keys.len(), limits::KEYS)?;

@@ -1,7 +1,7 @@
-//! The values of a namespace under keys of any bytes, for a layer with rules of its own: etcd's API.
+//! The values of a namespace under arbitrary binary keys, for a layer with rules of its own: etcd's API.
 //!
-//! The records are those of the storage contract, with its limits, indexes and leases. Its calls show a key that is not UTF-8
-//! with replacement characters.
+//! The records are those of the storage contract, with its limits, indexes and leases. The contract's calls show a key that is
+//! not UTF-8 with replacement characters.
 
 use std::collections::BTreeSet;
 

@@ -27,7 +27,7 @@ struct Capacity {
 }
 
 const LARGE: Capacity = Capacity { keys: limits::ETCD_LEASE_KEYS, unit_bytes: limits::ETCD_LEASE_UNIT_BYTES };
-/// While a member of the cluster does not know [large deletions](large_deletion).
+/// While a member of the cluster does not support [large deletions](large_deletion).
 const SMALL: Capacity = Capacity { keys: 2_000, unit_bytes: 16 << 10 };
 
 const _: () = assert!(SMALL.fits(constants::DELETES, constants::REPLACED_BYTES));

@@ -21,7 +21,7 @@ use crate::{
     list::{Pager, Range},
 };
 
-/// A keyspace without scopes, and the names by which callers know its parts.
+/// A keyspace without scopes, and the names that the API uses for it.
 pub(super) struct Table {
     pub(super) keyspace: Keyspace,
     /// The kind of its records in `NotFound` errors.

@@ -1,7 +1,7 @@
 //! Transactions over several tables of mesh storage.
 //!
-//! Each change is made by the file of its table, as if it were alone. This file only combines them, so that all take effect at
-//! one revision.
+//! Each change is built by the module of its table, as if it were the only one. This module only combines them, so that all
+//! take effect at one revision.
 
 use std::collections::BTreeSet;
 
@@ -119,7 +119,7 @@ fn change_to_write(change: Change) -> Result<Write> {
     })
 }
 
-/// Adds to an error which item it concerns.
+/// Adds to an error the position of the item that caused it.
 pub(super) fn locate_error(list: &str, index: usize, error: Error) -> Error {
     match error {
         Error::InvalidArgument { field, value, rule } => {

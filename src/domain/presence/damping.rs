@@ -1,7 +1,7 @@
 //! Flap damping, as routers do it: each time that a link goes down adds to a penalty, which decays exponentially. A link with a high
 //! penalty stays down in the graph until the penalty is low again. Going down is never delayed.
 //!
-//! The penalties are a record apart from the link reports, so the flaps of a damped link wake no watcher.
+//! The penalties are stored separately from the link reports, so the flaps of a damped link wake no watcher.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ const REUSE_BELOW: f64 = 2.0;
 const MAX_PENALTY: f64 = 8.0;
 const FORGET_BELOW: f64 = 0.1;
 
-/// The recent past of a link. Frozen; the record maps the names of peers to these.
+/// The damping state of a link. Frozen; the record maps the names of peers to these.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Flap {
     penalty: f64,
@@ -63,7 +63,7 @@ impl Flap {
 #[derive(Default)]
 pub(super) struct Flaps {
     by_peer: BTreeMap<String, Flap>,
-    /// As they are stored.
+    /// The stored state, to detect changes.
     stored: BTreeMap<String, Flap>,
     mod_revision: u64,
 }
@@ -76,7 +76,8 @@ impl Flaps {
         Ok(Self { by_peer: stored.clone(), stored, mod_revision: record.mod_revision })
     }
 
-    /// Records a report, and returns the one for the graph, which now has `published`. `now_ms`: log time.
+    /// Records a report, and returns the link state to publish in the graph. `published`: the state that the graph has now.
+    /// `now_ms`: log time.
     pub(super) fn filter(&mut self, peer: &str, published: Option<&Link>, reported: Link, now_ms: u64) -> Link {
         let was_damped = self.by_peer.get(peer).is_some_and(|flap| flap.is_damped);
         let withheld = self.by_peer.get(peer).and_then(|flap| flap.withheld).map(Link::from);

@@ -102,7 +102,7 @@ pub struct Start {
 }
 
 impl Start {
-    /// Like [`join`](super::join). Errors: those of that; `Fenced` if the process has a successor.
+    /// Like [`join`](super::join). Errors: those of `join`; `Fenced` if the process has a successor.
     pub fn decide(&self, view: &View, principal: &str, lease_id: u64, wall_ms: u64) -> Result<(Write, Node)> {
         if self.process.instance == 0 {
             return Err(Error::invalid("instance", "0", "must be a random number that identifies the process"));
@@ -134,7 +134,8 @@ impl Start {
     }
 
     /// A successor counts even while it is absent, since it may be about to join again. One that started while this process was
-    /// still trying to join is known only by the clock, so it counts only while it is present, and not if it is from the future.
+    /// still trying to join can be recognised only by its start time, so it counts only while it is present, and not if that
+    /// time is in the future.
     fn is_succeeded_by(&self, last: &LastPresence, is_present: bool, wall_ms: u64) -> bool {
         let Process { instance, started_at_ms } = last.process();
         if instance == self.process.instance {
@@ -175,7 +176,7 @@ fn neighbours(view: &View, node_id: &str) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Replaces the services of a node. Errors: `InvalidArgument`; `NotFound`; `Fenced`; `Refused` if it is no running engine.
+/// Replaces the services of a node. Errors: `InvalidArgument`; `NotFound`; `Fenced`; `Refused` if it is not a running engine.
 pub fn advertise(view: &View, reporter: &Reporter, services: &[Service]) -> Result<Write> {
     let node = reporter.check(view)?;
     let presence = super::find(view, &node.id)?.ok_or_else(|| reporter.not_present())?;
@@ -184,11 +185,12 @@ pub fn advertise(view: &View, reporter: &Reporter, services: &[Service]) -> Resu
     Ok(Write::guarded(vec![super::guard(&node.id, presence.token)], vec![engine.put(&node.id, services)?]))
 }
 
-/// When the record of each running engine was last written. With it, a follower of the services reads only what has changed.
+/// When the record of each running engine was last written. With it, a client that tracks the services reads only what has changed.
 #[derive(Debug, Default)]
 pub struct EngineChanges {
     revision: u64,
-    /// With the revisions that wrote them, in that order. A transaction writes at most one, so a page can end after any.
+    /// The keys of the records, with the revisions that wrote them, sorted by revision. A transaction writes at most one, so a
+    /// page can end after any.
     keys: Vec<(u64, Key)>,
 }
 
@@ -242,7 +244,7 @@ pub fn has_handler(view: &View, address: &str) -> Result<bool> {
     Ok(StoredEngine::read(view, &node.value.id)?.is_some_and(|engine| engine.has_handler))
 }
 
-/// The reference by which a record ends with the engine of a node.
+/// The reference that makes a record be deleted when the engine of a node ends.
 pub fn reference(node_id: &str) -> Reference {
     super::cascade(SCOPE.key(node_id.as_bytes()))
 }

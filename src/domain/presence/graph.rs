@@ -31,9 +31,9 @@ const NAME_OVERHEAD_BYTES: usize = 8;
 /// The records of one kind of item.
 struct Section {
     scope: ScopeId,
-    /// What precedes the key of a record in the key of its item.
+    /// Prepended to the key of a record to form the key of its item.
     label: &'static str,
-    /// What the keys of the records begin with.
+    /// The common prefix of the records' keys.
     prefix: &'static str,
 }
 
@@ -154,16 +154,16 @@ impl WatchedGraph {
     /// Reads a part of the current items, beginning at a position.
     pub(crate) fn part(&self, view: &View, from: &[u8]) -> Result<Part> {
         let Part { changes, next } = self.part_with_all_routes(view, from)?;
-        let mut own = Vec::with_capacity(changes.len());
+        let mut in_mesh = Vec::with_capacity(changes.len());
         for change in changes {
             if let Change::Graph(GraphChange { item: Some(GraphItem::Route(route)), .. }) = &change
                 && !matches!(item::read(view, &route.source_node_id)?, Some(Item::Node(node)) if node.mesh_id == self.mesh_id)
             {
                 continue;
             }
-            own.push(change);
+            in_mesh.push(change);
         }
-        Ok(Part { changes: own, next })
+        Ok(Part { changes: in_mesh, next })
     }
 
     /// A position is the number of a section, and a key in its scope.

@@ -1,8 +1,9 @@
 //! Removing many nodes that are present.
 //!
-//! A transaction may delete only so many records, and each presence takes its lease and all that is attached with it. A change of the
-//! topology that fits while its nodes are down must not become impossible once they are up; above all not the rollback of a change
-//! that nobody has confirmed. So if it is too large, presences are ended first, in transactions of their own.
+//! A transaction may delete only so many records, and deleting a presence cascades to its lease and everything attached to
+//! that. A change of the topology that fits while its nodes are down must not become impossible once they are up; above all not
+//! the rollback of a change that nobody has confirmed. So if it is too large, presences are ended first, in transactions of
+//! their own.
 
 use std::collections::BTreeSet;
 
@@ -14,13 +15,13 @@ use meshstore_core::{View, constants};
 
 use crate::{Write, topology::item};
 
-/// The most records that a transaction is planned to delete. The rest is for the identities of storage nodes, and for what is
-/// attached between the decision and its apply.
+/// Maximum number of records that a transaction is planned to delete. The rest is for the identities of storage nodes, and for
+/// what is attached between the decision and its apply.
 const MAX_RECORDS: usize = constants::DELETES - 96;
-/// The most bytes of values that it is planned to delete. The rest is for keys, index entries, and the items of the topology.
+/// Maximum bytes of values that it is planned to delete. The rest is for keys, index entries, and the items of the topology.
 const MAX_BYTES: usize = constants::REPLACED_BYTES / 2;
 
-/// How much is deleted.
+/// The size of a deletion.
 #[derive(Clone, Copy, Default)]
 struct Size {
     records: usize,
@@ -60,7 +61,7 @@ pub fn end_before(view: &View, change: &Write) -> Result<Option<Write>> {
             operations.push(Operation::Delete { key: presence });
         }
     }
-    // With the guards of the change, no presence ends for a change that another has overtaken.
+    // The guards of the change are reused, so that no presence ends for a change that has lost a race.
     Ok((!total.fits() && !operations.is_empty()).then(|| Write::guarded(change.guards.clone(), operations)))
 }
 
@@ -68,13 +69,13 @@ pub fn end_before(view: &View, change: &Write) -> Result<Option<Write>> {
 fn cascade_size(view: &View, root: &Key) -> Result<Size> {
     let mut size = Size::default();
     let mut seen = BTreeSet::from([root.clone()]);
-    let mut open = vec![root.clone()];
-    while let Some(key) = open.pop() {
+    let mut pending = vec![root.clone()];
+    while let Some(key) = pending.pop() {
         let Some(record) = view.record(&key)? else { continue };
         size = size.plus(Size { records: 1, bytes: record.value.len() });
         for referrer in view.referrers(&key, constants::DELETES)? {
             if seen.insert(referrer.clone()) {
-                open.push(referrer);
+                pending.push(referrer);
             }
         }
     }

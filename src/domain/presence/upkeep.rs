@@ -1,6 +1,7 @@
-//! What the leader does when a mesh has changed: it records failures, reports assumed and damped links, and moves mail that waits.
+//! The leader's background tasks after a mesh has changed: record failures, report assumed and damped links, and reroute
+//! waiting mail.
 //!
-//! Each duty names the scopes that it depends on, and runs only after one of them has changed. So a mesh at rest costs nothing.
+//! Each task names the scopes that it depends on, and runs only after one of them has changed. So an idle mesh costs nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,23 +36,23 @@ use crate::{
 
 const PARKED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_PARKED);
 const ROUTED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_ROUTED);
-/// The pause between two looks at the scopes while any node is present, in milliseconds.
+/// The interval at which the scopes are polled while any node is present, in milliseconds.
 const BUSY_PAUSE_MS: u64 = 250;
 const IDLE_PAUSE_MS: u64 = 1_000;
-/// The most nodes whose last presence one transaction changes. It fails if any of them joins meanwhile.
+/// Maximum number of nodes whose last presence one transaction changes. It fails if any of them joins meanwhile.
 const BATCH_NODES: usize = 256;
 
 type Decide = Box<dyn Fn(&View, &Meshes) -> Result<Write> + Send>;
 
-/// Work that follows from the state. It is due when a node becomes leader, and stays due until it decides on an empty write.
-struct Duty {
+/// A reconciliation task. It is due when a node becomes leader, and stays due until it decides on an empty write.
+struct Task {
     /// `None` if nothing makes it due again.
     inputs: Option<Inputs>,
     is_due: bool,
     decide: Decide,
 }
 
-/// The scopes after whose change a duty is due.
+/// The scopes whose changes make a task due.
 struct Inputs {
     /// There is nothing to do while all of these are empty.
     subjects: Vec<ScopeId>,
@@ -60,7 +61,7 @@ struct Inputs {
     accounts: Vec<Account>,
 }
 
-impl Duty {
+impl Task {
     fn observe(&mut self, account: impl Fn(&ScopeId) -> Account) {
         let Some(inputs) = &mut self.inputs else { return };
         let accounts: Vec<Account> = inputs.subjects.iter().chain(&inputs.triggers).map(account).collect();
@@ -70,65 +71,65 @@ impl Duty {
     }
 }
 
-/// The sweep that does the duties, in turns.
+/// The sweep that runs the tasks, round-robin.
 pub struct Upkeep {
-    duties: Vec<Duty>,
+    tasks: Vec<Task>,
     meshes: Meshes,
 }
 
 impl Upkeep {
-    /// The duties of presence and mail.
+    /// The tasks for presence and mail.
     pub fn of_meshes() -> Self {
         Self::new(vec![
-            duty(&[PRESENCES, last_presence::SCOPE], &[item::SCOPE, features::SCOPE], record_presences),
-            duty(&[engine::SCOPE], &[item::SCOPE, PRESENCES], assume_links),
-            duty(&[PARKED], &meshes::SCOPES, unpark),
-            duty(&[ROUTED], &[PRESENCES], recall),
+            task(&[PRESENCES, last_presence::SCOPE], &[item::SCOPE, features::SCOPE], record_presences),
+            task(&[engine::SCOPE], &[item::SCOPE, PRESENCES], assume_links),
+            task(&[PARKED], &meshes::SCOPES, unpark),
+            task(&[ROUTED], &[PRESENCES], recall),
         ])
     }
 
     /// Proposes what `decide` returns whenever services or nodes have changed, until that is an empty write.
     pub fn of_services(decide: impl Fn(&View, &Meshes) -> Result<Write> + Send + 'static) -> Self {
-        Self::new(vec![duty(&[engine::SCOPE], &[item::SCOPE], decide)])
+        Self::new(vec![task(&[engine::SCOPE], &[item::SCOPE], decide)])
     }
 
     /// Proposes what `decide` returns when this node has become leader, until that is an empty write.
     pub fn once(decide: impl Fn(&View, &Meshes) -> Result<Write> + Send + 'static) -> Self {
-        Self::new(vec![Duty { inputs: None, is_due: true, decide: Box::new(decide) }])
+        Self::new(vec![Task { inputs: None, is_due: true, decide: Box::new(decide) }])
     }
 
-    fn new(duties: Vec<Duty>) -> Self {
-        Self { duties, meshes: Meshes::default() }
+    fn new(tasks: Vec<Task>) -> Self {
+        Self { tasks, meshes: Meshes::default() }
     }
 }
 
-fn duty(
+fn task(
     subjects: &[ScopeId],
     triggers: &[ScopeId],
     decide: impl Fn(&View, &Meshes) -> Result<Write> + Send + 'static,
-) -> Duty {
+) -> Task {
     let inputs = Inputs { subjects: subjects.into(), triggers: triggers.into(), accounts: Vec::new() };
-    Duty { inputs: Some(inputs), is_due: true, decide: Box::new(decide) }
+    Task { inputs: Some(inputs), is_due: true, decide: Box::new(decide) }
 }
 
 impl Sweep for Upkeep {
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
         let account = |scope: &ScopeId| (context.account)(*scope);
         // Read before the view is opened, so that the view shows every change that they count.
-        self.duties.iter_mut().for_each(|duty| duty.observe(account));
-        if self.duties.iter().any(|duty| duty.is_due) {
+        self.tasks.iter_mut().for_each(|task| task.observe(account));
+        if self.tasks.iter().any(|task| task.is_due) {
             let view = (context.view)()?;
             if meshes::SCOPES.iter().any(|scope| account(scope).last_revision > self.meshes.revision()) {
                 self.meshes = Meshes::read(&view)?;
             }
-            // A duty whose proposals keep failing must not starve the others.
-            self.duties.rotate_left(1);
-            for duty in self.duties.iter_mut().filter(|duty| duty.is_due) {
-                let Write { guards, transaction, .. } = (duty.decide)(&view, &self.meshes)?;
+            // A task whose proposals keep failing must not starve the others.
+            self.tasks.rotate_left(1);
+            for task in self.tasks.iter_mut().filter(|task| task.is_due) {
+                let Write { guards, transaction, .. } = (task.decide)(&view, &self.meshes)?;
                 if !transaction.then.is_empty() {
                     return Ok(Step::Propose(guards, transaction));
                 }
-                duty.is_due = false;
+                task.is_due = false;
             }
         }
         let pause_ms = if account(&PRESENCES).count > 0 { BUSY_PAUSE_MS } else { IDLE_PAUSE_MS };
@@ -137,11 +138,11 @@ impl Sweep for Upkeep {
 
     fn begin_anew(&mut self) {
         self.meshes = Meshes::default();
-        self.duties.iter_mut().for_each(|duty| duty.is_due = true);
+        self.tasks.iter_mut().for_each(|task| task.is_due = true);
     }
 }
 
-/// Brings the last presences in line with the nodes and their presences.
+/// Reconciles the last presences with the nodes and their presences.
 fn record_presences(view: &View, _: &Meshes) -> Result<Write> {
     let mut write = Write::default();
     if !view.has_reached(features::SERVICES)? {
@@ -208,7 +209,7 @@ fn assume_links(view: &View, meshes: &Meshes) -> Result<Write> {
     Ok(write)
 }
 
-/// Makes the parked messages ready that their engine can now forward or give up.
+/// Unparks the messages that their engine can now forward or give up on.
 fn unpark(view: &View, meshes: &Meshes) -> Result<Write> {
     routing::unpark(view, |mailbox, destination| {
         let Some(node) = read::node_at(view, mailbox)?.map(|node| node.value) else { return Ok(true) };
@@ -217,7 +218,7 @@ fn unpark(view: &View, meshes: &Meshes) -> Result<Write> {
     })
 }
 
-/// Takes the mail that is in transit away from absent nodes.
+/// Recalls the mail in transit from the mailboxes of absent nodes.
 fn recall(view: &View, meshes: &Meshes) -> Result<Write> {
     let graphs = meshes.iter().map(|mesh| &mesh.graph);
     let absent = graphs.flat_map(|graph| graph.nodes.keys().filter(|id| !graph.presences.contains_key(*id)));

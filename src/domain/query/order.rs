@@ -5,8 +5,8 @@
 //! ```
 //!
 //! Lists are equal to each other in this order, and so are objects. No encoding is a prefix of another, so encodings can be
-//! concatenated. Long values are cut for indexes: that preserves the order, but different values may become equal. The encoding
-//! is frozen, as it is stored in index entries.
+//! concatenated. Long values are truncated for indexes: that preserves the order, but different values may become equal. The
+//! encoding is frozen, as it is stored in index entries.
 
 use meshstore_api::model::key;
 
@@ -44,7 +44,7 @@ pub struct By {
     pub descending: bool,
 }
 
-/// Encodes the sort fields of a document. With `max_length`, texts are cut after this many bytes and numbers after this many
+/// Encodes the sort fields of a document. With `max_length`, texts are truncated after this many bytes and numbers after this many
 /// digits; also returns whether any was.
 pub fn key(document: &Document<'_>, by: &[By], max_length: Option<usize>) -> (Vec<u8>, bool) {
     let mut bytes = Vec::with_capacity(by.len() * TYPICAL_FIELD_BYTES);
@@ -55,14 +55,14 @@ pub fn key(document: &Document<'_>, by: &[By], max_length: Option<usize>) -> (Ve
     (bytes, truncated)
 }
 
-/// Encodes one field. Also returns whether it was cut.
+/// Encodes one field. Also returns whether it was truncated.
 pub fn component(value: Option<&Value<'_>>, descending: bool, max_length: Option<usize>) -> (Vec<u8>, bool) {
     let mut bytes = Vec::with_capacity(TYPICAL_FIELD_BYTES);
     let truncated = append(value, descending, max_length, &mut bytes);
     (bytes, truncated)
 }
 
-/// Appends the encoding of a field. Returns whether it was cut.
+/// Appends the encoding of a field. Returns whether it was truncated.
 fn append(value: Option<&Value<'_>>, descending: bool, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
     let Some(value) = value else {
         into.push(MISSING);
@@ -83,11 +83,11 @@ pub enum IndexedValue {
     Missing,
     /// The complete value.
     Whole(Value<'static>),
-    /// A part of the value: it is a list or an object, or may have been cut.
+    /// A part of the value: it is a list or an object, or may have been truncated.
     InPart,
 }
 
-/// Decodes an index entry: the fields that [`key()`] has encoded and cut after [`INDEXED_LENGTH`]. `None` if it is malformed.
+/// Decodes an index entry: the fields that [`key()`] has encoded and truncated after [`INDEXED_LENGTH`]. `None` if it is malformed.
 pub fn decode_entry(entry: &[u8], by: &[By]) -> Option<Vec<IndexedValue>> {
     let mut decoder = Decoder { rest: entry.iter(), inverted: false };
     by.iter().map(|by| decoder.next(by.descending)).collect()
@@ -180,8 +180,8 @@ impl Decoder<'_> {
     }
 }
 
-/// The common prefix of all encoded texts that begin with `text`. If `text` is cut to `max_length` bytes, other texts share the
-/// prefix, too.
+/// The common prefix of all encoded texts that begin with `text`. If `text` is truncated to `max_length` bytes, other texts
+/// share the prefix, too.
 pub fn text_prefix(text: &[u8], descending: bool, max_length: usize) -> Vec<u8> {
     let mut bytes = vec![TEXT];
     key::escape(&mut bytes, text.get(..max_length).unwrap_or(text));
@@ -213,7 +213,7 @@ fn invert(bytes: &mut [u8], begin: usize) {
     bytes.iter_mut().skip(begin).for_each(|byte| *byte = !*byte);
 }
 
-/// Appends the ascending encoding of a value. Returns whether it was cut.
+/// Appends the ascending encoding of a value. Returns whether it was truncated.
 pub(crate) fn encode(value: &Value<'_>, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
     match value {
         Value::Null => into.push(NULL),
@@ -235,7 +235,7 @@ pub(crate) fn encode(value: &Value<'_>, max_length: Option<usize>, into: &mut Ve
     false
 }
 
-/// Appends sign, exponent and digits. Returns whether the digits were cut.
+/// Appends sign, exponent and digits. Returns whether the digits were truncated.
 fn encode_number(number: &Decimal, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
     let digits = number.significand();
     if digits.is_empty() {

@@ -70,7 +70,7 @@ pub(super) fn ids(contract: &Contract) -> BTreeSet<String> {
         .collect()
 }
 
-/// Rebuilds the entries of a contract, whatever is there. Returns how many it has. Errors: `NotFound`.
+/// Rebuilds the entries of a contract, regardless of which exist. Returns how many it has. Errors: `NotFound`.
 pub fn rebuild(view: &View, contract: &str) -> Result<(Option<Write>, u64)> {
     let existing = read::catalog_entry_ids(view, contract)?;
     UnitOfWork::run(view, |work| {

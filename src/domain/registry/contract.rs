@@ -114,7 +114,7 @@ pub(super) fn check_transition(contract: &Contract, status: ContractStatus) -> R
     Err(Error::Refused(format!("the contract {id} is {current} and cannot become {requested}: {advice}")))
 }
 
-/// The new content of a contract, and how it came about.
+/// The new content of a contract, and the metadata of that version.
 pub(super) struct NewVersion<'n> {
     pub(super) document: Value,
     pub(super) bump: Option<Bump>,
@@ -323,13 +323,13 @@ pub fn set_defaults(view: &View, defaults: &Defaults) -> Result<Write> {
 }
 
 /// Updates a contract to new defaults, if it had the previous ones.
-pub fn adopt_defaults(view: &View, id: &str, before: Defaults, now: Defaults) -> Result<(Option<Write>, ())> {
+pub fn adopt_defaults(view: &View, id: &str, before: Defaults, after: Defaults) -> Result<(Option<Write>, ())> {
     UnitOfWork::run(view, |work| {
         let mut contract: Contract = work.existing(Repository::Contracts, id)?;
-        if contract.compatibility != before.compatibility || before == now {
+        if contract.compatibility != before.compatibility || before == after {
             return Ok(());
         }
-        contract.compatibility = now.compatibility;
+        contract.compatibility = after.compatibility;
         work.put(Repository::Contracts, id, &contract)
     })
 }

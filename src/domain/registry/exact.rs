@@ -1,7 +1,7 @@
 //! Arbitrary-precision numbers in contracts, results and metadata.
 //!
 //! All JSON of the registry is read and written by this module. Numbers that `serde_json` would round become [`placeholder`]s, which
-//! never leave the registry. Typed fields, such as a duration, take none, and are read as their type has it.
+//! never leave the registry. Typed fields, such as a duration, get no placeholders, and are parsed according to their type.
 
 use std::borrow::Cow;
 

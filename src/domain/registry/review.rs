@@ -1,8 +1,8 @@
 //! Reviews of contracts by one of several reviewers, and approvals by all of several people.
 //!
-//! The authors of a contract cannot overrule a rejection. A rejected contract becomes active only if somebody else approves it,
-//! or whoever rejected it, by whatever way that is tried. Authors are those who made the current version or submitted it for
-//! review.
+//! The authors of a contract cannot overrule a rejection. A rejected contract becomes active only if a non-author or the
+//! rejector approves it. This holds for every way of activating it. Authors are those who made the current version or submitted
+//! it for review.
 
 use std::mem::take;
 
@@ -187,14 +187,14 @@ pub(super) fn activate(work: &mut UnitOfWork<'_>, stamp: &Stamp, request: &Appro
         return Ok(());
     }
     if let Some(rejector) = rejected_by(&contract).map(str::to_owned) {
-        let mut others = 0;
+        let mut independent_approvals = 0;
         for approval in &request.approvals {
             let approver = &approval.approver;
-            let is_other =
+            let is_independent =
                 *approver == rejector || (*approver != request.requested_by && !is_author(work, &contract, approver)?);
-            others += usize::from(is_other);
+            independent_approvals += usize::from(is_independent);
         }
-        if others == 0 {
+        if independent_approvals == 0 {
             return Err(self_approval_error(&rejector, &stamp.by, &contract.id));
         }
         contract.review = Some(to_review(stamp, request, true, ""));

@@ -12,11 +12,12 @@ use super::{
 };
 use crate::query::filter::Test;
 
-/// Counts the records that match. `conjuncts`: conditions that hold for all of them. `report` learns how it was done, even if
-/// it fails; its `values_examined` are the records that had to be read.
+/// Counts the records that match. `conjuncts`: conditions that hold for all of them. `report` receives the explanation, even if
+/// the count fails; its `values_examined` are the records that had to be read.
 ///
-/// `None` if no index is suited, and the records must be read. An index is suited if it has all fields of the filter, and narrows
-/// the search as much as any other. Also `None` if the filter narrows the range of keys, since scanning that range may be cheaper.
+/// `None` if no index is suitable, and the records must be read. An index is suitable if it has all fields of the filter, and
+/// narrows the search as much as any other. Also `None` if the filter narrows the range of keys, since scanning that range may
+/// be cheaper.
 pub(crate) fn count<S: Searchable>(
     source: &S,
     view: &View,

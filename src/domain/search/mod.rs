@@ -51,7 +51,7 @@ use super::{
 /// The prefix of marks. They sort before all other entries, which begin at [`FIRST_ENTRY`]. A transaction that finds marks does not
 /// depend on them at its commit: they only make its plans more cautious.
 pub(super) const MARK_PREFIX: &[u8] = &[keyspace::INDEX_MARK];
-/// The mark of a record with a cut field. An index that contains it cannot be used for sorting.
+/// The mark of a record with a truncated field. An index that contains it cannot be used for sorting.
 pub(super) const TRUNCATED_MARK: &[u8] = &[keyspace::INDEX_MARK];
 /// The lowest possible entry that is not a mark.
 pub(super) const FIRST_ENTRY: &[u8] = &[keyspace::INDEX_MARK + 1];
@@ -81,7 +81,7 @@ impl SearchIndex {
     }
 }
 
-/// A set of records that can be searched. The records that it is given may lack their index entries.
+/// A set of records that can be searched. The records passed to its methods may lack their index entries.
 pub(super) trait Searchable {
     /// What a page contains for each record.
     type Item;

@@ -233,11 +233,11 @@ impl<'a> IndexPath<'a> {
         }
         let common_entry = (equality_fields == index.by.len()).then(|| prefixes.first().cloned().unwrap_or_default());
         let spans = spans.unwrap_or_else(|| {
-            let whole = |prefix: &Vec<u8>| match prefix.is_empty() {
+            let prefix_span = |prefix: &Vec<u8>| match prefix.is_empty() {
                 true => Span { start: FIRST_ENTRY.to_vec(), end: None },
                 false => Span { start: position_prefix(prefix), end: prefix_end(&position_prefix(prefix)) },
             };
-            prefixes.iter().map(whole).collect()
+            prefixes.iter().map(prefix_span).collect()
         });
         // After the fields with a single value, the index is ordered by the remaining fields, then by key.
         let forward = sort.is_some() && (0..=equality_fields).any(|from| index.by.get(from..) == sort);
@@ -302,7 +302,7 @@ impl<'a> IndexPath<'a> {
         Ok(Some(keys))
     }
 
-    /// Whether a record that it leads to may have one of these values in the last field of the index.
+    /// Whether a record found by this path may have one of these values in the last field of the index.
     pub(crate) fn may_end_with(&self, view: &View, tests: &[&Test], values: Vec<Value<'static>>) -> Result<bool> {
         let Some(last) = self.index.by.last() else { return Ok(false) };
         let probe = Test { field: last.field.clone(), check: Check::In(values) };

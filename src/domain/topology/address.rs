@@ -1,8 +1,8 @@
 //! The address of a node: the name of its mailbox, state, presence and grants, which is unique among all meshes.
 //!
 //! It is the node's name, unless another node has that as its address; then it is `MESH/NAME`. It is chosen when the node is created
-//! or renamed, and is kept as the key of its unique entry. So a node keeps its address when its namesake is removed, and never
-//! inherits a mailbox.
+//! or renamed, and is kept as the key of its unique entry. So a node keeps its address when another node with the same name is
+//! removed, and never inherits a mailbox.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use meshstore_core::View;
 use super::{Draft, item, mail_moves, read};
 
 /// A node whose address a change of the topology may affect.
-pub(super) struct Addressed {
+pub(super) struct AddressChange {
     pub(super) id: String,
     /// `None` for a new node.
     pub(super) before: Option<String>,
@@ -30,7 +30,7 @@ pub(super) struct Addressed {
 }
 
 /// A node that needs a new address.
-struct Unaddressed {
+struct NeedsAddress {
     node: Node,
     /// False if only its mesh is renamed: its address stays qualified.
     may_use_name: bool,
@@ -44,15 +44,15 @@ pub(crate) fn resolve(view: &View, mesh: &str, sender: &str, name: &str) -> Resu
     let mesh = current_name(view, mesh, sender)?;
     let qualified = qualified_address(&mesh, name);
     let is_qualified = match read::node_at(view, &qualified)? {
-        // A node of another mesh may have this very text as its name.
+        // A node of another mesh may have exactly this text as its name.
         Some(node) => node.value.name == name,
-        // Mail for a node that is gone must not reach its namesake in another mesh.
+        // Mail for a removed node must not reach a node with the same name in another mesh.
         None => mail_moves::is_vacated(view, &qualified)? && !is_in_mesh(view, name, &mesh)?,
     };
     Ok(if is_qualified { qualified } else { name.into() })
 }
 
-/// The name that a mesh has now. An engine keeps sending the one under which it has joined.
+/// The current name of a mesh. After a rename, an engine keeps sending the name under which it joined.
 fn current_name(view: &View, mesh: &str, sender: &str) -> Result<String> {
     if view.owner(UNIQUE_MESH_NAME, mesh.as_bytes())?.is_none()
         && let Some(node) = read::node_at(view, sender)?
@@ -77,7 +77,7 @@ pub(crate) fn stored(view: &View, node_id: &str) -> Result<Option<String>> {
 }
 
 /// The addresses of the nodes that edits affect, by their ids. Errors: `Refused` if no address is left for one.
-pub(super) fn assign(view: &View, draft: &Draft<'_>, edits: &[Edit]) -> Result<BTreeMap<String, Addressed>> {
+pub(super) fn assign(view: &View, draft: &Draft<'_>, edits: &[Edit]) -> Result<BTreeMap<String, AddressChange>> {
     let mut affected = BTreeMap::new();
     let mut unaddressed = BTreeMap::new();
     for Edit { before, after } in edits {
@@ -85,10 +85,10 @@ pub(super) fn assign(view: &View, draft: &Draft<'_>, edits: &[Edit]) -> Result<B
         let address = stored(view, id)?;
         let keeps_name = before.as_ref().map(Item::name) == after.as_ref().map(Item::name);
         if !keeps_name && let Some(Item::Node(node)) = after {
-            unaddressed.insert(id.clone(), Unaddressed { node: node.clone(), may_use_name: true });
+            unaddressed.insert(id.clone(), NeedsAddress { node: node.clone(), may_use_name: true });
         }
         let after = address.clone().filter(|_| keeps_name);
-        affected.insert(id.clone(), Addressed { id: id.clone(), before: address, after, unedited: None });
+        affected.insert(id.clone(), AddressChange { id: id.clone(), before: address, after, unedited: None });
     }
     for edit in edits {
         let (Some(Item::Mesh(before)), Some(Item::Mesh(mesh))) = (&edit.before, &edit.after) else { continue };
@@ -101,9 +101,9 @@ pub(super) fn assign(view: &View, draft: &Draft<'_>, edits: &[Edit]) -> Result<B
                 continue;
             }
             let unedited =
-                Addressed { id: node.id.clone(), before: address, after: None, unedited: Some(node.clone()) };
+                AddressChange { id: node.id.clone(), before: address, after: None, unedited: Some(node.clone()) };
             affected.entry(node.id.clone()).or_insert(unedited).after = None;
-            unaddressed.insert(node.id.clone(), Unaddressed { node, may_use_name: false });
+            unaddressed.insert(node.id.clone(), NeedsAddress { node, may_use_name: false });
         }
     }
     let released = affected.values().filter(|node| node.after.is_none());
@@ -112,7 +112,7 @@ pub(super) fn assign(view: &View, draft: &Draft<'_>, edits: &[Edit]) -> Result<B
         released: released.filter_map(|node| node.before.clone()).collect(),
         taken: BTreeSet::new(),
     };
-    for (id, Unaddressed { node, may_use_name }) in unaddressed {
+    for (id, NeedsAddress { node, may_use_name }) in unaddressed {
         let address = match may_use_name && space.take(&node.name)? {
             true => node.name,
             false => space.take_qualified(&draft.mesh(&node.mesh_id)?.name, &node.name)?,

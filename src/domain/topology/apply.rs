@@ -1,4 +1,4 @@
-//! Declarative apply: compares the specification of a whole mesh with the present mesh, and makes the difference as one change.
+//! Declarative apply: compares the specification of a whole mesh with the current mesh, and applies the difference as one change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,8 +93,8 @@ fn put_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, spec: NodeS
     draft.put(Item::Node(node))
 }
 
-/// Whether a node that was drained by hand has had this status since a specification last set one. A specification with such a status
-/// is older than the drain, and must not undo it.
+/// Whether a node that was drained manually has had this status since a specification last set one. A specification with such a
+/// status is older than the drain, and must not undo it.
 fn predates_drain(view: &View, node_id: &str, status: Status) -> Result<bool> {
     let status_in = |item: &Option<Item>| match item {
         Some(Item::Node(node)) if node.id == node_id => Some(node.status),
@@ -128,12 +128,12 @@ fn put_routes(
     let mut seen = BTreeMap::new();
     for (index, RouteSpec { source, target, change }) in routes.into_iter().enumerate() {
         let locate = |error| locate_error("routes", Some(index), error);
-        let end = |field: &str, name: &str| {
+        let endpoint_id = |field: &str, name: &str| {
             let node = nodes.get(name).map(|node| node.id.clone());
             node.ok_or_else(|| Error::invalid(field, name, "must be the name of a node of this mesh"))
         };
-        let from = end("source", &source).map_err(locate)?;
-        let to = end("target", &target).map_err(locate)?;
+        let from = endpoint_id("source", &source).map_err(locate)?;
+        let to = endpoint_id("target", &target).map_err(locate)?;
         if from == to {
             return Err(locate(Error::invalid("target", target, "must be another node than the source")));
         }

@@ -1,4 +1,4 @@
-//! For an [erasure](crate::erasure): compacts the history of the topology, so that it has nothing that was removed or replaced.
+//! For an [erasure](crate::erasure): compacts the history of the topology, so that no removed or replaced item remains in it.
 //!
 //! Of each item that exists, its last edit stays, as if it had created the item. So the history still leads from nothing to the
 //! present topology, and a watcher can begin at revision 0.
@@ -21,25 +21,25 @@ use crate::{
     list::successor,
 };
 
-/// A step writes no further entry after this many bytes.
+/// A step stops once it has written this many bytes.
 const STEP_BYTES: usize = 1 << 20;
 
 /// Compacts the oldest entries first, so that a new leader still finds the last edit of each item.
 #[derive(Default)]
 pub(crate) struct Compaction {
     /// `None` before the first step.
-    survey: Option<Survey>,
+    summary: Option<HistorySummary>,
     /// The entries before this position are compact.
     from: Vec<u8>,
 }
 
 #[derive(Default)]
-struct Survey {
+struct HistorySummary {
     /// The revision of the last edit of each item, by its id.
     last_edits: BTreeMap<String, u64>,
     /// The last revision that has removed or replaced an item. Later entries stay as they are.
     floor: u64,
-    /// The ids of the meshes whose last change may still have to be noted.
+    /// The ids of the meshes whose last change may still have to be recorded.
     meshes: Vec<String>,
 }
 
@@ -48,23 +48,23 @@ impl Compaction {
         if obstacle(view, until)?.is_some() {
             return Ok(Progress::Wait);
         }
-        let survey = match &mut self.survey {
-            Some(survey) => survey,
-            None => self.survey.insert(Survey::of(view, until)?),
+        let summary = match &mut self.summary {
+            Some(summary) => summary,
+            None => self.summary.insert(HistorySummary::of(view, until)?),
         };
-        if let Some(mesh_id) = survey.meshes.last() {
-            let note = note_last_change(view, mesh_id, survey.floor)?;
-            survey.meshes.pop_if(|_| note.is_none());
-            return Ok(note.map_or(Progress::More, |note| Progress::Write(vec![], vec![note])));
+        if let Some(mesh_id) = summary.meshes.last() {
+            let operation = record_last_change(view, mesh_id, summary.floor)?;
+            summary.meshes.pop_if(|_| operation.is_none());
+            return Ok(operation.map_or(Progress::More, |operation| Progress::Write(vec![], vec![operation])));
         }
         let mut page = history::read_from(view, &self.from)?;
-        page.retain(|(_, entry)| entry.revision <= survey.floor);
+        page.retain(|(_, entry)| entry.revision <= summary.floor);
         let Some((last, _)) = page.last() else { return Ok(Progress::Done) };
         let mut operations = Vec::new();
         let mut bytes = 0;
         for (position, entry) in &page {
             let key = history::scope().key(position);
-            let change = Change { edits: survey.surviving_edits(entry), ..entry.change.clone() };
+            let change = Change { edits: summary.surviving_edits(entry), ..entry.change.clone() };
             if bytes >= STEP_BYTES {
                 break;
             } else if change.edits.is_empty() {
@@ -79,19 +79,19 @@ impl Compaction {
             self.from = successor(last);
             return Ok(Progress::More);
         }
-        operations.push(erasure_state::put_floor(history::scope(), survey.floor));
+        operations.push(erasure_state::put_floor(history::scope(), summary.floor));
         Ok(Progress::Write(vec![], operations))
     }
 }
 
-/// What holds up the compaction: the rollback of an unconfirmed change needs what that has replaced.
+/// Describes what blocks the compaction, if anything: rolling back an unconfirmed change needs the items that it replaced.
 pub(crate) fn obstacle(view: &View, until: u64) -> Result<Option<String>> {
     let pending = confirm::pending(view)?.filter(|(revision, _)| *revision <= until);
     Ok(pending.map(|(revision, _)| format!("the change of revision {revision} waits for its confirmation")))
 }
 
 /// The last change of a mesh may be a removal, whose entry is deleted. Its nodes must still apply that to count as converged.
-fn note_last_change(view: &View, mesh_id: &str, floor: u64) -> Result<Option<Operation>> {
+fn record_last_change(view: &View, mesh_id: &str, floor: u64) -> Result<Option<Operation>> {
     let last = match history::last_change_of(view, mesh_id) {
         Err(Error::NotFound { .. }) => return Ok(None),
         last => last?,
@@ -101,20 +101,20 @@ fn note_last_change(view: &View, mesh_id: &str, floor: u64) -> Result<Option<Ope
     Ok(is_needed.then(|| erasure_state::put_revision(key, last)))
 }
 
-impl Survey {
+impl HistorySummary {
     fn of(view: &View, until: u64) -> Result<Self> {
-        let mut survey = Self { floor: erasure_state::floor(view, history::scope())?, ..Self::default() };
+        let mut summary = Self { floor: erasure_state::floor(view, history::scope())?, ..Self::default() };
         history::for_each_entry(view, 0, until, |HistoryEntry { revision, change, .. }| {
             for edit in &change.edits {
-                survey.last_edits.extend(edit.item().map(|item| (item.id().to_owned(), revision)));
+                summary.last_edits.extend(edit.item().map(|item| (item.id().to_owned(), revision)));
                 if edit.before.is_some() {
-                    survey.floor = survey.floor.max(revision);
+                    summary.floor = summary.floor.max(revision);
                 }
             }
         })?;
-        survey.meshes =
-            survey.last_edits.keys().filter(|id| id.starts_with(ItemKind::Mesh.prefix())).cloned().collect();
-        Ok(survey)
+        summary.meshes =
+            summary.last_edits.keys().filter(|id| id.starts_with(ItemKind::Mesh.prefix())).cloned().collect();
+        Ok(summary)
     }
 
     fn surviving_edits(&self, entry: &HistoryEntry) -> Vec<Edit> {

@@ -26,7 +26,7 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    address::{self, Addressed},
+    address::{self, AddressChange},
     history,
     holds::Footprint,
     item, mail_moves, read,
@@ -574,7 +574,7 @@ fn routes(items: Vec<Item>) -> Vec<Route> {
 }
 
 /// The operations for these edits. The core checks unique names and references after the last one, so names may even be swapped.
-fn operations(edits: &[Edit], addresses: &BTreeMap<String, Addressed>) -> Vec<Operation> {
+fn operations(edits: &[Edit], addresses: &BTreeMap<String, AddressChange>) -> Vec<Operation> {
     let put = |item: &Item| {
         let address = addresses.get(item.id()).and_then(|node| node.after.as_deref());
         Operation::Put { key: item::key(item.id()), put: item::put(item, address) }
@@ -586,7 +586,7 @@ fn operations(edits: &[Edit], addresses: &BTreeMap<String, Addressed>) -> Vec<Op
     }
     // A process is present under an address, so a renamed node must join again. The deletion is blind, since a node may join between
     // this decision and its apply.
-    for Addressed { id, before, after, .. } in addresses.values() {
+    for AddressChange { id, before, after, .. } in addresses.values() {
         if before.is_some() && after.is_some() && before != after {
             operations.push(Operation::Delete { key: PRESENCES.key(id.as_bytes()) });
         }

@@ -20,7 +20,7 @@ use meshstore_core::View;
 use meshstore_store::codec;
 use serde::{Deserialize, Serialize};
 
-use super::address::Addressed;
+use super::address::AddressChange;
 
 pub(crate) const SCOPE: ScopeId = ScopeId::new(keyspace::MAIL_MOVES, keyspace::NO_SCOPE);
 /// What the keys of vacated addresses begin with. Those of moves are revisions, and so come first.
@@ -46,14 +46,14 @@ pub(crate) struct PendingMove {
 }
 
 /// The operations that store the moves of a change, in the order in which they must be carried out.
-pub(super) fn record<'a>(nodes: impl Iterator<Item = &'a Addressed> + Clone, cause: &Cause) -> Vec<Operation> {
+pub(super) fn record<'a>(nodes: impl Iterator<Item = &'a AddressChange> + Clone, cause: &Cause) -> Vec<Operation> {
     let is_rollback = matches!(cause, Cause::Rollback(_) | Cause::Unconfirmed(_));
     let changed = nodes.filter(|node| node.before != node.after);
     let released: BTreeSet<&String> = changed.clone().filter_map(|node| node.before.as_ref()).collect();
     // Every mailbox is emptied before another's mail comes in. Where addresses are swapped, mail waits under the id of its node.
     let mut departures = Vec::new();
     let mut arrivals = Vec::new();
-    for Addressed { id, before, after, .. } in changed {
+    for AddressChange { id, before, after, .. } in changed {
         match (before.clone(), after.clone()) {
             (Some(from), Some(to)) if released.contains(&to) => {
                 departures.push(MailMove::Rename { from, to: id.clone() });

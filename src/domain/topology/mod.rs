@@ -5,7 +5,7 @@
 //! * Each change stores a history entry with author, reason, and every item before and after. Differences between revisions and
 //!   rollbacks are computed from these entries alone ([`history`]).
 //! * A whole mesh can be applied at once ([`apply()`]). A change can be made to wait for a confirmation, and is rolled back
-//!   without one ([`confirm`]). Meanwhile it holds up the changes that would get in the way of that ([`holds`]).
+//!   without one ([`confirm`]). Meanwhile it blocks the changes that would conflict with the rollback ([`holds`]).
 //! * Names of nodes are unique within a mesh, and their [addresses](address) among all meshes.
 //! * Nodes report which revision they have applied, or could not apply ([`applied`]).
 

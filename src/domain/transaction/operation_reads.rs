@@ -2,7 +2,7 @@
 //! transaction these reads are served at once from its view, before or after the write as their position says, and the commit
 //! does not contain them.
 //!
-//! The guards that ask whether others have changed a scope are evaluated here, too.
+//! The guards that check whether other transactions have changed a scope are evaluated here, too.
 
 use std::borrow::Cow;
 

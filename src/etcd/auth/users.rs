@@ -19,7 +19,7 @@ use crate::errors::{
     INVALID_AUTH_MANAGEMENT, NO_ROOT_ROLE, NO_ROOT_USER, ROLE_NOT_GRANTED, USER_EMPTY, USER_EXISTS, USER_NOT_FOUND,
 };
 
-/// The reason of the grants that end with their user.
+/// The `reason` that marks the grants which are revoked when their user is deleted.
 const REASON: &str = "user of etcd";
 
 fn require(view: &View, name: &str) -> Result<User> {
@@ -30,7 +30,7 @@ fn grants(view: &View, name: &str) -> Result<Vec<PolicyGrant>> {
     policy::grants_to(view, &users::principal(name)?.to_string())
 }
 
-/// Leaves a permanent grant of the same as it is.
+/// Grants a role or rule to a user. Does nothing if the user already has it permanently.
 fn grant(view: &View, grantor: &str, name: &str, granted: Granted) -> Result<Vec<Operation>> {
     if grants(view, name)?.iter().any(|grant| grant.granted == granted && grant.ttl_ms == 0) {
         return Ok(vec![]);
@@ -69,7 +69,7 @@ pub fn add(view: &View, grantor: &str, name: &str, user: &User) -> Result<Vec<Op
     Ok(operations)
 }
 
-/// Replaces a password. A user without one stays without.
+/// Replaces a password. A user without a password does not get one.
 pub fn change_password(view: &View, name: &str, password: &PasswordVerifier) -> Result<Vec<Operation>> {
     let password = require(view, name)?.password.map(|_| password.clone());
     Ok(vec![users::put(view, name, &User { password })?])
@@ -99,7 +99,7 @@ pub fn grant_role(view: &View, grantor: &str, name: &str, role: &str) -> Result<
     grant(view, grantor, name, roles::granted(role))
 }
 
-/// Takes a role from a user.
+/// Revokes a role from a user.
 pub fn revoke_role(view: &View, name: &str, role: &str) -> Result<Vec<Operation>> {
     if name == ROOT && role == ROOT && users::is_login_required(view)? {
         return Err(INVALID_AUTH_MANAGEMENT.into());
@@ -110,7 +110,7 @@ pub fn revoke_role(view: &View, name: &str, role: &str) -> Result<Vec<Operation>
     revoke(name, &roles::granted(role))
 }
 
-/// Requires a login from now on.
+/// Enables authentication: a login is required from now on.
 pub fn enable(view: &View) -> Result<Vec<Operation>> {
     if users::find(view, ROOT)?.ok_or(NO_ROOT_USER)?.password.is_none() {
         return Err(Error::Refused(
@@ -123,7 +123,7 @@ pub fn enable(view: &View) -> Result<Vec<Operation>> {
     Ok(vec![users::require_login(true)])
 }
 
-/// Requires no login any more.
+/// Disables authentication.
 pub fn disable(view: &View) -> Result<Vec<Operation>> {
     Ok(users::is_login_required(view)?.then(|| users::require_login(false)).into_iter().collect())
 }

@@ -79,15 +79,15 @@ fn check_parts(txn: &TxnRequest, max: usize) -> Result<()> {
 
 /// The write set of both branches. Errors: [`DUPLICATE_KEY`] if a key could be put twice, or put and deleted.
 fn write_set(txn: &TxnRequest) -> Result<WriteSet<'_>> {
-    let mut either = branch_write_set(&txn.success)?;
-    either.join(branch_write_set(&txn.failure)?);
-    Ok(either)
+    let mut union_set = branch_write_set(&txn.success)?;
+    union_set.join(branch_write_set(&txn.failure)?);
+    Ok(union_set)
 }
 
 fn branch_write_set(branch: &[RequestOp]) -> Result<WriteSet<'_>> {
     let mut before = WriteSet::default();
     for operation in branch {
-        let own = match &operation.request {
+        let current = match &operation.request {
             Some(Request::RequestPut(put)) => WriteSet { puts: [&put.key].into(), deletes: vec![] },
             Some(Request::RequestDeleteRange(delete)) => {
                 WriteSet { puts: BTreeSet::new(), deletes: vec![Span::new(&delete.key, &delete.range_end)] }
@@ -95,10 +95,13 @@ fn branch_write_set(branch: &[RequestOp]) -> Result<WriteSet<'_>> {
             Some(Request::RequestTxn(nested)) => write_set(nested)?,
             Some(Request::RequestRange(_)) | None => continue,
         };
-        if !own.puts.is_disjoint(&before.puts) || own.deletes_a_put_of(&before) || before.deletes_a_put_of(&own) {
+        if !current.puts.is_disjoint(&before.puts)
+            || current.deletes_a_put_of(&before)
+            || before.deletes_a_put_of(&current)
+        {
             return Err(DUPLICATE_KEY.into());
         }
-        before.join(own);
+        before.join(current);
     }
     Ok(before)
 }

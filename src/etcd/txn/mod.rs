@@ -99,7 +99,7 @@ pub fn decide_within(
 }
 
 /// A blind write: a put that does not depend on the key's present state, so that puts of one key never race. [`replaced`] reads its
-/// outcome. Errors: `NotFound` for a lease; `Refused` if that holds too much.
+/// outcome. Errors: `NotFound` for a lease; `Refused` if the lease is full.
 pub fn overwrite(view: &View, principal: &str, put: &PutRequest) -> Result<Write> {
     let namespace = Raw::open(view, NAMESPACE)?;
     let before = put.prev_kv.then(|| Operation::Get { key: namespace.scope().key(&put.key) });
@@ -109,7 +109,7 @@ pub fn overwrite(view: &View, principal: &str, put: &PutRequest) -> Result<Write
     Ok(write.if_full(NO_SPACE.into()))
 }
 
-/// What the write of [`overwrite`] has replaced, if it asked for that. `view` only reports faults.
+/// The previous key-value that the write of [`overwrite`] replaced, if it was requested. `view` only reports faults.
 pub fn replaced(view: &View, outcome: Option<&Outcome>) -> Result<Option<KeyValue>> {
     let Some(Outcome::Applied { results, .. }) = outcome else { return Ok(None) };
     let found = results.windows(2).find_map(|results| match results {
@@ -136,7 +136,7 @@ fn finish_parts(response: &mut TxnResponse, revision: i64) {
                 range.header = header;
                 let revisions =
                     range.kvs.iter_mut().flat_map(|found| [&mut found.create_revision, &mut found.mod_revision]);
-                revisions.filter(|own| **own == OWN_REVISION).for_each(|own| *own = revision);
+                revisions.filter(|field| **field == OWN_REVISION).for_each(|field| *field = revision);
             }
             Response::ResponsePut(put) => put.header = header,
             Response::ResponseDeleteRange(delete) => delete.header = header,
@@ -167,7 +167,7 @@ impl Evaluator<'_> {
             all_hold = Some(all_hold != Some(false) && compare_holds(compare, &found.decode()?));
             Ok(())
         })?;
-        // A missing key has the numbers 0, but no value.
+        // For a missing key, version, revisions and lease compare as 0, and a compare of the value fails.
         Ok(all_hold.unwrap_or_else(|| {
             compare.target() != CompareTarget::Value && compare_holds(compare, &KeyValue::default())
         }))
@@ -235,14 +235,14 @@ impl Evaluator<'_> {
         let mut names = Vec::new();
         let mut name_bytes = 0;
         // Single deletions are counted by the audit trail, but must fit into the log entry.
-        let can_name_each = |keys: usize, bytes: usize| keys <= DELETES && bytes <= limits::PAGE_BYTES;
+        let can_delete_singly = |keys: usize, bytes: usize| keys <= DELETES && bytes <= limits::PAGE_BYTES;
         let span = Span::new(&delete.key, &delete.range_end);
         self.keys.visit(&span, |found| {
             self.deleted_keys += 1;
             self.deleted_bytes += found.stored_bytes();
             large_deletion::check_size(self.deleted_keys, self.deleted_bytes)?;
             name_bytes += found.key().len();
-            if names.is_empty() || can_name_each(self.deleted_keys, name_bytes) {
+            if names.is_empty() || can_delete_singly(self.deleted_keys, name_bytes) {
                 // Copied, since it is a slice of a whole block.
                 names.push(Bytes::copy_from_slice(&found.key()));
             }
@@ -261,7 +261,7 @@ impl Evaluator<'_> {
         }
         let scope = self.namespace.scope();
         match &span {
-            Span::Many { start, end } if !can_name_each(self.deleted_keys, name_bytes) => {
+            Span::Many { start, end } if !can_delete_singly(self.deleted_keys, name_bytes) => {
                 let end = keys::stored_end(scope, end.as_deref());
                 self.operations.push(Operation::DeleteRange { start: scope.key(start), end });
                 self.keys.delete_all(span);

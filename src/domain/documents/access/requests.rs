@@ -1,7 +1,7 @@
 //! Requests for access to collections, which wait until the collection's owner grants or denies them.
 //!
 //! A denied request stays denied if the same permission, or a greater one, is requested again: so a service that restarts
-//! does not bother the owner again. The owner can still grant it. Access can be requested before the collection exists. A
+//! does not prompt the owner again. The owner can still grant it. Access can be requested before the collection exists. A
 //! request is deleted when access is granted, and with the collection.
 
 use meshstore_api::{

@@ -11,7 +11,7 @@
 //! `service/bob`. One that says just `bob` belongs to the person if that person inserted it, since many programs write it so,
 //! or if the name has `.` or `@`; otherwise it belongs to the service. So a service with such a name is always written with its kind.
 //!
-//! A read of the past is filtered by today's owner field, like it is authorised by today's grants.
+//! A read of the past is filtered by the current owner field, just as it is authorised by the current grants.
 
 use std::borrow::Cow;
 
@@ -46,26 +46,26 @@ pub(in crate::documents) struct RowFilter {
     matcher: Matcher,
 }
 
-/// The row filter of the actor; `None` if it sees all rows. Errors: `PermissionDenied` if the view shows the past, and today's owner
-/// field cannot be applied to it.
+/// The row filter of the actor; `None` if it sees all rows. Errors: `PermissionDenied` if the view shows the past, and the
+/// current owner field cannot be applied to it.
 pub(in crate::documents) fn row_filter(
     view: &View,
     actor: &Actor,
     collection: &Collection,
 ) -> Result<Option<RowFilter>> {
     let present = view.for_permissions();
-    let today =
+    let current =
         if present.revision() == view.revision() { None } else { Collection::find(present, collection.name())? };
-    let today = today.as_ref().unwrap_or(collection);
-    // After a migration or a swap, a field's name may stand for something else than it did then.
-    let is_comparable = today.documents() == collection.documents() && today.shape() == collection.shape();
-    let field = if is_comparable { owner_field(today) } else { owner_field(today).or(owner_field(collection)) };
+    let current = current.as_ref().unwrap_or(collection);
+    // After a migration or a swap, a field's name may stand for a different field than it did then.
+    let is_comparable = current.documents() == collection.documents() && current.shape() == collection.shape();
+    let field = if is_comparable { owner_field(current) } else { owner_field(current).or(owner_field(collection)) };
     let Some(field) = field else { return Ok(None) };
     if access::administers(view, actor, collection.name())? {
         return Ok(None);
     }
     if !is_comparable && owner_field(collection) != Some(field) {
-        return Err(rule_is_newer(actor, collection, view));
+        return Err(newer_rule_error(actor, collection, view));
     }
     let principal = match actor.service() {
         Some(service) => Principal::Service(service.into()),
@@ -78,7 +78,7 @@ fn owner_field(collection: &Collection) -> Option<&str> {
     collection.schema()?.owner_field()
 }
 
-fn rule_is_newer(actor: &Actor, collection: &Collection, snapshot: &View) -> Error {
+fn newer_rule_error(actor: &Actor, collection: &Collection, snapshot: &View) -> Error {
     Error::PermissionDenied(format!(
         "{} may now see only documents of {} that it owns, so it cannot read revision {}, from before this rule",
         actor.name(),
@@ -99,7 +99,7 @@ pub(in crate::documents) fn recheck_access(
     let Some(before) = Collection::find(snapshot, collection.name())? else { return Ok(()) };
     match row_filter(snapshot, actor, &before)? {
         Some(applied) if applied.field == current.field => Ok(()),
-        _ => Err(rule_is_newer(actor, collection, snapshot)),
+        _ => Err(newer_rule_error(actor, collection, snapshot)),
     }
 }
 
@@ -121,8 +121,8 @@ pub(in crate::documents) fn restrict_for<'m>(
 }
 
 /// A filter, limited by a row filter; `None`: all rows are visible.
-pub(in crate::documents) fn restrict<'m>(rows: Option<&RowFilter>, matcher: &'m Matcher) -> RestrictedFilter<'m> {
-    match rows {
+pub(in crate::documents) fn restrict<'m>(filter: Option<&RowFilter>, matcher: &'m Matcher) -> RestrictedFilter<'m> {
+    match filter {
         None => RestrictedFilter { matcher: Cow::Borrowed(matcher), row_filter: None },
         Some(RowFilter { matcher: row_filter, .. }) => {
             let matcher = Cow::Owned(matcher.clone().and(row_filter.clone()));
@@ -136,14 +136,14 @@ fn owner_filter(field: &str, principal: &Principal) -> Json {
     let full_name = principal.to_string();
     let (short_name, inserted_by) = match principal {
         Principal::Service(name) if field == OWNER => return json!({ OWNER: name }),
-        Principal::Service(name) if is_plain(name) => {
+        Principal::Service(name) if is_service_name(name) => {
             (name, json!({ "$ne": Principal::Person(name.clone()).to_string() }))
         }
         Principal::Person(name) if field != OWNER => (name, json!(full_name)),
         _ => return json!({ field: full_name }),
     };
     let either_name = json!({ "$in": [short_name, full_name] });
-    if matches!(principal, Principal::Person(_)) && !is_plain(short_name) {
+    if matches!(principal, Principal::Person(_)) && !is_service_name(short_name) {
         return json!({ field: either_name });
     }
     // The condition on the field also stands alone, so that an index on the field can be used.
@@ -151,14 +151,14 @@ fn owner_filter(field: &str, principal: &Principal) -> Json {
 }
 
 /// Whether a name stands for a service if it is written without its kind.
-fn is_plain(name: &str) -> bool {
+fn is_service_name(name: &str) -> bool {
     collection::check_name_part("service", name).is_ok()
 }
 
 impl RowFilter {
     fn new(field: &str, principal: &Principal) -> Result<Self> {
         let name = match principal {
-            Principal::Service(name) if is_plain(name) => name.clone(),
+            Principal::Service(name) if is_service_name(name) => name.clone(),
             other => other.to_string(),
         };
         Ok(Self { field: field.into(), name, matcher: Matcher::parse(&owner_filter(field, principal).to_string())? })

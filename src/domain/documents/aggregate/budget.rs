@@ -7,14 +7,14 @@ use meshstore_core::View;
 
 use crate::search::BYTES_PER_CHECK;
 
-/// What an allocation, or an entry of a table, takes besides its content, in bytes.
+/// The overhead of an allocation or of a table entry, in bytes.
 pub(super) const OVERHEAD: usize = 32;
 
-/// Counts what the stages of one pipeline keep and do.
+/// Accounts for the memory and the work of the stages of one pipeline.
 pub(super) struct Budget<'v> {
     view: &'v View,
     held_bytes: Cell<usize>,
-    /// What the stages have gone through since the view was checked.
+    /// Bytes that the stages have processed since the view was last checked.
     unchecked_bytes: Cell<usize>,
 }
 
@@ -23,7 +23,7 @@ impl<'v> Budget<'v> {
         Self { view, held_bytes: Cell::new(0), unchecked_bytes: Cell::new(0) }
     }
 
-    /// Counts work on this many bytes. Checking the view gives other searches their turn. Errors: `DeadlineExceeded`.
+    /// Counts work on this many bytes. Checking the view yields to other searches. Errors: `DeadlineExceeded`.
     pub(super) fn work(&self, bytes: usize) -> Result<()> {
         let bytes = self.unchecked_bytes.get() + bytes + OVERHEAD;
         self.unchecked_bytes.set(bytes % BYTES_PER_CHECK);

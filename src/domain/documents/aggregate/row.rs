@@ -1,4 +1,4 @@
-//! A document on its way through a pipeline, and the writers of new ones.
+//! A document passing through a pipeline, and a writer for new ones.
 
 use std::{borrow::Cow, cell::OnceCell};
 
@@ -44,7 +44,7 @@ impl<'a> Row<'a> {
         Self { known_members: Some(members), ..Self::stored(document) }
     }
 
-    /// The members, as parts of the document's own text.
+    /// The members, as slices of the document's own text.
     pub(super) fn members(&self) -> &[Member<'a>] {
         self.members.get_or_init(|| JsonScanner(self.document.text).members())
     }
@@ -65,7 +65,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Of several members with the same name the last one counts.
+/// Finds a member by name. If the name is duplicated, the last one wins.
 pub(super) fn find_member<'a>(members: &[Member<'a>], name: &str) -> Option<&'a str> {
     members.iter().rfind(|member| member.name == name).map(|member| member.value)
 }

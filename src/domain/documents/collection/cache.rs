@@ -14,16 +14,16 @@ use meshstore_core::View;
 
 use super::Collection;
 
-/// The most bytes of records whose collections are kept. The cache is cleared when it is full.
+/// Maximum total bytes of the records whose collections are cached. The cache is cleared when it is full.
 const MAX_BYTES: usize = 1 << 20;
-/// What a collection counts besides its record, in bytes.
+/// Bytes that are charged for a collection in addition to its record.
 const OVERHEAD_BYTES: usize = 1 << 10;
 
 static CACHE: Mutex<Cache> = Mutex::new(Cache { by_name: BTreeMap::new(), bytes: 0 });
 
 struct Cache {
     by_name: BTreeMap<String, Arc<Collection>>,
-    /// Of all that were added since it was cleared, including those that have been replaced.
+    /// The size of all entries added since the cache was cleared, including those that have been replaced.
     bytes: usize,
 }
 

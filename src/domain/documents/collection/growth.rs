@@ -31,7 +31,7 @@ const SCOPE: ScopeId = ScopeId::new(keyspace::GROWTH, NO_SCOPE);
 const MAX_SAMPLES: usize = 400;
 /// Maximum number of collections in a sample. The largest are chosen.
 const MAX_COLLECTIONS: usize = 500;
-/// An erasure rewrites no further sample in one transaction after this many bytes.
+/// An erasure ends its transaction once it has rewritten this many bytes of samples.
 const ERASE_BYTES: usize = 1 << 20;
 /// A day, in milliseconds.
 pub const DAY_MS: u64 = 86_400_000;
@@ -156,7 +156,7 @@ pub fn all(view: &View) -> Result<Vec<(String, ScopeId)>> {
         let page = super::page(view, &start)?;
         let Some(last) = page.last() else { return Ok(found) };
         start = successor(last.name().as_bytes());
-        found.extend(page.iter().map(|one| (one.name().to_owned(), one.documents())));
+        found.extend(page.iter().map(|collection| (collection.name().to_owned(), collection.documents())));
     }
 }
 

@@ -263,7 +263,7 @@ impl Collection {
 
     /// Whether a document of this shape may store something that migrations have removed or changed since.
     pub(super) fn discards_since(&self, shape: u32) -> bool {
-        self.shapes.discard_since(shape)
+        self.shapes.may_discard_since(shape)
     }
 
     /// Decodes a document and brings it to its current shape. Errors: `Unexpected` if it cannot be migrated.

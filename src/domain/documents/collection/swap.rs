@@ -62,8 +62,8 @@ fn check_unreferenced(view: &View, collection: &Collection, partner: &Collection
     let mut referrers = direct_referrers(view, collection.name())?;
     let own = [collection, partner]
         .into_iter()
-        .filter(|one| one.relations().iter().any(|to| to.collection == collection.name()));
-    referrers.extend(own.map(|one| one.name().to_owned()));
+        .filter(|source| source.relations().iter().any(|to| to.collection == collection.name()));
+    referrers.extend(own.map(|source| source.name().to_owned()));
     match referrers.first() {
         None => Ok(()),
         Some(other) => Err(Error::Refused(format!(

@@ -53,22 +53,22 @@ pub(super) enum Condition {
 #[derive(Clone, Debug)]
 pub(super) struct Operand {
     pub(super) value: Value<'static>,
-    /// Its normal spelling, if it is a datetime.
+    /// Its normalised form, if it is a datetime.
     pub(super) datetime: Option<Value<'static>>,
-    /// How it says that it is a date. It is then compared by time, whether or not the schema declares the field.
+    /// How it is marked as a date. It is then compared by time, whether or not the schema declares the field.
     pub(super) date_type: Option<DateType>,
     pub(super) json: AsWritten,
     /// Whether objects with the same members in another order are equal to it.
     pub(super) ignores_member_order: bool,
 }
 
-/// How a filter says that an operand is a date.
+/// How a filter marks an operand as a date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DateType {
     /// `{"$date": ...}`. It matches only datetimes.
     Extended,
-    /// The same around a string with a [type mark](datetime::has_type_mark). It keeps all its digits, and is also compared with
-    /// days and local times, as a string.
+    /// `{"$date": ...}` around a string with a [type mark](datetime::has_type_mark). It keeps all its digits, and is also
+    /// compared with days and local times, as a string.
     Marked,
 }
 
@@ -76,7 +76,7 @@ pub(super) enum DateType {
 #[derive(Clone)]
 pub(super) struct AsWritten(pub(super) String);
 
-/// Shows nothing, so that filters which differ only in spelling [imply](Matcher::implies) each other.
+/// Prints only a placeholder, so that filters which differ only in spelling [imply](Matcher::implies) each other.
 impl fmt::Debug for AsWritten {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("_")
@@ -299,7 +299,7 @@ impl Pattern {
 }
 
 impl ValueType {
-    /// The type with this name, or with this number of MongoDB's.
+    /// The type with this name, or with this BSON type number.
     pub(super) fn parse(name: &str) -> Option<Self> {
         Some(match name {
             "null" | "10" => Self::Null,

@@ -21,7 +21,7 @@ use crate::{
 };
 
 impl Matcher {
-    /// The fields of an index that hold all that the filter looks at; `None` if the index lacks one.
+    /// The fields of an index that cover all fields of the filter; `None` if the index lacks one.
     pub(in crate::documents) fn fields_in<'i>(&self, index: &'i SearchIndex) -> Option<Vec<&'i Field>> {
         let mut fields = Vec::new();
         let has_uncovered_field = self.root.any_field(&mut |path, _| {
@@ -98,7 +98,7 @@ fn combine(verdicts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Opti
     combined
 }
 
-/// Whether all conditions hold for a value that is no list; `None`: it is missing.
+/// Whether all conditions hold for a value that is not a list; `None`: it is missing.
 fn all_hold(conditions: &[Condition], value: Option<Value<'_>>, is_datetime: bool) -> bool {
     let found = [FoundValue { value, expands_lists: true }];
     conditions.iter().all(|condition| condition.matches(&found, is_datetime))

@@ -145,8 +145,9 @@ impl ConditionCollector<'_> {
             return push(path.to_vec(), index_check(condition, |operand| Some(operand.value.clone())));
         }
         if holds_datetimes && !matches!(condition, Condition::StartsWith(_)) {
-            let normal = |operand: &Operand| Some(operand.datetime.clone().unwrap_or_else(|| operand.value.clone()));
-            push(path::datetime_index_path(path), index_check(condition, normal));
+            let normalized =
+                |operand: &Operand| Some(operand.datetime.clone().unwrap_or_else(|| operand.value.clone()));
+            push(path::datetime_index_path(path), index_check(condition, normalized));
         }
         match condition {
             Condition::Equal(operand) | Condition::Relates(_, operand) if matches!(operand.value, Value::Text(_)) => {

@@ -4,8 +4,8 @@
 //! { "status": "open", "price": {"$gte": 10, "$lt": 20}, "$or": [ {"tags": "new"}, {"seller.name": {"$regex": "^A"}} ] }
 //! ```
 //!
-//! * **A condition** holds if it is met by one of the values under its path, or by an element of such a value if that is a
-//!   list ([`path`](super::json::path)). `$size`, `$elemMatch` and `$contains` examine the list itself.
+//! * **A condition** holds if it is met by one of the values under its path, or, if that value is a list, by one of its
+//!   elements ([`path`](super::json::path)). `$size`, `$elemMatch` and `$contains` examine the list itself.
 //! * **A missing value counts as null**: `{"a": null}` also matches a document without `a`. `$ne`, `$nin` and `$not` negate
 //!   the opposite condition, so they match documents without the field, too.
 //! * **Types are not converted**: a number is neither equal to a text, nor less or greater. Numbers are compared exactly, and
@@ -82,20 +82,20 @@ pub(super) fn members<'a>(location: &str, text: &'a str) -> Result<BTreeMap<Stri
 impl Matcher {
     /// Parses a filter from JSON; an empty text matches everything. Errors: `InvalidArgument` naming the location.
     pub(super) fn parse(text: &str) -> Result<Self> {
-        Self::parse_by(Parser::new(Subject::Documents), text)?.with_ids_as_text()
+        Self::parse_with(Parser::new(Subject::Documents), text)?.with_ids_as_text()
     }
 
     /// Parses the filter of an index, a check or a migration. Its meaning must never change, so its ids are taken as they are.
     pub(super) fn parse_stored(text: &str) -> Result<Self> {
-        Self::parse_by(Parser::stored(Subject::Documents), text)
+        Self::parse_with(Parser::stored(Subject::Documents), text)
     }
 
     /// Parses a filter for objects that have no built-in fields.
     pub(super) fn parse_for_objects(text: &str) -> Result<Self> {
-        Self::parse_by(Parser::new(Subject::Objects), text)
+        Self::parse_with(Parser::new(Subject::Objects), text)
     }
 
-    fn parse_by(mut parser: Parser, text: &str) -> Result<Self> {
+    fn parse_with(mut parser: Parser, text: &str) -> Result<Self> {
         if text.len() > limits::FILTER_BYTES {
             let rule = format!("must be at most {} bytes long, is {}", limits::FILTER_BYTES, text.len());
             return Err(Error::invalid("filter", "", rule));

@@ -29,7 +29,7 @@ pub(crate) struct ValueFilter(Option<Matcher>);
 impl ValueFilter {
     /// Parses a filter from JSON; an empty text matches everything. Errors: `InvalidArgument` naming the location.
     pub(crate) fn parse(text: &str) -> Result<Self> {
-        let matcher = Matcher::parse_by(Parser::new(Subject::Values), text)?.without_text()?;
+        let matcher = Matcher::parse_with(Parser::new(Subject::Values), text)?.without_text()?;
         Ok(Self(Some(matcher).filter(|matcher| !matcher.is_empty())))
     }
 

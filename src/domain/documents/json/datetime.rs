@@ -1,7 +1,7 @@
 //! Datetimes: points in time, written as strings in the format of RFC 3339, and compared by time instead of by spelling.
 //!
 //! They are in fields that a schema declares as a `datetime`, and in the built-in fields `_created_at` and `_updated_at`.
-//! Each datetime has one normal spelling, in UTC with nine fractional digits, so that the order of the texts is the order in
+//! Each datetime has one normal form, in UTC with nine fractional digits, so that the order of the texts is the order in
 //! time. Other texts in such a field, or in a filter on it (`2026-12`), are compared as they are. So `$lt` and the like only
 //! accept the prefix of a datetime, which sorts where one expects it ([`is_bound`]).
 
@@ -107,7 +107,7 @@ pub(crate) fn begins_with_day(value: &Value<'_>) -> bool {
     text.get(.."2026-01-31".len()).and_then(|day| std::str::from_utf8(day).ok()).is_some_and(is_bound)
 }
 
-/// The value, in its normal spelling if it is a datetime.
+/// The value, in its normal form if it is a datetime.
 pub(crate) fn normalized(value: Value<'_>) -> Value<'_> {
     try_normalize(&value).unwrap_or(value)
 }

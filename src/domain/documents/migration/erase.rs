@@ -1,4 +1,5 @@
-//! For an [erasure](crate::erasure): the cursor of a migration is the id of a document, and stays for as long as it is paused.
+//! For an [erasure](crate::erasure): the cursor of a migration is the id of a document, and persists for as long as the
+//! migration is paused.
 
 use meshstore_api::{Result, model::key::prefix_end};
 use meshstore_core::View;

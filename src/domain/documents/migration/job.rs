@@ -41,7 +41,7 @@ pub struct MigratingCollection {
     oldest_shape: Cell<u32>,
 }
 
-/// The service to which the record of a [`Head`] belongs; `None`: the key is of another record.
+/// The service to which the record of a [`Head`] belongs; `None`: the key belongs to another kind of record.
 pub(super) fn service_of(key: &Key) -> Option<String> {
     let user = key.user_bytes();
     let (prefix, service) = user.split_first()?;

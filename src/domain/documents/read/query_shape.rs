@@ -21,7 +21,7 @@ use crate::{
     query::{Field, filter::Check},
 };
 
-/// Longest shape, in bytes. Longer ones are cut.
+/// Longest shape, in bytes. Longer ones are truncated.
 const MAX_SHAPE_BYTES: usize = 512;
 /// Stands for a value.
 const PLACEHOLDER: char = '?';

@@ -21,7 +21,7 @@ use crate::{
 
 /// The factor by which more hits are fetched when the rest of the filter leaves too few for a page.
 const GROWTH_FACTOR: usize = 8;
-/// How many documents are looked up at once to visit all of them. That many fit in memory even if their ids are long.
+/// The batch size for visiting all matching documents. That many fit in memory even if their ids are long.
 const VISIT_BATCH: usize = limits::SORT_BYTES / (2 * limits::KEY_BYTES);
 
 /// The range of hits that a page needs if the rest of the filter rejects none.
@@ -29,7 +29,7 @@ const VISIT_BATCH: usize = limits::SORT_BYTES / (2 * limits::KEY_BYTES);
 pub(super) struct Window {
     /// How many documents the page shows or skips.
     size: usize,
-    /// The last document of the page before.
+    /// The last document of the previous page.
     after: Option<Bytes>,
 }
 
@@ -45,8 +45,8 @@ impl Window {
         })
     }
 
-    /// How many documents to look up first: also the last one of the page before, and one that tells whether there is a next
-    /// page.
+    /// How many documents to look up first: the window, the last one of the previous page, and one that shows whether there is
+    /// a next page.
     fn initial_limit(&self) -> usize {
         self.size.max(1).saturating_add(2)
     }

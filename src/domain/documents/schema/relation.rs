@@ -5,7 +5,7 @@
 //! a document also rewrites those that refer to it. To the core such a reference restricts, so if another document comes to
 //! refer to the deleted one in the meantime, the deletion is refused.
 //!
-//! Which collections refer to which is noted in records of their own. Each of them references both collections: so one that
+//! Which collections refer to which is stored in separate relation records. Each of them references both collections: so one that
 //! others refer to cannot be dropped, and writers need not know who refers to their collection.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -44,7 +44,7 @@ pub(in crate::documents) struct StoredRelation {
     pub(in crate::documents) scope: u32,
 }
 
-/// The scope of the records that note which collections refer to which.
+/// The scope of the records that store which collections refer to which.
 pub(in crate::documents) const fn relations_scope() -> ScopeId {
     SCOPE
 }
@@ -55,7 +55,7 @@ fn key_prefix(target: &str) -> Vec<u8> {
     key_prefix
 }
 
-/// Updates the records that note to which collections `source` refers.
+/// Updates the records that store to which collections `source` refers.
 pub(in crate::documents) fn update_relation_records(
     source: &str,
     before: &[StoredRelation],
@@ -111,7 +111,7 @@ pub(in crate::documents) fn referring_collections(
             collections.insert(source.documents().scope, source);
         }
     }
-    Ok(if collections.values().all(|one| one.relations().is_empty()) { BTreeMap::new() } else { collections })
+    Ok(if collections.values().all(|referrer| referrer.relations().is_empty()) { BTreeMap::new() } else { collections })
 }
 
 /// The documents that are deleted with a document, including itself; or else the reason why it cannot be deleted.

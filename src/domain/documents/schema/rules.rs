@@ -18,7 +18,7 @@ use crate::{
     query::value::{self, Segment},
 };
 
-/// Longest part of a validator's message that is reported, in characters.
+/// Longest prefix of a validator's message that is reported, in characters.
 const MAX_MESSAGE_CHARS: usize = 200;
 /// Maximum memory for a compiled pattern, in bytes.
 const MAX_PATTERN_BYTES: usize = 64 << 10;

@@ -1,12 +1,12 @@
 //! Lazy migration (schema on read): brings a document that was written before a migration to the current shape of its
 //! collection.
 //!
-//! A migration rewrites no document. It stores its changes in the record of the collection, as *steps*. Each document notes
+//! A migration rewrites no document. It stores its changes in the record of the collection, as *steps*. Each document records
 //! the *shape* in which it was written, and whenever it is read it goes through the steps since then. What is written after
 //! the migration has the new shape.
 //!
 //! *Why documents are not rewritten*: a million of them do not fit in one transaction, and with several transactions some
-//! readers would see them half migrated. A migrated copy would lose what refers to the originals. With steps, a migration of
+//! readers would see them half migrated. A migrated copy would lose the references to the originals. With steps, a migration of
 //! any size takes effect at one revision, and one that fails has changed nothing.
 //!
 //! *Why steps are of a few kinds, and not a language*: they are stored for as long as some document has not been written
@@ -79,7 +79,7 @@ pub(super) enum Step {
 /// The rules by which the filter and the update of a step are interpreted. A step keeps its rules for as long as it is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rules {
-    /// The rules of [`legacy`]. They apply to steps that name none, which every program can read.
+    /// The rules of [`legacy`]. They apply to steps that name none, which every release can read.
     #[default]
     #[serde(rename = "early")]
     Early,
@@ -343,8 +343,8 @@ impl Shapes {
         self.current
     }
 
-    /// Whether a step after this shape may remove or change a value.
-    pub(super) fn discard_since(&self, shape: u32) -> bool {
+    /// Whether a step later than this shape may remove or change a value.
+    pub(super) fn may_discard_since(&self, shape: u32) -> bool {
         let later = self.steps.iter().filter(|(stored, _)| stored.shape > shape);
         later.flat_map(|(_, steps)| &steps.actions).any(|action| !matches!(action, Action::Fill(..)))
     }

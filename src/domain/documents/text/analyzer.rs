@@ -1,6 +1,6 @@
 //! Tokenizer and stemmer: splits texts into words, and finds the stem that the forms of a word have in common.
 //!
-//! Words are those of Unicode (UAX #29), which also finds some in texts without spaces. Anything else than letters, digits
+//! Words are those of Unicode (UAX #29), which also finds some in texts without spaces. Anything other than letters, digits
 //! and apostrophes separates words: `data.insert` and `read_only` are two each. Case does not matter. Neither do accents on
 //! Latin and Greek letters, except to the stemmer.
 
@@ -12,7 +12,7 @@ use unicode_segmentation::UnicodeSegmentation as _;
 
 /// Identifies the rules of this module and the version of the stemmer, by which persisted entries were made.
 pub(super) const ANALYSIS: u32 = 1;
-/// Longer words are cut to this length, in bytes.
+/// Longer words are truncated to this length, in bytes.
 const MAX_WORD_BYTES: usize = 64;
 
 /// The languages for which there is a stemmer.

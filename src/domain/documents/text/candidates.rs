@@ -1,6 +1,6 @@
 //! Finds the documents that have the words of a search, in the order of their keys.
 //!
-//! The entries of all words are read side by side, so that nothing has to be remembered of a document that was passed. Only
+//! The entries of all words are merged in one pass, so no state is kept for earlier documents. Only
 //! prefixes are different: the entries of the words that begin with one are not in the order of the documents. These are
 //! collected first, in memory.
 //!
@@ -59,7 +59,7 @@ pub(super) struct Candidate {
     pub(super) key: Bytes,
     /// The number of its entries.
     pub(super) entries: u32,
-    /// Whether the caller is known to see it.
+    /// Whether it is already known to be visible to the caller.
     pub(super) is_visible: bool,
 }
 

@@ -41,7 +41,7 @@ pub(super) struct Postings<'v> {
     examined: &'v Cell<u64>,
     /// Selects the count to use: occurrences as a stem, or as the exact word.
     count: fn(&Counts) -> u32,
-    /// What the stored keys of all its entries begin with. The key of the document follows.
+    /// The common prefix of the stored keys of all its entries. The key of the document follows.
     word_prefix: Vec<u8>,
     end: Option<Bytes>,
     page: vec::IntoIter<(Bytes, Bytes)>,

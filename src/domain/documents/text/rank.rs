@@ -333,7 +333,7 @@ struct KeyScan<'r> {
 }
 
 impl KeyScan<'_> {
-    /// The key of the candidate with this number, which must not be passed yet.
+    /// The key of the candidate with this number, which the scan must not have passed yet.
     fn advance_to(&mut self, ordinal: usize) -> Result<Bytes> {
         loop {
             let candidate =

@@ -75,7 +75,7 @@ impl Update {
     }
 
     /// Parses the update of a call. The time for `$currentDate` is taken from `new_id`, which was generated when the call was
-    /// made, so that repeated attempts use the same time. It may change nothing. Errors: see [`Update::parse`].
+    /// made, so that repeated attempts use the same time. The update may be empty. Errors: see [`Update::parse`].
     pub(super) fn parse_request(text: &str, new_id: &str) -> Result<Self> {
         let update = Self::parse_maybe_empty(text)?;
         Ok(match ulid::Ulid::from_string(new_id) {
@@ -179,7 +179,7 @@ fn resolve_positional(
                     };
                     0..list.ok_or(ApplyError::Value("must lead to the elements of a list, but there is no list"))?.len()
                 }
-                // If there is not a list here, the number becomes the name of a member.
+                // If there is no list here, the number becomes the name of a member.
                 _ => {
                     let rule = "needs a filter that tests the elements of this list, to select the one to change";
                     let position = matched_position(&target).ok_or(ApplyError::Value(rule))?;

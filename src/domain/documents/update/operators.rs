@@ -83,7 +83,7 @@ impl Action {
                     existing.list_mut()?.ok_or(NOT_A_LIST)?.retain(|element| {
                         let text = element.to_text();
                         !Value::read(&text)
-                            .is_some_and(|element| unwanted.iter().any(|one| one.matches(&element, false)))
+                            .is_some_and(|element| unwanted.iter().any(|matcher| matcher.matches(&element, false)))
                     });
                 }
             }

@@ -23,7 +23,7 @@ use crate::{
 /// Deletes the documents that a filter matches: at most `limit`, or all with 0. Also returns the number of cascaded deletions
 /// that are hidden from the actor.
 ///
-/// Errors: `InvalidArgument`, of `documents` if they are too many; `NotFound` for the collection; `PermissionDenied`;
+/// Errors: `InvalidArgument`, naming `documents` if too many match; `NotFound` for the collection; `PermissionDenied`;
 /// `ConditionFailed`.
 pub fn delete_documents(
     view: &View,

@@ -55,7 +55,7 @@ struct PreparedDocument {
 /// A collection that is open for writing, and the transaction built so far.
 pub(super) struct Target {
     pub(super) collection: Arc<Collection>,
-    /// Who is recorded as the owner of new documents.
+    /// The principal that is recorded as the owner of new documents.
     owner: String,
     stamp: Option<Stamp>,
     /// Row filter of the caller; `None` if all rows are visible.

@@ -1,15 +1,15 @@
 //! Secondary indexes on fields of the values of a namespace.
 //!
 //! **An index consists of** its definition in the record of the namespace, a scope of the core with the entries of all values,
-//! made from their fields by [`order::key`], and a record of how far it is built. The core removes a value's entries together
+//! made from their fields by [`order::key`], and a record of its build progress. The core removes a value's entries together
 //! with the value. Every write of a value puts entries into all indexes, including unfinished ones. It reads the namespace's
 //! record anyway and is guarded by it, and creating an index changes that record, so no write can miss an index. [`build::Build`]
 //! adds entries for the values that were there before. Queries use an index only once it is complete.
 //!
 //! **Invariants.** Each value has exactly one entry, even if it lacks all fields of the index. The entry depends on the value
-//! alone. So an index contains every value and can sort them all, and entries can be rebuilt at any time. Long fields are cut
-//! ([`order::INDEXED_LENGTH`]) rather than refused, since a write must not fail because somebody indexes a field. A value with a cut field
-//! also has the entry [`TRUNCATED_MARK`], and an index with such an entry is not used for sorting.
+//! alone. So an index contains every value and can sort them all, and entries can be rebuilt at any time. Long fields are truncated
+//! ([`order::INDEXED_LENGTH`]) rather than refused, since a write must not fail because somebody indexes a field. A value with
+//! a truncated field also has the entry [`TRUNCATED_MARK`], and an index with such an entry is not used for sorting.
 //!
 //! *Why definitions are stored in the namespace, and progress is not*: the definitions cost a write no extra read there. Progress
 //! changes while values are being written, and would make the guard of every such write fail.
@@ -17,7 +17,7 @@
 //! Dropping an index drops its scope at once. Values keep the names of its entries until they are written again; the core ignores
 //! them. Entries do not count towards the limits of a namespace. Clearing a namespace gives its indexes new, empty scopes.
 //!
-//! Not supported are indexes on `$key`, since values are ordered by key already; on attributes, since these are written without
+//! Indexes are not supported on `$key`, since values are ordered by key already; on attributes, since these are written without
 //! their value; and on the elements of lists, since a condition would then have two meanings, and sorted results would repeat
 //! values.
 
@@ -70,7 +70,7 @@ struct IndexedField {
     descending: bool,
 }
 
-/// How far an index is built. Frozen (kind `NamespaceIndex`, version 1).
+/// The build progress of an index. Frozen (kind `NamespaceIndex`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Progress {
     namespace: String,

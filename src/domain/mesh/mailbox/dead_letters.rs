@@ -37,7 +37,7 @@ pub struct List {
 /// Requests a page of the dead letters of a mailbox. Errors: `InvalidArgument`.
 pub fn list(mailbox: String, page: &PageRequest) -> Result<List> {
     check_mailbox(&mailbox)?;
-    let pager = Pager::open(keyspace::MESSAGES, &(INDEX_MESSAGE_DEAD, &mailbox), entry::whole(&mailbox), page)?;
+    let pager = Pager::open(keyspace::MESSAGES, &(INDEX_MESSAGE_DEAD, &mailbox), entry::full_range(&mailbox), page)?;
     Ok(List { pager })
 }
 
@@ -89,7 +89,7 @@ pub fn redrive(view: &View, mailbox: &str, ids: &[String]) -> Result<Write> {
     }
     if ids.is_empty() {
         let mut bytes = 0;
-        for found in entry::read(view, INDEX_MESSAGE_DEAD, &entry::whole(mailbox), limits::MAILBOX_BATCH)? {
+        for found in entry::read(view, INDEX_MESSAGE_DEAD, &entry::full_range(mailbox), limits::MAILBOX_BATCH)? {
             let message = QueuedMessage::at(view, &found)?;
             requeue(view, &mut write, &message)?;
             bytes += message.record.value.len();

@@ -1,4 +1,4 @@
-//! Puts the messages that a write stores into their queues. Every such write passes here, whichever call has made it.
+//! Puts the messages that a write stores into their queues. Every such write passes through here, whichever call created it.
 
 use std::collections::BTreeMap;
 
@@ -50,11 +50,11 @@ pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
     for operation in &mut write.transaction.then {
         let Operation::Put { key, put } = operation else { continue };
         let Some(to) = is_message(key).then(|| index::receiver_of(&put.entries)).flatten() else { continue };
-        let chosen = QueueEntry::among(view, &put.entries)?.unwrap_or_else(|| QueueEntry::new(to.clone(), 0));
+        let queue_entry = QueueEntry::among(view, &put.entries)?.unwrap_or_else(|| QueueEntry::new(to.clone(), 0));
         let earlier = arrivals.entry(to).or_default();
-        let ordinal = first_ordinal(view, &chosen)? + *earlier;
+        let ordinal = first_ordinal(view, &queue_entry)? + *earlier;
         *earlier += 1;
-        put.entries = entry::with_state(&put.entries, &QueueEntry { ordinal, ..chosen });
+        put.entries = entry::with_state(&put.entries, &QueueEntry { ordinal, ..queue_entry });
     }
     let mut capacities = BTreeMap::new();
     for mailbox in arrivals.keys() {
@@ -75,7 +75,8 @@ fn first_ordinal(view: &View, arriving: &QueueEntry) -> Result<u32> {
     }
     let QueueEntry { mailbox, ordering_key, .. } = arriving;
     let start = entry::position_at(mailbox, UNCOMMITTED);
-    let last_ready = view.entries_back(INDEX_MESSAGE_READY, &start, entry::whole(mailbox).end.as_deref(), 1)?.pop();
+    let last_ready =
+        view.entries_back(INDEX_MESSAGE_READY, &start, entry::full_range(mailbox).end.as_deref(), 1)?.pop();
     let mut next = 0;
     for last in last_ready.into_iter().chain(ordering::last(view, mailbox, ordering_key)?) {
         let IndexKey { revision, ordinal, .. } = IndexKey::of(view, &last)?;

@@ -50,16 +50,16 @@ pub(super) enum State {
     Dead,
 }
 
-/// The payload of a queue entry. Frozen. That of a message that was never delivered is stored as no bytes at all.
+/// The payload of a queue entry. Frozen. For a message that was never delivered it is stored as an empty payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Deliveries {
     /// How often the message was delivered.
     pub(super) count: u32,
-    /// Of a claim: its token, its lease, and the call that took it; 0 for none.
+    /// For a claim: its token, its lease, and the call that took it; 0 for none.
     pub(super) token: u64,
     pub(super) lease: u64,
     pub(super) request_id: u64,
-    /// Of a dead letter: why it was given up. Of any other message: [`LOST_CLAIM`] if that is how its last delivery ended.
+    /// For a dead letter: why it was dead-lettered. For any other message: [`LOST_CLAIM`] if that is how its last delivery ended.
     pub(super) reason: String,
 }
 
@@ -77,7 +77,7 @@ impl Deliveries {
         Self { reason: self.reason.clone(), ..Self::counted(self.count.saturating_sub(1)) }
     }
 
-    /// Whether the next delivery may kill its consumer. A message that was given back has not killed its last one.
+    /// Whether the next delivery may crash its consumer. A message that was nacked did not crash its last one.
     pub(super) fn may_be_poison(&self) -> bool {
         self.count == 0 || self.reason == LOST_CLAIM
     }
@@ -101,7 +101,7 @@ pub(super) struct QueueEntry {
     pub(super) deliveries: Deliveries,
     /// Empty if the message has none, or is a dead letter.
     pub(super) ordering_key: String,
-    /// The node to which a parked message waits for a path. Not stored in any other state.
+    /// The destination for which a parked message awaits a path. Not stored in any other state.
     pub(super) destination: String,
 }
 
@@ -223,7 +223,7 @@ impl QueuedMessage {
         message::decode_with_envelope(view, &self.key, &self.record)
     }
 
-    /// Where the message stands in its queue.
+    /// The position of the message in its queue.
     pub(super) fn position(&self) -> (u64, u32) {
         (self.record.mod_revision, self.entry.ordinal)
     }
@@ -264,7 +264,7 @@ pub(super) fn with_state(entries: &[Entry], state: &QueueEntry) -> Vec<Entry> {
 /// longer names.
 const BATCH_ENTRY_BYTES: usize = 256 << 10;
 
-/// The messages in some states that arrived up to a revision and that `selects`, as many as fit into a transaction.
+/// The messages in some states that arrived up to a revision and that `selects` accepts, as many as fit into a transaction.
 pub(super) fn arrived_until(
     view: &View,
     mailbox: &str,
@@ -277,7 +277,7 @@ pub(super) fn arrived_until(
     let mut bytes = 0;
     let mut entry_bytes = 0;
     for &state in states.iter().filter(|state| lengths.of(**state) > 0) {
-        let mut range = whole(mailbox);
+        let mut range = full_range(mailbox);
         if matches!(state, INDEX_MESSAGE_READY | INDEX_MESSAGE_DEAD) {
             range.end = prefix_end(&position_at(mailbox, revision));
         }
@@ -299,7 +299,7 @@ pub(super) fn arrived_until(
 }
 
 /// The positions of a mailbox's entries in any of the queue indexes.
-pub(super) fn whole(mailbox: &str) -> Range {
+pub(super) fn full_range(mailbox: &str) -> Range {
     index::mailbox(mailbox)
 }
 
@@ -309,12 +309,12 @@ pub(super) fn position_at(mailbox: &str, number: u64) -> Vec<u8> {
     index::position_prefix(&[index::names_key(&[mailbox]).as_slice(), &number.to_be_bytes()].concat())
 }
 
-/// The positions of a mailbox's claims or delays that have run out at a log time.
+/// The positions of a mailbox's claims or delays that have expired at a log time.
 pub(super) fn due(mailbox: &str, now_ms: u64) -> Range {
-    Range { start: whole(mailbox).start, end: prefix_end(&position_at(mailbox, now_ms)) }
+    Range { start: full_range(mailbox).start, end: prefix_end(&position_at(mailbox, now_ms)) }
 }
 
-/// The numbers in the key of an entry as its index has it.
+/// The numbers in an entry's key, as stored in its index.
 pub(super) struct IndexKey {
     /// The end of the claim or delay; meaningless in the other indexes.
     pub(super) until_ms: u64,

@@ -1,7 +1,7 @@
 //! Mailboxes: the messages to one receiver, as a work queue.
 //!
-//! There is no record but the message's own. It has one more index entry, its [queue entry](entry), and the index that this is in
-//! is the state of the message:
+//! A queued message has no record besides its own. It has one extra index entry, its [queue entry](entry), and the index that
+//! holds this entry determines the state of the message:
 //!
 //! ```text
 //!   sent --> ready ----receive----> claimed --ack--> deleted
@@ -16,7 +16,7 @@
 //! guarded by the entry that it replaces. So it keeps the message's position and version, and watchers do not see it. Whatever
 //! deletes or overwrites a message ends its claim, without knowing of queues.
 //!
-//! Nothing happens at the moment when a claim or a delay runs out. From then on the claim is refused, and the next consumer that
+//! Nothing happens at the moment when a claim or a delay expires. From then on the claim is refused, and the next consumer that
 //! looks for messages [puts the message back](receive::requeue), or takes it. A message is *blocked* while an earlier one has its
 //! [ordering key](ordering), and *parked* while no [path](routing) leads to its destination.
 //!
@@ -48,13 +48,13 @@ pub use ordering::Unblock;
 
 use crate::check::check_name;
 
-/// The most bytes of messages that one transaction moves to another state; the last may exceed it. Apply has them in memory.
+/// The most bytes of messages that one transaction moves to another state; the last may exceed it. Apply holds them in memory.
 const BATCH_BYTES: usize = 8 << 20;
 
 /// The moment at which a call is decided.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// Log time, by which claims and delays run out.
+    /// Log time, by which claims and delays expire.
     pub log_time_ms: u64,
     /// Milliseconds since 1970, by which messages age and expire.
     pub wall_ms: u64,

@@ -1,12 +1,12 @@
 //! Ordering keys: of the messages with one key in a mailbox, only the earliest is delivered.
 //!
-//! Each such message has an entry in an index by mailbox, key and arrival, until it is deleted or a dead letter. The first entry
+//! Each such message has an entry in an index by mailbox, key and arrival, until it is deleted or dead-lettered. The first entry
 //! of a key is its *head*. Order rests on one rule: a consumer claims only heads. Nothing ever gets in front of a head, since a
 //! dead letter that is put back goes to the end.
 //!
-//! The rest is for speed. A message behind the head is *blocked*: it is not among the ready ones, so consumers need not step over
-//! it. Its sender blocks it if that is safe, and otherwise the first consumer that meets it does. The write that removes a head
-//! unblocks its successor. Deletions that know nothing of queues cannot, and [`Unblock`] makes up for those.
+//! The rest is an optimisation. A message behind the head is *blocked*: it is not among the ready ones, so consumers need not
+//! step over it. Its sender blocks it if that is safe, and otherwise the first consumer that encounters it does. The write that
+//! removes a head unblocks its successor. Deletions that are unaware of queues cannot, so [`Unblock`] does it afterwards.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ const ORDER: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_ORDER);
 const BLOCKED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_BLOCKED);
 /// The shortest pause between two passes, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
-/// The pause is a millisecond longer for each so many keys that were examined.
+/// The pause grows by one millisecond per this many examined keys.
 const KEYS_PER_PAUSE_MS: u64 = 5;
 /// How many keys a step examines.
 const STEP_KEYS: u64 = 200;
@@ -75,10 +75,10 @@ pub(super) fn block(view: &View, write: &mut Write, message: &QueuedMessage, hea
     Ok(())
 }
 
-/// Whether a message can arrive blocked. If so, guards the write by the reason.
+/// Whether a message can arrive blocked. If so, guards the write by the state of its predecessor.
 ///
 /// It can if its predecessor is not claimed: whoever acknowledges that later will see the new message. An acknowledgement that is
-/// already on its way would not.
+/// already in flight would not.
 pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arriving: &QueueEntry) -> Result<bool> {
     // An open transaction would depend on the predecessor until its commit.
     if view.is_uncommitted() {
@@ -141,7 +141,7 @@ pub struct Unblock {
     /// The first position that was not examined yet.
     from: Vec<u8>,
     examined_keys: u64,
-    /// The last change of any message with a key when the last pass began.
+    /// The revision of the last change to any message with an ordering key, as of the start of the last pass.
     last_change: Option<u64>,
 }
 

@@ -15,7 +15,7 @@ use crate::{Write, mesh::message::not_overwritten};
 pub struct Purge {
     /// The mailbox.
     pub mailbox: String,
-    /// Messages that arrived later stay, so that a purge ends although senders go on. 0: the current revision.
+    /// Messages that arrived later stay, so that a purge ends even if senders keep sending. 0: the current revision.
     pub until_revision: u64,
     /// Whether only dead letters are deleted.
     pub dead_letters_only: bool,
@@ -42,7 +42,7 @@ pub fn step(view: &View, purge: &Purge) -> Result<(Write, Purged)> {
             message.delete(&mut write);
             continue;
         }
-        // Only a message that overwrites this one may make the purge race. Consumers would do so all the time.
+        // Guard only against the message being overwritten. A guard on its queue state would race with consumers all the time.
         write.guards.push(not_overwritten(message.key.clone(), message.record.mod_revision));
         write.transaction.then.push(Operation::Delete { key: message.key.clone() });
     }

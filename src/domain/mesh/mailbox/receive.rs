@@ -109,7 +109,7 @@ fn all_claims(view: &View, mailbox: &str) -> Result<Vec<IndexEntry>> {
         0 => Ok(Vec::new()),
         count => {
             let limit = usize::try_from(count).unwrap_or(usize::MAX);
-            entry::read(view, INDEX_MESSAGE_CLAIMED, &entry::whole(mailbox), limit)
+            entry::read(view, INDEX_MESSAGE_CLAIMED, &entry::full_range(mailbox), limit)
         }
     }
 }
@@ -324,7 +324,7 @@ impl Claiming<'_> {
             let entries = entry::read(view, index, &range, (max_count + reserved.len()).min(length(index)))?;
             Ok(entries.into_iter().filter(|found| !reserved.contains(&found.record_key)))
         };
-        let ready = lane(INDEX_MESSAGE_READY, entry::whole(&request.mailbox))?;
+        let ready = lane(INDEX_MESSAGE_READY, entry::full_range(&request.mailbox))?;
         let due = lane(INDEX_MESSAGE_DELAYED, entry::due(&request.mailbox, self.now.log_time_ms))?;
         let mut lanes = if self.delayed_first { [due, ready] } else { [ready, due] };
         let interleaved = std::iter::from_fn(|| {
@@ -342,7 +342,7 @@ pub fn next_due_ms(view: &View, mailbox: &str) -> Result<Option<u64>> {
     let lengths = view.queue_lengths(mailbox.as_bytes())?;
     let mut times = Vec::new();
     for index in [INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DELAYED].into_iter().filter(|index| lengths.of(*index) > 0) {
-        for first in entry::read(view, index, &entry::whole(mailbox), 1)? {
+        for first in entry::read(view, index, &entry::full_range(mailbox), 1)? {
             times.push(IndexKey::of(view, &first)?.until_ms);
         }
     }

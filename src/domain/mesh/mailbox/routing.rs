@@ -119,7 +119,7 @@ impl Route {
         let limit = if self.include_ready && !moves::concern(view, mailbox)? { BATCH } else { 0 };
         let mut read_bytes = 0;
         let due = entry::read(view, INDEX_MESSAGE_DELAYED, &entry::due(mailbox, now.log_time_ms), limit / 2)?;
-        let ready = entry::read(view, INDEX_MESSAGE_READY, &entry::whole(mailbox), limit - due.len())?;
+        let ready = entry::read(view, INDEX_MESSAGE_READY, &entry::full_range(mailbox), limit - due.len())?;
         for found in due.into_iter().chain(ready) {
             if batch.bytes >= limits::PAGE_BYTES || read_bytes >= BATCH_BYTES {
                 break;

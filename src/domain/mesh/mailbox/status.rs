@@ -1,7 +1,7 @@
 //! How many messages mailboxes have, and how old these are.
 //!
-//! The counts come from the lengths that the core keeps. Before the [backfill] is done these lack some messages,
-//! and each mailbox is read whole instead. Nothing can have been claimed by then.
+//! The counts come from the lengths that the core keeps. Before the [backfill] is done these miss some messages, and each
+//! mailbox is scanned in full instead. Nothing can have been claimed by then.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -33,7 +33,7 @@ use crate::{
     mesh::{message::index, table},
 };
 
-/// The most mailboxes that [`totals`] counts.
+/// Maximum number of mailboxes that [`totals`] counts.
 const MAX_COUNTED_MAILBOXES: usize = 10_000;
 
 /// The status of a mailbox, and the settings that apply to it. Errors: `InvalidArgument`.
@@ -53,7 +53,7 @@ pub fn report(view: &View, mailbox: &str, now: Now) -> Result<MailboxReport> {
     Ok(report)
 }
 
-/// The messages of a mailbox, from its lengths alone.
+/// The backlog of a mailbox, computed from its queue lengths alone.
 pub(crate) fn backlog(view: &View, mailbox: &str) -> Result<Backlog> {
     let lengths = view.queue_lengths(mailbox.as_bytes())?;
     let dead_letters = lengths.of(INDEX_MESSAGE_DEAD);
@@ -76,12 +76,12 @@ fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
     status.delayed = lengths.of(INDEX_MESSAGE_DELAYED);
     status.dead_letters = lengths.of(INDEX_MESSAGE_DEAD);
     if status.ready > 0 {
-        for first in entry::read(view, INDEX_MESSAGE_READY, &entry::whole(mailbox), 1)? {
+        for first in entry::read(view, INDEX_MESSAGE_READY, &entry::full_range(mailbox), 1)? {
             oldest.add(IndexKey::of(view, &first)?.revision, first);
         }
     }
     if lengths.of(INDEX_MESSAGE_CLAIMED) > 0 {
-        visit(view, INDEX_MESSAGE_CLAIMED, entry::whole(mailbox), |claim| {
+        visit(view, INDEX_MESSAGE_CLAIMED, entry::full_range(mailbox), |claim| {
             let IndexKey { until_ms, revision, .. } = IndexKey::of(view, &claim)?;
             if until_ms > now.log_time_ms && !has_ended(view, Deliveries::decode(view, &claim.payload)?.lease)? {
                 status.claimed += 1;

@@ -1,6 +1,7 @@
 //! Gives the four [list entries](super::index) to the unlisted messages that were not consumed at once.
 //!
-//! No result depends on this. It only keeps the number of unlisted messages small, since a list reads all that it may concern.
+//! No result depends on this. It only keeps the number of unlisted messages small, since a list must read every unlisted
+//! message that might belong to it.
 
 use meshstore_api::{
     Result,
@@ -26,7 +27,7 @@ const PAUSE_MS: u64 = 10_000;
 const STEP_MESSAGES: usize = 256;
 const STEP_BYTES: usize = 8 << 20;
 
-/// Goes through the unlisted messages, and lists those that the previous pass could have seen.
+/// Scans the unlisted messages, and lists those that the previous pass could have seen.
 #[derive(Debug, Default)]
 pub struct CompleteIndexes {
     /// The first position that was not examined yet.
@@ -60,7 +61,8 @@ impl Sweep for CompleteIndexes {
         Ok(if then.is_empty() { Step::Next } else { Step::Propose(guards, Transaction::blind(then)) })
     }
 
-    /// A step fails if a consumer takes one of its messages. Starting again would meet the same consumer, and never get past it.
+    /// A step fails if a consumer takes one of its messages. A restart would race with the same consumer again, and never make
+    /// progress.
     fn begin_anew(&mut self) {}
 }
 

@@ -1,14 +1,14 @@
 //! Finds the messages of a mailbox that arrived first.
 //!
 //! No index has the order of arrival, so a [`Search`] reads every record of the mailbox. A full mailbox would need one for each new
-//! message, so its result is kept as a [`Queue`]. The queue stays right while the mailbox changes: whatever is stored later, also
+//! message, so its result is kept as a [`Queue`]. The queue stays valid while the mailbox changes: whatever is stored later, also
 //! under the id of a queued message, is newer than all that is in it. An entry whose record has another revision by now is skipped.
 
 use std::collections::{BinaryHeap, VecDeque};
 
 use meshstore_api::model::{Entry, Key, Record};
 
-/// The most arrivals that one search finds, and that are kept for all mailboxes together.
+/// Maximum number of arrivals that one search finds, and that are cached for all mailboxes together.
 pub(super) const MAX_QUEUED: usize = 100_000;
 
 /// When a message was last stored. Ordered from old to new.
@@ -25,7 +25,7 @@ pub(super) type Queue = VecDeque<Arrival>;
 
 /// Keeps the oldest of the messages that are added to it.
 pub(super) struct Search {
-    /// Arrivals up to this one have been dealt with.
+    /// Arrivals up to this one have been processed.
     after: Option<Arrival>,
     oldest: BinaryHeap<Arrival>,
     limit: usize,

@@ -23,9 +23,9 @@ pub(super) fn details(before: &Value, after: &Value, changes: &[Change]) -> Vec<
         for Field { path, value, .. } in field::all(old, name).values() {
             let renamed =
                 || changes.iter().find(|change| change.kind == ChangeKind::FieldRenamed && change.field == *path);
-            let now = fields.get(path).or_else(|| fields.get(renamed()?.to.as_str()?));
-            if let Some(now) = now {
-                collector.compare_members(&now.path, value, now.value);
+            let new_field = fields.get(path).or_else(|| fields.get(renamed()?.to.as_str()?));
+            if let Some(new_field) = new_field {
+                collector.compare_members(&new_field.path, value, new_field.value);
             }
         }
     }
@@ -56,11 +56,11 @@ impl DetailCollector<'_> {
     }
 
     fn compare_member(&mut self, path: &str, name: &str, old: &Value, new: &Value) {
-        if old == new || self.changes.iter().any(|change| is_about(change, path, name)) {
+        if old == new || self.changes.iter().any(|change| covers_member(change, path, name)) {
             return;
         }
         let (from, to) = match (old, new) {
-            // Of lists only the elements that the other side lacks are shown. If there are none, the order differs.
+            // For lists, only the elements that the other side lacks are shown. If there are none, the order differs.
             (Value::Array(old_items), Value::Array(new_items)) => {
                 match (missing_from(old_items, new_items), missing_from(new_items, old_items)) {
                     (Value::Null, Value::Null) => (old.clone(), new.clone()),
@@ -74,7 +74,7 @@ impl DetailCollector<'_> {
 }
 
 /// Whether a change has reported this member already.
-fn is_about(change: &Change, path: &str, name: &str) -> bool {
+fn covers_member(change: &Change, path: &str, name: &str) -> bool {
     use ChangeKind::{BecameOptional, BecameRequired, TypeChanged, TypeWidened, ValuesAdded, ValuesRemoved};
     let Some(suffix) = change.field.strip_prefix(path) else { return false };
     match suffix.strip_prefix(" (").and_then(|suffix| suffix.strip_suffix(')')) {

@@ -38,9 +38,9 @@ impl Comparison {
         let added = only_in(&new, &old);
         for (path, field) in &old {
             match new.get(path) {
-                Some(now) => {
-                    self.compare_field(field, now);
-                    self.compare_keys(field, now, has_key);
+                Some(new_field) => {
+                    self.compare_field(field, new_field);
+                    self.compare_keys(field, new_field, has_key);
                 }
                 None => self.add_removed_or_renamed(field, &added),
             }
@@ -50,8 +50,8 @@ impl Comparison {
                 // The required parts of a new field are not breaking by themselves: they are needed only where that field is
                 // present.
                 let is_part = new.contains_key(&field.parent) && !old.contains_key(&field.parent);
-                let needed = field.is_required && !field.has_default() && !is_part;
-                let breaks = if needed { Breaks::BACKWARD } else { Breaks::NONE };
+                let needs_value = field.is_required && !field.has_default() && !is_part;
+                let breaks = if needs_value { Breaks::BACKWARD } else { Breaks::NONE };
                 self.add_breaking(ChangeKind::FieldAdded, &field.path, &Value::Null, &field.kind().into(), breaks);
                 if has_key && field.is_true("primaryKey") {
                     let kind = ChangeKind::ConstraintTightened;
@@ -64,7 +64,9 @@ impl Comparison {
 
     fn add_removed_or_renamed(&mut self, field: &Field<'_>, added: &BTreeMap<&str, &str>) {
         match added.get(field.physical()) {
-            Some(now) => self.add(ChangeKind::FieldRenamed, &field.path, &field.path.as_str().into(), &(*now).into()),
+            Some(new_path) => {
+                self.add(ChangeKind::FieldRenamed, &field.path, &field.path.as_str().into(), &(*new_path).into())
+            }
             None => self.add(ChangeKind::FieldRemoved, &field.path, &field.kind().into(), &Value::Null),
         }
     }

@@ -129,9 +129,9 @@ fn describe_all(errors: &[ValidationError<'_>], document: &Value) -> Vec<String>
         let Some(count) = unknown_members(error) else { return false };
         let path = path_of(error);
         others.iter().any(|other| other.strip_prefix(&path).is_some_and(starts_at_segment))
-            || errors.iter().any(|one| {
-                unknown_members(one).is_some_and(|other_count| other_count < count)
-                    && *one.instance_path().as_str() == path
+            || errors.iter().any(|sibling| {
+                unknown_members(sibling).is_some_and(|other_count| other_count < count)
+                    && *sibling.instance_path().as_str() == path
             })
     };
     let mut found = Vec::new();
@@ -155,9 +155,9 @@ fn describe(error: &ValidationError<'_>, document: &Value) -> Vec<String> {
     if let Kind::OneOfNotValid { context } | Kind::AnyOf { context } = error.kind() {
         let instance_path = error.instance_path().as_str();
         let has_matching_type = |branch: &&Vec<ValidationError<'static>>| {
-            !branch
-                .iter()
-                .any(|one| matches!(one.kind(), Kind::Type { .. }) && one.instance_path().as_str() == instance_path)
+            !branch.iter().any(|cause| {
+                matches!(cause.kind(), Kind::Type { .. }) && cause.instance_path().as_str() == instance_path
+            })
         };
         let closest =
             context.iter().filter(has_matching_type).map(|branch| describe_all(branch, document)).min_by_key(Vec::len);

@@ -242,8 +242,8 @@ impl SnapshotProvider for OwnSnapshots {
     }
 }
 
-/// Waits until all entries up to an index are flushed, and starts a flush if necessary. Errors: the reason as a predicate,
-/// such as "is stopping".
+/// Waits until all entries up to an index are flushed, and starts a flush if necessary. Errors: the reason, worded to follow a
+/// node's name, such as "is stopping".
 pub(crate) async fn flush_up_to(machine: &Machine, index: u64) -> std::result::Result<(), String> {
     let mut flushed = machine.store().flushed();
     let reaches = |position: &Option<Position>| position.is_some_and(|position| position.index >= index);

@@ -1,4 +1,4 @@
-//! Tells this crate where `meshstore-api` has put the code that it generates of the protos.
+//! Tells this crate where `meshstore-api` has put the code that it generates from the protos.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

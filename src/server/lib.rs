@@ -114,9 +114,9 @@ pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -
 pub struct Hooks {
     /// Sees what is applied, and may hold it up.
     pub observer: Option<Arc<dyn Observer>>,
-    /// Is asked after each write of a client whether its response is lost.
+    /// Called after each client write to decide whether its response is dropped.
     pub drops_answer: Option<DropsAnswer>,
-    /// The URL of the supervisor, which the console's buttons for faults call.
+    /// The URL of the supervisor, which the console's fault-injection buttons call.
     pub supervisor_url: Option<String>,
 }
 
@@ -488,7 +488,7 @@ async fn serve_clients(
     Ok((serving, api))
 }
 
-/// Holds back a call whose JWT is signed with a new key, until the node has asked the issuer for it.
+/// Holds back a call whose JWT is signed with a new key, until the node has tried to fetch that key from the issuer.
 fn fetching_missing_keys(api: Api, authenticate: Authenticate) -> Api {
     Api::new(tower::service_fn(move |request: ::http::Request<tonic::body::Body>| {
         let api = api.clone();
@@ -500,7 +500,7 @@ fn fetching_missing_keys(api: Api, authenticate: Authenticate) -> Api {
     }))
 }
 
-/// Tells the forwarder who leads.
+/// Gives the forwarder the current leader.
 struct NodeLeadership(Node);
 
 impl forward::Leadership for NodeLeadership {

@@ -21,13 +21,13 @@ const EXTENSIONS: [&str; 4] = [".log", ".run", ".base", ".map"];
 
 pub(crate) struct Inventory {
     files: Vec<DataFile>,
-    /// Directories with data that a repair or a recovery has set aside. Only a person removes them.
+    /// Directories with data that a repair or a recovery has set aside. Only an operator removes them.
     pub(crate) set_aside: Vec<String>,
 }
 
 struct DataFile {
     path: PathBuf,
-    /// `None` if it is plain.
+    /// `None` if the file is not encrypted.
     key: Option<KeyId>,
     bytes: u64,
 }
@@ -60,7 +60,7 @@ impl Inventory {
         self.files.iter().filter_map(|file| file.key)
     }
 
-    /// Checks that these keys open all files, and that a key which is used for the first time can be had again.
+    /// Checks that these keys open all files, and that a key which is used for the first time can be fetched again.
     pub(crate) fn check_keys(&self, keyring: Option<&Keyring>) -> Result<(), Fault> {
         for DataFile { path, key, .. } in &self.files {
             let required = key.map(|key| encryption::require_key(keyring, key, path)).transpose();
@@ -69,7 +69,7 @@ impl Inventory {
         keyring.map_or(Ok(()), |keyring| self.check_first_use(keyring))
     }
 
-    /// Checks that a key which no file uses yet can be had again.
+    /// Checks that the key source returns the current key again, if no file uses that key yet.
     pub(super) fn check_first_use(&self, keyring: &Keyring) -> Result<(), Fault> {
         if let Some(current) = keyring.current()
             && self.bytes(|key| key == Some(current)) == 0
@@ -84,13 +84,13 @@ impl Inventory {
     }
 }
 
-/// Makes sure that the files which are gone stay gone.
+/// Syncs the directories, so that deletions of files are durable.
 pub(super) fn sync_removals(disk: &dyn Disk, data_dir: &Path) -> Result<(), Fault> {
     let sync = |directory: PathBuf| disk.sync_dir(&directory).map_err(|error| Fault::io("syncing", &directory, &error));
     [LOG_DIR, STORAGE_DIR].into_iter().try_for_each(|name| sync(data_dir.join(name)))
 }
 
-/// A running node removes files at any time.
+/// Maps `NotFound` to `None`, since a running node removes files at any time.
 fn if_present<T>(result: io::Result<T>, path: &Path) -> Result<Option<T>, Fault> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

@@ -50,7 +50,7 @@ use crate::{
 /// If nobody responds at the recorded address for this long, the node has moved. An original that is started at the same time
 /// as its copy needs a while before it responds.
 const MOVED_AFTER: Duration = Duration::from_secs(3);
-/// How often a node at its recorded address checks whether it hears a leader. Polled, because silence causes no event.
+/// How often a node at its recorded address checks whether it has contact with a leader. Polled, because silence causes no event.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader may take to record an address.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -201,7 +201,7 @@ impl AddressCheck {
         moved.collect()
     }
 
-    /// Tells the members where this node is, and follows their responses to the leader.
+    /// Reports this node's address to the members, following their redirects to the leader.
     async fn ask_members(&self, node: &Node, members: &Members) -> JoinReply {
         let own = node.shared.node_id;
         let recorded = members.all.iter().map(|(id, member)| (*id, member.peer_address.clone()));

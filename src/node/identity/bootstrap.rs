@@ -70,11 +70,11 @@ pub enum Formed {
 
 /// The pause before peers are polled again, while a node waits for them to start or to respond as expected.
 pub const PAUSE: Duration = Duration::from_millis(500);
-/// What a node says between its id and what it needs before it can start.
+/// The text between the node's id and the reason in the message of a node that is waiting to start.
 pub const WAITING: &str = " is waiting for ";
 /// Time limit of one `Identify` or `Adopt` call.
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
-/// What is waited for is logged when it changes, and again after this time.
+/// The reason for waiting is logged when it changes, and again after this time.
 const REPEAT_LOG_AFTER: Duration = Duration::from_secs(10);
 
 /// Forms the cluster, joins it, or finds that this node belongs to one. The node's `Peer` service must be served meanwhile,
@@ -229,7 +229,7 @@ impl Bootstrap<'_> {
         }
     }
 
-    /// Asks all other nodes who they are. Returns their responses, and what is wrong with the rest.
+    /// Sends `Identify` to all other nodes. Returns their responses, and an error message for each unreachable node.
     async fn round(&mut self) -> Result<(BTreeMap<NodeId, PeerIdentity>, Vec<String>), Fault> {
         let mut responses = BTreeMap::new();
         let mut unreachable = Vec::new();
@@ -327,7 +327,7 @@ impl Bootstrap<'_> {
         }
     }
 
-    /// Has a node join the cluster, however long it takes to reach it.
+    /// Makes a node join the cluster, retrying until it is reached.
     async fn adopt(&mut self, node: NodeId, directory: u128, cluster: u128) -> Result<(), Fault> {
         let Some(channel) = self.clients.get(&node).cloned() else { return Ok(()) };
         loop {
@@ -354,7 +354,7 @@ impl Bootstrap<'_> {
     }
 }
 
-/// Asks all nodes who they are. Returns each one's response, or what is wrong with it.
+/// Sends `Identify` to all nodes. Returns each one's response or error message.
 pub(super) async fn identify_all(
     clients: &BTreeMap<NodeId, Channel>,
 ) -> Vec<(NodeId, Result<IdentifyResponse, String>)> {
@@ -362,7 +362,7 @@ pub(super) async fn identify_all(
     join_all(requests).await
 }
 
-/// Asks a node who it is. Returns its response, or what is wrong with it.
+/// Sends `Identify` to a node. Returns its response or an error message.
 pub async fn identify(channel: Channel) -> Result<IdentifyResponse, String> {
     identify_with_report(channel).await.map(|(response, _)| response)
 }

@@ -53,7 +53,7 @@ const LOCK_FILE: &str = "LOCK";
 /// was set aside leaves its reserve and the members' levels, and the root of a file system has a `lost+found`.
 const IGNORED_NAMES: [&str; 5] = [LOCK_FILE, IDENTITY_TMP_FILE, RESERVE_FILE, member_levels::FILE, "lost+found"];
 /// An identity is about 60 bytes; anything much longer is not one.
-const FILE_BYTES_MAX: u64 = 4096;
+const MAX_FILE_BYTES: u64 = 4096;
 
 /// What `IDENTITY` holds. Frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -302,8 +302,8 @@ fn read(disk: &dyn Disk, path: &Path) -> Result<Option<StoredIdentity>, Fault> {
     }
     let file = disk.open(&file_path, OpenMode::Read).map_err(failed)?;
     let len = file.len().map_err(failed)?;
-    if len > FILE_BYTES_MAX {
-        return Err(Fault::damaged(&file_path, FILE_BYTES_MAX, format!("{len} bytes are too many for this file")));
+    if len > MAX_FILE_BYTES {
+        return Err(Fault::damaged(&file_path, MAX_FILE_BYTES, format!("{len} bytes are too many for this file")));
     }
     let mut bytes = vec![0; usize::try_from(len).unwrap_or_default()];
     let read = file.read_at(&mut bytes, 0).map_err(failed)?;

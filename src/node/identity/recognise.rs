@@ -21,7 +21,7 @@ use super::{
 /// Asks the nodes of `cluster.toml`, as long as it takes, until one says that it belongs to the directory's cluster, or until
 /// `is_confirmed` says that this is known otherwise.
 ///
-/// Errors: so many belong to another cluster that the rest is no quorum.
+/// Errors: so many nodes belong to another cluster that the rest cannot form a quorum.
 pub async fn recognise(
     directory: &Directory,
     net: &Arc<dyn Net>,

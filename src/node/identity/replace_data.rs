@@ -36,7 +36,7 @@ pub struct LockedDirectory {
 impl LockedDirectory {
     /// Locks an existing data directory.
     ///
-    /// Errors: it is none, or in use, or an interrupted recovery of it cannot be completed.
+    /// Errors: it is not a data directory, or is in use, or an interrupted recovery of it cannot be completed.
     pub fn hold(environment: &Environment, path: &Path) -> Result<Self, Fault> {
         let disk = environment.disk.as_ref();
         let failed = |error| Fault::io("cannot look into", path, &error);
@@ -153,7 +153,7 @@ impl LockedDirectory {
     }
 }
 
-/// Whether a name in a data directory is that of data which the node does not use: replaced, or left by an interrupted replacement.
+/// Whether a name in a data directory belongs to data that the node does not use: replaced, or left by an interrupted replacement.
 pub(crate) fn is_set_aside(name: &str) -> bool {
     let is_other_storage = name.strip_prefix(STORAGE_DIR).is_some_and(|rest| rest.starts_with('.'));
     is_other_storage || [OLD_EPOCH_PREFIX, SET_ASIDE_PREFIX, STAGING_DIR].iter().any(|prefix| name.starts_with(prefix))

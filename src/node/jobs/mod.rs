@@ -167,8 +167,8 @@ pub(crate) async fn expire_records(shared: Arc<Shared>) {
     }
 }
 
-/// Stops a node whose data directory belongs to another cluster. It is known to be in the right one if it leads now, or hears
-/// a leader; a stored vote from before a restart does not count.
+/// Stops a node whose data directory belongs to another cluster. It is known to be in the right one if it is the leader now, or
+/// has heard from one; a stored vote from before a restart does not count.
 pub(crate) async fn stop_if_wrong_cluster(shared: Arc<Shared>, nodes: BTreeMap<NodeId, Address>) {
     let in_right_cluster = || {
         let leads = matches!(shared.consensus.leadership(), Leadership::Me { .. });
@@ -180,7 +180,7 @@ pub(crate) async fn stop_if_wrong_cluster(shared: Arc<Shared>, nodes: BTreeMap<N
     }
 }
 
-/// Logs who leads, when that changes.
+/// Logs leadership changes.
 pub(crate) async fn log_leader_changes(shared: Arc<Shared>) {
     let mut watch = shared.consensus.watch_leadership();
     let mut before = Leadership::Unknown;

@@ -10,8 +10,8 @@
 //! refused: between it and the log entries would be missing, which this node may have helped to commit. If the log has an
 //! entry of another term at S, that entry and all later ones were never committed, and are dropped.
 //!
-//! That the state is lost is found by comparing P with the last checkpoint, not by a mark, so after a crash at any point the
-//! repair is repeated. The damaged files stay in place until the snapshot is received wholly and verified; then they are
+//! Lost state is detected by comparing P with the last checkpoint, not by a marker file, so after a crash at any point the
+//! repair is repeated. The damaged files stay in place until the snapshot is fully received and verified; then they are
 //! renamed. Nothing is deleted.
 //!
 //! Only storage that is outdated is deleted first: a snapshot from the leader did not fit on the disk alongside it. That snapshot
@@ -52,7 +52,7 @@ use tonic::transport::Channel;
 
 use crate::identity::{Address, Directory, PAUSE, check_membership, identify};
 
-/// How long a peer may take to begin with a snapshot: it may have to flush first.
+/// How long a peer may take to start sending a snapshot: it may have to flush first.
 const SNAPSHOT_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A repair of the storage from a peer's snapshot.
@@ -101,7 +101,7 @@ pub(crate) fn lost_state_fault(log: &Log, storage: &Path) -> Fault {
     Fault::damage(format!("the state in {} is lost: it ends before {purged}, where the log begins", storage.display()))
 }
 
-/// The mark of a storage that has to free up space for a snapshot. It is dismissed if the log here reaches as far as that
+/// The marker of a storage that has to free up space for a snapshot. It is dismissed if the log here reaches as far as that
 /// snapshot, since this node may then be part of the quorum that holds the data.
 pub(crate) fn outdated_storage(disk: &dyn Disk, log: &Log, storage: &Path) -> Result<Option<Outdated>, Fault> {
     let last_index = log.last().max(log.purged()).map_or(0, |last| last.index);

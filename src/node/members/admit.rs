@@ -1,8 +1,8 @@
 //! Adds a new node as a learner: one that asks to join, or one that waits until an operator adds it.
 //!
 //! The order makes a crash at any point harmless. First the node's record is written; then the node adopts the cluster's id
-//! permanently; and only then it gets entries. After a crash the next leader adds the node, and the node asks again with the same
-//! directory until it gets a response.
+//! permanently; and only then does it get entries. After a crash the next leader adds the node, and the node asks again with the
+//! same directory until it gets a response.
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
@@ -39,7 +39,8 @@ pub(super) struct AdmitRequest {
     pub(super) request: u128,
     /// The principal of the request.
     pub(super) by: String,
-    /// The connection on which the node is told that it is added. `None` if it has asked itself, and is told by the response.
+    /// The connection on which the node is notified that it was added. `None` if the node itself asked to join: then the response
+    /// notifies it.
     pub(super) invite: Option<Channel>,
 }
 
@@ -69,7 +70,7 @@ impl Admission for Node {
 }
 
 impl Node {
-    /// Makes a node a member, or completes that. The caller holds the lock for changes of the membership.
+    /// Makes a node a member, or completes that. The caller holds the membership lock.
     pub(super) async fn admit(&self, admission: AdmitRequest) -> Result<AdmissionState> {
         let AdmitRequest { newcomer, request, by, invite } = admission;
         let cluster = self.shared.cluster().ok_or_else(no_cluster)?;
@@ -84,7 +85,7 @@ impl Node {
             if invite.is_none() {
                 self.check_reachable(node, &member).await?;
             }
-            let announced = records.get(&node).map(|found| &found.record).filter(|record| record.is_announced());
+            let announced = records.get(&node).map(|stored| &stored.record).filter(|record| record.is_announced());
             let target =
                 if learner { Target::Learner } else { announced.map_or(Target::Voter, |record| record.target) };
             let record = Record { cluster, member: member.clone(), target, request, by: by.clone() };

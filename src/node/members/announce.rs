@@ -36,25 +36,25 @@ impl Node {
         .await
     }
 
-    /// The nodes that are to become members and are none yet. `voter` says what they are to become.
+    /// The nodes that are being added but are not members yet. `voter` is their target role.
     pub fn pending_members(&self) -> Result<Vec<MemberStatus>> {
         let members = self.shared.consensus.members().all;
         let mut records = self.records()?;
-        records.retain(|id, found| found.record.target != Target::Removed && !members.contains_key(id));
-        let pending = records.into_iter().map(|(node_id, found)| {
-            let Record { member: Member { peer_address, client_address, .. }, target, .. } = found.record;
+        records.retain(|id, stored| stored.record.target != Target::Removed && !members.contains_key(id));
+        let pending = records.into_iter().map(|(node_id, stored)| {
+            let Record { member: Member { peer_address, client_address, .. }, target, .. } = stored.record;
             let voter = target == Target::Voter;
             MemberStatus { node_id, client_address, peer_address, voter, ..MemberStatus::default() }
         });
         Ok(pending.collect())
     }
 
-    /// The announced members whose address responds. A silent host takes seconds, so do not hold the membership's lock.
+    /// The announced members whose address responds. An unreachable host takes seconds, so do not hold the membership lock.
     pub(super) async fn started_members(&self) -> Result<Vec<NodeId>> {
         let mut announced = self.records()?;
-        announced.retain(|_, found| found.record.is_announced() && found.record.target != Target::Removed);
+        announced.retain(|_, stored| stored.record.is_announced() && stored.record.target != Target::Removed);
         let responses =
-            join_all(announced.values().map(|found| self.identify_at(&found.record.member.peer_address))).await;
+            join_all(announced.values().map(|stored| self.identify_at(&stored.record.member.peer_address))).await;
         Ok(announced.into_keys().zip(responses).filter_map(|(id, response)| response.is_ok().then_some(id)).collect())
     }
 

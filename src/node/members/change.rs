@@ -1,6 +1,6 @@
 //! Changes that operators ask for: adding, removing and promoting nodes, changing addresses, leadership transfer.
 //!
-//! The leader makes each of them, holding the lock for changes of the membership, and completes it even if the caller has
+//! The leader makes each of them, holding the membership lock, and completes it even if the caller has
 //! given up. A change after which the cluster would have no quorum is refused before anything is written.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -94,15 +94,15 @@ impl Node {
             }
             let members = node.stable_members()?;
             let records = node.records()?;
-            let found = records.get(&id);
-            rules::check_removal(id, &members, found.map(|found| &found.record))?;
+            let stored = records.get(&id);
+            rules::check_removal(id, &members, stored.map(|stored| &stored.record))?;
             node.check_quorum(&members, &Step::Remove(id)).await?;
             if id == node.id() {
                 return Err(node.step_down_for_removal(&members).await);
             }
-            let known = members.all.get(&id).or(found.map(|found| &found.record.member));
+            let known = members.all.get(&id).or(stored.map(|stored| &stored.record.member));
             let member = known.cloned().ok_or_else(|| rules::not_found(id))?;
-            node.set_target(id, member, found, Target::Removed, context).await?;
+            node.set_target(id, member, stored, Target::Removed, context).await?;
             tracing::info!(node = id, "removing a member");
             node.execute_step(&members, &Step::Remove(id)).await.map_err(as_unknown_outcome)
         })
@@ -118,14 +118,14 @@ impl Node {
             if members.voters.contains(&id) {
                 return Ok(());
             }
-            let found = records.get(&id);
-            if found.is_some_and(|found| found.record.target == Target::Removed) {
+            let stored = records.get(&id);
+            if stored.is_some_and(|stored| stored.record.target == Target::Removed) {
                 return Err(Error::Refused(format!("node {id} is being removed")));
             }
             let (matched, last_index) = node.match_indexes();
             rules::check_caught_up(id, matched.get(&id).copied(), last_index)?;
             node.check_quorum(&members, &Step::Promote(id)).await?;
-            node.set_target(id, member, found, Target::Voter, context).await?;
+            node.set_target(id, member, stored, Target::Voter, context).await?;
             node.execute_step(&members, &Step::Promote(id)).await.map_err(as_unknown_outcome)
         })
         .await
@@ -246,13 +246,13 @@ impl Node {
         is_target: impl FnOnce(Target) -> bool,
     ) -> Result<Option<Result<()>>> {
         let records = self.records()?;
-        let Some(found) =
-            records.get(&id).filter(|found| context.request != 0 && found.record.request == context.request)
+        let Some(stored) =
+            records.get(&id).filter(|stored| context.request != 0 && stored.record.request == context.request)
         else {
             return Ok(None);
         };
         let is_member = self.shared.consensus.members().all.contains_key(&id);
-        let done = is_target(found.record.target) && is_member == (found.record.target != Target::Removed);
+        let done = is_target(stored.record.target) && is_member == (stored.record.target != Target::Removed);
         Ok(done.then_some(Ok(())))
     }
 
@@ -271,16 +271,16 @@ impl Node {
         &self,
         id: NodeId,
         member: Member,
-        found: Option<&VersionedRecord>,
+        stored: Option<&VersionedRecord>,
         target: Target,
         context: ChangeContext,
     ) -> Result<()> {
-        if found.is_some_and(|found| found.record.target == target) {
+        if stored.is_some_and(|stored| stored.record.target == target) {
             return Ok(());
         }
         let cluster = self.shared.cluster().unwrap_or_default();
         let record = Record { cluster, member, target, request: context.request, by: context.by };
-        self.write_record(id, found, record).await.map(drop)
+        self.write_record(id, stored, record).await.map(drop)
     }
 
     /// Checks that those voters that respond now are a quorum after a step. Errors: `Refused`.
@@ -294,7 +294,7 @@ impl Node {
         rules::check_quorum(&change, &rules::voters_after(members, step), &reachable)
     }
 
-    /// Makes a change of the membership.
+    /// Executes one step as a Raft configuration change.
     pub(super) async fn execute_step(&self, members: &Members, step: &Step) -> Result<()> {
         let consensus = &self.shared.consensus;
         match step {

@@ -11,7 +11,7 @@ use crate::MemberStatus;
 /// The members of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct MemberList {
-    /// The members, and nodes that are about to become some, by id.
+    /// The members, and nodes that are being added, by id.
     pub members: Vec<ListedMember>,
     /// Nodes that were removed, by id.
     pub removed: Vec<RemovedMember>,
@@ -79,12 +79,12 @@ impl Node {
         self.check_leads()?;
         let status = self.status(false);
         let records = self.records()?;
-        let all = self.other_members();
-        let target = |id: &NodeId| records.get(id).map(|found| found.record.target);
+        let others = self.other_members();
+        let target = |id: &NodeId| records.get(id).map(|stored| stored.record.target);
         let mut listed: Vec<MemberStatus> = status.members.clone();
         listed.extend(self.pending_members()?.into_iter().map(|pending| MemberStatus { voter: false, ..pending }));
         listed.sort_by_key(|member| member.node_id);
-        let mut responses = self.identify_members(&all).await;
+        let mut responses = self.identify_members(&others).await;
         let members = listed.into_iter().map(|member| {
             let id = member.node_id;
             let version = match responses.remove(&id) {
@@ -96,7 +96,7 @@ impl Node {
             ListedMember {
                 to_be_voter: !member.voter && target(&id) == Some(Target::Voter),
                 to_be_removed: target(&id) == Some(Target::Removed),
-                to_be_added: id != self.id() && !all.contains_key(&id),
+                to_be_added: id != self.id() && !others.contains_key(&id),
                 lag: matched.map(|matched| status.last_log_index.saturating_sub(matched)),
                 version,
                 status: member,
@@ -104,11 +104,11 @@ impl Node {
         });
         let members = members.collect::<Vec<_>>();
         let is_removed = |id: &NodeId| members.iter().all(|member| member.status.node_id != *id);
-        let removed = records.iter().filter(|(id, found)| found.record.target == Target::Removed && is_removed(id));
-        let removed = removed.map(|(id, found)| RemovedMember {
+        let removed = records.iter().filter(|(id, stored)| stored.record.target == Target::Removed && is_removed(id));
+        let removed = removed.map(|(id, stored)| RemovedMember {
             node_id: *id,
-            removed_at_ms: found.at_ms,
-            removed_by: found.record.by.clone(),
+            removed_at_ms: stored.at_ms,
+            removed_by: stored.record.by.clone(),
         });
         Ok(MemberList {
             removed: removed.collect(),

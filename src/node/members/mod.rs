@@ -6,7 +6,7 @@
 //! lets new nodes in, [`moved`] records where nodes are that were started elsewhere, [`list`] lists the members, [`features`]
 //! knows which records all of them can read, and [`poll`] asks them regularly. One change is made at a time.
 //!
-//! *Why this is no layer*: a layer turns a call into one transaction. A change of the membership is a transaction, calls
+//! *Why this is not a layer*: a layer turns a call into one transaction. A change of the membership is a transaction, calls
 //! to other nodes, and Raft configuration entries.
 //!
 //! A node that was removed gets no more entries, so it cannot learn from the log that it was. If it has not heard of a leader
@@ -86,14 +86,14 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// The directories of those that were removed.
+    /// The directory ids of the removed nodes.
     pub(crate) fn removed(&self) -> Arc<BTreeMap<NodeId, u128>> {
         self.removed.load_full()
     }
 }
 
 impl Node {
-    /// Errors: `Unavailable` unless this node leads and has applied the first entry of its term: only then the state has
+    /// Errors: `Unavailable` unless this node leads and has applied the first entry of its term: only then does the state have
     /// everything that earlier leaders decided.
     pub fn check_leads(&self) -> Result<()> {
         let not_leading = |reason: &str, leader| Error::Unavailable { reason: reason.into(), leader };
@@ -125,7 +125,7 @@ impl Node {
     fn records(&self) -> Result<Records> {
         let cluster = self.shared.cluster();
         let mut records = record::read_all(&self.view(None, None)?)?;
-        records.retain(|_, found| Some(found.record.cluster) == cluster);
+        records.retain(|_, stored| Some(stored.record.cluster) == cluster);
         Ok(records)
     }
 
@@ -155,14 +155,14 @@ impl Node {
     }
 
     /// The revision of a node's record. This may be one of an earlier cluster, which is overwritten.
-    fn record_revision(&self, node: NodeId, found: Option<&VersionedRecord>) -> Result<u64> {
-        match found {
-            Some(found) => Ok(found.revision),
+    fn record_revision(&self, node: NodeId, stored: Option<&VersionedRecord>) -> Result<u64> {
+        match stored {
+            Some(stored) => Ok(stored.revision),
             None => Ok(self.view(None, None)?.record(&record::key(node))?.map_or(0, |record| record.mod_revision)),
         }
     }
 
-    /// Asks members who they are. For each: its response if it is the right node, or what is wrong.
+    /// Sends `Identify` to members. Returns for each its response if it is the right node, or else an error message.
     async fn identify_members(
         &self,
         members: &BTreeMap<NodeId, Member>,
@@ -215,7 +215,7 @@ impl Node {
     }
 }
 
-/// Checks that a response comes from this very node. Errors: who responds instead.
+/// Checks that a response comes from this very node. Errors: a description of the node that responded instead.
 fn check_identity(response: &IdentifyResponse, id: NodeId, directory: u128) -> Result<(), String> {
     match from_hex(&response.directory) {
         Some(found) if response.node_id == id && found == directory => Ok(()),
@@ -226,7 +226,7 @@ fn check_identity(response: &IdentifyResponse, id: NodeId, directory: u128) -> R
     }
 }
 
-/// Keeps up to date who is a member, where each is, and who was removed.
+/// Keeps the members, their addresses and the removed nodes up to date.
 pub(crate) async fn track_members(node: Node) {
     let shared = &node.shared;
     let mut progress = shared.machine.progress();
@@ -259,6 +259,7 @@ pub(crate) async fn track_members(node: Node) {
 
 /// The nodes whose removal is complete.
 fn removed_nodes(records: &Records, members: &BTreeSet<NodeId>) -> BTreeMap<NodeId, u128> {
-    let removed = records.iter().filter(|(id, found)| found.record.target == Target::Removed && !members.contains(id));
-    removed.map(|(id, found)| (*id, found.record.member.directory)).collect()
+    let removed =
+        records.iter().filter(|(id, stored)| stored.record.target == Target::Removed && !members.contains(id));
+    removed.map(|(id, stored)| (*id, stored.record.member.directory)).collect()
 }

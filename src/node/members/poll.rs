@@ -20,9 +20,9 @@ use crate::{
     monitor::clock::{self, Offset, Poll},
 };
 
-/// The interval while the time or the level of a member is in doubt.
+/// The poll interval while cluster time is not settled, or a member has not reported this binary's feature level.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval otherwise.
+/// The normal poll interval.
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A member's response.
@@ -62,10 +62,10 @@ pub(crate) async fn poll_members(node: Node) {
 
 impl Node {
     /// The members that have responded to a poll recently.
-    pub(crate) fn members_responding_within(&self, time: Duration) -> Vec<NodeId> {
+    pub(crate) fn members_responding_within(&self, window: Duration) -> Vec<NodeId> {
         let now = self.shared.environment.clock.monotonic();
         let last_contact = self.shared.membership.last_contact.lock().unwrap_or_else(PoisonError::into_inner);
-        last_contact.iter().filter(|(_, at)| now.saturating_sub(**at) <= time).map(|(id, _)| *id).collect()
+        last_contact.iter().filter(|(_, at)| now.saturating_sub(**at) <= window).map(|(id, _)| *id).collect()
     }
 
     async fn poll_once(&self) {
@@ -97,11 +97,11 @@ impl Node {
     }
 
     async fn poll_member(&self, node_id: NodeId, member: &Member) -> Option<PollResponse> {
-        let machine = &self.shared.environment.clock;
-        let sent_at = machine.monotonic();
+        let machine_clock = &self.shared.environment.clock;
+        let sent_at = machine_clock.monotonic();
         let (_, report) = self.identify_member_with_report(node_id, member).await.ok()?;
-        // It can be longer than the timeout if this process was paused. Then it is not known when the clock was read.
-        let round_trip = Some(machine.monotonic().saturating_sub(sent_at)).filter(|time| *time <= RPC_TIMEOUT)?;
+        // The round trip can exceed the timeout if this process was paused. Then it is not known when the clock was read.
+        let round_trip = Some(machine_clock.monotonic().saturating_sub(sent_at)).filter(|time| *time <= RPC_TIMEOUT)?;
         self.shared.membership.last_contact.lock().unwrap_or_else(PoisonError::into_inner).insert(node_id, sent_at);
         let clock = report.wall_ms.map(|wall_ms| clock::offset(wall_ms, sent_at + round_trip / 2));
         Some(PollResponse { node_id, clock, levels: report.levels })

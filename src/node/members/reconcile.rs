@@ -13,7 +13,7 @@ use super::{
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Brings the membership to the target state of the records, one change after the other, as long as this node runs and
-/// whenever it leads. Nothing is kept in memory, so a new leader goes on.
+/// whenever it leads. Nothing is kept in memory, so a new leader can resume the work.
 pub(crate) async fn run_reconciler(node: Node) {
     let mut last_message = String::new();
     loop {
@@ -33,7 +33,7 @@ async fn step(node: &Node) -> Result<()> {
         return Ok(());
     }
     let started = node.started_members().await?;
-    // Somebody else changes the membership now; this looks again afterwards.
+    // Another change of the membership is in progress; the next poll checks again.
     let Some(_guard) = node.try_lock_membership() else { return Ok(()) };
     node.record_known_moves().await?;
     let members = node.shared.consensus.members();
@@ -44,10 +44,10 @@ async fn step(node: &Node) -> Result<()> {
     let mut last_refusal = Ok(());
     for step in rules::next_steps(&members, &records, &matched, last_index) {
         if let Step::Add(id, _) = step
-            && let Some(found) = records.get(&id).filter(|found| found.record.is_announced())
+            && let Some(stored) = records.get(&id).filter(|stored| stored.record.is_announced())
         {
             if started.contains(&id) {
-                match node.admit_announced(id, &found.record).await {
+                match node.admit_announced(id, &stored.record).await {
                     Ok(()) => return Ok(()),
                     refused => last_refusal = refused,
                 }

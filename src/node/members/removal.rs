@@ -13,9 +13,9 @@ use meshstore_raft::{
 use super::rules;
 use crate::{Node, Shared, identity};
 
-/// How often a node that hears of no leader asks whether it was removed. A removed node is not notified.
+/// How often a node without contact with a leader asks whether it was removed. A removed node is not notified.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a node hears of no leader, or as the leader of no quorum, before it asks, in milliseconds.
+/// How long a follower has no contact with a leader, or a leader with a quorum, before it asks, in milliseconds.
 pub(crate) const SILENCE_MS: u64 = 2_000;
 
 /// Stops this node if it was removed. `addresses`: more addresses at which nodes may be found, besides those of the members.

@@ -53,14 +53,14 @@ pub(super) fn check_removal(node: NodeId, members: &Members, record: Option<&Rec
     Ok(())
 }
 
-/// What there is to do for a node that is to become a member.
+/// How far a node's admission has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AdmissionState {
     /// It is to be added.
     New,
     /// Its addition was begun, and has to be completed.
     InProgress,
-    /// Nothing: it is a member.
+    /// It is a member already.
     Member,
 }
 
@@ -71,7 +71,7 @@ pub(super) fn admit(newcomer: &Newcomer, members: &Members, records: &Records) -
         return Err(Error::invalid("node_id", "0", "must be at least 1"));
     }
     let present = members.all.get(node);
-    let record = records.get(node).map(|found| &found.record);
+    let record = records.get(node).map(|stored| &stored.record);
     if let Some(Record { target: Target::Removed, .. }) = record {
         return Err(Error::Refused(format!("node {node} was removed, and its id is retired: {}", new_node_advice())));
     }
@@ -99,8 +99,9 @@ pub(super) fn admit(newcomer: &Newcomer, members: &Members, records: &Records) -
 
 /// Checks that no other node has one of these addresses. Errors: `Refused`.
 pub(super) fn check_addresses(node: NodeId, requested: &Member, members: &Members, records: &Records) -> Result<()> {
-    let pending = records.iter().filter(|(_, found)| found.record.target != Target::Removed);
-    let pending = pending.map(|(id, found)| (id, &found.record.member)).filter(|(id, _)| !members.all.contains_key(id));
+    let pending = records.iter().filter(|(_, stored)| stored.record.target != Target::Removed);
+    let pending =
+        pending.map(|(id, stored)| (id, &stored.record.member)).filter(|(id, _)| !members.all.contains_key(id));
     for (other, member) in members.all.iter().chain(pending).filter(|(other, _)| **other != node) {
         let taken = [&member.peer_address, &member.client_address];
         if let Some(address) = [&requested.peer_address, &requested.client_address]
@@ -149,9 +150,9 @@ pub(super) fn next_steps(
     if members.joint {
         return vec![Step::LeaveJoint];
     }
-    let step = |(node, found): (&NodeId, &super::record::VersionedRecord)| {
+    let step = |(node, stored): (&NodeId, &super::record::VersionedRecord)| {
         let node = *node;
-        let record = &found.record;
+        let record = &stored.record;
         let member = members.all.get(&node);
         let voter = members.voters.contains(&node);
         match record.target {
@@ -207,11 +208,11 @@ mod tests {
     }
 
     fn records(targets: &[(NodeId, Target)]) -> Records {
-        let found = |(node, target): &(NodeId, Target)| {
+        let stored = |(node, target): &(NodeId, Target)| {
             let record = Record { cluster: 1, member: member(*node), target: *target, request: 0, by: String::new() };
             (*node, VersionedRecord { record, revision: 1, at_ms: 1 })
         };
-        targets.iter().map(found).collect()
+        targets.iter().map(stored).collect()
     }
 
     fn ids(ids: &[NodeId]) -> BTreeSet<NodeId> {
@@ -235,7 +236,7 @@ mod tests {
     fn the_last_voter_and_unknown_or_removed_nodes_cannot_be_removed() {
         let check = |node, members: &Members, target: Option<Target>| {
             let record = target.and_then(|target| records(&[(node, target)]).remove(&node));
-            check_removal(node, members, record.map(|found| found.record).as_ref())
+            check_removal(node, members, record.map(|stored| stored.record).as_ref())
         };
         let one = members(&[1], &[2]);
         assert!(check(1, &one, None).unwrap_err().to_string().contains("the last voter"));

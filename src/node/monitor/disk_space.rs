@@ -37,7 +37,7 @@ use crate::{Node, Shared, write::urgency::Urgency};
 
 /// How often free space is measured. File systems send no notice when they fill up.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
-/// The same on a tight disk, on which writes could use up the reserve within a second.
+/// The interval on a nearly full (*tight*) disk, on which writes could use up the reserve within a second.
 const TIGHT_MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 /// A disk with fewer spare bytes is tight.
 const TIGHT_SPARE_BYTES: u64 = 1 << 30;
@@ -77,15 +77,15 @@ pub(crate) struct DiskLayout {
 }
 
 impl DiskLayout {
-    /// Measures free and needed bytes, on the file system with the least to spare. `data` is the bytes that a compaction
+    /// Measures free and needed bytes, on the file system with the least to spare. `compaction_bytes` is the bytes that a compaction
     /// would write.
-    fn measure(&self, disk: &dyn Disk, data: u64) -> std::io::Result<(u64, u64)> {
+    fn measure(&self, disk: &dyn Disk, compaction_bytes: u64) -> std::io::Result<(u64, u64)> {
         let free = |path: &Path| disk.available_bytes(path);
         let log = self.log_required_bytes();
         if disk.same_file_system(&self.storage, &self.log)? {
-            return Ok((free(&self.storage)?, log.saturating_add(data)));
+            return Ok((free(&self.storage)?, log.saturating_add(compaction_bytes)));
         }
-        let storage = (free(&self.storage)?, data.saturating_add(self.reserve_bytes));
+        let storage = (free(&self.storage)?, compaction_bytes.saturating_add(self.reserve_bytes));
         let log = (free(&self.log)?, log);
         let spare = |(free, needed): (u64, u64)| i128::from(free) - i128::from(needed);
         Ok(if spare(log) < spare(storage) { log } else { storage })
@@ -116,12 +116,13 @@ impl DiskLayout {
     /// The level of a disk that was at level `before`. With hysteresis, or else the level would flap
     /// with every segment of the log.
     fn level(&self, before: Level, free: u64, needed: u64) -> Level {
-        let full = self.reserve_bytes / 2;
-        let full = if before == Level::Full { full.saturating_add(self.reserve_bytes / 4) } else { full };
-        let short = if before >= Level::Short { needed.saturating_add(self.segment_bytes) } else { needed };
+        let full_below = self.reserve_bytes / 2;
+        let full_below =
+            if before == Level::Full { full_below.saturating_add(self.reserve_bytes / 4) } else { full_below };
+        let short_below = if before >= Level::Short { needed.saturating_add(self.segment_bytes) } else { needed };
         match free {
-            free if free < full => Level::Full,
-            free if free < short => Level::Short,
+            free if free < full_below => Level::Full,
+            free if free < short_below => Level::Short,
             _ => Level::Ample,
         }
     }
@@ -139,12 +140,12 @@ pub(crate) fn refill(reserve: &Reserve) {
 pub(crate) fn measure(shared: &Shared) {
     refill(&shared.disk_layout.reserve);
     let store = shared.machine.store();
-    let data = store.compaction_bytes().saturating_sub(store.status().compacting_bytes);
+    let compaction_bytes = store.compaction_bytes().saturating_sub(store.status().compacting_bytes);
     let space = shared.network.space();
     let layout = &shared.disk_layout;
     store.leave_free(layout.store_required_bytes(&*shared.environment.disk));
     let before = space.level();
-    let (free, needed) = match layout.measure(&*shared.environment.disk, data) {
+    let (free, needed) = match layout.measure(&*shared.environment.disk, compaction_bytes) {
         Ok(measured) => measured,
         // The last measurement stays. A broken disk is detected by the next write.
         Err(error) => {
@@ -226,7 +227,7 @@ fn log_level_changes(known: &mut BTreeMap<NodeId, Level>, others: &BTreeMap<Node
     }
 }
 
-/// Why writes that grow the data are refused because of the other nodes: the voters that are known to have space are no
+/// Why writes that grow the data are refused because of the other nodes: the voters that are known to have space do not form a
 /// quorum, and at least one is short of space (not just down).
 fn quorum_refusal(
     status: &RaftStatus,
@@ -291,8 +292,8 @@ impl Shared {
         }
     }
 
-    /// Whether there is space for a proposal. Errors: `ResourceExhausted`, with who is short of what; `Unavailable` if a node
-    /// with space is about to lead.
+    /// Whether there is space for a proposal. Errors: `ResourceExhausted`, naming the nodes that are short of space;
+    /// `Unavailable` if a node with space is about to lead.
     pub(crate) fn check_disk_space(&self, proposal: &Proposal) -> Result<()> {
         let full = self.network.space().level() == Level::Full;
         let needs_space = match &proposal.action {

@@ -30,17 +30,17 @@ use meshstore_raft::{
 
 use crate::{INTERNAL_TIMEOUT, Shared, jobs::wakeups::Wakeups};
 
-/// How often voters are polled that have not applied the index yet.
+/// How often to poll the voters that have not applied the index yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time limit of a request for a state hash.
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
-/// The file that marks the storage of a replica that has diverged. It says why.
+/// The file that marks the storage of a replica that has diverged. It contains the reason.
 pub(crate) const MARK: &str = "DIVERGED";
 
 /// What this node knows of replicas that differ.
 #[derive(Default)]
 pub(crate) struct Divergence {
-    /// On the leader: that the replicas differ, and no majority agrees.
+    /// On the leader: set if the replicas differ and no majority agrees.
     alarm: Mutex<Option<String>>,
     /// On the leader: the nodes that agreed with the majority the last time.
     agreeing: Mutex<Vec<NodeId>>,

@@ -38,7 +38,7 @@ impl Shared {
     }
 }
 
-/// What went wrong, without the message, which may quote data.
+/// The kind of failure, without the message, which may quote data.
 fn kind(error: &meshstore_api::Error) -> &'static str {
     if error.may_have_applied() { "the outcome is unknown" } else { "not applied" }
 }

@@ -46,7 +46,7 @@ impl QuorumCheck {
         let applied = self.progress.borrow().position;
         let votes_for_itself =
             self.log.vote().is_some_and(|vote| (vote.term, vote.node) == (term, self.peers.identity().node()));
-        // With an entry of its own term, everything is applied that earlier leaders have committed.
+        // Once an entry of its own term is applied, so is everything that earlier leaders have committed.
         if applied.term < term || !votes_for_itself || self.is_backing_off() {
             return None;
         }

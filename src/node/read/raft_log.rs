@@ -19,10 +19,10 @@ use crate::{Node, Request, read, write::proposer::Receipt};
 const SEARCH_BATCH: u64 = 256;
 
 impl Node {
-    /// A part of this node's Raft log: up to `limit` committed entries of the indexes that are asked for, fewer if they get
+    /// A part of this node's Raft log: up to `limit` committed entries in the requested index range, fewer if they get
     /// large.
     ///
-    /// Errors: `NotFound` if only one is asked for and it is not there.
+    /// Errors: `NotFound` if a single index is requested and the log does not have it.
     pub async fn read_log(&self, indexes: Indexes, limit: usize) -> Result<RaftPart> {
         let log = self.shared.log.clone();
         let committed_index = self.shared.machine.progress().borrow().position.index;

@@ -13,7 +13,7 @@ use crate::{
     backup::{BackupFile, Contents},
 };
 
-/// How many pairs are read at once.
+/// How many key-value pairs are read at once.
 const PAGE_PAIRS: usize = 1_000;
 
 /// Restores a backup into a directory that is created for it and removed afterwards. Needs as much space as a node with this
@@ -58,15 +58,15 @@ fn verify(store: &Store, revision: u64, meta: &[u8]) -> Result<u64, Fault> {
     let view = store.view(revision).map_err(to_fault)?;
     let audit = Accounts.begin(meta)?;
     let mut pairs = 0;
-    let mut next = Vec::new();
+    let mut next_key = Vec::new();
     loop {
-        let found = view.range(&next, None, PAGE_PAIRS).map_err(to_fault)?;
-        let Some((last, _)) = found.last() else { break };
-        next = successor(last);
-        for (key, value) in &found {
+        let page = view.range(&next_key, None, PAGE_PAIRS).map_err(to_fault)?;
+        let Some((last, _)) = page.last() else { break };
+        next_key = successor(last);
+        for (key, value) in &page {
             audit.count(key, value)?;
         }
-        pairs += found.len() as u64;
+        pairs += page.len() as u64;
     }
     let differs = |difference| {
         Fault::damage(format!("the restored data does not match its recorded counts and hashes: {difference}"))

@@ -2,7 +2,7 @@
 //!
 //! Watchers with the same [`Interest`] share a *slot*. A changed key finds its slots in a few lookups, however many there are and
 //! however many watchers each has. A slot lists its *hits*, so its watchers go from one to the next without looking at other
-//! groups, and stay covered while the ring drops changes that are none of their concern.
+//! groups, and stay covered while the ring drops changes that do not concern them.
 //!
 //! Invariant: a slot has a hit for each group after its `complete_after` that concerns it. About earlier revisions it knows
 //! nothing, and the ring is searched by scope instead.
@@ -19,10 +19,10 @@ use meshstore_core::{Change, Interest};
 
 use super::Group;
 
-/// The most hits that are kept. The ring bounds them too, unless many nested prefixes are watched.
+/// Maximum number of hits that are kept. The ring bounds them too, unless many nested prefixes are watched.
 const MAX_HITS: usize = 1 << 18;
 
-/// The number of a slot. Numbers are not used again.
+/// The id of a slot. Ids are never reused.
 pub(super) type SlotId = u64;
 
 /// What the slots of a watcher know about the time after a revision.
@@ -60,9 +60,9 @@ pub(super) struct KeyIndex {
 impl KeyIndex {
     /// Adds a watcher to the slot of an interest. `newest`: the revision up to which groups have been added.
     pub(super) fn acquire(&mut self, interest: &Interest, newest: u64) -> SlotId {
-        let unused = self.last_id + 1;
+        let next_id = self.last_id + 1;
         let (table, bytes) = self.table_of(interest);
-        let id = *table.entry(bytes).or_insert(unused);
+        let id = *table.entry(bytes).or_insert(next_id);
         self.last_id = self.last_id.max(id);
         let new = || Slot { interest: interest.clone(), watchers: 0, complete_after: newest, hits: VecDeque::new() };
         self.slots.entry(id).or_insert_with(new).watchers += 1;
@@ -99,11 +99,12 @@ impl KeyIndex {
         }
         // The keys of a large commit are on disk, so it counts as a hit for all watchers of its scopes.
         let large_scopes: BTreeSet<&ScopeId> = group.large_commits().iter().flat_map(|large| large.scopes()).collect();
-        let mut near_large = Vec::new();
+        let mut large_commit_hits = Vec::new();
         if !large_scopes.is_empty() {
             let ids = keys.values().chain(prefixes.values()).chain(entries.values()).copied();
-            let is_near = |id: &SlotId| slots.get(id).is_some_and(|slot| large_scopes.contains(&slot.interest.scope()));
-            near_large.extend(ids.filter(is_near));
+            let is_in_large_scope =
+                |id: &SlotId| slots.get(id).is_some_and(|slot| large_scopes.contains(&slot.interest.scope()));
+            large_commit_hits.extend(ids.filter(is_in_large_scope));
         }
         let mut hit = |id: SlotId| {
             if let Some(slot) = slots.get_mut(&id).filter(|slot| slot.hits.back() != Some(&revision)) {
@@ -112,7 +113,7 @@ impl KeyIndex {
                 touched.insert(id);
             }
         };
-        near_large.into_iter().for_each(&mut hit);
+        large_commit_hits.into_iter().for_each(&mut hit);
         for change in commits.iter().flat_map(|commit| &commit.changes) {
             match change {
                 Change::ScopeDropped { scope } => visit_prefixes(prefixes, &scope.prefix(), &mut hit),

@@ -16,18 +16,18 @@ use tokio::{sync::Notify, time::Instant};
 
 use super::lock;
 
-/// For how long a survey of the claims of a queue is relied on.
+/// How long a survey (a scan of a queue's claims) stays valid.
 const SURVEY_LIFETIME: Duration = Duration::from_millis(500);
-/// For how long a queue is remembered after its last consumer.
-const MEMORY: Duration = Duration::from_secs(60);
+/// How long an idle queue is retained after its last consumer.
+const IDLE_RETENTION: Duration = Duration::from_secs(60);
 /// With more queues than this, none is remembered without consumers.
 const MAX_IDLE_QUEUES: usize = 10_000;
-/// The most cancelled calls that a queue remembers.
+/// Maximum number of cancelled calls that a queue remembers.
 const MAX_CANCELLED: usize = 1_024;
-/// For how long a consumer may be between two calls.
+/// The longest expected gap between two calls of a consumer.
 const CALL_GAP: Duration = Duration::from_secs(1);
-/// For how long consumers may look for a new leader.
-const FAILOVER: Duration = Duration::from_secs(4);
+/// How long consumers may take to find a new leader.
+const FAILOVER_GRACE: Duration = Duration::from_secs(4);
 /// The time constant of rates.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 
@@ -149,7 +149,7 @@ impl Consumers {
         self.is_turn_of_delayed = !self.is_turn_of_delayed;
     }
 
-    /// The statistics, to change them.
+    /// The statistics, for updating.
     #[doc(hidden)]
     pub fn activity(&mut self) -> &mut Activity {
         self.activity.updated_at = Some(Instant::now());
@@ -195,7 +195,7 @@ impl Queues {
     #[doc(hidden)]
     pub fn expects_consumer(&self, queue: &Queue) -> bool {
         let was_active = queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < CALL_GAP);
-        was_active || lock(&self.took_over_at).is_some_and(|at| at.elapsed() < FAILOVER)
+        was_active || lock(&self.took_over_at).is_some_and(|at| at.elapsed() < FAILOVER_GRACE)
     }
 
     /// Notes that this node has become the leader.
@@ -250,7 +250,8 @@ impl Queues {
     pub(crate) fn drop_unused(&self) {
         let mut by_name = lock(&self.by_name);
         let keeps_idle = by_name.len() <= MAX_IDLE_QUEUES;
-        let is_recent = |queue: &Queue| queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < MEMORY);
+        let is_recent =
+            |queue: &Queue| queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < IDLE_RETENTION);
         by_name.retain(|_, queue| Arc::strong_count(queue) > 1 || (keeps_idle && is_recent(queue)));
     }
 }

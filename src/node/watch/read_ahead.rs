@@ -44,7 +44,7 @@ impl Reservation {
         if self.bytes > 0 { COMMITS_BYTES } else { MIN_READ_BYTES }
     }
 
-    /// Gives back what exceeds `bytes`.
+    /// Releases what exceeds `bytes`.
     pub(super) fn shrink_to(&mut self, bytes: usize) {
         let unused = self.bytes.saturating_sub(bytes);
         self.bytes -= unused;

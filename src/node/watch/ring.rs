@@ -47,7 +47,7 @@ const WATCHABLE: [Keyspace; 17] = [
 const CHANGE_BYTES: usize = 512;
 /// The memory that a group takes besides its changes, in bytes.
 const GROUP_BYTES: usize = 256;
-/// The most scopes of which the last change is remembered.
+/// Maximum number of scopes whose last change is remembered.
 const MAX_SCOPES: usize = 1 << 16;
 /// An epoch without a record has jumped by 2^32 revisions from its backup or survivor. The old cluster may have written
 /// up to 2^28 revisions after that, so revisions of the old epoch are at least this far behind.
@@ -112,7 +112,7 @@ impl Group {
                 }
                 retained
             });
-            // Their capacity is that for all changes of the entry.
+            // The vector was allocated for all changes of the entry.
             commit.changes.shrink_to_fit();
             !commit.changes.is_empty() || large.is_some()
         });
@@ -121,7 +121,7 @@ impl Group {
         (!commits.is_empty()).then_some(Self { commits, large_commits, scopes, bytes, _reservation: None })
     }
 
-    /// Keeps as much of a reservation as the group takes.
+    /// Attaches a memory reservation, shrunk to the size of the group.
     pub(super) fn holding(self, mut reservation: Reservation) -> Self {
         reservation.shrink_to(self.bytes);
         Self { _reservation: Some(reservation), ..self }
@@ -225,7 +225,7 @@ impl Ring {
         }
         if self.scopes.len() > MAX_SCOPES {
             self.complete_after = self.evicted;
-            self.scopes.retain(|_, known| known.newest > self.evicted);
+            self.scopes.retain(|_, revisions| revisions.newest > self.evicted);
         }
     }
 
@@ -266,7 +266,7 @@ impl Ring {
 
     /// The oldest revision since which all changes of these scopes are kept.
     pub(super) fn oldest(&self, scopes: &[ScopeId]) -> u64 {
-        let evicted = scopes.iter().filter_map(|scope| self.scopes.get(scope)).map(|known| known.evicted);
+        let evicted = scopes.iter().filter_map(|scope| self.scopes.get(scope)).map(|revisions| revisions.evicted);
         evicted.fold(self.complete_after.max(self.epoch_start), u64::max)
     }
 
@@ -306,7 +306,7 @@ impl Ring {
         if after < self.oldest(scopes) || self.is_of_another_epoch(after) {
             return None;
         }
-        let changed = |scope: &ScopeId| self.scopes.get(scope).is_some_and(|known| known.newest > after);
+        let changed = |scope: &ScopeId| self.scopes.get(scope).is_some_and(|revisions| revisions.newest > after);
         if !scopes.iter().any(changed) && self.complete_after <= after {
             return Some(NextChanges { group: None, until: after.max(self.newest), newest: true });
         }

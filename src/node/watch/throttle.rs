@@ -1,7 +1,7 @@
 //! Limits how often the watchers of a key or prefix (a *slot*) are woken, if there are many of them.
 //!
 //! Waking a watcher and sending to it costs about the same for one change as for a hundred. So when many watchers of a slot
-//! were woken, further changes of that slot gather for a time that grows with their number. A change after a quiet time is
+//! were woken, further changes of that slot are batched for a time that grows with their number. A change after a quiet time is
 //! delivered at once.
 
 use std::{
@@ -33,7 +33,7 @@ impl Throttle {
         self.changed.iter().filter_map(|slot| self.until.get(slot)).min().copied()
     }
 
-    /// Adds slots that have changed, and calls `wake` for all that are due. It returns how many watchers it has woken.
+    /// Adds slots that have changed, and calls `wake` for all that are due. `wake` returns how many watchers it has woken.
     pub(super) fn wake(&mut self, changed: BTreeSet<SlotId>, mut wake: impl FnMut(SlotId) -> usize) {
         let now = Instant::now();
         self.until.retain(|_, until| *until > now);

@@ -6,12 +6,12 @@ use std::sync::{Mutex, PoisonError};
 /// The random bits of an id: as many as fit, without the highest, so that counting up never overflows.
 const RANDOM_MASK: u128 = (1 << 79) - 1;
 
-/// The time and the number of the last id.
+/// Generates ids. Holds the timestamp and the counter of the last one.
 #[derive(Default)]
 pub struct IdGenerator(Mutex<(u64, u128)>);
 
 impl IdGenerator {
-    /// The next id, from the time of day and random bits. If the clock goes back, the last time is used until the clock has
+    /// The next id, from the wall clock and random bits. If the clock goes back, the last time is used until the clock has
     /// passed it.
     pub fn next(&self, wall_ms: u64, random: u128) -> (u64, u128) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);

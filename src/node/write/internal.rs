@@ -17,7 +17,7 @@ use crate::{INTERNAL_TIMEOUT, Node, Request};
 impl Node {
     /// Asks the leader to propose a transaction for this node.
     ///
-    /// Errors: `Refused` or `InvalidArgument`, if it will never be applied. After any other it may have been.
+    /// Errors: `Refused` or `InvalidArgument`, if it will never be applied. After any other error it may have been.
     pub async fn propose_at_leader(&self, transaction: Transaction, deadline: Instant) -> Result<()> {
         match self.leadership() {
             Leadership::Me { .. } => self.propose_for_node(transaction, deadline).await,

@@ -19,8 +19,8 @@ use std::{
 use meshstore_platform::Clock;
 use meshstore_raft::state_machine::Progress;
 
-/// A renewal holds the clock only if its lease has this long to live, in milliseconds. So the clock advances at least that far for
-/// each write, however many leases are renewed at their last moment.
+/// A renewal holds the clock only if its lease has more than this left to live, in milliseconds. So the clock advances at least
+/// that far for each write, however many leases are renewed at their last moment.
 const HOLD_MARGIN_MS: u64 = 100;
 
 /// The log clock of this node, while it leads.
@@ -74,7 +74,7 @@ impl Drop for Hold {
 }
 
 impl LogClock {
-    /// `longest_election`: for how long a leader may go unheard before another can be elected.
+    /// `longest_election`: how long followers may be without contact with a leader before another can be elected.
     pub(crate) fn new(longest_election: Duration) -> Self {
         Self { reading: Mutex::default(), max_step: longest_election }
     }

@@ -1,4 +1,4 @@
-//! Urgent proposals: those without which live processes would be taken for dead, or dead links for alive.
+//! Urgent proposals: those without which live processes would be considered dead, or dead links alive.
 //!
 //! They go ahead of the others, and are accepted whenever deletions are. What they can add to the data is bounded by the number of
 //! leases, sessions and mesh nodes.

@@ -28,13 +28,13 @@ use super::{
 
 /// The directory of the archives, in the backup location.
 const DIRECTORY: &str = "archive";
-/// The ending of their files.
+/// The extension of their files.
 const EXTENSION: &str = ".jsonl.zst";
 /// The compression level, as for backups: they are written once and seldom read.
 const LEVEL: i32 = 3;
 /// Maximum bytes of documents that are read from one file. No file has more.
 const DOCUMENTS_BYTES: u64 = 1 << 30;
-/// The most archives in one list.
+/// Maximum number of archives in one listing.
 const MAX_LISTED: usize = 1_000;
 
 /// Where a node keeps archives. Cheap to clone.
@@ -60,7 +60,7 @@ impl Series<'_> {
     }
 }
 
-/// Reads the name of an archive, `ULID-DOCUMENTS`; `None` if it is none.
+/// Reads the name of an archive, `ULID-DOCUMENTS`; `None` if it is not such a name.
 fn parse(name: &str) -> Option<Archive> {
     let (id, documents) = name.split_once('-')?;
     let documents = Some(documents).filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()?;
@@ -121,11 +121,11 @@ impl Archives {
         let files = async { self.open()?.list_below(&[directory, cluster, collection]).await };
         let files = files.await.map_err(|fault| unavailable(&fault))?;
         let archive = |(file, bytes): (String, u64)| Some(Archive { bytes, ..parse(file.strip_suffix(EXTENSION)?)? });
-        let mut found: Vec<Archive> =
+        let mut archives: Vec<Archive> =
             files.into_iter().filter_map(archive).filter(|one| one.name.as_str() > after).collect();
-        found.sort();
-        found.truncate(MAX_LISTED);
-        Ok(found)
+        archives.sort();
+        archives.truncate(MAX_LISTED);
+        Ok(archives)
     }
 
     /// Up to `max_bytes` bytes of an archive's file, from `offset` on, and the file's length; `None` if there is no such archive.

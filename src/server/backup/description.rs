@@ -7,9 +7,9 @@ use meshstore_node::backup::Contents;
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, format_description::BorrowedFormatItem, macros::format_description};
 
-/// The ending of a backup's data file.
+/// The extension of a backup's data file.
 pub(super) const DATA_EXTENSION: &str = ".backup";
-/// The ending of its description.
+/// The extension of its description.
 pub(super) const DESCRIPTION_EXTENSION: &str = ".json";
 /// The format that this binary writes, and the newest that it reads.
 const FORMAT: u32 = 1;
@@ -54,7 +54,7 @@ impl Name {
 impl FromStr for Name {
     type Err = Fault;
 
-    /// Parses a name, with or without the ending of a file. No valid name leads out of a directory.
+    /// Parses a name, with or without a file extension. No valid name allows path traversal.
     fn from_str(text: &str) -> Result<Self, Fault> {
         let text = text.strip_suffix(DATA_EXTENSION).or(text.strip_suffix(DESCRIPTION_EXTENSION)).unwrap_or(text);
         let parts = || {
@@ -87,7 +87,7 @@ impl fmt::Display for Name {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     format: u32,
-    /// The cluster that it is of, in hex digits.
+    /// The id of its cluster, in hex digits.
     pub cluster_id: String,
     /// Its revision.
     pub revision: u64,
@@ -97,7 +97,7 @@ pub struct Description {
     pub state_hash: String,
     /// How many records are in it.
     pub records: u64,
-    /// How long its file is.
+    /// The size of its file.
     pub bytes: u64,
     /// The hash of the file (XXH3, 128 bits), in hex digits.
     pub file_hash: String,

@@ -129,9 +129,9 @@ impl Location {
 
     /// The complete backups, and those of which only the data file is there: they are being written, or were interrupted.
     pub async fn look(&self) -> Result<(Vec<Name>, Vec<Name>), Fault> {
-        let found = self.file_names().await?;
+        let file_names = self.file_names().await?;
         let names = |extension: &str| {
-            let names = found.iter().filter_map(|file| file.strip_suffix(extension));
+            let names = file_names.iter().filter_map(|file| file.strip_suffix(extension));
             let mut names: Vec<Name> = names.filter_map(|name| name.parse().ok()).collect();
             names.sort();
             names
@@ -148,9 +148,9 @@ impl Location {
         Ok(found.objects.iter().filter_map(|object| object.location.filename()).map(Into::into).collect())
     }
 
-    /// The paths of the backups, complete or not, that may have the data of a cluster from before the revision `before`, or from any.
-    /// Among them are those whose names do not tell, and, if the cluster was restored or recovered, those of any other cluster: it
-    /// does not know which one it comes from.
+    /// The paths of the backups, complete or not, that may hold a cluster's data from before the revision `before` (`None`: from
+    /// any revision). This includes files whose names cannot be parsed and, if the cluster was restored or recovered, the backups
+    /// of all other clusters, since it does not know which one it descends from.
     pub async fn backups_before(
         &self,
         cluster_id: &str,
@@ -271,7 +271,7 @@ impl Location {
     }
 }
 
-/// A multipart upload. It exists only when it is finished. If it is dropped before, its parts are
+/// A multipart upload. The object exists only once it is finished. If it is dropped before that, its parts are
 /// removed.
 pub(super) struct Upload {
     location: Location,

@@ -49,7 +49,8 @@ pub fn expendable(names: &[Name], keep: Keep) -> Vec<Name> {
     expendable
 }
 
-/// As [`expendable`], but a backup that is dated after `now_ms` makes none expendable that is not. Its clock may have been ahead.
+/// As [`expendable`], but backups dated after `now_ms` are pruned separately and never displace earlier ones. The clock that
+/// dated them may have been ahead.
 pub fn expendable_at(names: &[Name], keep: Keep, now_ms: u64) -> Vec<Name> {
     let is_past = |name: &Name| name.made_at_ms() <= now_ms.saturating_add(CLOCK_TOLERANCE_MS);
     let (past, future): (Vec<Name>, Vec<Name>) = names.iter().cloned().partition(is_past);

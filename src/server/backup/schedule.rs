@@ -48,19 +48,19 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a claim is renewed, and how long it is relied on without a renewal: soon afterwards others may have it.
 const RENEW_INTERVAL: Duration = Duration::from_millis(CLAIM_MS / 6);
 const CLAIM_VALIDITY: Duration = Duration::from_millis(CLAIM_MS / 2);
-/// A backup that is not complete after this time never will be.
-const UNFINISHED_MS: u64 = 86_400_000;
+/// An unfinished backup older than this is considered abandoned.
+const ABANDONED_AFTER_MS: u64 = 86_400_000;
 /// Prefix of the directories in the data directory used for test restores.
 const TRIAL_PREFIX: &str = "backup-trial-";
 /// A test restore needs at most this many times the size of the records.
 const TRIAL_SPACE_FACTOR: u64 = 3;
 
-/// What is known of the backups that were made. Before every member can read these records, the state has none; then the
-/// leader remembers here why the first backup waits.
+/// The in-memory status of scheduled backups. The state has no ledger until every member can read one; until then the leader
+/// records here why the first backup is blocked.
 #[derive(Clone, Default)]
 pub struct Backups {
     blocked_ledger: Arc<Mutex<Option<Ledger>>>,
-    /// Weak, so that it ends with the backup, however that ends.
+    /// Weak, so that it is cleared when the backup finishes, fails or is cancelled.
     running: Arc<Mutex<Weak<Progress>>>,
 }
 
@@ -75,14 +75,14 @@ struct Progress {
 impl Backups {
     /// The ledger in the newest state here; `None` if no backups are to be made, or it cannot be read now.
     pub fn ledger(&self, node: &Node) -> Option<Ledger> {
-        let written = Ledger::read(&node.local_view().ok()?).ok()?;
+        let stored = Ledger::read(&node.local_view().ok()?).ok()?;
         let while_blocked = || self.blocked_ledger.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let during_first_backup = |progress: Arc<Progress>| Ledger {
             every_ms: progress.every_ms,
             since_ms: progress.at_ms,
             ..Ledger::default()
         };
-        written.or_else(while_blocked).or_else(|| self.progress().map(during_first_backup))
+        stored.or_else(while_blocked).or_else(|| self.progress().map(during_first_backup))
     }
 
     /// The backup that this node is making now.
@@ -96,7 +96,7 @@ impl Backups {
         self.running.lock().unwrap_or_else(PoisonError::into_inner).upgrade()
     }
 
-    /// Notes what keeps the first backup from being made. Returns whether that is new.
+    /// Records why the first backup is blocked. Returns whether the reason has changed.
     fn record_blocker(&self, empty_ledger: Ledger, failed: Failures) -> bool {
         let mut status = self.blocked_ledger.lock().unwrap_or_else(PoisonError::into_inner);
         let before = status.take();
@@ -135,7 +135,7 @@ impl Schedule {
         Ok(Some(Self { environment, config: backup, recipients, key, data_dir, status }))
     }
 
-    /// Does what is due, whenever this node leads.
+    /// Runs the backups and test restores that are due, while this node is the leader.
     pub async fn run(self, node: Node) {
         self.remove_trial_directories();
         loop {
@@ -165,8 +165,8 @@ impl Schedule {
     /// Removes what interrupted test restores left.
     fn remove_trial_directories(&self) {
         let disk = &self.environment.disk;
-        let left = disk.list(&self.data_dir).unwrap_or_default();
-        for name in left.iter().filter(|name| name.starts_with(TRIAL_PREFIX)) {
+        let names = disk.list(&self.data_dir).unwrap_or_default();
+        for name in names.iter().filter(|name| name.starts_with(TRIAL_PREFIX)) {
             if let Err(error) = disk.remove_dir_all(&self.data_dir.join(name)) {
                 tracing::warn!(name, %error, "cannot remove the files of a test restore");
             }
@@ -250,7 +250,8 @@ impl Schedule {
         let (mut complete, mut unfinished) = location.look().await?;
         complete.retain(|name| name.cluster() == newest.cluster());
         unfinished.retain(|name| {
-            name.cluster() == newest.cluster() && name.made_at_ms() + UNFINISHED_MS < newest.made_at_ms().min(now_ms)
+            name.cluster() == newest.cluster()
+                && name.made_at_ms() + ABANDONED_AFTER_MS < newest.made_at_ms().min(now_ms)
         });
         let keep = Keep { daily: self.config.keep_daily, monthly: self.config.keep_monthly };
         for name in expendable_at(&complete, keep, now_ms).into_iter().filter(|name| name != newest).chain(unfinished) {
@@ -266,7 +267,7 @@ impl Schedule {
         let restorable = self.recipients.names().is_empty() || self.key.is_some();
         let result = match self.find(&backup).await {
             Ok(source) if restorable => self.restore(node, source).await,
-            Ok(source) => self.compare(source).await,
+            Ok(source) => self.verify_file(source).await,
             Err(fault) => Err(fault),
         };
         // Only damage means that the backup is bad. Any other error concerns this node or the location.
@@ -317,7 +318,7 @@ impl Schedule {
         .await
     }
 
-    async fn compare(&self, source: BackupSource) -> Result<(), Fault> {
+    async fn verify_file(&self, source: BackupSource) -> Result<(), Fault> {
         let disk = Arc::clone(&self.environment.disk);
         spawn_trial(move || source.compare(&disk, Arc::new(|_, _| {}))).await
     }
@@ -338,7 +339,7 @@ async fn propose(node: &Node, write: Write) -> Result<Option<u64>> {
     }
 }
 
-/// Renews a claim as long as this is polled. Returns why it is lost.
+/// Renews a claim as long as this is polled. Returns the error with which the claim was lost.
 async fn renew_claim(node: &Node, token: u64) -> Error {
     let mut renewed_at = Instant::now();
     loop {

@@ -3,7 +3,7 @@
 //! [`listener`] accepts connections. At the client address [`etcd`] takes the calls of etcd's clients, [`web`] translates Connect
 //! and gRPC-Web, [`multiplex`] unpacks many calls from one stream, and [`grpc`] takes the rest. At the HTTP
 //! address [`http`] serves probes and metrics, and passes all else to the [`console`]. Until a new node has found
-//! its cluster, [`waiting`] has the client address.
+//! its cluster, [`waiting`] serves the client address.
 //!
 //! An edge grants nothing: it calls with the credentials of its client, and reserves what it converts from the node's memory budget.
 

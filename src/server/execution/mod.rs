@@ -61,7 +61,7 @@ use tokio::{
 
 use self::{audit::PendingEntry, permissions::Permit};
 
-/// What calls need of a store.
+/// The interface through which calls use a store.
 pub trait Core: Send + Sync {
     /// A view of the local state: the newest that this node has applied, without a ReadIndex round. Errors: `Unavailable`.
     fn at_hand(&self) -> Result<View>;
@@ -243,7 +243,7 @@ impl Core for Node {
 /// The caller of a change, and the conditions that come with the call.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// The principal, as it stands in proposals.
+    /// The principal, as it appears in proposals.
     pub principal: String,
     /// The session, sequence number and attempt of the call, if it is made in a session.
     pub attempt: Option<Attempt>,
@@ -311,7 +311,7 @@ impl Caller {
 pub struct Decision<T> {
     /// The change to propose; `None` if there is nothing to change.
     pub write: Option<Write>,
-    /// What the layer found on the way, for the response.
+    /// What the layer computed while deciding, for the response.
     pub found: T,
 }
 
@@ -416,7 +416,7 @@ struct Change<'c, C> {
     scope_lock: ScopeLock<'c>,
 }
 
-/// Where a change stands with the lock of [`Core::scope_turn`].
+/// A change's state with respect to the lock of [`Core::scope_turn`].
 enum ScopeLock<'c> {
     Unlocked,
     /// Another change held it, so this one waits for it before it decides again.

@@ -1,4 +1,4 @@
-//! Rate limiting: the quota of calls per second that each principal has on one node.
+//! Rate limiting: the quota of requests per second that each principal has on one node.
 //!
 //! This is the generic cell rate algorithm (GCRA), equivalent to a token bucket that holds one second of calls.
 
@@ -7,7 +7,7 @@ use std::{collections::HashMap, time::Duration};
 use meshstore_api::{Error, Result, model::Principal};
 use tokio::time::Instant;
 
-/// With this many principals, those without a backlog are forgotten.
+/// Once this many principals are tracked, those without a backlog are evicted.
 const MAX_CALLERS: usize = 10_000;
 
 /// When each limited caller's next call would be due if its calls were spread evenly.
@@ -15,7 +15,7 @@ const MAX_CALLERS: usize = 10_000;
 pub(super) struct RateLimiter(HashMap<Principal, Instant>);
 
 impl RateLimiter {
-    /// Counts a call of a principal that may make `rate` requests per second. A whole second's calls may come at once. Errors:
+    /// Counts a call of a principal that may make `rate` requests per second. Bursts of up to `rate` calls are allowed. Errors:
     /// `ResourceExhausted`.
     pub(super) fn admit(&mut self, principal: &Principal, rate: u32, now: Instant) -> Result<()> {
         if self.0.len() >= MAX_CALLERS {

@@ -43,7 +43,7 @@ use crate::execution::{
     transactions::{Target, TransactionHost, Transactions},
 };
 
-/// An opened request: who asks, until when, the fence, and the transaction if the call is part of one.
+/// An opened request: the caller, the deadline, the fence, and the transaction if the call is part of one.
 pub(crate) struct Call {
     pub(crate) principal: String,
     pub(crate) deadline: Instant,
@@ -52,7 +52,8 @@ pub(crate) struct Call {
     audit_entry: Option<PendingEntry>,
     /// The permissions that allow the call; `None` if the caller may do everything.
     pub(crate) permit: Option<Permit>,
-    /// The hash of the request, for deduplication: a session tells by it a retry from another call with the same number.
+    /// The hash of the request, for deduplication: a session uses it to tell a retry from a different call with the same sequence
+    /// number.
     pub(crate) request_hash: Option<u64>,
     pub(crate) memory: Memory,
 }
@@ -151,7 +152,7 @@ impl Call {
         Ok(attempt.map(|attempt| Attempt { request: self.request_hash, ..attempt }))
     }
 
-    /// Enters the call's interactive transaction, if it has one. That admits no other call until the result is dropped.
+    /// Enters the call's interactive transaction, if it has one. The transaction admits no other call until the result is dropped.
     pub(crate) async fn enter<'a, H: TransactionHost>(&self, store: &'a H) -> Result<Target<'a, H>> {
         let transaction =
             self.transaction.as_ref().map(|TransactionRef { id, transactions }| (transactions, id.as_str()));
@@ -198,7 +199,7 @@ impl Call {
         self.memory.reserve_by(Part::Response, bytes, self.deadline).await
     }
 
-    /// Makes a change. Returns the revision that contains it.
+    /// Proposes a write. Returns the revision that contains it.
     pub(crate) async fn write(
         self,
         node: &Node,
@@ -220,7 +221,7 @@ impl Call {
         Ok(write_response(node, execution::change(node, self.caller(attempt)?, decide).await?.revision))
     }
 
-    /// Makes a change and returns its result. Only the leader gets an outcome for its proposal, so this node was the leader.
+    /// Proposes a write and returns its result. Only the leader gets an outcome for its proposal, so this node was the leader.
     pub(crate) async fn decide(self, node: &Node, attempt: Option<v1::Attempt>, write: Write) -> Result<WriteResult> {
         let target = self.enter(node).await?;
         // What leases, queues and the owners of messages add to a write depends on the stored state.
@@ -416,7 +417,7 @@ impl Call {
     }
 }
 
-/// Adds to the header whether the page has fewer items than were wanted although more follow.
+/// Adds to the header whether the page has fewer items than were requested although more follow.
 pub(crate) fn page_header(header: v1::ReadHeader, items: usize, limit: u32, next_cursor: &str) -> v1::ReadHeader {
     let page_size = if limit == 0 { limits::PAGE_DEFAULT } else { limit as usize };
     v1::ReadHeader { ended_early: !next_cursor.is_empty() && items < page_size, ..header }

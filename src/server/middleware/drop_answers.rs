@@ -11,7 +11,7 @@ use super::request::Head;
 /// Decides whether the response to a write is lost.
 pub(crate) type DropsAnswer = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// Closes a connection. An extension of its requests, where responses can be dropped.
+/// Closes a connection. Attached to its requests as an extension if this fault can be injected.
 #[derive(Clone, Default)]
 pub(crate) struct HangUp(Arc<Notify>);
 
@@ -29,7 +29,7 @@ pub(super) struct DroppedResponse<'d> {
 }
 
 impl<'d> DroppedResponse<'d> {
-    /// Opening a session is no write here: a client that cannot open one would never get to its write.
+    /// Opening a session does not count as a write here: a client that cannot open one would never get to its write.
     pub(super) fn of(drops_answer: Option<&'d DropsAnswer>, head: &Head) -> Option<Self> {
         let is_due = drops_answer.filter(|_| head.rpc.needs_leader() && head.rpc.may_write())?;
         Some(Self { is_due, hang_up: head.origin.hang_up.clone()? })

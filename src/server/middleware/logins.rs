@@ -10,7 +10,7 @@ use meshstore_domain::policy::users;
 use meshstore_node::Node;
 use meshstore_platform::security::login::{Claims, LoginToken};
 
-/// How many tokens are remembered. Verifying a signature costs more than most calls.
+/// How many verified tokens are cached. Verifying a signature costs more than most calls.
 const MAX_VERIFIED: usize = 10_000;
 
 pub(crate) struct Logins {
@@ -30,12 +30,12 @@ impl Logins {
         Self { node, token_ttl_ms, verified: Mutex::default() }
     }
 
-    /// Whether a cluster without TLS looks at tokens.
+    /// Whether a cluster without TLS checks tokens.
     pub(super) fn are_required(&self) -> Result<bool> {
         users::is_login_required(&self.node.local_view()?)
     }
 
-    /// The user of a token. As in etcd, a stream that `is_open` outlives the token's time. Errors: `Unauthenticated`; `Unavailable`.
+    /// The user of a token. As in etcd, a stream that `is_open` outlives the token's TTL. Errors: `Unauthenticated`; `Unavailable`.
     pub(super) fn authenticate(&self, token: &str, is_open: bool) -> Result<Principal> {
         let invalid = || Error::Unauthenticated("the token is unknown here, or its password was changed".into());
         let Claims { user, issued_at_ms, .. } = self.verify(token)?.ok_or_else(invalid)?;
@@ -48,8 +48,8 @@ impl Logins {
 
     fn verify(&self, text: &str) -> Result<Option<Claims>> {
         let security_revision = self.node.security_revision();
-        if let Some(known) = self.verified().get(text).filter(|known| known.security_revision == security_revision) {
-            return Ok(Some(known.claims.clone()));
+        if let Some(cached) = self.verified().get(text).filter(|cached| cached.security_revision == security_revision) {
+            return Ok(Some(cached.claims.clone()));
         }
         let Some(token) = LoginToken::parse(text) else { return Ok(None) };
         let password = users::find(&self.node.local_view()?, &token.claims.user)?.and_then(|user| user.password);

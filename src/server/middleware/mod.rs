@@ -73,7 +73,7 @@ pub(crate) struct Middleware {
 
 impl Middleware {
     /// Serves a call whose request the edge has already read. The edge must count the response against the limits. The call is admitted
-    /// and its request reserved before this returns, since the future may not be polled for a long time.
+    /// and memory for its request is reserved before this returns, since the future may not be polled for a long time.
     pub(crate) fn call(
         self: &Arc<Self>,
         mut head: Box<Head>,
@@ -160,7 +160,7 @@ impl Middleware {
     fn route(&self, head: Box<Head>, payload: Payload) -> BoxFuture<'_, Result<Reply, Status>> {
         match (&self.forwarder, &payload) {
             (Some(forwarder), Payload::Message(message)) if head.rpc.is_paged && head.transaction.is_none() => {
-                let page = forwarder.keep_page_request(&head, message);
+                let page = forwarder.copy_page_request(&head, message);
                 page.or_from_peers(self.call_or_forward(head, payload)).boxed()
             }
             _ => self.call_or_forward(head, payload),

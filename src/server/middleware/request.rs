@@ -57,7 +57,7 @@ pub(crate) struct Head {
     pub(crate) rpc: &'static Rpc,
     /// The path, if it is not that of `rpc`.
     other_path: Option<String>,
-    /// The headers that have no field here. They may also have those that have one, which then count for nothing.
+    /// The headers that have no field of their own here. Those that have one may also be present, but are ignored.
     pub(crate) headers: HeaderMap,
     pub(crate) timeout: Timeout,
     /// `None` if the caller has sent no valid `traceparent`, until the call is given one.

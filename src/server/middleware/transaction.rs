@@ -1,4 +1,4 @@
-//! Calls that are part of an open transaction. They say so in a header.
+//! Calls that are part of an open transaction. They name it in a header.
 //!
 //! It is a header and not a field of each request, because it is the same for all calls, and because a node that forwards calls
 //! does not decode them. Its name does not begin with `x-meshstore-`, since such headers are removed when a call is forwarded.
@@ -22,7 +22,7 @@ pub(crate) struct TransactionRef {
     pub(super) transactions: Transactions,
 }
 
-/// A write within a transaction, which must learn if it is refused.
+/// A write within a transaction. If it is refused, the transaction must be notified.
 #[derive(Clone)]
 pub(crate) struct TransactionWrite {
     transaction: TransactionRef,

@@ -2,7 +2,7 @@
 //!
 //! Watchers share encoded messages, while tonic encodes each message for each stream. So the handler responds with an empty
 //! stream and with a body of its own ([`Encoded`]), which then becomes the response body ([`with_encoded_body`]). tonic also
-//! keeps a buffer of a stream's largest message for as long as the stream lasts, so other lasting streams go this way, too
+//! keeps a buffer of a stream's largest message for as long as the stream lasts, so other long-lived streams use this, too
 //! ([`encode_separately`]).
 
 use std::{
@@ -26,13 +26,13 @@ use super::{FRAME_BYTES, frame_head};
 /// Messages that are ready are sent together until they have this many bytes, as tonic does it.
 const BATCH_BYTES: usize = 32 << 10;
 
-/// Encodes a message as a stream of gRPC has it: with its length before it. Errors: it is larger than clients accept.
+/// Encodes a message as a length-prefixed gRPC frame. Errors: it is larger than clients accept.
 pub(crate) fn framed(message: &impl Message) -> Result<Bytes> {
     framed_up_to(message, 0, limits::CLIENT_DECODE_BYTES)
 }
 
-/// Like [`framed`], for a message of any size, of which so many more bytes follow.
-pub(crate) fn framed_beginning(message: &impl Message, following_bytes: usize) -> Result<Bytes> {
+/// Like [`framed`], for the first part of a message of any size; `following_bytes` more will follow.
+pub(crate) fn framed_first_part(message: &impl Message, following_bytes: usize) -> Result<Bytes> {
     framed_up_to(message, following_bytes, usize::MAX)
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn encode_separately<A: Message + 'static>(
         return response;
     }
     let messages = std::mem::replace(response.get_mut(), stream::empty().boxed());
-    let encoded = messages.map(|message| Ok(framed_beginning(&message?, 0)?));
+    let encoded = messages.map(|message| Ok(framed_first_part(&message?, 0)?));
     response.extensions_mut().insert(Encoded::new(encoded.boxed()));
     response
 }

@@ -32,7 +32,7 @@ pub(crate) static METHODS: &[Method] = &[
     at_leader(path::GRANT, Access::Of(Write, Surface::Leases)),
     at_leader(path::REVOKE, Access::Of(Write, Surface::Leases)),
     at_leader(path::KEEP_ALIVE, Access::Of(Write, Surface::Leases)),
-    // Only the leader knows the present log time.
+    // Only the leader knows the current log time.
     at_leader(path::TIME_TO_LIVE, Access::Of(Read, Surface::Leases)),
     on_any_node(path::LEASES, Access::Of(Read, Surface::Leases)),
     on_any_node(path::MEMBER_LIST, Access::Known),

@@ -25,7 +25,7 @@ const ENDLESS: [&str; 3] = ["/meshstore.v1.Watch/Watch", MULTIPLEX_PATH, wire::p
 /// Refuses a request of this many bytes if it exceeds the limit of its protocol.
 pub(crate) type SizeCheck = fn(usize) -> Result<(), Status>;
 
-/// A gRPC method. One stands for all methods of the health service, and one for all that are unknown.
+/// A gRPC method. All methods of the health service share one instance, and so do all unknown methods.
 pub(crate) struct Rpc {
     /// Its position in [`Rpc::all`], and in the tables of handlers and metrics.
     pub(crate) index: usize,
@@ -44,7 +44,7 @@ pub(crate) struct Rpc {
     pub(crate) is_paged: bool,
     /// Whether its calls last for as long as the caller wants.
     pub(crate) is_endless: bool,
-    /// Whether its calls keep their callers alive, and so must not wait behind others.
+    /// Whether its calls keep their callers alive (keep-alives, for example), and so must not queue behind other calls.
     pub(crate) is_urgent: bool,
     pub(crate) is_etcd: bool,
 }

@@ -48,7 +48,7 @@ pub(super) struct Policy {
 }
 
 /// The write that a change needs, if any.
-type Decided = Result<Option<meshstore_domain::Write>>;
+type DecisionResult = Result<Option<meshstore_domain::Write>>;
 
 impl Policy {
     pub(super) fn new(node: Arc<Node>) -> Self {
@@ -56,7 +56,7 @@ impl Policy {
     }
 
     /// Makes sure that all nodes can read these rules.
-    async fn require_known(&self, rules: &[Rule], deadline: Instant) -> Result<()> {
+    async fn require_feature_level(&self, rules: &[Rule], deadline: Instant) -> Result<()> {
         if rules.iter().any(|rule| rule.resource.key_range().is_some()) {
             return self.node.require(features::HISTORY, deadline).await;
         }
@@ -78,8 +78,12 @@ impl Policy {
     }
 
     /// Decides and makes a change, after checking that all nodes know policies. A node that does not would let everybody through.
-    async fn change(&self, mut caller: Caller, decide: impl Fn(&View) -> Decided) -> RpcResult<v1::WriteResponse> {
-        // If a login is required, it is for every grant.
+    async fn change(
+        &self,
+        mut caller: Caller,
+        decide: impl Fn(&View) -> DecisionResult,
+    ) -> RpcResult<v1::WriteResponse> {
+        // If logins are required, every grant needs one.
         if let Some(anonymous) = caller.permit.take_if(|permit| !permit.is_known()) {
             let rule = Rule { permission: Permission::Admin, resource: Resource::all(Surface::Policy) };
             caller.permit = Some(anonymous.and(rule, caller.deadline).await?);
@@ -96,7 +100,7 @@ impl Policy {
     }
 }
 
-/// What the audit trail says about a change.
+/// The audit subject of a change.
 fn subject(fields: &serde_json::Value) -> Subject {
     Subject::new("", "", &fields.to_string())
 }
@@ -145,7 +149,7 @@ impl handlers::Policy for Policy {
         let mask = UpdateMask(request.update_mask.clone());
         let request = v1::PutRoleRequest::from(request);
         let role = request.role()?;
-        self.require_known(&role.rules, call.deadline).await?;
+        self.require_feature_level(&role.rules, call.deadline).await?;
         self.change(call.caller(request.attempt)?, |view| policy::edit_role(view, &role, &mask).map(Some)).await
     }
 
@@ -163,7 +167,7 @@ impl handlers::Policy for Policy {
         let (call, v1::GrantPolicyRequest { attempt, to, granted, reason, ttl_ms }) = Call::open(request).await?;
         let granted = parsed("granted", &granted)?;
         if let Granted::Rule(rule) = &granted {
-            self.require_known(std::slice::from_ref(rule), call.deadline).await?;
+            self.require_feature_level(std::slice::from_ref(rule), call.deadline).await?;
         }
         let granted_by = call.principal.clone();
         let grant = PolicyGrant { to, granted, reason, granted_by, granted_at_ms: 0, ttl_ms };

@@ -57,7 +57,7 @@ use crate::{
 pub(super) struct Presence {
     node: Arc<Node>,
     searches: Searches,
-    /// As they were last read.
+    /// Cached from the last read.
     engine_changes: Mutex<Arc<EngineChanges>>,
 }
 
@@ -66,7 +66,7 @@ impl Presence {
         Self { node, searches, engine_changes: Mutex::default() }
     }
 
-    /// The changes as a view shows them. All engines that follow the services share one reading.
+    /// The changes as a view shows them. All engines that follow the services share one cached copy.
     fn engine_changes(&self, view: &View) -> Result<Arc<EngineChanges>> {
         let lock = || self.engine_changes.lock().unwrap_or_else(PoisonError::into_inner);
         let cached = Arc::clone(&lock());
@@ -102,9 +102,10 @@ impl Presence {
         let Executed { done, .. } =
             change_with_result(self.node.as_ref(), caller, DependsOn::View, Keep::FoundAndOperations, decide).await?;
         // A repeated call has the lease of its first attempt, which only the outcome knows.
-        let lost = || execution::result_lost(done.revision, &Error::Unexpected("its outcome is incomplete".into()));
-        let lease = written_keys(done.outcome.as_ref()).find_map(lease::id_of_key).ok_or_else(lost)?;
-        let node_id = written_keys(done.outcome.as_ref()).find_map(presence::node_of_key).ok_or_else(lost)?;
+        let result_lost =
+            || execution::result_lost(done.revision, &Error::Unexpected("its outcome is incomplete".into()));
+        let lease = written_keys(done.outcome.as_ref()).find_map(lease::id_of_key).ok_or_else(result_lost)?;
+        let node_id = written_keys(done.outcome.as_ref()).find_map(presence::node_of_key).ok_or_else(result_lost)?;
         let Fence { lock, token } = fence(&node_id, done.revision);
         Ok(Response::new(v1::JoinPresenceResponse {
             revision: done.revision,
@@ -242,7 +243,7 @@ impl handlers::Presence for Presence {
         let mut watcher = self.node.watches().watcher()?;
         watcher.follow_only([Interest::all_of(engine::SCOPE)]);
         if self.node.last_change(&[engine::SCOPE]) <= after_revision {
-            // Either way the call reads what there is.
+            // Whether woken or timed out, the call reads the current state.
             let _ = timeout_at(wait_deadline_within(call.deadline, wait), watcher.woken()).await;
         }
         let list = |view: &View| self.engine_changes(view)?.services_after(view, &mesh_id, after_revision);

@@ -55,7 +55,7 @@ fn address(name: &OsStr) -> io::Result<SocketAddr> {
     }
 }
 
-/// How often the manager wants a sign of life from this process at least; `None` if it wants none.
+/// The watchdog timeout of this process; `None` if the watchdog is off.
 pub(super) fn watchdog() -> Option<Duration> {
     let limit = positive("WATCHDOG_USEC")?;
     let is_for_this_process =
@@ -63,7 +63,7 @@ pub(super) fn watchdog() -> Option<Duration> {
     is_for_this_process.then(|| Duration::from_micros(limit))
 }
 
-/// The number in a variable. Warns if it has something else.
+/// The positive number in an environment variable. Warns if it holds anything else.
 fn positive(variable: &str) -> Option<u64> {
     let value = env::var_os(variable).filter(|value| !value.is_empty())?;
     let number = value.to_str().and_then(|text| text.parse().ok()).filter(|number| *number > 0);

@@ -1,4 +1,4 @@
-//! Deletes documents whose retention (TTL) is over, and archives them before if that is configured. The leader does this.
+//! Deletes documents whose retention (TTL) is over, and archives them first if that is configured. The leader does this.
 //!
 //! A *pass* goes through a collection in batches. For each batch the archive is written first, and is durable before the
 //! first document is deleted. A document is deleted only if it has not changed since it was archived. So after a crash or a
@@ -8,7 +8,7 @@
 //! Some documents refer to a deleted one, and are deleted with it. Then the deletion is guarded by the last change of their
 //! whole collections: a new document that refers to the deleted one is in no record that could be guarded.
 //!
-//! *Why this is no sweep*: a sweep must not wait for a disk or an object store. *Why there is no index by age*: every write
+//! *Why this is not a sweep*: a sweep must not wait for a disk or an object store. *Why there is no index by age*: every write
 //! would pay for it. Instead the leader remembers which [`stretches`] of a collection have nothing due for a while, and skips
 //! them. It also remembers when the next pass is due: after a hundredth of the retention, a day at most, and later if a pass
 //! takes long, so that this uses only a small part of a CPU.
@@ -58,7 +58,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(86_400);
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// The pause is at least this many times as long as the search for documents took.
 const PAUSE_FACTOR: u32 = 20;
-/// The most documents of a batch, and the size from which on nothing is added to it. A batch is in memory as a whole.
+/// A batch is flushed once it reaches this many documents or bytes. A batch is in memory as a whole.
 const BATCH_DOCUMENTS: usize = 20_000;
 const BATCH_BYTES: usize = 32 << 20;
 /// The name of such a deletion in the audit trail.
@@ -87,7 +87,7 @@ struct CollectionState {
 }
 
 impl DocumentExpiry {
-    /// Does what is due, whenever this node leads.
+    /// Runs the passes that are due, while this node is the leader.
     pub async fn run(self, node: Node) {
         let marks = start_age_marks(&node);
         let mut states = HashMap::new();
@@ -95,7 +95,7 @@ impl DocumentExpiry {
         loop {
             sleep(CHECK_INTERVAL).await;
             let now_ms = node.earliest_wall_ms();
-            // What is known of quiet stretches is void once the time has been set back.
+            // What is known of quiet stretches is invalid once the clock has been set back.
             let is_set_back = now_ms < std::mem::replace(&mut checked_at_ms, now_ms);
             if node.leads().is_none() || now_ms == 0 || is_set_back {
                 states.clear();
@@ -105,7 +105,7 @@ impl DocumentExpiry {
         }
     }
 
-    /// Makes the passes that are due. `states`: by collection.
+    /// Runs the passes that are due. `states`: by collection.
     async fn run_due(
         &self,
         node: &Node,
@@ -230,7 +230,7 @@ impl Pass<'_> {
             } else {
                 loop {
                     let mut part = self.scan_next(after_id, until.clone()).await?;
-                    new_stretches.read(&part, until.as_ref());
+                    new_stretches.push_scanned(&part, until.as_ref());
                     self.bytes += part.due.iter().map(|document| document.bytes).sum::<usize>();
                     self.batch.append(&mut part.due);
                     if self.batch.len() >= BATCH_DOCUMENTS || self.bytes >= BATCH_BYTES {
@@ -301,10 +301,10 @@ impl Pass<'_> {
         due: &[ExpiredDocument],
     ) -> Result<Vec<(String, String)>, PassError> {
         // A document that is deleted in cascade with several others is archived once.
-        let by_key: BTreeMap<_, _> = due.iter().flat_map(|one| &one.going).collect();
+        let by_key: BTreeMap<_, _> = due.iter().flat_map(|document| &document.going).collect();
         let mut documents: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for one in by_key.into_values() {
-            documents.entry(one.collection.clone()).or_default().push(one.json.clone());
+        for document in by_key.into_values() {
+            documents.entry(document.collection.clone()).or_default().push(document.json.clone());
         }
         let (now_ms, random) = self.node.id_parts();
         let written = archives.create(cluster, now_ms, random, documents).await;
@@ -327,7 +327,7 @@ impl Pass<'_> {
                         batch_limit = (batch_limit * 2).min(MAX_BATCH);
                         races = 0;
                     }
-                    // The fewer documents are deleted at once, the less likely is a conflict.
+                    // The fewer documents are deleted at once, the less likely a conflict is.
                     _ if batch_limit > 1 => {
                         batch_limit /= 2;
                         continue;

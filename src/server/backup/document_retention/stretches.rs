@@ -40,8 +40,8 @@ impl Stretches {
         self.0.into_iter()
     }
 
-    /// Adds a part that was read. It ends at `part.behind`, or at `until` if nothing is left before that.
-    pub(super) fn read(&mut self, part: &ScanResult, until: Option<&Bytes>) {
+    /// Adds a scanned part. It ends at `part.behind`, or at `until` if nothing is left before that.
+    pub(super) fn push_scanned(&mut self, part: &ScanResult, until: Option<&Bytes>) {
         let until = part.behind.as_ref().or(until).cloned();
         self.push(Stretch { until, quiet_until_ms: part.quiet_until_ms, documents: part.looked });
     }
@@ -80,10 +80,10 @@ mod tests {
         for (after, scanned, quiet_until_ms) in
             [("b", MAX_SCANNED, 9), ("c", 0, 5), ("d", 10, 7), ("e", MAX_SCANNED - 10, 8), ("f", MAX_SCANNED, 0)]
         {
-            all.read(&part(Some(after), scanned, quiet_until_ms), None);
+            all.push_scanned(&part(Some(after), scanned, quiet_until_ms), None);
         }
         let last = Bytes::from_static(b"z");
-        all.read(&part(None, MAX_SCANNED, 0), Some(&last));
+        all.push_scanned(&part(None, MAX_SCANNED, 0), Some(&last));
         let seen: Vec<_> = all
             .into_iter()
             .map(|stretch| (stretch.until.unwrap(), stretch.documents, stretch.quiet_until_ms))

@@ -3,8 +3,8 @@
 //! The user pastes the token, or gets it from an identity provider. The provider sends the browser back to the page, and the page
 //! posts the response here. So the node redirects nobody, and every cookie can be `SameSite=Strict`.
 //!
-//! The node keeps nothing. Each call is authenticated by its token like any other, so a revoked token ends a login at once, a
-//! restart of the node does not, and one node can finish the login that another has started.
+//! The node keeps no login state. Each call is authenticated by its token like any other, so a revoked token ends a login at
+//! once, a restart of the node does not, and one node can finish the login that another has started.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,9 +36,9 @@ use super::cookies::{Cookies, PENDING_LOGIN_MINUTES, Scope};
 
 /// Longest request to log in, in bytes.
 const REQUEST_BYTES: usize = TOKEN_BYTES + 4_096;
-/// How long it may take to arrive.
-const REQUEST_TIME: Duration = Duration::from_millis(limits::SILENCE_MS);
-/// How long the page's poll waits for the keys of an issuer. After 6 s the page would take this node for dead.
+/// Timeout for receiving that request.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
+/// How long the page's poll waits for the keys of an issuer. After 6 s the page would consider this node dead.
 const POLL_KEY_WAIT: Duration = Duration::from_secs(4);
 
 pub(super) struct Login {
@@ -106,7 +106,7 @@ impl Login {
         let Some(response) = &request.body.response else {
             return Err(Error::invalid("request", "", "must be JSON with the provider's parameters in \"response\""));
         };
-        // Anybody can write a link with a response. Before this check nothing in it counts, not even the text of an error.
+        // Anybody can write a link with a response. Before this check nothing in it is trusted, not even the text of an error.
         let verifier = self.cookies.verifier(&request.headers, &response.state).ok_or_else(|| {
             Error::Unauthenticated(format!(
                 "this login was not started in this browser, or more than {PENDING_LOGIN_MINUTES} minutes ago; log in again"
@@ -162,8 +162,10 @@ impl Login {
     /// A body that is too long, or not of this form, counts as one without fields.
     async fn read(&self, request: Request) -> Result<LoginRequest> {
         let (head, body) = request.into_parts();
-        let timed_out = |_| Error::invalid("request", "", format!("must arrive within {} s", REQUEST_TIME.as_secs()));
-        let body = timeout(REQUEST_TIME, to_bytes(body, REQUEST_BYTES)).await.map_err(timed_out)?.unwrap_or_default();
+        let timed_out =
+            |_| Error::invalid("request", "", format!("must arrive within {} s", REQUEST_TIMEOUT.as_secs()));
+        let body =
+            timeout(REQUEST_TIMEOUT, to_bytes(body, REQUEST_BYTES)).await.map_err(timed_out)?.unwrap_or_default();
         let body: LoginBody = serde_json::from_slice(&body).unwrap_or_default();
         let scope = self.cookies.scope(&head.headers, body.path())?;
         Ok(LoginRequest { headers: head.headers, body, scope })

@@ -1,4 +1,4 @@
-//! The console: the web page at a node's HTTP address, and the way from that page to the API.
+//! The console: the web page at a node's HTTP address, and the proxy from that page to the API.
 //!
 //! The page is built from `console/` at the root of the repository, and is part of the binary ([`files`]). It calls the API by
 //! the Connect protocol. Its calls pass the same checks as those of all clients, as the principal whose token is in the browser's
@@ -51,7 +51,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The console of a node.
 pub(crate) struct Console {
-    /// Why this node serves none.
+    /// Why this node serves no console, if it does not.
     disabled_reason: Option<&'static str>,
     node_id: u64,
     cluster: String,
@@ -105,8 +105,8 @@ impl Console {
     }
 
     /// Adds the CORS headers that let a page of this origin read a response, if it is the console of a member.
-    pub(crate) fn share(&self, origin: HeaderValue, response_headers: &mut HeaderMap) {
-        self.sites.share(origin, response_headers);
+    pub(crate) fn add_cors_headers(&self, origin: HeaderValue, response_headers: &mut HeaderMap) {
+        self.sites.add_cors_headers(origin, response_headers);
     }
 
     /// Handles a request that came over `connection`.
@@ -127,7 +127,7 @@ impl Console {
         response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
         response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
         if let Some(origin) = origin {
-            self.share(origin, response.headers_mut());
+            self.add_cors_headers(origin, response.headers_mut());
         }
         response
     }

@@ -42,13 +42,13 @@ use crate::{
 const PARAMETER_BYTES: usize = limits::VALUE_BYTES;
 /// Largest file to import, in bytes.
 const IMPORT_BYTES: usize = 32 << 20;
-/// Most bytes of objects to export. The page collects up to 128 Mi characters, each of which may take three.
+/// Maximum bytes of objects to export. The page collects up to 128 Mi characters, each of which may take three.
 const EXPORT_BYTES: usize = 384 << 20;
 /// The columns are Excel's limit. The page holds all documents as one string, which browsers limit.
 const TABLE_LIMITS: Limits = Limits { columns: 16_384, row_bytes: mongosh::MAX_BYTES, json_bytes: 384 << 20 };
-/// How many times its length a text may take while it is parsed: two bytes can be a column.
+/// Bytes of memory per byte of text while it is parsed: as little as two bytes can make a column.
 const PARSED_FACTOR: usize = 256;
-/// The most that parsing takes, since the length of a row and of a document is limited.
+/// Maximum memory for parsing, since the length of a row and of a document is limited.
 const PARSED_BYTES: usize = 64 << 20;
 /// The same factor for an object that becomes a row: six bytes can be a field.
 const ROW_FACTOR: usize = 32;
@@ -94,7 +94,7 @@ impl Conversion {
         };
         let body = timeout.receive(read_body(request.into_body(), max_bytes, &memory)).await?;
         let reserved_bytes = body.len() + (body.len() * PARSED_FACTOR).min(PARSED_BYTES);
-        // The page may have given up a conversion that is still running, so this one waits for its memory.
+        // The page may have abandoned a conversion that is still running, so this one waits for its memory.
         memory.reserve_by(Part::Request, reserved_bytes, timeout.deadline()).await?;
         let reserve_extra = |bytes: usize| memory.reserve(Part::Request, reserved_bytes + bytes);
         let mut parts = blocking(|| match self {
@@ -150,7 +150,7 @@ fn from_mongosh(mut body: Bytes) -> Result<Parts> {
     Ok(Box::new(iter::once(json)))
 }
 
-/// The options are texts as the CLI takes them.
+/// The options are strings in the CLI's syntax.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct ImportParameters {
@@ -187,7 +187,8 @@ impl ImportParameters {
     }
 }
 
-/// What was found out about a file. A mistake in it is a result, since the page then offers the options for its columns.
+/// The result of inspecting a file. An error in the file is part of the result, since the page then offers the options for its
+/// columns.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct FileSummary {
@@ -248,7 +249,7 @@ fn read_file(content: Vec<u8>, parameters: &ImportParameters, summary: &mut File
 }
 
 fn json_line(item: &impl Serialize) -> String {
-    // Strings and numbers can always be written.
+    // Strings and numbers always serialise.
     serde_json::to_string(item).unwrap_or_default() + "\n"
 }
 

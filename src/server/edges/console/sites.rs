@@ -73,7 +73,7 @@ impl Sites {
     }
 
     /// Lets a page of this origin read a response, if it is the console of a member.
-    pub(super) fn share(&self, origin: HeaderValue, response_headers: &mut HeaderMap) {
+    pub(super) fn add_cors_headers(&self, origin: HeaderValue, response_headers: &mut HeaderMap) {
         response_headers.append(VARY, ORIGIN.into());
         if self.is_member_origin(&origin) {
             response_headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);

@@ -1,7 +1,7 @@
 //! A client of etcd, and its calls.
 //!
-//! etcd holds a call back while there is no leader, so a call that was certainly not applied is repeated here until its deadline.
-//! A write whose outcome is unknown is never repeated: the client is told "request timed out", which means the same in etcd.
+//! etcd holds a call back while there is no leader, so a call that was certainly not applied is retried here until its deadline.
+//! A write whose outcome is unknown is never retried: the client gets "request timed out", which means the same in etcd.
 
 use std::{sync::Arc, time::Duration};
 
@@ -48,7 +48,7 @@ use crate::{
     services::etcd::{RANGE_BYTES, catch_up_to, header},
 };
 
-/// The pause before a call is repeated. It is short compared with an election, so that the call reaches a new leader soon.
+/// The pause before a retry. It is short compared with an election, so that the call reaches a new leader soon.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// The time for one attempt to keep a lease alive, so that a frozen leader does not make the lease expire.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -56,9 +56,9 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 const CONCURRENT_KEEP_ALIVES: usize = 256;
 /// A client that requires a leader is told that there is none only after this time, which outlasts an election.
 const LEADERLESS_MS: u64 = 3_000;
-/// And not for this long after the node's start, while it may still have to hear from the leader.
+/// Nor is it told so during this grace period after startup, while it may still have to hear from the leader.
 const START_GRACE: Duration = Duration::from_secs(10);
-/// How often a stream checks that.
+/// How often a stream checks whether there is a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The response to a call.
@@ -75,12 +75,12 @@ pub(super) struct Caller {
     /// The headers that are sent with each call of a handler.
     headers: HeaderMap,
     trace: Option<TraceParent>,
-    /// As it was authenticated when its call arrived.
+    /// The caller and connection, as authenticated when the call arrived.
     origin: Origin,
     /// The time that the client allows.
     time_allowed: Duration,
     timeout: Timeout,
-    /// For what the edge holds, and for the handler of a unary call. The other calls of handlers have their own.
+    /// The reservation for the edge's buffers, and for the handler of a unary call. Other handler calls have their own.
     pub(super) memory: Memory,
     /// Whether the client wants an error if this node has no leader, and not to wait.
     requires_leader: bool,
@@ -95,7 +95,7 @@ enum Purpose {
     Step,
 }
 
-/// One of the tries of a call.
+/// One attempt of a call.
 #[derive(Clone, Copy)]
 struct Attempt {
     /// The time until the deadline.
@@ -103,7 +103,7 @@ struct Attempt {
     is_first: bool,
 }
 
-/// The status for a client of etcd. One without details is not ours, or is translated already.
+/// The status for a client of etcd. A status without details is not ours, or is translated already.
 pub(super) fn to_etcd_status(status: Status) -> Status {
     if status.details().is_empty() { status } else { errors::status(&error_from_status(&status)) }
 }
@@ -265,7 +265,7 @@ impl Caller {
             head.timeout = Timeout::new(self.timeout.allowed.map(|_| self.time_allowed));
             self.open_stream(head, Framed::copy_of(&message).into_request_body())
         };
-        self.repeat(head.path(), self.time_allowed, attempt).await
+        self.with_retries(head.path(), self.time_allowed, attempt).await
     }
 
     async fn open_stream(&self, mut head: Box<Head>, body: Body) -> Result<Response<Body>, Status> {
@@ -363,7 +363,7 @@ impl Caller {
                 }
             })
         };
-        let reply = self.repeat(path, time, attempt).await?;
+        let reply = self.with_retries(path, time, attempt).await?;
         // The stream of keep-alives counts its responses itself.
         if path != path::KEEP_ALIVE {
             self.memory.count(Part::Response, reply.len());
@@ -387,19 +387,19 @@ impl Caller {
         }
     }
 
-    /// Makes attempts until one gets a response or none may follow.
-    async fn repeat<A, F: Future<Output = Result<A, Status>>>(
+    /// Retries until an attempt succeeds, the error is not retryable, or the deadline is near.
+    async fn with_retries<A, F: Future<Output = Result<A, Status>>>(
         &self,
         path: &str,
         time: Duration,
-        make: impl Fn(Attempt) -> F,
+        make_attempt: impl Fn(Attempt) -> F,
     ) -> Result<A, Status> {
         let deadline = Instant::now() + time;
         let mut attempt = Attempt { left: time, is_first: true };
-        let is_repeatable =
+        let is_idempotent =
             [path::RANGE, path::RANGE_STREAM, path::KEEP_ALIVE, path::TIME_TO_LIVE, path::ALARM].contains(&path);
         loop {
-            let status = match make(attempt).await {
+            let status = match make_attempt(attempt).await {
                 Ok(response) => return Ok(response),
                 Err(status) if status.details().is_empty() => return Err(status),
                 Err(status) => status,
@@ -407,7 +407,7 @@ impl Caller {
             let error = error_from_status(&status);
             let is_transient = match error {
                 Error::Unavailable { .. } => true,
-                Error::Unknown(_) | Error::DeadlineExceeded { .. } => is_repeatable,
+                Error::Unknown(_) | Error::DeadlineExceeded { .. } => is_idempotent,
                 _ => false,
             };
             if is_transient && *self.shared.drain.borrow() {
@@ -455,10 +455,12 @@ impl Caller {
         } else {
             let attempt =
                 |Attempt { left, .. }| state.log_in(node, request.clone(), Instant::now() + left).map_err(Status::from);
-            self.repeat(path::AUTHENTICATE, self.time_allowed, attempt).await.map_err(|status| match verified {
-                Err(refused) if is_jwt(&request.password) => refused.into(),
-                _ => status,
-            })?
+            self.with_retries(path::AUTHENTICATE, self.time_allowed, attempt).await.map_err(
+                |status| match verified {
+                    Err(refused) if is_jwt(&request.password) => refused.into(),
+                    _ => status,
+                },
+            )?
         };
         let response = wire::AuthenticateResponse { header: Some(header(node, node.revision())), token };
         Ok(Framed::copy_of(&response.encode_to_vec()))

@@ -25,16 +25,16 @@ use crate::{
     protocol::{etcd::check_size, protobuf::fields},
 };
 
-/// Most values in the JSON of a request, counted by its commas.
+/// Maximum number of values in the JSON of a request, counted by its commas.
 const JSON_VALUES: usize = 50_000;
 /// The conversion of a longer response would hold up other calls.
 pub(super) const SHORT_BYTES: usize = 64 << 10;
 
 /// The requests in a body, encoded.
 pub(super) fn requests(body: Body, method: &MethodDescriptor, max_bytes: usize, memory: Memory) -> Messages {
-    let kind = method.input();
+    let descriptor = method.input();
     let is_stream = method.is_client_streaming();
-    let requests = Requests { body, buffer: BytesMut::new(), kind, is_stream, max_bytes, memory };
+    let requests = Requests { body, buffer: BytesMut::new(), descriptor, is_stream, max_bytes, memory };
     let next = |mut requests: Requests| async move { Ok(requests.next().await?.map(|request| (request, requests))) };
     stream::try_unfold(requests, next).map_err(to_etcd_status).fuse().boxed()
 }
@@ -42,7 +42,7 @@ pub(super) fn requests(body: Body, method: &MethodDescriptor, max_bytes: usize, 
 struct Requests {
     body: Body,
     buffer: BytesMut,
-    kind: MessageDescriptor,
+    descriptor: MessageDescriptor,
     is_stream: bool,
     /// The limit for a request in protobuf.
     max_bytes: usize,
@@ -96,8 +96,8 @@ impl Requests {
         // It is parsed as JSON, then as a message, and then encoded.
         self.memory.reserve(Part::Request, self.buffer.len() + 3 * length + 2 * JsonParts::of(json).bytes())?;
         let mut value = serde_json::from_slice(json).map_err(|error| malformed(&error))?;
-        drop_unknown_fields(&self.kind, &mut value);
-        let read = DynamicMessage::deserialize(self.kind.clone(), value);
+        drop_unknown_fields(&self.descriptor, &mut value);
+        let read = DynamicMessage::deserialize(self.descriptor.clone(), value);
         let message = read.map_err(|error| malformed(&error))?.encode_to_vec();
         check_size(message.len(), self.max_bytes)?;
         self.buffer.advance(length);
@@ -116,11 +116,11 @@ fn malformed(error: &serde_json::Error) -> Status {
 
 /// Removes unknown fields. The deserializer has an option for that, but it also reads an unknown enum name as 0, which would turn
 /// a misspelled compare into another.
-fn drop_unknown_fields(kind: &MessageDescriptor, json: &mut Value) {
+fn drop_unknown_fields(descriptor: &MessageDescriptor, json: &mut Value) {
     match json {
-        Value::Array(items) => items.iter_mut().for_each(|item| drop_unknown_fields(kind, item)),
+        Value::Array(items) => items.iter_mut().for_each(|item| drop_unknown_fields(descriptor, item)),
         Value::Object(fields) => fields.retain(|name, value| {
-            let field = kind.get_field_by_name(name).or_else(|| kind.get_field_by_json_name(name));
+            let field = descriptor.get_field_by_name(name).or_else(|| descriptor.get_field_by_json_name(name));
             if let Some(Kind::Message(inner)) = field.as_ref().map(FieldDescriptor::kind) {
                 drop_unknown_fields(&inner, value);
             }
@@ -131,14 +131,14 @@ fn drop_unknown_fields(kind: &MessageDescriptor, json: &mut Value) {
 }
 
 /// A response as JSON. It is not refused for lack of memory, since it may acknowledge a write.
-pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes, memory: &Memory) -> Result<Vec<u8>, Status> {
-    memory.count(Part::Response, to_json_bytes(kind, &message));
+pub(super) fn to_json(descriptor: &MessageDescriptor, message: Bytes, memory: &Memory) -> Result<Vec<u8>, Status> {
+    memory.count(Part::Response, to_json_bytes(descriptor, &message));
     let is_short = message.len() < SHORT_BYTES;
     let write = || {
         let unreadable =
             |error: &dyn std::error::Error| Status::internal(format!("the response cannot be read: {error}"));
         let mut json = serde_json::Serializer::new(Vec::with_capacity(2 * message.len()));
-        let message = DynamicMessage::decode(kind.clone(), message).map_err(|error| unreadable(&error))?;
+        let message = DynamicMessage::decode(descriptor.clone(), message).map_err(|error| unreadable(&error))?;
         let options = SerializeOptions::new().use_proto_field_name(true);
         message.serialize_with_options(&mut json, &options).map_err(|error| unreadable(&error))?;
         Ok::<_, Status>(json.into_inner())
@@ -148,20 +148,24 @@ pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes, memory: &Memory)
     Ok(json)
 }
 
-/// The response to a range as JSON, in parts that are made when they are asked for. Converted at once, many short keys would take
+/// The response to a range as JSON, in parts that are converted on demand. Converted at once, many short keys would take
 /// twenty times their size. Each of the `chunks` is an encoded response with some of the fields.
-pub(super) fn range_in_parts(kind: MessageDescriptor, chunks: Messages, memory: Memory) -> Result<Messages, Status> {
-    let keys = kind.get_field_by_name("kvs").map(|field| (field.number(), field.kind()));
-    let Some((keys_number, Kind::Message(key_kind))) = keys else {
+pub(super) fn range_in_parts(
+    descriptor: MessageDescriptor,
+    chunks: Messages,
+    memory: Memory,
+) -> Result<Messages, Status> {
+    let keys = descriptor.get_field_by_name("kvs").map(|field| (field.number(), field.kind()));
+    let Some((keys_number, Kind::Message(key_descriptor))) = keys else {
         return Err(Status::internal("a range has no keys"));
     };
     let parts = RangeParts {
         chunks: Some(chunks),
         rest: Bytes::new(),
         other_fields: BytesMut::new(),
-        kind,
+        descriptor,
         keys_number,
-        key_kind,
+        key_descriptor,
         is_first: true,
         memory,
     };
@@ -169,7 +173,7 @@ pub(super) fn range_in_parts(kind: MessageDescriptor, chunks: Messages, memory: 
     Ok(stream::try_unfold(parts, next).boxed())
 }
 
-/// What was not converted yet of a range.
+/// The part of a range that is not converted yet.
 struct RangeParts {
     /// `None` after the last part.
     chunks: Option<Messages>,
@@ -177,10 +181,10 @@ struct RangeParts {
     rest: Bytes,
     /// The encoded fields that are not keys. They end the JSON, because only the last chunk has them.
     other_fields: BytesMut,
-    kind: MessageDescriptor,
+    descriptor: MessageDescriptor,
     /// The number of the field with the keys.
     keys_number: u32,
-    key_kind: MessageDescriptor,
+    key_descriptor: MessageDescriptor,
     is_first: bool,
     memory: Memory,
 }
@@ -211,7 +215,7 @@ impl RangeParts {
             if let Some(key) = field.content.filter(|_| field.number == self.keys_number) {
                 part.extend_from_slice(if self.is_first { br#"{"kvs":["# } else { b"," });
                 self.is_first = false;
-                part.append(&mut to_json(&self.key_kind, self.rest.slice_ref(key), &self.memory)?);
+                part.append(&mut to_json(&self.key_descriptor, self.rest.slice_ref(key), &self.memory)?);
             } else {
                 self.other_fields.extend_from_slice(field.encoded);
             }
@@ -222,7 +226,7 @@ impl RangeParts {
 
     fn finish(&mut self) -> Result<Bytes, Status> {
         self.chunks = None;
-        let mut json = to_json(&self.kind, self.other_fields.split().freeze(), &self.memory)?;
+        let mut json = to_json(&self.descriptor, self.other_fields.split().freeze(), &self.memory)?;
         if !self.is_first {
             // The header is always there, so the end of the list and a comma can replace the opening brace.
             json.splice(..1, *b"],");

@@ -1,4 +1,4 @@
-//! What probes and Prometheus ask a member of etcd: `/health`, `/livez`, `/readyz` and `/metrics`.
+//! etcd's endpoints for probes and Prometheus: `/health`, `/livez`, `/readyz` and `/metrics`.
 //!
 //! They need no credentials, so nothing here waits for apply or for other nodes.
 

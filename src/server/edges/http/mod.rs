@@ -5,8 +5,8 @@
 //! text format. All of them are in plain text unless configured otherwise: they expose no data, and monitoring seldom has
 //! certificates.
 //!
-//! Health must not depend on anything that can hang with the node. Metrics do, since they wait for apply, so they are made on a
-//! thread of their own.
+//! Health must not depend on anything that can hang with the node. Metrics do, since they wait for apply, so they are collected
+//! on a thread of their own.
 
 mod metrics;
 
@@ -30,7 +30,7 @@ use tower::ServiceExt;
 use super::{Api, console::Console, listener};
 use crate::{backup::Backups, middleware::call_metrics::CallMetrics};
 
-/// Most requests for metrics that are served at once.
+/// Maximum number of concurrent scrapes.
 const MAX_SCRAPES: usize = 4;
 
 /// Sources of metrics besides the node.
@@ -45,7 +45,7 @@ pub struct MetricSources {
 /// The phase of the node's life.
 #[derive(Clone)]
 enum Phase {
-    /// With what the node is waiting for, if it waits for other nodes.
+    /// Holds the reason if the node is waiting for other nodes.
     Starting(watch::Receiver<Option<String>>),
     Serving {
         node: Node,
@@ -95,7 +95,7 @@ impl Http {
         Self { phase: watch::Sender::new(Phase::Starting(waiting.subscribe())), waiting }
     }
 
-    /// Where a starting node says which other nodes it is waiting for.
+    /// The channel on which a starting node reports which other nodes it is waiting for.
     pub(crate) fn waiting(&self) -> watch::Sender<Option<String>> {
         self.waiting.clone()
     }
@@ -175,8 +175,8 @@ async fn console(
     Extension(connection): Extension<Connection>,
     request: Request,
 ) -> Response {
-    let kind = request.headers().get("content-type");
-    if kind.is_some_and(|kind| kind == "application/grpc" || kind == "application/grpc+proto") {
+    let content_type = request.headers().get("content-type");
+    if content_type.is_some_and(|value| value == "application/grpc" || value == "application/grpc+proto") {
         return tonic::Status::from(at_http_address()).into_http();
     }
     let current = phase.borrow().clone();
@@ -194,7 +194,7 @@ async fn allow_consoles(State(phase): State<watch::Receiver<Phase>>, request: Re
     if let Some(origin) = origin
         && let Phase::Serving { console: Some(console), .. } = &*phase.borrow()
     {
-        console.share(origin, response.headers_mut());
+        console.add_cors_headers(origin, response.headers_mut());
     }
     response
 }

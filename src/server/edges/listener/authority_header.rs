@@ -6,7 +6,7 @@
 //! names a single server is not examined any further, nor is one that does not speak HTTP/2.
 //!
 //! etcd's Go client 3.5.0 sends `#initially=[...]`, in HPACK's Huffman code. That becomes a name with one character for each byte.
-//! It is no longer than the original, so this end's table of fields keeps at least what the client's does.
+//! It is no longer than the original, so the server's HPACK dynamic table retains at least what the client's does.
 
 use std::{
     io,

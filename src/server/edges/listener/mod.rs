@@ -59,8 +59,8 @@ const HEADER_TIMEOUT: Duration = PING_INTERVAL.saturating_add(PING_TIMEOUT);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The bytes by which HTTP/2 is recognised. Until they have come, none of the library's timers runs.
 const PREFACE_BYTES: u64 = 24;
-/// The requests of an HTTP/2 connection that may wait unread. The library closes a connection with more than one tiny frame for
-/// each 512 bytes of this, and a client of etcd sends one for each of its leases at once.
+/// The flow-control window of an HTTP/2 connection: how many request bytes may wait unread. The library closes a connection with
+/// more than one tiny frame for each 512 bytes of this, and a client of etcd sends one for each of its leases at once.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// The buffers of an HTTP/1.1 connection, and so the longest head of a request.
 const HTTP_1_BUFFER_BYTES: usize = 64 << 10;
@@ -72,7 +72,7 @@ struct UnauthenticatedConnection {
 }
 
 pub(crate) struct Options {
-    /// The most unauthenticated connections.
+    /// Maximum number of unauthenticated connections.
     pub(crate) max_unauthenticated: usize,
     /// Whether requests carry a [`HangUp`].
     pub(crate) can_hang_up: bool,

@@ -8,9 +8,9 @@
 //! The calls of a stream are processed concurrently in the task of the stream, and all responses that are ready are sent in one
 //! message. If nobody reads the responses, no calls are processed and no more are accepted.
 //!
-//! The caller is authenticated when the stream is opened, and again after a second or new tokens. A node that stops says so in
-//! the stream and finishes the calls that still arrive until the client ends it. The client makes its next calls on another
-//! connection.
+//! The caller is authenticated when the stream is opened, and again after a second or when the tokens change. A stopping node
+//! announces this in the stream and finishes the calls that still arrive until the client ends it. The client makes its next
+//! calls on another connection.
 
 #[cfg(test)]
 mod tests;
@@ -66,7 +66,7 @@ const HEADER_BYTES: usize = 32;
 const AUTHENTICATION_TTL: Duration = Duration::from_secs(1);
 
 type Responding = BoxFuture<'static, Result<Framed, Status>>;
-/// Begins a call. Its request must be reserved or dropped before the future is polled.
+/// Begins a call. Its request must be counted against the memory budget, or dropped, before the future is polled.
 type Dispatch = Arc<dyn Fn(Box<Head>, Bytes) -> Responding + Send + Sync>;
 
 /// The `Calls` service, which runs multiplexed calls.

@@ -14,7 +14,7 @@ use http::{
 use meshstore_api::{Error, Result};
 use tonic::body::Body;
 
-/// For how long a browser may remember that a page may call, in seconds.
+/// How long a browser may cache a preflight response, in seconds.
 const PREFLIGHT_MAX_AGE_S: u32 = 600;
 /// The headers of a response that a page may read. gRPC-Web sends errors in them.
 const EXPOSED: &str = "grpc-status, grpc-message, grpc-status-details-bin, retry-after";

@@ -14,7 +14,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::{BodyExt as _, Limited};
 use tonic::{Status, body::Body};
 
-/// For how long, and for how many bytes, the rest is awaited.
+/// Limits on the time spent draining and on the bytes drained.
 const MAX_TIME: Duration = Duration::from_secs(2);
 const MAX_BYTES: usize = meshstore_api::limits::HTTP_MESSAGE_BYTES;
 

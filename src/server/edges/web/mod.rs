@@ -131,7 +131,7 @@ impl Edge {
                 response
             }
         };
-        // A browser must not take the text of users for a page.
+        // A browser must not interpret user content as HTML.
         response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
         if let Some(page) = page {
             page.allow(response.headers_mut());
@@ -167,7 +167,7 @@ impl Edge {
     }
 }
 
-/// Makes a call of gRPC-Web as one of gRPC.
+/// Serves a gRPC-Web call by translating it to gRPC.
 pub(crate) async fn from_grpc_web<S: Grpc>(mut request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
     *request.headers_mut() = call_headers(request.headers(), &[CONTENT_TYPE.as_str(), ACCEPT.as_str()]);
     GrpcWebLayer::new().layer(inner).oneshot(request).await
@@ -195,13 +195,13 @@ pub(crate) fn is_grpc_web(headers: &HeaderMap) -> bool {
     matches!(content_type(headers).strip_prefix(GRPC_WEB), Some("" | "+proto" | "-text" | "-text+proto"))
 }
 
-/// The headers that belong to the call, and those named in `more`. The others describe the HTTP request (its length, cookies,
+/// The headers that belong to the call, and those named in `extra_names`. The others describe the HTTP request (its length, cookies,
 /// the connection), and must not be forwarded to the leader.
-fn call_headers(headers: &HeaderMap, more: &[&str]) -> HeaderMap {
+fn call_headers(headers: &HeaderMap, extra_names: &[&str]) -> HeaderMap {
     let is_call_header = |name: &str| {
         ["meshstore-", "grpc-"].iter().any(|prefix| name.starts_with(prefix))
             || [AUTHORIZATION.as_str(), TRACEPARENT, TRACESTATE].contains(&name)
-            || more.contains(&name)
+            || extra_names.contains(&name)
     };
     let selected = headers.iter().filter(|(name, _)| is_call_header(name.as_str()));
     selected.map(|(name, value)| (name.clone(), value.clone())).collect()

@@ -18,7 +18,8 @@ use meshstore_platform::sabotage::Bug;
 use super::{CallId, Ending, Lookup, OpenTransaction, Phase, TransactionHost, Transactions, ended_error, lock};
 use crate::execution::{Caller, permissions::proposal_permit};
 
-/// How often a commit is proposed again if it raced although no guard fails. Then the permissions have changed.
+/// Maximum proposals of a commit that loses a race although none of its guards fails, which means that the permissions have
+/// changed.
 const MAX_PROPOSALS: usize = 4;
 
 /// The result of a commit that no further attempt can change.
@@ -41,8 +42,8 @@ impl Transactions {
         id: &str,
         despite_refusals: bool,
     ) -> Result<u64> {
-        let found = self.find(store, id, &caller.principal)?;
-        let Lookup::Open(slot) = found else { return self.resolve_repeated_commit(store, &caller, found, id).await };
+        let lookup = self.find(store, id, &caller.principal)?;
+        let Lookup::Open(slot) = lookup else { return self.resolve_repeated_commit(store, &caller, lookup, id).await };
         let _turn = self.wait_for_turn(&slot, caller.deadline).await?;
         let phase = lock(&slot.phase).clone();
         let call = call_id(&caller);
@@ -68,8 +69,8 @@ impl Transactions {
                 return Err(Error::Unknown(text.into()));
             }
             Phase::Ended => {
-                let found = self.find(store, id, &caller.principal)?;
-                return self.resolve_repeated_commit(store, &caller, found, id).await;
+                let lookup = self.find(store, id, &caller.principal)?;
+                return self.resolve_repeated_commit(store, &caller, lookup, id).await;
             }
         }
         let read_only_revision = {
@@ -172,7 +173,7 @@ impl Transactions {
         result
     }
 
-    /// Finds out on the newest state what others have changed of what the transaction depends on.
+    /// Finds the conflicting change, by checking the transaction's guards against the newest state.
     async fn find_conflict<H: TransactionHost>(
         &self,
         store: &H,
@@ -199,11 +200,11 @@ impl Transactions {
         &self,
         store: &H,
         caller: &Caller,
-        found: Lookup,
+        lookup: Lookup,
         id: &str,
     ) -> Result<u64> {
         let is_retry = caller.is_retry();
-        match &found {
+        match &lookup {
             Lookup::Ended(Ending::Committed { revision, proposed: false }) if is_retry => Ok(*revision),
             Lookup::Ended(Ending::CommitFailed { call, error }) if is_retry && *call == call_id(caller) => {
                 Err(error.clone())
@@ -213,8 +214,8 @@ impl Transactions {
                 self.set_ending(id, ending_of(caller, &result));
                 result
             }
-            _ if is_retry => close_call(store, caller, found.error(id)).await?,
-            _ => Err(found.error(id)),
+            _ if is_retry => close_call(store, caller, lookup.error(id)).await?,
+            _ => Err(lookup.error(id)),
         }
     }
 
@@ -222,11 +223,11 @@ impl Transactions {
     ///
     /// Errors: those of [`begin_call`](Self::begin_call); also `InvalidArgument` if its commit was sent.
     pub async fn rollback<H: TransactionHost>(&self, store: &H, caller: Caller, id: &str) -> Result<()> {
-        let found = self.find(store, id, &caller.principal)?;
-        let Lookup::Open(slot) = found else {
-            return match found {
+        let lookup = self.find(store, id, &caller.principal)?;
+        let Lookup::Open(slot) = lookup else {
+            return match lookup {
                 Lookup::Ended(Ending::RolledBack) => Ok(()),
-                found => Err(found.error(id)),
+                lookup => Err(lookup.error(id)),
             };
         };
         let _turn = self.wait_for_turn(&slot, caller.deadline).await?;
@@ -239,7 +240,7 @@ impl Transactions {
             Phase::InDoubt(call) => Err(ended_error(id, &Ending::Unknown(call))),
             Phase::Ended => match self.find(store, id, &caller.principal)? {
                 Lookup::Ended(Ending::RolledBack) => Ok(()),
-                found => Err(found.error(id)),
+                lookup => Err(lookup.error(id)),
             },
         }
     }

@@ -1,7 +1,7 @@
 //! Ids of open transactions.
 //!
-//! An id contains the node that keeps the transaction and the term in which it led. So a later leader recognises the transaction
-//! as lost without ever having heard of it. The rest is random, so that nobody can guess an id.
+//! An id contains the node that keeps the transaction and the term in which it was the leader. So a later leader recognises the
+//! transaction as lost without ever having heard of it. The rest is random, so that nobody can guess an id.
 
 use std::{fmt, str::FromStr};
 

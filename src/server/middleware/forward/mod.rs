@@ -8,9 +8,9 @@
 //! no byte of the message was handed to the connection, the call was not applied. If some was and there is no response, the
 //! outcome is unknown.
 //!
-//! Nothing of a forwarded call or its response is decoded before its [checksum] is verified. Otherwise a decoder's
-//! complaint about damaged bytes would be taken for the response. A large message is the exception: it is read as it comes, and
-//! takes effect only once all of it was verified.
+//! Nothing of a forwarded call or its response is decoded before its [checksum] is verified. Otherwise a decoding error caused by
+//! corrupted bytes would be mistaken for the response. A large message is the exception: it is read as it comes, and takes effect
+//! only once all of it was verified.
 
 mod body;
 mod checksum;
@@ -159,13 +159,13 @@ impl Forwarder {
         tracing::debug!(leader = id, "passed on to the leader");
         let unavailable = |reason: String| Error::Unavailable { reason, leader: Some(member.client_address.clone()) };
         let (mut parts, body) = request.into_parts();
-        let time = time_allowed(&parts.headers)?;
-        let deadline = Instant::now() + time;
+        let timeout = time_allowed(&parts.headers)?;
+        let deadline = Instant::now() + timeout;
         let principal = caller.principal.to_string();
         // The extensions describe the connection to this node, and mean nothing on the next one.
         parts.extensions = Extensions::new();
         parts.version = Version::HTTP_2;
-        self.rewrite_headers(&mut parts.headers, id, member, &principal, time)?;
+        self.rewrite_headers(&mut parts.headers, id, member, &principal, timeout)?;
         roles::put(&mut parts.headers, &principal, caller.roles);
         seal_headers(parts.uri.path(), &mut parts.headers);
         let number = HeaderValue::from(self.peers.next_call());
@@ -216,7 +216,7 @@ impl Forwarder {
             Ok(Err(error)) if !is_timeout(&error) => error,
             _ => {
                 return Err(Error::DeadlineExceeded {
-                    deadline_ms: u64::try_from(time.as_millis()).unwrap_or(u64::MAX),
+                    deadline_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
                     waiting_for: format!("the leader, node {id}"),
                     may_have_applied: sent.any(),
                 });
@@ -233,7 +233,7 @@ impl Forwarder {
         id: NodeId,
         member: &Member,
         principal: &str,
-        time: Duration,
+        timeout: Duration,
     ) -> Result<(), Error> {
         let reserved: Vec<_> =
             headers.keys().filter(|name| name.as_str().starts_with(identity::PREFIX)).cloned().collect();
@@ -245,8 +245,11 @@ impl Forwarder {
         let principal = HeaderValue::from_bytes(principal.as_bytes())
             .map_err(|_| Error::PermissionDenied("the caller's name contains control characters".into()))?;
         headers.insert(FORWARDED, principal);
-        let time = format!("{}m", time.as_millis().max(1));
-        headers.insert(TIMEOUT, HeaderValue::from_str(&time).map_err(|_| Error::invalid(TIMEOUT, time, "a number"))?);
+        let timeout = format!("{}m", timeout.as_millis().max(1));
+        headers.insert(
+            TIMEOUT,
+            HeaderValue::from_str(&timeout).map_err(|_| Error::invalid(TIMEOUT, timeout, "a number"))?,
+        );
         Ok(())
     }
 }

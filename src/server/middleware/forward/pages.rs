@@ -19,30 +19,34 @@ pub(crate) struct PageRequest<'f> {
 }
 
 impl Forwarder {
-    pub(crate) fn keep_page_request(&self, head: &Head, message: &Bytes) -> PageRequest<'_> {
+    pub(crate) fn copy_page_request(&self, head: &Head, message: &Bytes) -> PageRequest<'_> {
         PageRequest { forwarder: self, head: Box::new(head.clone()), message: message.clone() }
     }
 }
 
 impl PageRequest<'_> {
     /// This node's own response, unless that says that the revision is gone and another node has the page.
-    pub(crate) async fn or_from_peers(self, own: impl Future<Output = Result<Reply, Status>>) -> Result<Reply, Status> {
-        match own.await {
+    pub(crate) async fn or_from_peers(
+        self,
+        local: impl Future<Output = Result<Reply, Status>>,
+    ) -> Result<Reply, Status> {
+        match local.await {
             Err(status) if matches!(Error::from(status.clone()), Error::ViewTooOld { .. }) => {
                 Box::pin(self.fetch_from_peers()).await.ok_or(status)
             }
-            own => own,
+            local => local,
         }
     }
 
-    /// The first successful response. A silent node must leave time to tell the caller that there is none.
+    /// The first successful response. Waits only half of the remaining time, so that the caller gets an error before its deadline
+    /// even if a peer hangs.
     async fn fetch_from_peers(&self) -> Option<Reply> {
-        let time = self.head.deadline().ok()?.duration_since(tokio::time::Instant::now()) / 2;
+        let timeout = self.head.deadline().ok()?.duration_since(tokio::time::Instant::now()) / 2;
         let others = self.forwarder.leadership.others().into_iter();
         let fetch = |(id, member)| {
             Peer { forwarder: self.forwarder, id, member }.call(&self.head, Payload::Message(self.message.clone()))
         };
         let calls: FuturesUnordered<_> = others.map(fetch).collect();
-        tokio::time::timeout(time, calls.filter_map(|reply| ready(reply.ok())).next()).await.ok()?
+        tokio::time::timeout(timeout, calls.filter_map(|reply| ready(reply.ok())).next()).await.ok()?
     }
 }

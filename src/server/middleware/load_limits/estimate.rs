@@ -22,18 +22,18 @@ const VALUE_BYTES: usize = 64;
 /// A number in a growing list, which may take a single byte on the wire.
 const NUMBER_BYTES: usize = 16;
 
-/// What a request takes while it is executed.
+/// The memory that a request takes while it is executed.
 pub(super) fn request_bytes(kind: Option<&MessageDescriptor>, message: &[u8]) -> usize {
     let parts = kind.filter(|_| message.len() > SHORT_BYTES).map(|kind| part_bytes(kind, message, STRUCT_BYTES, 0));
     COPIES * message.len() + parts.unwrap_or_default()
 }
 
-/// What a message takes while it is converted to JSON.
+/// The memory that a message takes while it is converted to JSON.
 pub(crate) fn to_json_bytes(kind: &MessageDescriptor, message: &[u8]) -> usize {
     COPIES * message.len() + part_bytes(kind, message, MAP_BYTES, 0)
 }
 
-/// What the parts of a message take besides their content, if each nested message takes `message_bytes`.
+/// The memory that the parts of a message take besides their content, if each nested message takes `message_bytes`.
 fn part_bytes(kind: &MessageDescriptor, message: &[u8], message_bytes: usize, depth: usize) -> usize {
     let mut bytes = 0;
     for field in fields(message) {
@@ -81,7 +81,7 @@ impl JsonParts {
         parts
     }
 
-    /// What they take when parsed, besides the content of strings.
+    /// The memory that they take when parsed, besides the content of strings.
     pub(crate) fn bytes(self) -> usize {
         (self.values + self.lists) * VALUE_BYTES + self.objects * MAP_BYTES
     }

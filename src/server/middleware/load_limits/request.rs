@@ -14,7 +14,7 @@ use crate::{
     protocol::{FRAME_BYTES, rpc::Rpc},
 };
 
-/// Reserves what a complete message takes while it is executed. Errors: it is too large; those of [`Memory::reserve`].
+/// Reserves the memory that a complete message takes while it is executed. Errors: it is too large; those of [`Memory::reserve`].
 pub(crate) fn reserve_request(head: &Head, message: &[u8]) -> Result<(), Status> {
     reserve(&head.memory, head.rpc, message)
 }

@@ -1,6 +1,6 @@
 //! Records the calls of the data broker in the audit trail.
 //!
-//! The table gives the operation, what a call concerns, and how many items it shows. The handlers do not know about the audit
+//! The table gives each call's operation, its subject, and how many items it returns. The handlers do not know about the audit
 //! trail; what must be recorded with a change is passed along in the request ([`Auditor::begin`]).
 
 use serde_json::json;
@@ -17,7 +17,7 @@ use crate::{
 /// Recorded for a dry run of a manifest.
 const DRY_RUN: &str = r#"{"dry_run":true}"#;
 
-/// What a call concerns: the collection, and a filter or what it names instead.
+/// Builds the audit subject of a call: the collection, and its filter or other identifying fields.
 macro_rules! subject {
     ($request:ident.$collection:ident) => {
         Subject::new(&$request.service, &$request.$collection, "")

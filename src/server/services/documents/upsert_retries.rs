@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use meshstore_api::{Error, Result, model::document::Modified};
 use meshstore_domain::{Write, transaction::is_whole_scan};
 
-/// From so many lost races on, a deadline is attributed to them.
+/// After this many lost races, an exceeded deadline is attributed to them.
 const MIN_LOST_RACES: u32 = 2;
 
 /// Counts the decisions of one call that depended on the whole collection. If another follows, they have all lost a race.

@@ -196,7 +196,7 @@ impl Etcd {
         self.state.verifier(&self.node, password, request.head.deadline()?).await
     }
 
-    /// A view for a caller who may read the policy, or whose own part of it is asked for.
+    /// A view for a caller who may read the policy, or who requests only their own user or role.
     async fn read_policy(&self, request: Request<()>, is_own: impl Fn(&View, &str) -> bool) -> Result<View> {
         let caller = caller_name(&request);
         let (mut call, _) = Call::open(request.map(|()| any_user_rule())).await?;
@@ -207,7 +207,7 @@ impl Etcd {
         Ok(view)
     }
 
-    /// Makes and records a change. `decide` gets a view and the caller's principal.
+    /// Executes and audits a change. `decide` gets a view and the caller's principal.
     async fn change_policy(
         &self,
         mut request: Request<()>,

@@ -120,7 +120,7 @@ impl Etcd {
         Ok(Response::new(wire::Done::default()))
     }
 
-    /// Alarms end with their cause. So there is none to disarm, and the response to that lists none.
+    /// Alarms clear when their cause does. So disarming does nothing, and returns an empty list.
     pub(super) async fn alarm(self: Arc<Self>, request: Request<wire::AlarmRequest>) -> RpcResult<wire::AlarmResponse> {
         let status = blocking(|| self.node.status(false));
         let to_alarm = |(kind, _): (AlarmType, _)| AlarmMember { member_id: status.node_id, alarm: kind.into() };

@@ -1,7 +1,7 @@
 //! Serves etcd's v3 API at the client address. What its calls mean for the data is in the crate `meshstore_etcd`.
 //!
-//! There are two parts. The handlers here ([`kv`], [`lease`], [`cluster`], [`watch`]) stand behind the same checks as all others,
-//! and return our own errors. The [edge](crate::edges::etcd) stands in front of these checks, and behaves as clients of etcd
+//! There are two parts. The handlers here ([`kv`], [`lease`], [`cluster`], [`watch`]) run behind the same middleware as all others,
+//! and return our own errors. The [edge](crate::edges::etcd) sits in front of the middleware, and behaves as clients of etcd
 //! expect: it gives errors their codes and texts, waits for a leader, speaks JSON, and builds locks and elections from the other
 //! calls.
 //!
@@ -51,10 +51,10 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// What the handlers of a node share, however they are reached.
 #[derive(Clone, Default)]
 pub struct EtcdState {
-    /// Writes take it shared. One that keeps losing races takes it exclusively.
+    /// Writes hold it in shared mode. A write that keeps losing races takes it exclusively.
     write_lock: Arc<RwLock<()>>,
     /// The highest revision that the edge has given to a client. The response to a forwarded write may come before this node has
-    /// applied it, but a member of etcd never shows less than it has acknowledged.
+    /// applied it, but a member of etcd never serves an older revision than it has acknowledged.
     acknowledged: Arc<AtomicU64>,
     counts: Counts,
     slow_hashes: SlowHashes,
@@ -78,13 +78,13 @@ impl EtcdState {
         self.acknowledged.fetch_max(revision, SeqCst);
     }
 
-    /// Waits until the node has applied what it has acknowledged, but only a moment: a node that is cut off responds anyway.
+    /// Waits until the node has applied what it has acknowledged, but only briefly: a partitioned node responds anyway.
     pub(crate) async fn catch_up(&self, node: &Node) {
         catch_up_to(node, self.acknowledged()).await;
     }
 }
 
-/// Waits a moment for the node to apply a revision.
+/// Waits briefly for the node to apply a revision.
 pub(crate) async fn catch_up_to(node: &Node, revision: u64) {
     if revision > node.revision().max(FIRST_REVISION) {
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, node.changed_since(revision - 1)).await;
@@ -180,7 +180,7 @@ fn declared_rules(access: Access) -> Vec<Rule> {
     }
 }
 
-/// These calls have no sessions, so they need no hash of the request.
+/// Implements `RequiredPermissions` for requests of etcd's API. These calls have no sessions, so they need no hash of the request.
 macro_rules! needs {
     (|$request:ident, $access:ident| $rules:expr; $($kind:ty),*) => {$(
         impl RequiredPermissions for $kind {

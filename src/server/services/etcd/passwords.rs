@@ -27,7 +27,7 @@ fn derive_key(password: &str, salt: u128) -> Result<PasswordKey> {
 }
 
 impl EtcdState {
-    /// What is stored of a new password.
+    /// The verifier that is stored for a new password.
     pub(super) async fn verifier(&self, node: &Node, password: String, deadline: Instant) -> Result<PasswordVerifier> {
         let (_, salt) = node.id_parts();
         let key = self.slow_hashes.run(node, deadline, move || derive_key(&password, salt)).await??;

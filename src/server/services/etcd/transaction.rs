@@ -1,4 +1,4 @@
-//! Executes etcd's ranges and transactions within the memory of the call, and repeats writes that lose a race.
+//! Executes etcd's ranges and transactions within the memory of the call, and retries writes that lose a race.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -38,10 +38,10 @@ const RANGE_BUDGETS: [usize; 3] = [2 << 20, WHOLE_RANGE_BYTES, limits::ETCD_RANG
 /// A larger response is sent in chunks if it can be. These are read twice, and an error among them has no status.
 const WHOLE_RANGE_BYTES: usize = 16 << 20;
 
-/// Bytes of memory for each encoded byte of a response that is being built: short keys are mostly struct.
+/// Bytes of memory for each encoded byte of a response that is being built: for short keys, struct overhead dominates.
 const MEMORY_FACTOR: usize = 3;
-/// About what an older member holds for a small key while it applies its deletion. Apply cannot refuse for lack of memory, so the
-/// call must.
+/// Roughly the memory that a member with an older binary needs for a small key while it applies its deletion. Apply cannot refuse
+/// for lack of memory, so the call must.
 const DELETED_KEY_BYTES: usize = 2 << 10;
 
 impl Etcd {
@@ -83,7 +83,7 @@ impl Etcd {
         self.view(call, request.serializable && has_caught_up(&self.node)).await
     }
 
-    /// The view for a read. A "serializable" one takes what this node has, however old that is; it waits only a moment
+    /// The view for a read. A "serializable" one uses the local state, however stale; it waits only briefly
     /// for writes that this node has acknowledged.
     pub(super) async fn view(&self, call: &Call, is_serializable: bool) -> Result<View> {
         let (view, _) = match is_serializable {

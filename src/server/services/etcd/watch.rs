@@ -4,7 +4,7 @@
 //! longer in memory is read from the history on disk. The caller's permission is checked before each message.
 //!
 //! A stream is woken only by changes of the keys that it watches, so its position may be far behind what the node keeps. The node
-//! vouches for that time only for these keys. So the watches are moved forward before the stream follows any other.
+//! covers that gap only for these keys. So the watches are moved forward before the stream follows any other.
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,7 +39,7 @@ use crate::{
         load_limits::{Memory, Part},
         request::Request,
     },
-    protocol::encoded::{Encoded, framed_beginning},
+    protocol::encoded::{Encoded, framed_first_part},
     services::{handlers::RpcResult, watch::Reader},
 };
 
@@ -114,7 +114,7 @@ struct WatchStream {
     requests: BoxStream<'static, Result<WatchRequest, Status>>,
     watches: Watches,
     memory: Memory,
-    /// What the watches and their messages took when they were last measured, and what was reserved since.
+    /// The memory of the watches and their messages when it was last measured, plus what was reserved since.
     reserved_bytes: usize,
     cursor: Option<Cursor>,
     /// The scope of the keys when it was last looked up.
@@ -172,7 +172,7 @@ impl WatchStream {
             MessagePart::First { message, following_bytes } => {
                 let header =
                     message.header.map(|own| ResponseHeader { revision: own.revision, ..header(&self.node, 0) });
-                framed_beginning(&WatchResponse { header, ..message }, following_bytes)
+                framed_first_part(&WatchResponse { header, ..message }, following_bytes)
             }
             MessagePart::Next(events) => Ok(events.encode_to_vec().into()),
         }
@@ -229,7 +229,8 @@ impl WatchStream {
             RequestUnion::CancelRequest(cancel) => self.watches.cancel(cancel.watch_id, revision),
             RequestUnion::ProgressRequest(_) => self.progress_requested_at = Some(revision),
         }
-        // Dropping the keys of watches that have ended takes a pass over all watches, so a long stream lets some gather.
+        // Dropping the keys of watches that have ended takes a pass over all watches, so a stream with many watches lets some
+        // accumulate.
         let count = self.watches.count();
         if self.watcher.interest_count() > 1 + count + count / 8 {
             self.watcher.follow_only(self.watches.interests(self.followed_scope));
@@ -247,8 +248,8 @@ impl WatchStream {
         }
     }
 
-    /// Makes a step, and counts what the stream holds after it. The stream is polled only while there is memory for that. Returns
-    /// whether there may be more.
+    /// Takes a step, and counts the memory that the stream holds after it. The stream is polled only while there is memory for
+    /// that. Returns whether there may be more.
     fn measured_step(&mut self) -> Result<bool> {
         let may_be_more = self.step()?;
         self.reserved_bytes = self.watches.bytes();

@@ -223,7 +223,7 @@ impl handlers::Insight for Insight {
 
 const _: () = assert!(PART_BYTES < limits::CLIENT_DECODE_BYTES as u64);
 
-/// What a call concerns.
+/// Builds the audit subject of a call.
 macro_rules! subject {
     ($request:ident.$collection:ident, $named:expr) => {
         Subject::new(&$request.service, &$request.$collection, &$named.to_string())

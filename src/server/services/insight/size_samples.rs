@@ -1,7 +1,7 @@
 //! Daily samples of the sizes of collections, which the leader takes.
 //!
 //! This begins only once something else has raised the cluster to the feature level that samples need. An upgraded cluster that
-//! uses no new features can return to the older binary, and background work must not end that.
+//! uses no new features can return to the older binary, and background work must not rule that out.
 
 use std::time::Duration;
 

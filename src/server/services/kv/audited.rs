@@ -1,6 +1,6 @@
 //! Records the calls of the `Storage` service on the namespace `etcd`, under the names that the same calls of etcd's API have.
 //!
-//! Otherwise a caller could read and change etcd's keys unseen, by taking our own API.
+//! Otherwise a caller could read and change etcd's keys unaudited, through our own API.
 
 use meshstore_api::proto::v1;
 use meshstore_etcd::NAMESPACE;

@@ -68,7 +68,7 @@ pub(super) async fn set_expiring<C: Core>(
         let mut found = write::set_expiring(view, &principal, namespace, sets.clone(), per_key)?;
         Ok(Decision { write: found.write.take(), found: found.refusals() })
     };
-    // Values that are refused one by one leave no guard.
+    // A value that is refused individually (`per_key`) has no guard.
     let depends_on = if per_key { DependsOn::View } else { DependsOn::Guards };
     let Executed { done, .. } = change_with_result(core, caller, depends_on, keep_for(sets.len()), decide).await?;
     let keys = sets.into_iter().map(|set| set.write.key).collect();

@@ -25,9 +25,9 @@ use super::{
 };
 use crate::{execution::Caller, services::lock::operations::wait_deadline_within};
 
-/// How often a waiting call looks whether this node still leads.
+/// How often a waiting call checks whether this node is still the leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a call looks for a consumer that is expected back.
+/// How often a call checks for a consumer that is expected to return.
 const CONSUMER_INTERVAL: Duration = Duration::from_millis(5);
 
 /// One call for a request.
@@ -68,7 +68,7 @@ impl RequestCall<'_> {
             } else if Instant::now() >= until {
                 return Ok(state);
             } else {
-                // Either way the loop looks again.
+                // Whether woken or timed out, the loop checks again.
                 let _ = timeout_at(until.min(Instant::now() + CHECK_INTERVAL), watcher.woken()).await;
             }
         }
@@ -108,7 +108,8 @@ impl RequestCall<'_> {
         }
     }
 
-    /// The node does this in its own name: the message may have been forwarded, and the caller's fence may have ended.
+    /// Times the request out, with the node as the principal: the message may have been forwarded, and the caller's fence may
+    /// have ended.
     async fn time_out(&self, deadline: Instant) -> Result<()> {
         let write = self.request.time_out(&self.node.local_view()?)?;
         let Some(Write { guards, transaction, .. }) = write else { return Ok(()) };

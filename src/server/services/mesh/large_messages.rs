@@ -58,7 +58,7 @@ use crate::{
     },
 };
 
-/// A caller who sends nothing for so long is disconnected, because the number of uploads is limited.
+/// A caller who sends nothing for this long is disconnected, because the number of uploads is limited.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
 /// When a caller who was refused because of too many uploads should retry, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;

@@ -1,4 +1,4 @@
-//! Makes changes of the topology: decides on a view, proposes, and decides again if another change was faster.
+//! Executes topology changes: decides on a view, proposes, and decides again if another change was faster.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -164,7 +164,7 @@ impl Topology {
         }
     }
 
-    /// Makes a change of single items.
+    /// Executes a change of individual items.
     pub(super) async fn edit(
         &self,
         change: &Change<'_>,

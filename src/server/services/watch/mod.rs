@@ -49,11 +49,11 @@ const RETRY_AFTER_MS: u64 = 1_000;
 pub(super) struct Watch {
     pub(super) node: Arc<Node>,
     pub(super) auditor: Auditor,
-    /// Whether watches of etcd's keys are recorded.
+    /// Whether watches of etcd's keys are audited.
     pub(super) audits_etcd: bool,
 }
 
-/// What tonic would send. A watch sends a body of its own ([`Encoded`]).
+/// The stream type that tonic expects. It stays empty: a watch sends a pre-encoded body ([`Encoded`]).
 type Messages = BoxStream<'static, Result<v1::WatchResponse, Status>>;
 
 impl handlers::Watch for Watch {
@@ -111,7 +111,7 @@ impl Watch {
     }
 }
 
-/// The caller of a watch, and what allows it.
+/// The caller of a watch, with its credentials and permit.
 pub(super) struct Reader {
     pub(super) principal: Principal,
     /// The caller's credentials; `None` if callers are not authenticated.

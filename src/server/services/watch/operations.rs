@@ -151,7 +151,7 @@ fn resolve(node: &Node, subscription: &mut Subscription, view: &View) -> Result<
 impl Watch {
     /// Begins a watch. `actor`: who watches, if the target is a collection.
     ///
-    /// Errors: `NotFound` for a collection; `PermissionDenied`; `InvalidArgument`, also for a revision that is still to come;
+    /// Errors: `NotFound` for a collection; `PermissionDenied`; `InvalidArgument`, also for a future revision;
     /// `NoLongerCovered`; `ResourceExhausted` if the node serves too many; those of a read.
     pub async fn open(node: &Node, actor: &Actor, request: WatchRequest, deadline: Instant) -> Result<Self> {
         let WatchRequest { target, start, mode, progress_ms, previous } = request;
@@ -393,7 +393,7 @@ impl Watch {
                 // A slow reader must not keep the group in memory.
                 self.cursor = None;
             }
-            // Asking resets the flag, so each move is handled once.
+            // Reading the flag resets it, so each move is handled once.
             if self.subscription.has_moved() {
                 // Messages are not shared across a move: each watcher must find the target's new scope itself.
                 self.last_change_revision = self.position;

@@ -11,7 +11,7 @@ use crate::history::{
     linearizable::{Action, Call, Reply},
 };
 
-/// What is added to the number of a process after an unknown outcome. To Jepsen that process is still in its call.
+/// What is added to the number of a process after an unknown outcome. To Jepsen that process's call is still pending.
 const NEXT_PROCESS: u64 = 1_000;
 
 /// A file, with its path below the directory of the report.
@@ -56,7 +56,7 @@ pub fn knossos(workload: &str, history: &[Operation<Call, Reply>]) -> Vec<Export
         .collect()
 }
 
-/// Gives a register its 0, before everything that was recorded.
+/// Initializes a register to 0, before all recorded operations.
 fn initial_write(key: u64) -> Operation<Call, Reply> {
     Operation {
         process: 0,
@@ -94,7 +94,7 @@ pub fn porcupine(workload: &str, history: &[Operation<Call, Reply>]) -> Export {
     Export { path: format!("porcupine/{workload}.json"), text: format!("{lists}\n") }
 }
 
-/// A history of Jepsen: one vector, with a line for each event. `fields` writes its `:f` and `:value`.
+/// A history in Jepsen's format: one vector, with a line for each event. `fields` writes its `:f` and `:value`.
 fn edn<C, R>(history: &[Operation<C, R>], fields: impl Fn(&Event<'_, C, R>) -> String) -> String {
     let mut processes = BTreeMap::new();
     let mut text = String::from("[\n");

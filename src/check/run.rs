@@ -22,16 +22,16 @@ use crate::{
 
 /// Number of clients of each workload.
 const CLIENTS: u64 = 6;
-/// Time limits of the clients. Those with a short one often do not learn the outcome of their calls.
+/// Deadlines of the clients. Those with a short one often do not learn the outcome of their calls.
 const DEADLINES_MS: [u64; 3] = [3_000, 600, 1_500];
-/// Time limit of the calls before and after the faults.
+/// Deadline of the calls before and after the faults.
 const HEALTHY_DEADLINE: Duration = Duration::from_secs(20);
 /// Longest pause of a client between two calls.
 const PAUSE: Duration = Duration::from_millis(40);
 /// A step that takes longer than this on a healthy cluster counts as a violation.
 const STEP_LIMIT: Duration = Duration::from_secs(120);
-/// The process number of the last reads.
-const LAST_READER: u64 = 100;
+/// The process number of the final reads.
+const FINAL_READER: u64 = 100;
 
 /// The clock of histories: the time since the first call of this function.
 pub fn now_ns() -> u64 {
@@ -73,7 +73,7 @@ impl Run {
         Ok(Self { workloads, stage, seed, clients, begin_ns })
     }
 
-    /// Stops the clients, makes the last reads, compares the replicas, and checks the histories. The caller adds its faults to the
+    /// Stops the clients, makes the final reads, compares the replicas, and checks the histories. The caller adds its faults to the
     /// report.
     pub async fn finish(mut self) -> Result<Report> {
         let end_ns = now_ns();
@@ -82,7 +82,7 @@ impl Run {
         for workload in &self.workloads {
             let client = client(&self.stage.endpoints, HEALTHY_DEADLINE)?;
             let rng = StdRng::seed_from_u64(self.seed);
-            let worker = Worker { client, process: LAST_READER, rng, stage: Arc::clone(&self.stage) };
+            let worker = Worker { client, process: FINAL_READER, rng, stage: Arc::clone(&self.stage) };
             let mut reader = JoinSet::new();
             reader.spawn(Arc::clone(workload).conclude(worker));
             let reason = match timeout(STEP_LIMIT, reader.join_next()).await.ok().flatten() {
@@ -97,7 +97,7 @@ impl Run {
         Ok(self.check(violations, end_ns).await)
     }
 
-    /// Checks the histories as they are, for a cluster that has not recovered and so would not serve the last reads.
+    /// Checks the histories as they are, for a cluster that has not recovered and so would not serve the final reads.
     pub async fn abandon(mut self) -> Report {
         self.clients.shutdown().await;
         self.check(Vec::new(), now_ns()).await
@@ -165,12 +165,12 @@ fn summarize_status(status: &Status) -> String {
     )
 }
 
-/// Repeats an attempt until it succeeds, or [`STEP_LIMIT`] is over. It polls, since nodes do not announce that they have caught up.
+/// Retries an attempt until it succeeds, for up to [`STEP_LIMIT`]. It polls, since nodes do not announce that they have caught up.
 async fn retry<T, E, F: Future<Output = Result<T, E>>>(attempt: impl Fn() -> F) -> Result<T, E> {
-    let end = Instant::now() + STEP_LIMIT;
+    let deadline = Instant::now() + STEP_LIMIT;
     loop {
         match attempt().await {
-            Err(_) if Instant::now() < end => sleep(Duration::from_millis(20)).await,
+            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(20)).await,
             result => return result,
         }
     }
@@ -180,7 +180,7 @@ fn client(endpoints: &[String], deadline: Duration) -> Result<Client> {
     Client::builder().endpoints(endpoints).deadline(deadline).connect_lazy()
 }
 
-/// Every second client asks only one node, even if that is isolated.
+/// Every second client is pinned to one node, even if that node is isolated.
 fn client_of_process(endpoints: &[String], process: usize) -> Result<Client> {
     let client = client(endpoints, Duration::from_millis(DEADLINES_MS[process % DEADLINES_MS.len()]))?;
     if process.is_multiple_of(2) { Ok(client) } else { client.pin(&endpoints[process / 2 % endpoints.len()]) }

@@ -1,4 +1,4 @@
-//! What a supervisor and a node tell each other, as lines of JSON: the node's faults, always all of them, and the node's state.
+//! The messages between a supervisor and a node, as JSON lines: the complete set of the node's faults, and the node's state.
 //!
 //! The two may be of different versions, so missing fields have defaults.
 
@@ -16,7 +16,7 @@ pub struct NodeFaults {
     pub clients: Link,
     /// How far its wall clock is ahead.
     pub skew_ms: i64,
-    /// How its wall clock runs away.
+    /// How its wall clock drifts.
     pub drift: Option<Drift>,
     /// How much longer each sync takes.
     pub sync_delay: Duration,
@@ -35,13 +35,13 @@ pub struct NodeFaults {
 /// A wall clock that runs at another rate.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Drift {
-    /// When it was right, in milliseconds since 1970.
+    /// When the drift began, in milliseconds since 1970.
     pub since_ms: u64,
-    /// How many seconds it advances in one.
+    /// How many seconds it advances per real second.
     pub rate: f64,
 }
 
-/// The way between a node and another party.
+/// The network link between a node and another party.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default)]
 pub struct Link {
@@ -49,7 +49,7 @@ pub struct Link {
     pub cannot_send: bool,
     /// Whether nothing that the other party sends arrives.
     pub cannot_receive: bool,
-    /// In each direction.
+    /// The delay in each direction.
     pub delay: Duration,
     /// The bandwidth in each direction.
     pub bits_per_second: Option<u64>,
@@ -61,7 +61,7 @@ pub struct Link {
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Order {
-    /// Counts the orders of a process, from 1.
+    /// The sequence number among the orders to one process, from 1.
     pub(crate) number: u64,
     pub(crate) faults: NodeFaults,
     pub(crate) supervisor_url: Option<String>,
@@ -71,7 +71,7 @@ pub(crate) struct Order {
 #[derive(Clone, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default)]
 pub(crate) struct Report {
-    /// The number of the order that is in force. 0 asks for it: the node starts, or has restarted itself.
+    /// The number of the order that is in force. 0 requests the current order: the node is starting, or has restarted itself.
     pub(crate) order: u64,
     /// Whether it serves calls, and has recently heard from a leader, or as the leader from a quorum.
     pub(crate) is_ready: bool,
@@ -84,9 +84,9 @@ pub(crate) struct Report {
     pub(crate) lacks_space: bool,
 }
 
-/// A message as a line.
+/// Encodes a message as a line of JSON.
 pub(crate) fn line(message: &impl Serialize) -> Vec<u8> {
-    // These types have nothing that JSON cannot hold.
+    // Serializing these types to JSON cannot fail.
     let mut line = serde_json::to_vec(message).unwrap_or_default();
     line.push(b'\n');
     line

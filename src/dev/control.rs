@@ -1,6 +1,6 @@
-//! The way to a supervisor: one POST of JSON to a port of 127.0.0.1.
+//! The control API of a supervisor: one POST of JSON to a port of 127.0.0.1.
 //!
-//! It is HTTP so that the console can use it, also while every node is down. Each request has to carry a random key, which stands
+//! It is HTTP so that the console can use it, also while every node is down. Each request has to carry a random key, which is stored
 //! in a file that only the supervisor's user can read, and in the console's address. Without it, other users and web pages reach
 //! the port, but can do nothing.
 
@@ -29,14 +29,14 @@ struct Envelope {
     request: Request,
 }
 
-/// Asks the supervisor of the cluster in `directory`, or else of the user's only cluster. After [`Request::Stop`] it waits until
-/// that has ended.
+/// Sends a request to the supervisor of the cluster in `directory`, or else of the user's only cluster. After [`Request::Stop`]
+/// it waits until the supervisor has exited.
 pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Reply> {
     let announcement = Announcement::find(directory)?;
     let contact = &announcement.contact;
     let no_response = |error| Error::Failed(format!("the supervisor at {} has not responded: {error}", contact.url));
     let is_stop = matches!(request, Request::Stop);
-    // reqwest wants its TLS set up even for plain text. An error means that it is set up already.
+    // reqwest needs a crypto provider even for plain HTTP. An error means that one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client =
         reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(TIMEOUT).build().map_err(no_response)?;
@@ -45,11 +45,11 @@ pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Reply> {
         return Err(Error::Invalid(format!("the arguments are longer than {} KiB", MAX_REQUEST_BYTES >> 10)));
     }
     let response = client.post(&contact.url).body(body).send().await.map_err(no_response)?;
-    let is_done = response.status().is_success();
+    let is_success = response.status().is_success();
     let body = response.bytes().await.map_err(no_response)?;
     let unreadable =
         |error| Error::Failed(format!("the supervisor's response cannot be read ({error}); is it of another version?"));
-    if !is_done {
+    if !is_success {
         return Err(serde_json::from_slice(&body).map_err(unreadable)?);
     }
     // The supervisor responds before it cleans up. Only the release of its lock shows that it has finished.
@@ -59,14 +59,14 @@ pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Reply> {
     serde_json::from_slice(&body).map_err(unreadable)
 }
 
-/// Serves requests until `stop` resolves, and then those that have begun.
+/// Serves requests until `stop` resolves, and then finishes those in flight.
 pub(crate) async fn serve(
     listener: TcpListener,
     supervisor: Arc<Supervisor>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) {
     let router = Router::new().route("/", post(handle_request)).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES));
-    // It never fails: it waits out errors of the listener.
+    // It never fails: it retries after errors of the listener.
     let _ = axum::serve(listener, router.with_state(supervisor)).with_graceful_shutdown(stop).await;
 }
 
@@ -89,7 +89,7 @@ async fn handle_request(State(supervisor): State<Arc<Supervisor>>, body: Bytes) 
     ([(ACCESS_CONTROL_ALLOW_ORIGIN, "*")], response).into_response()
 }
 
-/// Takes the same time wherever the two differ.
+/// Compares two secrets in constant time.
 fn is_same_secret(one: &str, other: &str) -> bool {
     one.len() == other.len() && one.bytes().zip(other.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }

@@ -1,4 +1,4 @@
-//! The network of a cluster: who cannot reach whom, and whose traffic is late, slow or lost.
+//! The network of a cluster: partitions, delays, bandwidth limits and packet loss.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,10 +16,10 @@ pub enum Party {
     Clients,
 }
 
-/// The faults of the network. They add up.
+/// The faults of the network. They are cumulative.
 #[derive(Clone, Debug, Default)]
 pub struct Links {
-    /// Sender and receiver.
+    /// The cut links, as (sender, receiver).
     cuts: BTreeSet<(Party, Party)>,
     delays: BTreeMap<u64, Duration>,
     pub(crate) bits_per_second: Limits,
@@ -54,7 +54,7 @@ impl Links {
         }
     }
 
-    /// Cuts two groups from each other.
+    /// Cuts two groups off from each other.
     pub fn cut(&mut self, one: &[Party], other: &[Party]) {
         self.cut_one_way(one, other);
         self.cut_one_way(other, one);
@@ -91,12 +91,12 @@ impl Links {
         self.bits_per_second.set(party, bits_per_second);
     }
 
-    /// Loses larger packets between a party and the other nodes, as an MTU black hole does; 0 removes the limit.
+    /// Drops larger packets between a party and the other nodes, as an MTU black hole does; 0 removes the limit.
     pub fn drop_packets(&mut self, party: Party, max_bytes: u64) {
         self.max_packet_bytes.set(party, max_bytes);
     }
 
-    /// The senders and receivers that are cut.
+    /// The cut links, as (sender, receiver).
     fn cuts(&self) -> impl Iterator<Item = (Party, Party)> {
         self.cuts.iter().copied()
     }
@@ -107,7 +107,7 @@ impl Links {
         faults.peers = peers.iter().map(|(id, address)| (address.clone(), self.link(node, Party::Node(*id)))).collect();
     }
 
-    /// Whether two nodes hear each other.
+    /// Whether two nodes can reach each other in both directions.
     pub(crate) fn connects(&self, one: u64, other: u64) -> bool {
         let link = self.link(one, Party::Node(other));
         !link.cannot_send && !link.cannot_receive

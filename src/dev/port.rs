@@ -1,6 +1,6 @@
 //! Free ports that stay free while their node is down.
 //!
-//! They lie below the range from which the kernel takes ports for outgoing connections. Other clusters avoid them because of a
+//! They lie below the kernel's ephemeral port range. Other clusters avoid them because each is claimed by binding a
 //! UDP socket with the same number, a claim that needs no file and ends with its process. Python's `LocalCluster` chooses and
 //! claims its ports in the same way.
 
@@ -23,7 +23,7 @@ pub struct Port {
 }
 
 impl Port {
-    /// Claims a random port at which nobody listens.
+    /// Claims a random port that has no listener.
     pub fn free() -> Result<Self> {
         let start = RealClock.random() as usize % RANGE.len();
         let mut claimed = RANGE.cycle().skip(start).take(RANGE.len()).filter_map(Self::claim);
@@ -32,12 +32,12 @@ impl Port {
         })
     }
 
-    /// Claims this port; `None` if somebody has already.
+    /// Claims this port; `None` if it is already claimed.
     pub(crate) fn claim(number: u16) -> Option<Self> {
         Some(Self { number, _claim: UdpSocket::bind((Ipv4Addr::LOCALHOST, number)).ok()? })
     }
 
-    /// Whether nobody listens at it.
+    /// Whether it has no listener.
     pub(crate) fn is_free(&self) -> bool {
         TcpListener::bind((Ipv4Addr::LOCALHOST, self.number)).is_ok()
     }

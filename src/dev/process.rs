@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::channel::{self, NodeFaults, Order, Report};
 
-/// A running `meshstore serve`. Dropping it kills the process, and waits for its end.
+/// A running `meshstore serve`. Dropping it kills the process, and waits for it to exit.
 pub struct Process {
     child: Child,
     is_paused: bool,
@@ -27,12 +27,12 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a node as in production, which only signals can harm.
+    /// Starts a node as in production, without fault injection: only signals affect it.
     pub fn spawn(mut serve: Command) -> io::Result<Self> {
         serve.stdin(Stdio::null()).spawn().map(Self::of)
     }
 
-    /// Starts a node that takes faults, with these from the start. On Linux it is killed when the calling thread ends.
+    /// Starts a node with fault injection and these initial faults. On Linux it is killed when the calling thread ends.
     pub fn spawn_with_faults(
         mut serve: Command,
         faults: NodeFaults,
@@ -41,7 +41,7 @@ impl Process {
         let (supervisor_end, node_end) = unix::net::UnixStream::pair()?;
         supervisor_end.set_nonblocking(true)?;
         let socket = UnixStream::from_std(supervisor_end)?;
-        // In a group of its own, Ctrl-C does not reach it. And if the supervisor dies, the kernel wakes a paused node in that
+        // In its own process group, it does not get Ctrl-C. And if the supervisor dies, the kernel wakes a paused node in that
         // orphaned group, which then sees its channel close.
         let process = Self::of(serve.arg("--supervised").stdin(OwnedFd::from(node_end)).process_group(0).spawn()?);
         process.order.send_replace(Order { number: 1, faults, supervisor_url });
@@ -58,7 +58,7 @@ impl Process {
         self.child.id()
     }
 
-    /// Replaces its faults, without waiting for that.
+    /// Replaces its faults, without waiting for confirmation.
     pub fn set_faults(&self, faults: NodeFaults) {
         self.order.send_modify(|order| {
             order.number += 1;
@@ -69,23 +69,23 @@ impl Process {
     /// Sends a signal, unless the process has ended.
     pub fn signal(&mut self, signal: Signal) {
         if self.exit_status().is_none() {
-            // It may end just now. Its id is not reused until it is reaped.
+            // Harmless if it has just exited: its pid is not reused until it is reaped.
             let _ = kill_process(Pid::from_child(&self.child), signal);
             self.is_paused = signal == Signal::STOP || self.is_paused && signal != Signal::CONT;
         }
     }
 
-    /// Whether it has got SIGSTOP, and no SIGCONT since.
+    /// Whether it was sent SIGSTOP, and no SIGCONT since.
     pub fn is_paused(&self) -> bool {
         self.is_paused
     }
 
-    /// How it has ended; `None` while it runs.
+    /// Its exit status; `None` while it runs.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// What it has last said of itself, if it is awake and its latest faults were in force by then.
+    /// Its latest report, if it is not paused and the report confirms its current faults.
     pub(crate) fn report(&self) -> Option<Report> {
         let report = self.report.borrow();
         (!self.is_paused && report.order == self.order.borrow().number).then(|| report.clone())
@@ -94,13 +94,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // These fail only if it is gone.
+        // These fail only if it has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Sends orders and takes reports, until the process ends.
+/// Sends orders and receives reports, until the process exits.
 async fn exchange(
     mut socket: UnixStream,
     mut order: watch::Receiver<Order>,

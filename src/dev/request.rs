@@ -116,7 +116,7 @@ pub(crate) fn rate(bits_per_second: u64) -> String {
     format!("{}{unit}", bits_per_second / bits)
 }
 
-/// A time in the largest unit that it is a multiple of.
+/// A duration in the largest unit that it is a multiple of.
 pub(crate) fn time(ms: u64) -> String {
     let mut units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")].into_iter();
     let (unit_ms, unit) = units.find(|(unit_ms, _)| ms > 0 && ms.is_multiple_of(*unit_ms)).unwrap_or((1, "ms"));
@@ -135,12 +135,12 @@ pub struct Reply {
 
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Status {
-    /// Where data and logs are. It names the cluster.
+    /// Where data and logs are. It identifies the cluster.
     pub directory: PathBuf,
-    /// The process of the supervisor.
+    /// The process id of the supervisor.
     pub pid: u32,
     pub endpoints: Vec<String>,
-    /// The URL of a console, with the key for its buttons.
+    /// The URL of a console, with the key that its fault controls need.
     pub console: Option<String>,
     /// The variables by which programs find the cluster; those without a value must be unset.
     pub environment: BTreeMap<String, Option<String>>,
@@ -168,7 +168,7 @@ pub struct NodeStatus {
 /// Something that was done to the cluster, or happened in it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Event {
-    /// Since the start of the supervisor.
+    /// The time since the start of the supervisor.
     pub at_ms: u64,
     /// The command of `meshstore dev` that does this; `None` for what happened by itself, such as an election.
     pub command: Option<String>,

@@ -1,11 +1,12 @@
 //! The fault schedule that a seed generates.
 //!
-//! A schedule is a series of episodes, each healed before the next. They are dealt like cards, so every kind comes up once in each
-//! round of about half a minute. An episode is short against the default deadline of a client, so that a correct program gets
+//! A schedule is a series of episodes, each healed before the next. They are shuffled in rounds, so every kind comes up once in each
+//! round of about half a minute. An episode is short compared with a client's default deadline, so that a correct program gets
 //! through. Roles, such as the leader, are looked up only when the fault is injected.
 //!
-//! With an *outage*, episodes last as long as the user says, to outlast leases. Such a schedule also has the faults that matter only
-//! if they last. Users keep seeds in their tests, so a schedule without an outage draws nothing for these unless it names them.
+//! With an *outage*, episodes last as long as the user says, to outlast leases. Such a schedule also has the faults that matter
+//! only if they last. Users keep seeds in their tests, so a schedule without an outage draws no random numbers for these unless
+//! it names them.
 
 use std::time::Duration;
 
@@ -20,12 +21,12 @@ use crate::{Error, Fault, Result};
 const YEAR_MS: i64 = 365 * 86_400_000;
 const MAX_OUTAGE: Duration = Duration::from_secs(3_600);
 
-/// Calm, then faults one after the other. After the last one has been held, all are healed.
+/// A fault-free period, then faults injected one after the other. All are healed `hold` after the last one.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Episode {
     /// The time without faults before it.
     pub(crate) calm: Duration,
-    /// The faults, which add up.
+    /// The faults, which are cumulative.
     pub(crate) faults: Vec<Fault>,
     /// The time after each fault.
     pub(crate) hold: Duration,
@@ -65,7 +66,7 @@ impl Schedule {
             vec![partition(&[if self.nodes.len() > 1 { "leader" } else { "clients" }], false)],
             vec![self.any_partition()],
             vec![Fault::Kill { nodes: self.victim() }],
-            // What was acknowledged before it was written is lost this way.
+            // This loses any write that was acknowledged before it reached the disk.
             vec![Fault::SlowDisk { nodes: all(), ms: 400 }, Fault::Kill { nodes: all() }],
             vec![Fault::Pause { nodes: self.victim() }],
             vec![Fault::Restart { nodes: self.victim() }],

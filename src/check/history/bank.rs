@@ -23,13 +23,13 @@ pub enum Reply {
 
 type Op = Operation<Call, Reply>;
 
-/// Checks a history that began with the balances `begin`.
-pub fn check(history: &[Op], begin: &BTreeMap<u64, i64>) -> Verdict {
+/// Checks a history that began with the balances `initial`.
+pub fn check(history: &[Op], initial: &BTreeMap<u64, i64>) -> Verdict {
     let mut problems = Problems::default();
-    let total: i64 = begin.values().sum();
+    let total: i64 = initial.values().sum();
     for operation in history {
         let Some(Reply::Read(balances)) = operation.reply() else { continue };
-        if !balances.keys().eq(begin.keys()) {
+        if !balances.keys().eq(initial.keys()) {
             problems
                 .add(|| format!("gap: the accounts read are {:?}, {}", balances.keys(), describe_timing(operation)));
             continue;
@@ -44,7 +44,7 @@ pub fn check(history: &[Op], begin: &BTreeMap<u64, i64>) -> Verdict {
             if *balance < 0 {
                 problems.add(|| format!("negative: account {account} holds {balance}, {}", describe_timing(operation)));
             }
-            let (min, max) = bounds(history, operation, *account, begin[account]);
+            let (min, max) = bounds(history, operation, *account, initial[account]);
             if *balance < min || *balance > max {
                 problems.add(|| {
                     let allowed = format!("from {min} to {max}");
@@ -57,9 +57,9 @@ pub fn check(history: &[Op], begin: &BTreeMap<u64, i64>) -> Verdict {
 }
 
 /// The lowest and highest balance that `read` may show for the account.
-fn bounds(history: &[Op], read: &Op, account: u64, begin: i64) -> (i64, i64) {
-    let mut min = begin;
-    let mut max = begin;
+fn bounds(history: &[Op], read: &Op, account: u64, initial: i64) -> (i64, i64) {
+    let mut min = initial;
+    let mut max = initial;
     for operation in history {
         let Call::Transfer { from, to, amount } = operation.call else { continue };
         let refused = matches!(operation.reply(), Some(Reply::Refused));

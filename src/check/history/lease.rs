@@ -1,5 +1,5 @@
-//! Checks leases with keys attached: the keys disappear all at once and together with their lease, never before its time unless
-//! it is revoked, and neither comes back.
+//! Checks leases with keys attached: the keys disappear all at once and together with their lease, never before its TTL is over
+//! unless it is revoked, and neither comes back.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ const RESOLUTION_NS: u64 = 1_000_000;
 #[derive(Default)]
 struct Evidence<'a> {
     ttl_ms: Option<u64>,
-    /// Calls that gave it its full lifetime.
+    /// Calls that granted or renewed it for its full TTL.
     renewed: Vec<&'a Op>,
     /// Calls that show that it was alive.
     alive: Vec<&'a Op>,

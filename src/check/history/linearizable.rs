@@ -81,7 +81,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// The value after this operation, if its reply tells.
+    /// The value after this operation, if its reply reveals it.
     fn value_after(&self) -> Option<Value> {
         match self.reply? {
             Reply::Read(value) => Some(value),
@@ -267,7 +267,8 @@ fn stale_read<'a>(steps: &'a [Step<'a>]) -> Option<[&'a Step<'a>; 3]> {
         let writers = steps.iter().filter(|step| writes(step.operation) == Some(value)).count();
         let first = succeeded().filter(|step| step.value_after() == Some(value)).min_by_key(|step| step.end)?;
         let is_between = |step: &&Step<'_>| first.end < step.begin && step.end < read.begin;
-        let other = succeeded().filter(is_between).find(|step| step.value_after().is_some_and(|left| left != value))?;
+        let other =
+            succeeded().filter(is_between).find(|step| step.value_after().is_some_and(|after| after != value))?;
         (writers == 1).then_some([first, other, read])
     })
 }

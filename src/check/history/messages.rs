@@ -188,7 +188,7 @@ struct List<'a> {
 }
 
 impl List<'_> {
-    /// Checks each message by itself, and their order.
+    /// Checks each message individually, and their order.
     fn check_items(&self, stores: &BTreeMap<u64, &Op>, problems: &mut Problems) {
         let caller = || describe_timing(self.operation);
         for pair in self.listed.windows(2) {

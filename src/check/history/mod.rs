@@ -1,7 +1,7 @@
 //! Histories of calls and replies, and checkers for them. Pure: no clock, no network, no tokio.
 //!
 //! An [`Operation`] lasts from its invocation to its end. Each of these two moments gets a number when it is recorded, under one
-//! lock: if the end of one operation has a lower number than the start of another, it really was over before the other began. An
+//! lock: if the end of one operation has a lower number than the start of another, it really finished before the other began. An
 //! operation that certainly was not executed has [`Outcome::Failed`]; one that may have been has [`Outcome::Unknown`], and may
 //! take effect at any time after its start, or never.
 //!
@@ -50,7 +50,7 @@ pub struct Moment {
     pub ns: u64,
 }
 
-/// What became of an operation.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome<R> {
     /// It was executed, and this was the response.
@@ -170,7 +170,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// The verdict in a word.
+    /// The verdict as one word.
     pub fn word(&self) -> &'static str {
         match self {
             Self::Valid => "valid",

@@ -1,4 +1,4 @@
-//! Checks reads of the past and resumed watches: a revision always shows what it showed as the present, until it is compacted.
+//! Checks historical reads and resumed watches: until it is compacted, a revision shows what it showed when it was current.
 
 use std::collections::BTreeMap;
 

@@ -46,7 +46,7 @@ struct QueryResult<'h> {
     rows: &'h [Row],
 }
 
-/// How many scans before a query, and how many after it, it is compared with.
+/// Each query is compared with this many scans before it, and as many after it.
 const NEARBY_SCANS: usize = 4;
 
 pub fn check(history: &[Op]) -> Verdict {

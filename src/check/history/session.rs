@@ -62,7 +62,7 @@ pub fn check(history: &[Op]) -> Verdict {
                 let attempts_of_session = history.iter().filter(|attempt| holds(attempt));
                 let sequences: BTreeSet<u64> = attempts_of_session
                     .filter_map(|attempt| match attempt.call {
-                        Call::Attempt { session: attempts_of_session, sequence } if attempts_of_session == *session => {
+                        Call::Attempt { session: attempt_session, sequence } if attempt_session == *session => {
                             Some(sequence)
                         }
                         _ => None,

@@ -1,6 +1,6 @@
 //! Age limits under a wrong clock: nothing is deleted early, and what is written afterwards still expires.
 //!
-//! A mailbox and a history keep their data for a week, and another pair for a moment.
+//! One mailbox and one history retain their data for a week, a second pair for two seconds.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::retry;
 
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
 const SHORT_AGE: Duration = Duration::from_secs(2);
-/// How many writes are made at the start of the phase, one per second. They may get a wrong time, and so need not expire.
+/// How many writes are made at the start of the phase, one per second. They may get a wrong timestamp, and so need not expire.
 const EARLY_WRITES: u64 = 8;
 /// How many writes are made before the phase, and again after it.
 const WRITES: u64 = 12;
@@ -26,7 +26,7 @@ const EXPIRY_LIMIT: Duration = Duration::from_secs(30);
 pub struct AgeLimits {
     week: Aged,
     short_lived: Aged,
-    /// What was kept for a week at the start.
+    /// The counts of `week` at the start.
     initial_counts: Counts,
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::mib;
 
-/// How much of something a node uses.
+/// A node's usage of one resource.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     pub node: u64,

@@ -1,4 +1,4 @@
-//! Checks that a cluster makes progress. The checkers of histories accept a cluster that does nothing.
+//! Checks that a cluster makes progress. The history checkers alone would accept a cluster that does nothing.
 //!
 //! In a liveness [`Phase`], as in TigerBeetle's simulator, the caller has healed a majority and leaves the other faults on
 //! permanently. Under a [`Load`] of large values and large deletions, writes must commit ([`Probe`]), memory and disk must level off
@@ -31,7 +31,7 @@ pub const STALL_LIMIT: Duration = Duration::from_secs(10);
 const LOAD_TIME: Duration = Duration::from_secs(60);
 /// How long a follower may take to catch up after the load.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
-/// The pause between two attempts, and between two looks at a condition.
+/// The pause between two attempts, and between two polls of a condition.
 const PAUSE: Duration = Duration::from_millis(250);
 /// How often memory and disk usage are measured during the load.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,13 +55,13 @@ pub struct Phase {
     pub bits_per_second: Option<u64>,
     /// How much longer the first write may take, because the majority still recovers from earlier faults.
     pub recovery: Duration,
-    /// Whether the disks are so small for the load that healthy nodes may be short of space for a moment.
+    /// Whether the disks are so small relative to the load that healthy nodes may briefly be short of space.
     pub has_small_disks: bool,
     pub load: Load,
 }
 
 impl Phase {
-    /// Returns a summary. `measure` says how much memory and disk the nodes use now. Errors: the first violation.
+    /// Returns a summary. `measure` returns how much memory and disk the nodes use now. Errors: the first violation.
     pub async fn run(&self, ages: &AgeLimits, measure: impl AsyncFn() -> Vec<Usage>) -> Result<String, String> {
         // A small write may queue behind a large one, which is forwarded, replicated, and sent again after an election.
         let stall_limit = STALL_LIMIT + 3 * self.transfer_time(load::LARGE_VALUE_BYTES as u64);
@@ -154,7 +154,7 @@ impl Phase {
     }
 }
 
-/// Repeats an attempt until it succeeds. Errors: `failure` with the last error, once the time is over.
+/// Retries an attempt until it succeeds. Errors: `failure` with the last error, after `limit`.
 async fn retry<T, E: ToString>(
     failure: &str,
     limit: Duration,

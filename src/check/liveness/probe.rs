@@ -1,6 +1,6 @@
 //! Small writes at a steady rate, which show when a cluster stops committing.
 //!
-//! A write does not wait for the one before it. Otherwise one that is stuck at a useless leader would hide that writes have resumed.
+//! A write does not wait for the one before it. Otherwise one that is stuck at a stalled leader would hide that writes have resumed.
 
 use std::{
     fmt,
@@ -43,7 +43,7 @@ impl Probe {
         Ok(Self { now_ns, started_ns: now_ns(), results, _writer: writer })
     }
 
-    /// Returns when its writes were acknowledged.
+    /// Stops the probe, and returns the times at which its writes were acknowledged.
     pub fn stop(self) -> Vec<u64> {
         std::mem::take(&mut self.results.lock().unwrap().commits_ns)
     }
@@ -52,7 +52,7 @@ impl Probe {
         longest_stall(&self.results.lock().unwrap().commits_ns, self.started_ns, (self.now_ns)())
     }
 
-    /// Returns a violation once no write has committed for `limit`. The first write has `recovery` more.
+    /// Returns a violation once no write has committed for `limit`. The first write may take `recovery` longer.
     pub(super) async fn until_stalled(&self, limit: Duration, recovery: Duration) -> String {
         loop {
             sleep(PAUSE).await;
@@ -99,7 +99,7 @@ pub struct Progress {
     pub longest_stall: Duration,
     /// The longest stall under a fault that spared a majority.
     pub longest_stall_with_majority: Duration,
-    /// Those of these stalls that exceeded [`STALL_LIMIT`].
+    /// The stalls under such faults that exceeded [`STALL_LIMIT`].
     pub violations: Vec<String>,
 }
 

@@ -25,7 +25,7 @@ pub const PAGE: &str = "report.html";
 pub struct Report {
     /// The cluster, in a sentence.
     pub setup: String,
-    /// The command that makes the same choices again.
+    /// The command that repeats the run with the same choices.
     pub command: String,
     pub histories: Vec<History>,
     pub faults: Vec<Fault>,
@@ -67,17 +67,17 @@ impl History {
         }
     }
 
-    /// How many calls ended so.
+    /// How many calls had this outcome.
     pub fn count(&self, outcome: &Outcome<()>) -> usize {
         self.calls.iter().filter(|call| call.outcome == *outcome).count()
     }
 
     /// The latency of successful calls at a quantile from 0 to 1.
-    pub fn latency_ms(&self, part: f64) -> f64 {
+    pub fn latency_ms(&self, fraction: f64) -> f64 {
         let mut all: Vec<u64> =
             self.calls.iter().filter(|call| call.is_ok()).map(|call| call.end_ns - call.start_ns).collect();
         all.sort_unstable();
-        quantile(&all, part).map_or(0.0, |ns| ns as f64 / 1e6)
+        quantile(&all, fraction).map_or(0.0, |ns| ns as f64 / 1e6)
     }
 }
 
@@ -148,9 +148,9 @@ impl Report {
 }
 
 /// The value at this quantile (from 0 to 1) of sorted values.
-pub fn quantile(sorted: &[u64], part: f64) -> Option<u64> {
+pub fn quantile(sorted: &[u64], fraction: f64) -> Option<u64> {
     let last = sorted.len().checked_sub(1)?;
-    sorted.get(((last as f64) * part).round() as usize).copied()
+    sorted.get(((last as f64) * fraction).round() as usize).copied()
 }
 
 #[cfg(test)]

@@ -61,7 +61,7 @@ fn workload_row(history: &History) -> String {
     let word = history.verdict.word();
     let counts =
         [Outcome::Ok(()), Outcome::Failed, Outcome::Unknown].map(|outcome| format!("<td>{}", history.count(&outcome)));
-    let latencies = [0.5, 0.99, 1.0].map(|part| format!("<td>{:.1}", history.latency_ms(part)));
+    let latencies = [0.5, 0.99, 1.0].map(|quantile| format!("<td>{:.1}", history.latency_ms(quantile)));
     format!("<tr><td>{name}<td class=\"{word}\">{word}{}{}\n", counts.concat(), latencies.concat())
 }
 
@@ -70,7 +70,7 @@ fn fault_row(fault: &Fault, begin_ns: u64) -> String {
     format!("<tr><td>{from:.2}<td>{until:.2}<td>{}<td>{}\n", escape(&fault.name), escape(&fault.what))
 }
 
-/// Text as the content of an element.
+/// Escapes text for use as the content of an HTML element.
 pub(super) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

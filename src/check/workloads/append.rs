@@ -27,7 +27,7 @@ use crate::{
 
 /// Lists in use at a time.
 const LIVE_LISTS: u64 = 3;
-/// Transactions on them until new lists replace them, which keeps the checker's work small.
+/// The number of transactions after which new lists replace them, which keeps the checker's work small.
 const TRANSACTIONS: u64 = 150;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -142,15 +142,15 @@ async fn put_interactive(open: &InteractiveTransaction, key: u64, list: &[u64]) 
 
 async fn get(open: &OpenTransaction, key: u64) -> Result<Vec<u64>> {
     let name = name(key);
-    let written = "a list that was written";
+    let expectation = "a list that was written";
     let list = match key % LIVE_LISTS {
         0 if (key / LIVE_LISTS).is_multiple_of(2) => {
             let listed = open.list_state(&name).await?;
-            listed.first().map(|(_, list)| serde_json::from_slice(list).expect(written))
+            listed.first().map(|(_, list)| serde_json::from_slice(list).expect(expectation))
         }
-        0 => open.get_state(&name).await?.map(|list| serde_json::from_slice(&list).expect(written)),
-        1 => open.get_config(&name).await?.map(|list| list.parse().expect(written)),
-        _ => open.get_route(&name).await?.map(|list| list.parse().expect(written)),
+        0 => open.get_state(&name).await?.map(|list| serde_json::from_slice(&list).expect(expectation)),
+        1 => open.get_config(&name).await?.map(|list| list.parse().expect(expectation)),
+        _ => open.get_route(&name).await?.map(|list| list.parse().expect(expectation)),
     };
     Ok(list.unwrap_or_default())
 }

@@ -37,7 +37,7 @@ pub(super) struct Documents {
     /// Job numbers are derived from this counter so that several calls try the same one.
     next: AtomicU64,
     takers: AtomicU64,
-    /// Flaws found in the audit trail.
+    /// Problems found in the audit trail.
     flaws: Mutex<Vec<String>>,
 }
 

@@ -1,4 +1,4 @@
-//! The operations of the registers through etcd's API, as an unaware client makes them: once, at any node, without a session.
+//! The register operations through etcd's API, as a plain etcd client makes them: once, at any node, without a session.
 
 use meshstore_api::{Error, Result};
 use meshstore_etcd::{
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::history::linearizable::Value;
 
-/// Only "no leader" says that a write was not applied.
+/// Makes one attempt. Of all errors, only "no leader" proves that a write was not applied.
 async fn call<A: Message + Default + 'static>(
     channel: Channel,
     path: &'static str,
@@ -53,7 +53,7 @@ async fn send<A: Message + Default + 'static>(
 }
 
 fn put(key: String, value: u64) -> PutRequest {
-    // Every other put reads what it replaces.
+    // Every other put requests the previous value.
     PutRequest {
         key: key.into(),
         value: value.to_string().into(),
@@ -69,7 +69,7 @@ pub(super) async fn read(channel: Channel, key: String) -> Result<Value> {
 }
 
 pub(super) async fn write(channel: Channel, key: String, value: Value) -> Result<()> {
-    // Only the header of the responses counts.
+    // The bodies of the responses are ignored; only their headers matter.
     match value {
         Some(value) => send(channel, path::PUT, put(key, value)).await,
         None => send(channel, path::DELETE_RANGE, DeleteRangeRequest { key: key.into(), ..Default::default() }).await,

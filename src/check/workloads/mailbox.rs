@@ -1,4 +1,4 @@
-//! Mailboxes. Clients send packets, forward them one hop and acknowledge them. Some give messages back, some overrun their claims
+//! Mailboxes. Clients send packets, forward them one hop and acknowledge them. Some nack messages, some overrun their claims
 //! and acknowledge late, some never do.
 
 use std::{

@@ -18,11 +18,11 @@ use crate::history::{
 };
 
 const NODES: u64 = 4;
-/// What the ids of this workload begin with, and those of no other.
+/// The prefix of this workload's ids. No other workload uses it.
 const ID_PREFIX: &str = "m";
 /// One in this many messages is large.
 const LARGE_EVERY: u64 = 200;
-/// Approximate size of a large message in bytes: more than a value may have.
+/// Approximate size of a large message in bytes: above the size limit of a value.
 const LARGE_BYTES: usize = 1_100_000;
 
 #[derive(Default)]
@@ -50,7 +50,7 @@ fn listed(stored: &Stored<client::Message>) -> Listed {
     let number = |name: &str| number(name.trim_start_matches(char::is_alphabetic).as_bytes());
     let message = Message { id: number(id), from: number(from), to: number(to), timestamp: *timestamp };
     let expected = content(message.id, large.is_some() || listed_content.len() >= LARGE_BYTES / 2);
-    let whole = match large {
+    let is_intact = match large {
         // A list omits large contents, and shows their size and checksum instead.
         Some(large) => {
             listed_content.is_empty()
@@ -58,7 +58,7 @@ fn listed(stored: &Stored<client::Message>) -> Listed {
         }
         None => *listed_content == expected,
     };
-    Listed { message, revision: stored.mod_revision, version: stored.version, whole }
+    Listed { message, revision: stored.mod_revision, version: stored.version, whole: is_intact }
 }
 
 impl Messages {

@@ -1,4 +1,4 @@
-//! A table with a history. Clients note its states, and later recall them at each node: by reading their revision, or by watching
+//! A table with a history. Clients record its states, and later reread them at each node: at their revision, or by watching
 //! from one to another. Now and then the oldest are compacted.
 
 use std::{
@@ -19,7 +19,7 @@ use crate::history::{
 
 const PREFIX: &str = "past/";
 const KEYS: u64 = 12;
-/// A watch goes from one noted state to one of the next so many.
+/// The maximum number of recorded states that one watch spans.
 const WATCHED_STATES: usize = 20;
 const PROGRESS: Duration = Duration::from_millis(50);
 /// A watch of a node that is down never ends by itself.
@@ -46,7 +46,7 @@ async fn read(client: Client) -> Result<Option<Reply>> {
     Ok(Some(Reply::State { revision: page.revision, values }))
 }
 
-/// The state that a watch leads to.
+/// Applies the events of a watch to `from`, and returns the state at revision `until`.
 async fn replay(client: Client, from: State, until: u64) -> Result<Reply> {
     let target = Target::Routes(Keys::Prefix(PREFIX.into()));
     let mut watch = client.watch(target).after(from.revision).progress(PROGRESS).start().await?;
@@ -99,7 +99,7 @@ impl Past {
         worker.record(&self.recorder, Call::Compact(revision), compact).await;
     }
 
-    /// A noted state, and a revision that was noted soon after it.
+    /// A random recorded state, and a revision that was recorded soon after it.
     fn choose(&self, worker: &mut Worker) -> Option<(State, u64)> {
         let states = self.recorded_states.lock().unwrap();
         let later = states.get(worker.rng.random_range(0..states.len().max(1))..)?;

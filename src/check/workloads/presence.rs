@@ -1,5 +1,5 @@
 //! Presence: more clients than nodes, so they keep replacing each other. Each continues writing, reporting and renewing after it
-//! was replaced, like a process that has not noticed. They also look at the graph, by reads and in a copy that a watch keeps.
+//! was replaced, like a process that has not noticed. They also observe the graph, by reads and in a watch-fed local copy.
 
 use std::{sync::Arc, time::Duration};
 

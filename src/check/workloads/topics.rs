@@ -1,5 +1,5 @@
 //! Topics and ordering keys. Clients publish packets with a few keys, and let mailboxes subscribe and unsubscribe. They consume with
-//! and without prefetching, give messages back, and let claims run out.
+//! and without prefetching, nack messages, and let claims expire.
 
 use std::{
     sync::{
@@ -22,12 +22,12 @@ use crate::history::{
 };
 
 const CLAIM_TIME: Duration = Duration::from_millis(400);
-/// The claims with which mailboxes are emptied at the end. They must last on a slow machine.
+/// The claim time for draining the mailboxes at the end. It must be long enough for a slow machine.
 const FINAL_CLAIM_TIME: Duration = Duration::from_secs(3);
-/// A mailbox that delivers nothing for so long will not deliver the rest.
+/// A mailbox that delivers nothing for this long will not deliver the rest.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const KEYS: u64 = 4;
-/// The first mailboxes stay subscribed. The others come and go.
+/// The first mailboxes stay subscribed. The others subscribe and unsubscribe.
 const PERMANENT_MAILBOXES: u64 = 2;
 const MAX_MAILBOXES: u64 = 40;
 
@@ -37,7 +37,7 @@ pub(super) struct Topics {
     packets: AtomicU64,
     /// How many mailboxes have tried to subscribe.
     mailboxes: AtomicU64,
-    /// Those that are to unsubscribe.
+    /// The mailboxes that have yet to unsubscribe.
     temporary: Mutex<Vec<u64>>,
 }
 
@@ -45,7 +45,7 @@ fn open(client: &Client, mailbox: u64) -> Mailbox {
     client.mailbox(format!("fan/{mailbox}")).with_claim_time(CLAIM_TIME)
 }
 
-/// Each matches all subjects of this workload.
+/// The subject pattern of a mailbox. Both patterns match all subjects of this workload.
 fn pattern(mailbox: u64) -> &'static str {
     if mailbox.is_multiple_of(2) { "fan.*" } else { "fan.>" }
 }
@@ -149,7 +149,7 @@ impl Topics {
     }
 
     /// Consumes until the mailbox is empty, or delivers nothing more.
-    async fn empty(&self, worker: &Worker, mailbox: u64) {
+    async fn drain(&self, worker: &Worker, mailbox: u64) {
         let source =
             open(&worker.client.clone().with_read(ReadMode::Linearizable), mailbox).with_claim_time(FINAL_CLAIM_TIME);
         let mut idle_since = Instant::now();
@@ -192,7 +192,7 @@ impl Workload for Topics {
     fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let mailboxes = 0..self.mailboxes.load(Ordering::SeqCst);
-            futures_util::future::join_all(mailboxes.map(|mailbox| self.empty(&worker, mailbox))).await;
+            futures_util::future::join_all(mailboxes.map(|mailbox| self.drain(&worker, mailbox))).await;
             Ok(())
         })
     }

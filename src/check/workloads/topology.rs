@@ -27,7 +27,7 @@ pub(super) struct Topology {
     recorder: Recorder<Call, Reply>,
 }
 
-/// A ring of `count` nodes, whose version is `tag`.
+/// A ring of `count` nodes, each with `tag` as its version.
 fn ring(tag: u64, count: usize) -> Spec {
     let name = |at: usize| format!("ring-{}", at % count);
     let node = |at| NodeSpec {
@@ -149,14 +149,14 @@ async fn read_history_and_topology(topology: &Handle) -> Result<(Vec<HistoryEntr
 /// a missing node, or a change while another one waited for its confirmation.
 fn problem(entries: &[HistoryEntry], current: &MeshTopology) -> Option<String> {
     let mut items: BTreeMap<&str, &Item> = BTreeMap::new();
-    let mut waits = None;
+    let mut unconfirmed_revision = None;
     let own = entries.iter().filter(|entry| entry.change.author != super::presence::AUTHOR);
     for HistoryEntry { revision, change, .. } in own {
-        match (waits, &change.cause) {
+        match (unconfirmed_revision, &change.cause) {
             (Some(at), Cause::ApplyUnconfirmed(_)) if at == *revision => {}
-            (None, Cause::ApplyUnconfirmed(_)) => waits = Some(*revision),
-            (Some(at), Cause::Confirm(of)) if of == &at => waits = None,
-            (Some(_), Cause::Unconfirmed(_) | Cause::Rollback(_)) => waits = None,
+            (None, Cause::ApplyUnconfirmed(_)) => unconfirmed_revision = Some(*revision),
+            (Some(at), Cause::Confirm(of)) if of == &at => unconfirmed_revision = None,
+            (Some(_), Cause::Unconfirmed(_) | Cause::Rollback(_)) => unconfirmed_revision = None,
             (Some(at), cause) => return Some(format!("{cause:?} at {revision} while the change at {at} waited")),
             (None, _) => {}
         }

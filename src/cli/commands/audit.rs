@@ -186,9 +186,9 @@ fn row(Audited { entry, .. }: &Audited) -> Vec<String> {
 async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
     let bar = ProgressBar::new_spinner().with_prefix("operations");
     bar.set_style(progress::style("{prefix:>14} {human_pos} {per_sec}"));
-    let found = session.reader()?.audit().verify(seal, |found| bar.set_position(found.operations)).await?;
+    let verified = session.reader()?.audit().verify(seal, |verified| bar.set_position(verified.operations)).await?;
     bar.finish_and_clear();
-    let Verified { seals, operations, dropped, flaws, unsealed, last_seal, known, revision, .. } = &found;
+    let Verified { seals, operations, dropped, flaws, unsealed, last_seal, known, revision, .. } = &verified;
     let is_seal_missing = !seal.is_empty() && !known;
     let problems_json: Vec<Json> =
         flaws.iter().map(|problem| json!({ "record": problem.record, "what": problem.what })).collect();

@@ -1,4 +1,4 @@
-//! `meshstore erase`: begins an erasure, waits until every node has finished it, and says where the data may still be.
+//! `meshstore erase`: begins an erasure, waits until every node has finished it, and lists where copies may remain.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -85,7 +85,7 @@ impl Erase {
     }
 }
 
-/// Waits until the last erasure is complete, also through an outage.
+/// Waits until the last erasure is complete, even through an outage.
 async fn wait(session: &Session, client: &Client) -> Result<Erasure, Failure> {
     let mut waiting = Waiting::default();
     loop {
@@ -98,7 +98,7 @@ async fn wait(session: &Session, client: &Client) -> Result<Erasure, Failure> {
     }
 }
 
-/// What the cluster is doing, or each node that has not finished.
+/// The current stage of the cluster, or that of each node that has not finished.
 async fn stages(client: &Client, erasure: &Erasure) -> Vec<String> {
     if erasure.clean_revision.is_none() {
         return vec![erasure.stage.clone()];
@@ -116,7 +116,7 @@ async fn find_copies(client: &Client, erasure: &Erasure, locations: &[Location])
     let cluster = client.cluster();
     let status = cluster.status(false).await?;
     let mut copies = Copies::default();
-    // A directory may be another one on each machine.
+    // Every node is asked, since a backup directory may be local to each machine.
     let mut responses = cluster.erasure_of_all(true).await;
     for node in status.members.iter().map(|member| member.node_id) {
         match responses.remove(&node) {
@@ -152,7 +152,10 @@ async fn report(session: &Session, client: &Client, erasure: &Erasure, locations
             |lines: Vec<String>| lines.iter().map(|line| format!("\n  {}", visible(line))).collect::<String>();
         match is_complete {
             true => {
-                format!("{subject} is gone from every node.\nIt may still be in:{}", indented(remains(erasure, copies)))
+                format!(
+                    "{subject} is gone from every node.\nIt may still be in:{}",
+                    indented(remaining_copies(erasure, copies))
+                )
             }
             false => format!("{subject} is not erased yet:{}", indented(stages)),
         }
@@ -160,7 +163,7 @@ async fn report(session: &Session, client: &Client, erasure: &Erasure, locations
     if is_complete { Ok(()) } else { Err(Failure::Exit(CONFLICT)) }
 }
 
-fn remains(erasure: &Erasure, copies: Copies) -> Vec<String> {
+fn remaining_copies(erasure: &Erasure, copies: Copies) -> Vec<String> {
     let mut lines: Vec<String> =
         erasure.keep.iter().map(|target| format!("the past of {target}, which was kept")).collect();
     if !erasure.audit {

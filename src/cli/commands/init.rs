@@ -1,6 +1,6 @@
 //! `meshstore init`: writes `cluster.toml` and certificates for a new cluster, and says how to start it.
 //!
-//! At a terminal it asks for what the options leave open; elsewhere it takes the defaults. It overwrites nothing.
+//! At a terminal it prompts for the options that were not given; elsewhere it takes the defaults. It overwrites nothing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -56,7 +56,7 @@ pub(crate) struct Init {
 /// The cluster to create, from the options and prompts.
 struct Plan {
     name: String,
-    /// The host of each node, as an address writes it.
+    /// The host of each node, as it appears in an address.
     hosts: Vec<String>,
     /// Whether all nodes are on this machine.
     is_local: bool,
@@ -125,7 +125,7 @@ fn join_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
     if dir == Path::new(".") { name.as_ref().into() } else { dir.join(name) }
 }
 
-/// Asks until the answer is understood. Takes the default if there is no terminal.
+/// Prompts until the reply is valid. Takes the default if there is no terminal.
 fn prompt<T>(question: &str, default: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, Failure> {
     if !io::stdin().is_terminal() {
         return parse(default).map_err(Failure::usage);
@@ -158,10 +158,10 @@ fn is_loopback(host: &str) -> bool {
 /// Parses a list of hosts.
 fn hosts(listed: &str) -> Result<Vec<String>, String> {
     let host = |host: &str| {
-        let written =
+        let normalized =
             if host.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.to_ascii_lowercase() };
-        match format!("{written}:1").parse::<Address>() {
-            Ok(_) => Ok(written),
+        match format!("{normalized}:1").parse::<Address>() {
+            Ok(_) => Ok(normalized),
             Err(_) => Err(format!(
                 "{host:?} is neither a host name nor an IP address that others can reach; write it without a port"
             )),
@@ -247,7 +247,7 @@ impl Plan {
         text + "  meshstore doctor\n  meshstore state put greeting hello"
     }
 
-    /// Says that the new cluster does not use the data of earlier nodes, and how it can. Empty if there is none.
+    /// Warns that the new cluster does not use the data of earlier nodes, and explains how to keep it. Empty if there is none.
     fn warning(&self, cluster: &Cluster, dir: &Path, earlier: &BTreeMap<u64, PathBuf>) -> String {
         if earlier.is_empty() {
             return String::new();

@@ -115,7 +115,7 @@ impl Command {
 /// The pause after a renewal that has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Renews leases every third of the shortest TTL. Returns when one has expired, or on an error that is not transient.
+/// Renews leases at a third of the shortest TTL. Returns when one has expired, or on an error that is not transient.
 async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
     loop {
         let started = Instant::now();

@@ -226,7 +226,7 @@ impl Command {
                 let needed: Rule =
                     format!("{permission} {resource}").parse().map_err(|message: String| Failure::usage(message))?;
                 let explained = explain(&session.reader()?, &principal, &needed).await?;
-                out.print(&explained_object(&explained, &needed), || explained_lines(&explained, &principal, &needed))
+                out.print(&explanation_json(&explained, &needed), || explanation_text(&explained, &principal, &needed))
             }
             Self::Quota(command) => command.run(session).await,
             Self::Role(RoleCommand::Put { name, rules, description }) => {
@@ -287,7 +287,7 @@ struct Explanation {
     by_groups: Vec<v1::HeldRule>,
 }
 
-/// The client's own method has no field for the groups.
+/// Sends the raw request, because the result of the client's own method has no field for the groups.
 async fn explain(client: &Client, principal: &Principal, needed: &Rule) -> Result<Explanation, Failure> {
     let request = v1::ExplainPolicyRequest { read: None, principal: principal.to_string(), needed: needed.to_string() };
     let response = client.call_encoded("/meshstore.v1.Policy/Explain", request.encode_to_vec().into()).await?;
@@ -298,7 +298,7 @@ async fn explain(client: &Client, principal: &Principal, needed: &Rule) -> Resul
     Ok(Explanation { allowed, held, by_groups })
 }
 
-fn explained_object(Explanation { allowed, held, by_groups }: &Explanation, needed: &Rule) -> Json {
+fn explanation_json(Explanation { allowed, held, by_groups }: &Explanation, needed: &Rule) -> Json {
     let by_groups = by_groups.iter().map(|held| json!({ "rule": held.rule, "through": held.through, "to": held.to }));
     let held = held.iter().map(|Held { rule, through, to }| {
         json!({ "rule": rule.to_string(), "through": through, "to": to, "enough": rule.covers(needed) })
@@ -306,7 +306,7 @@ fn explained_object(Explanation { allowed, held, by_groups }: &Explanation, need
     json!({ "allowed": allowed, "held": held.collect::<Vec<_>>(), "by_groups": by_groups.collect::<Vec<_>>() })
 }
 
-fn explained_lines(
+fn explanation_text(
     Explanation { allowed, held, by_groups }: &Explanation,
     principal: &Principal,
     needed: &Rule,

@@ -1,4 +1,4 @@
-//! `meshstore version`: what decides whether this binary can open a data directory or join a cluster.
+//! `meshstore version`: the versions that decide whether this binary can open a data directory or join a cluster.
 //!
 //! `--version` prints only the name and the release number, because scripts parse it.
 

@@ -1,4 +1,4 @@
-//! `meshstore whoami`: who the caller is to the cluster, why, until when, and what it may do.
+//! `meshstore whoami`: the caller's principal, how it was authenticated, when that expires, and its permissions.
 
 use meshstore_api::model::{
     identity::{Identity, Method, WhoAmI},

@@ -44,7 +44,7 @@ impl At {
             return Err(Failure::usage("--at does not work in a transaction, which reads its own revision"));
         }
         let revision = moment.revision(&client, &target).await?;
-        // A node would wait for a revision of the future. If the history cannot be asked, the read itself decides.
+        // A node would wait for a future revision. If the history cannot be queried, the read goes ahead unchecked.
         if let Moment::Revision(_) = moment
             && let Ok(current) = client.history(&target).revision_at(u64::MAX).await
             && revision > current

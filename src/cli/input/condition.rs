@@ -7,7 +7,7 @@ use meshstore_api::model::lookalike;
 use meshstore_client::{Filter, Operator};
 use serde_json::Value as Json;
 
-/// Longer signs come before their own prefixes.
+/// Longer symbols come before their own prefixes.
 const SYMBOLS: [(&str, Operator); 10] = [
     (">=", Operator::Gte),
     ("<=", Operator::Lte),
@@ -21,7 +21,7 @@ const SYMBOLS: [(&str, Operator); 10] = [
     ("<", Operator::Lt),
 ];
 const OPERATORS: &str = "eq ne gt gte lt lte contains startsWith endsWith in nin, = != > >= < <= ^= $= *=";
-/// Operators of other languages. They are refused, because before a sign such as `=` they would be read as part of the
+/// Operators of other languages. They are refused, because before a symbol such as `=` they would be read as part of the
 /// field's name.
 const FOREIGN_OPERATORS: [&str; 14] =
     ["like", "ilike", "is", "not", "between", "matches", "regex", "equals", "has", "exists", "and", "or", "&&", "||"];
@@ -36,7 +36,7 @@ pub(crate) fn parse(text: &str) -> Result<Filter, String> {
     {
         return build_filter(text, field, operator, words.next().unwrap_or_default());
     }
-    // The first sign in the text; if two begin at the same position, the longer one.
+    // The first symbol in the text; if two begin at the same position, the longer one.
     let found = SYMBOLS.iter().filter_map(|(symbol, operator)| text.find(symbol).map(|at| (at, *symbol, *operator)));
     let found = found.min_by_key(|(at, symbol, _)| (*at, std::cmp::Reverse(symbol.len())));
     let word = text.split_whitespace().nth(1).unwrap_or_default();
@@ -132,7 +132,7 @@ fn operand(text: &str) -> Operand {
     Operand { json: Json::from(inner.unwrap_or(text)).to_string(), is_delimited: inner.is_some() }
 }
 
-/// Splits a value that is followed by another condition: the value, the word between, and that condition.
+/// Splits a value that is followed by another condition: the value, the conjunction, and that condition.
 fn split_conjunction(value: &str) -> Option<(&str, &str, &str)> {
     let conjunctions = [" and ", " or ", " && ", " || ", " AND ", " OR "];
     let found = conjunctions.iter().filter_map(|conjunction| Some((value.find(conjunction)?, *conjunction)));

@@ -17,12 +17,12 @@ use crate::{failure::Failure, output::Output};
 /// Largest table, in bytes. It is held in memory, since the type of a column depends on all its cells.
 const TABLE_BYTES: usize = 512 << 20;
 
-/// An argument whose beginning has been read.
+/// An opened argument, whose first bytes were read to detect its format.
 pub(crate) struct DocumentInput<'a> {
     /// `None` if the argument itself has the documents.
     path: Option<&'a str>,
     reader: Box<dyn Read>,
-    /// Unknown for a pipe.
+    /// Its size; `None` unless it is a regular file.
     pub(crate) bytes: Option<u64>,
     pub(crate) is_table: bool,
 }
@@ -102,8 +102,8 @@ impl<'a> DocumentInput<'a> {
     }
 }
 
-/// The beginning of an input, and its rest. One that ends within its beginning is closed: there may be more arguments than a
-/// process can have open files, and a terminal reports its end only once.
+/// Reads the first bytes of an input, and returns them and the rest. A shorter input is closed: there may be more arguments than a
+/// process can have open files, and a terminal reports EOF only once.
 fn split_head(reader: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
     let mut head = Vec::new();
     let mut beginning = reader.take(text_file::BEGINNING_BYTES);

@@ -1,4 +1,4 @@
-//! The grammar of the command line as a whole: aliases of commands, errors of usage, completions and manual pages.
+//! The grammar of the command line as a whole: command aliases, usage errors, completions and manual pages.
 
 use std::ffi::OsString;
 

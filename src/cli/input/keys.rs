@@ -30,7 +30,7 @@ pub(crate) struct KeysOnly {
 }
 
 impl KeysOnly {
-    /// Whether only the keys are wanted.
+    /// Whether only the keys are to be printed.
     pub(crate) fn is_set(self) -> bool {
         self.keys || self.null
     }
@@ -56,7 +56,7 @@ impl KeysOnly {
         }
         out.raw(text.as_bytes())?;
         if !next_cursor.is_empty() {
-            // Goes to standard error: it must not be read as a key, but one page must not pass for the whole list.
+            // Goes to standard error: it must not be read as a key, but one page must not be mistaken for the whole list.
             let _ = writeln!(io::stderr(), "more with --cursor {next_cursor} (or all with --all)");
         }
         Ok(())

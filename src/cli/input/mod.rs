@@ -116,7 +116,7 @@ pub(crate) fn text(argument: &str) -> Result<String, Failure> {
 pub(crate) fn text_up_to(argument: &str, max: usize) -> Result<String, Failure> {
     match file_argument(argument)? {
         Some(path) => file_text(path, max),
-        // The byte order mark of a file that the shell has inserted, as with "$(cat FILE)".
+        // Strips the byte order mark of a file whose content the shell has inserted, as with "$(cat FILE)".
         None => Ok(literal(argument).trim_start_matches(text_file::MARK).into()),
     }
 }
@@ -154,7 +154,7 @@ pub(crate) fn mongosh(subject: &str, argument: &str) -> Result<String, Failure> 
     mongosh::to_json(&object(argument)?).map_err(|reason| invalid_notation(subject, path, &reason))
 }
 
-/// The kind of error with which a node refuses malformed JSON.
+/// An error for malformed JSON, of the same kind that a node would return.
 fn invalid_notation(subject: &str, path: Option<&str>, reason: &str) -> Failure {
     let failure = Failure::from(Error::invalid(subject, "", reason));
     match path {
@@ -215,7 +215,7 @@ fn deserialize_with_location<T: DeserializeOwned>(original: &str, json: &str) ->
 }
 
 fn read(path: &str, reader: impl Read, max: usize) -> Result<Vec<u8>, Failure> {
-    // One byte more than allowed is enough to notice that it is too much: standard input may never end.
+    // One byte more than allowed is enough to detect oversized input: standard input may never end.
     let mut value = Vec::new();
     let read_limit = u64::try_from(max).unwrap_or(u64::MAX).saturating_add(1);
     reader.take(read_limit).read_to_end(&mut value).map_err(|error| unreadable(path, &error))?;
@@ -233,7 +233,7 @@ fn unreadable(path: &str, error: &dyn Display) -> Failure {
     Failure::usage(format!("cannot read {}: {error}{hint}", name(path)))
 }
 
-/// The error for the name of a file where its content is expected.
+/// The error for a file name that was passed without `@`.
 fn missing_at_sign(path: &str) -> Failure {
     let escaped = output::visible(path);
     Failure::usage(format!("{escaped} is the name of a file, not JSON: write @{escaped} to read the file"))

@@ -21,11 +21,11 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use super::pipe;
 use crate::{failure::Failure, output::lists::TableFormat, session::Session};
 
-/// The environment variable with the token itself, for systems without files. There is no flag for it, because
-/// everybody on the machine could read that.
+/// The environment variable with the token itself, for setups without a token file. There is no flag for it, because
+/// every user of the machine can read a command line.
 const TOKEN: &str = "MESHSTORE_TOKEN";
 
-/// The nodes that a command calls unless others are named.
+/// The default of `--endpoints`.
 pub(crate) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
 
 #[derive(Args, Clone, Debug)]
@@ -110,7 +110,7 @@ impl Options {
             Some(first) if first.starts_with(SCHEME) => Builder::parse(&self.endpoints.join(","))?,
             _ => Client::builder().endpoints(self.endpoints.iter().map(|endpoint| endpoint.trim())),
         };
-        // Flags win over what a connection string says.
+        // Flags override the connection string.
         if let Some(timeout) = self.timeout {
             builder = builder.deadline(timeout);
         }
@@ -156,7 +156,7 @@ impl Options {
         CredentialSource::preloaded(token, self.token_file.clone().filter(|path| !pipe::is_dash(path)))
     }
 
-    /// The token, if it is from `meshstore etcd login`. Only such a one is sent without TLS.
+    /// The token, if it is from `meshstore etcd login`. No other token is sent without TLS.
     fn login_token(&self) -> Option<String> {
         self.token().ok()?.filter(|token| token.starts_with(LOGIN_TOKEN_PREFIX))
     }
@@ -197,18 +197,19 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "write a time like 500ms, 10s, 2m, 1h or 30d".to_owned())
 }
 
-/// Parses a date, or how long ago it was. Returns milliseconds since 1970.
+/// Parses a date, or a duration before now. Returns milliseconds since 1970.
 pub(crate) fn point_in_time(text: &str) -> Result<u64, &'static str> {
     if let Ok(ago) = duration(text) {
         return Ok(RealClock.wall_ms().saturating_sub(millis(ago)));
     }
-    let whole = if text.len() == "2026-12-18".len() { format!("{text}T00:00:00Z") } else { text.replacen(' ', "T", 1) };
-    let read = |text: &str| {
+    let timestamp =
+        if text.len() == "2026-12-18".len() { format!("{text}T00:00:00Z") } else { text.replacen(' ', "T", 1) };
+    let parse_ms = |text: &str| {
         let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
         u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()
     };
-    let with_time_zone = read(&format!("{whole}Z")).or_else(|| read(&format!("{whole}:00Z")));
-    read(&whole).ok_or(match with_time_zone {
+    let with_time_zone = parse_ms(&format!("{timestamp}Z")).or_else(|| parse_ms(&format!("{timestamp}:00Z")));
+    parse_ms(&timestamp).ok_or(match with_time_zone {
         Some(_) => "the time zone is missing: append Z for UTC, like 2026-12-18T12:00:00Z, or an offset like +01:00",
         None => "write a time like 2026-12-18T12:00:00Z or 2026-12-18, or how long ago, like 1h or 30d",
     })

@@ -1,4 +1,4 @@
-//! The options that say what a CSV or TSV file itself does not tell.
+//! Options for what cannot always be detected from a CSV or TSV file: separator, encoding, formats and types.
 
 use clap::{
     Args,

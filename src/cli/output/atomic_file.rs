@@ -29,7 +29,7 @@ impl AtomicFile {
         Self::begin(file)
     }
 
-    /// Creates the temporary file for an existing one, with the same owner and permissions. A symbolic link to it stays.
+    /// Creates the temporary file for an existing one, with the same owner and permissions. A symbolic link to it is preserved.
     pub(crate) fn replace(file: &Path) -> Result<Self, Failure> {
         let failed = |error| file_error(&error, file);
         let old = fs::metadata(file).map_err(failed)?;

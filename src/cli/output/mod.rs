@@ -49,7 +49,7 @@ impl Output {
         let _ = writeln!(io::stderr().lock(), "{text}");
     }
 
-    /// Tells on standard error how the input was understood, for the user to check.
+    /// Reports on standard error how the input was interpreted, for the user to check.
     pub(crate) fn assumption(&self, note: &str) {
         self.note(&if self.json { json!({ "note": note }).to_string() } else { format!("note: {note}") });
     }
@@ -78,7 +78,7 @@ impl Output {
         }
     }
 
-    /// Begins to write documents themselves, without their metadata.
+    /// A printer for bare documents, without their metadata.
     pub(crate) fn documents(&self) -> DocumentPrinter {
         DocumentPrinter::new(self.table)
     }
@@ -122,7 +122,7 @@ pub(crate) struct List {
     pub(crate) items: Vec<Value>,
     pub(crate) rows: Vec<Vec<String>>,
     pub(crate) next_cursor: String,
-    /// `None` if all pages were fetched together, which does not tell the revision.
+    /// `None` if all pages were fetched together, which reports no revision.
     pub(crate) revision: Option<u64>,
 }
 
@@ -157,7 +157,7 @@ pub(crate) fn fields(fields: &[(&str, String)]) -> String {
     lines.join("\n")
 }
 
-/// A path as one word of a shell.
+/// Quotes a path as one shell word.
 pub(crate) fn shell_quote(path: &std::path::Path) -> String {
     let text = path.to_string_lossy();
     match text.chars().all(|char| char.is_alphanumeric() || "/._-".contains(char)) {
@@ -166,7 +166,7 @@ pub(crate) fn shell_quote(path: &std::path::Path) -> String {
     }
 }
 
-/// Bytes for people: as text if they are UTF-8, else in base64.
+/// Bytes for display: as text if they are UTF-8, else in base64.
 pub(crate) fn display_bytes(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => visible(text).into_owned(),
@@ -174,7 +174,7 @@ pub(crate) fn display_bytes(bytes: &[u8]) -> String {
     }
 }
 
-/// Bytes under `name` if they are text, else under `name_base64`.
+/// Adds bytes to an object: under `name` if they are text, else under `name_base64`.
 pub(crate) fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => object.insert(name.into(), text.into()),
@@ -200,7 +200,7 @@ pub(crate) fn version_fields<T>(stored: &Stored<T>) -> Vec<(&'static str, String
     ]
 }
 
-/// A revision for people; a change that waits for its commit has none.
+/// A revision for display; an uncommitted change has none.
 pub(crate) fn revision(revision: u64) -> String {
     if revision == UNCOMMITTED { "not committed".into() } else { format!("revision {revision}") }
 }

@@ -19,7 +19,7 @@ pub(crate) struct Owner {
     gid: u32,
     /// The data directory.
     data: PathBuf,
-    /// The outermost directory on the way to it that does not exist yet.
+    /// The outermost directory in its path that does not exist yet.
     first_missing_dir: Option<PathBuf>,
     /// The entries of the data directory before the command ran.
     entries_before: BTreeSet<PathBuf>,
@@ -85,7 +85,7 @@ fn entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
     fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
 }
 
-/// The directory, or else the one in which it would be created.
+/// The directory if it exists, or else its nearest existing ancestor.
 pub(crate) fn nearest_existing(directory: &Path) -> io::Result<PathBuf> {
     let absolute = std::path::absolute(directory)?;
     absolute

@@ -5,12 +5,12 @@ use meshstore_api::Error;
 
 use super::{Output, visible};
 
-/// A style of a bar; the plain one if the template is wrong.
+/// A progress bar style; the default one if the template is invalid.
 pub(crate) fn style(template: &str) -> ProgressStyle {
     ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ")
 }
 
-/// Says on standard error what a command waits for, whenever that changes.
+/// Reports on standard error what a command waits for, whenever that changes.
 #[derive(Default)]
 pub(crate) struct Waiting {
     last: Vec<String>,
@@ -22,7 +22,7 @@ impl Waiting {
         self.last = lines;
     }
 
-    /// Notes an error that may pass. Errors: any other.
+    /// Reports a retryable error. Errors: `error`, if it is not retryable.
     pub(crate) fn note_outage(&mut self, out: &Output, error: Error) -> Result<(), Error> {
         if !error.is_retryable() {
             return Err(error);

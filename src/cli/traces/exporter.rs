@@ -1,4 +1,4 @@
-//! The OTLP exporter as the variables describe it: protocol, endpoint, TLS, headers and timeout.
+//! The OTLP exporter as the environment variables configure it: protocol, endpoint, TLS, headers and timeout.
 
 use std::{error::Error, fs, time::Duration};
 
@@ -28,7 +28,7 @@ struct ClientIdentity {
     key: Vec<u8>,
 }
 
-/// An exporter. `runtime` drives its connection if that is gRPC. Errors: why no spans can be sent.
+/// Builds the exporter. `runtime` drives its connection if that is gRPC. Errors: why no spans can be sent.
 pub(super) fn build(variables: &mut Variables, runtime: &Runtime) -> Result<SpanExporter, String> {
     let name = variables.exporter_variable("PROTOCOL");
     if variables.get(&name).is_some_and(|protocol| protocol.eq_ignore_ascii_case("http/json")) {
@@ -47,7 +47,7 @@ pub(super) fn build(variables: &mut Variables, runtime: &Runtime) -> Result<Span
     if !collector.is_secure() && (collector.ca.is_some() || collector.identity.is_some()) {
         variables.ignore("OTEL_EXPORTER_OTLP_*CERTIFICATE", "the endpoint does not use https://");
     }
-    let exporter = if is_grpc { collector.by_grpc(runtime) } else { collector.by_http() };
+    let exporter = if is_grpc { collector.grpc_exporter(runtime) } else { collector.http_exporter() };
     exporter.map_err(|error| format!("check the variables OTEL_EXPORTER_OTLP_*: {error}"))
 }
 
@@ -56,7 +56,7 @@ impl Collector {
         self.url.to_ascii_lowercase().starts_with("https://")
     }
 
-    fn by_grpc(self, runtime: &Runtime) -> Result<SpanExporter, Box<dyn Error>> {
+    fn grpc_exporter(self, runtime: &Runtime) -> Result<SpanExporter, Box<dyn Error>> {
         let mut exporter = SpanExporter::builder().with_tonic().with_endpoint(&self.url).with_timeout(self.timeout);
         if self.is_secure() {
             let mut tls = match self.ca {
@@ -72,7 +72,7 @@ impl Collector {
         Ok(exporter.with_metadata(MetadataMap::from_headers(self.headers)).build()?)
     }
 
-    fn by_http(self) -> Result<SpanExporter, Box<dyn Error>> {
+    fn http_exporter(self) -> Result<SpanExporter, Box<dyn Error>> {
         let mut client = reqwest::blocking::Client::builder().timeout(self.timeout).default_headers(self.headers);
         if let Some(ca) = self.ca {
             client = client.tls_certs_only(reqwest::Certificate::from_pem_bundle(&ca)?);
@@ -95,7 +95,7 @@ fn grpc_url(variables: &mut Variables) -> String {
     }
 }
 
-/// The endpoint for traces is used as it is; the one for all signals is a base.
+/// The endpoint for traces is used as it is; the one for all signals is a base URL.
 fn http_url(variables: &Variables) -> Result<String, String> {
     let name = variables.exporter_variable("ENDPOINT");
     let url = variables.get(&name).unwrap_or("http://localhost:4318");

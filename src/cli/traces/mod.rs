@@ -1,6 +1,6 @@
 //! Exports OpenTelemetry traces of a node or a command, if the standard environment variables name a collector.
 //!
-//! Traces never keep a program from its work: if the variables are wrong or the collector is down, spans are dropped.
+//! Tracing never blocks or fails a program: if the variables are wrong or the collector is down, spans are dropped.
 //!
 //! The variables are read here and not left to OpenTelemetry's libraries, which ignore some of them, and most mistakes in the others.
 
@@ -20,13 +20,13 @@ use opentelemetry_sdk::trace::SdkTracerProvider;
 use self::variables::Variables;
 use crate::{failure::Failure, output::Output};
 
-/// How long a program that ends waits for the collector to take its last spans.
+/// How long an exiting program waits for the collector to accept its last spans.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The exporter. It sends the last spans when it is dropped.
 pub(super) struct Traces {
     provider: SdkTracerProvider,
-    /// Drives the connection of an exporter by gRPC.
+    /// Drives the connection of a gRPC exporter.
     _runtime: tokio::runtime::Runtime,
 }
 
@@ -62,7 +62,7 @@ impl Drop for Traces {
     }
 }
 
-/// Starts the span of a command, below the one that the variables `TRACEPARENT` and `TRACESTATE` name. Without an exporter nothing is
+/// Starts the span of a command, as a child of the one that `TRACEPARENT` and `TRACESTATE` name. Without an exporter nothing is
 /// recorded, but that parent is still propagated to the nodes.
 pub(super) fn command(name: String) -> Context {
     let variables = Variables::from_env();

@@ -48,13 +48,13 @@ impl Variables {
         self.choice(name, &["true", "false"]) == Some("true")
     }
 
-    /// The one of the supported values that the variable has.
+    /// The value of the variable, if it is one of the supported ones.
     pub(super) fn choice(&mut self, name: &str, supported: &[&'static str]) -> Option<&'static str> {
         let value = self.get(name)?.to_owned();
         self.choose(name, &value, supported)
     }
 
-    /// The supported values in a list with commas.
+    /// The supported values in a comma-separated list.
     pub(super) fn choices(&mut self, name: &str, supported: &[&'static str]) -> Vec<&'static str> {
         self.list(name).iter().filter_map(|value| self.choose(name, value, supported)).collect()
     }

@@ -1,4 +1,4 @@
-//! Follows a schedule of faults in the background.
+//! Runs a fault schedule in the background.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use tokio::{task::JoinSet, time::sleep};
 use super::{Outcome, Supervisor};
 use crate::{Error, Result, request::time, schedule::Schedule};
 
-/// A schedule that is being followed, until this is dropped.
+/// A running fault schedule. Dropping this stops it.
 pub(super) struct Chaos {
     pub(super) seed: u64,
     task: JoinSet<()>,
@@ -35,7 +35,7 @@ impl Supervisor {
         Ok(Outcome { description, nodes: state.ids() })
     }
 
-    /// No fault of the schedule is injected after this. The last one is not healed.
+    /// Stops the schedule, without healing its last fault.
     pub(super) async fn end_chaos(&self) {
         let chaos = self.state().chaos.take();
         if let Some(mut chaos) = chaos {

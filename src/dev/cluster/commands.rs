@@ -31,7 +31,7 @@ const CREDENTIALS: [&str; 6] = [
 ];
 
 impl Supervisor {
-    /// The variables by which programs find the cluster. Those without a value must be unset, since they are of another cluster.
+    /// The variables by which programs find the cluster. Those without a value must be unset, since they belong to another cluster.
     pub(super) fn environment(&self) -> BTreeMap<String, Option<String>> {
         let mut variables = BTreeMap::new();
         if !self.layout.has_users_certificates() {
@@ -56,7 +56,7 @@ impl Supervisor {
         }
     }
 
-    /// Starts those of these nodes that are down, without waiting for them.
+    /// Starts the nodes among `ids` that are down, without waiting for them.
     pub(super) fn start_nodes(&self, ids: &[u64]) -> Result<()> {
         for &id in ids {
             let mut serve = self.command().into_std();
@@ -86,7 +86,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Makes the certificates that these nodes lack, and with the first one the CA and the administrator's token.
+    /// Issues the certificates that these nodes lack. The first one also creates the CA and the administrator's token.
     pub(super) async fn issue_certificates(&self, ids: &[u64]) -> Result<()> {
         let Some(tls) = self.layout.tls() else { return Ok(()) };
         for id in ids.iter().filter(|id| !tls.join(format!("node-{id}.crt")).exists()) {
@@ -97,13 +97,13 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Makes node 1 of a backup.
+    /// Restores a backup as node 1.
     pub(super) async fn restore(&self, backup: &Path) -> Result<()> {
         let data = self.layout.data(1);
         let mut restore = self.command();
         restore.args(["backup", "restore", "--node", "1", "--config"]).arg(&self.layout.config_file);
         self.run(restore.arg("--data").arg(&data).arg("--").arg(backup), &[]).await.inspect_err(|_| {
-            // Both are new. Left there, they would be taken for a cluster at the next attempt.
+            // Both were just created. If left, the next attempt would mistake them for an existing cluster.
             let _ = fs::remove_dir_all(&data);
             let _ = fs::remove_file(&self.layout.config_file);
         })
@@ -111,7 +111,7 @@ impl Supervisor {
 
     /// Raises the feature level. Otherwise the first lock or mailbox would wait for a node that a test has just killed, since a
     /// level needs the consent of every member.
-    pub(super) async fn turn_on_features(&self) -> Result<()> {
+    pub(super) async fn raise_feature_level(&self) -> Result<()> {
         if self.layout.has_users_certificates() {
             // The supervisor may have no credentials.
             return Ok(());
@@ -134,7 +134,7 @@ impl Supervisor {
         command
     }
 
-    /// Runs a command to its end. Errors: what it said, unless its exit code is 0 or `tolerated`.
+    /// Runs a command to completion. Errors: its output, unless its exit code is 0 or `tolerated`.
     pub(super) async fn run(&self, command: &mut Command, tolerated: &[i32]) -> Result<()> {
         let output =
             command.stdin(Stdio::null()).kill_on_drop(true).output().await.map_err(cannot("run", &self.binary))?;

@@ -126,7 +126,7 @@ impl Supervisor {
         })
     }
 
-    /// Gives up without an error: the real disk may be full, too.
+    /// Waits until the nodes report `lacks_space`. A timeout is not an error: the real disk may be full, too.
     async fn wait_for_space(&self, ids: &[u64], lacks_space: bool) {
         let has_noticed =
             |state: &State| state.each(ids).filter_map(Member::report).all(|report| report.lacks_space == lacks_space);
@@ -228,7 +228,7 @@ fn apply_fault(state: &mut State, layout: &Layout, fault: &Fault, groups: Vec<Ve
             }
             format!("shrank the disk of {nodes}, so that {free_mib} MiB are free")
         }
-        // The caller carries it out.
+        // The caller performs the restart.
         Fault::Restart { .. } => format!("restarted {nodes}"),
         Fault::Partition { groups: ref lists, one_way } => {
             let all = parties_of(&state.ids());
@@ -273,7 +273,7 @@ fn cut_shape(links: &mut Links, shape: &str, all: &[Party], one_way: bool) -> Re
     Ok(description)
 }
 
-/// Cuts groups from each other; a single one from the other nodes.
+/// Cuts groups off from each other. A single group is cut off from all other nodes.
 fn cut_groups(links: &mut Links, mut groups: Vec<Vec<Party>>, all: &[Party], one_way: bool) -> Result<String> {
     let refuse = |reason: &str| Err(Error::Invalid(reason.into()));
     if let [only] = groups.as_slice() {

@@ -6,11 +6,11 @@ use super::{
 };
 use crate::{Error, Result, layout::MAX_ID};
 
-/// The exit code of `meshstore member remove` for a node that is no member.
+/// The exit code of `meshstore member remove` for a node that is not a member.
 const NOT_FOUND: i32 = 3;
 
 impl Supervisor {
-    /// Starts a new node on the side of the leader, and waits until it is a voter.
+    /// Starts a new node on the leader's side of any partition, and waits until it is a voter.
     pub(super) async fn add(&self, id: Option<u64>) -> Result<Outcome> {
         let id = self.register_member(id, self.leader().await?)?;
         if let Err(error) = self.join(id).await {

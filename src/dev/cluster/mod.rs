@@ -1,7 +1,7 @@
 //! The supervisor: starts and stops a cluster, and serves requests about it.
 //!
-//! Requests run side by side, so that `heal` never waits for an `add` that a partition holds up. Each changes the [`State`] under one
-//! lock, and then waits without it until the nodes report that the change is in force.
+//! Requests run concurrently, so that `heal` never waits for an `add` that a partition holds up. Each changes the [`State`] under
+//! one lock, and then waits without it until the nodes report that the change is in force.
 
 mod chaos;
 mod commands;
@@ -39,7 +39,7 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(50);
 /// A running cluster. Dropping it kills the nodes, and deletes temporary data.
 pub struct Cluster {
     supervisor: Arc<Supervisor>,
-    /// Ends the server of requests when dropped.
+    /// Stops the control server when dropped.
     serving: Option<oneshot::Sender<()>>,
     server: JoinSet<()>,
     is_persistent: bool,
@@ -89,7 +89,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Carries out a request, and waits until it is in force.
+    /// Executes a request, and waits until it is in force.
     pub async fn ask(&self, request: Request) -> Result<Reply> {
         Arc::clone(&self.supervisor).handle(request).await
     }
@@ -99,7 +99,7 @@ impl Cluster {
         self.supervisor.status()
     }
 
-    /// Empties the timeline of all but problems, and sets its clock.
+    /// Removes all events except problems from the timeline, and sets its clock.
     pub fn restart_timeline(&self, now: Duration) {
         self.supervisor.state().restart_timeline(now);
     }
@@ -109,7 +109,7 @@ impl Cluster {
         self.supervisor.state().events.subscribe()
     }
 
-    /// Lets a program find the cluster by its environment.
+    /// Sets the environment variables that point a program at the cluster.
     pub fn connect(&self, program: &mut std::process::Command) {
         self.supervisor.connect(program);
     }
@@ -189,7 +189,7 @@ impl Supervisor {
             }
         }
         if is_new && self.state().members.len() > 1 {
-            self.turn_on_features().await?;
+            self.raise_feature_level().await?;
         }
         for mesh in &options.meshes {
             self.apply("mesh", mesh).await?;
@@ -200,33 +200,33 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Keeps the timeline current while nobody asks: each call of [`Self::state`] observes the nodes.
+    /// Keeps the timeline current between requests: each call of [`Self::state`] observes the nodes.
     async fn watch(self: Arc<Self>) {
         while !self.state().is_stopping {
             sleep(IDLE_INTERVAL).await;
         }
     }
 
-    /// The state, with what has happened since it was last looked at.
+    /// Locks the state, and brings it up to date with the nodes.
     fn state(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.observe(&self.layout);
         state
     }
 
-    /// Waits until `check` finds something; `None` if it has not within `limit`.
+    /// Polls until `check` returns `Some`; `None` if `limit` passes first.
     async fn wait_for<T>(&self, limit: Duration, check: impl Fn(&State) -> Option<T>) -> Option<T> {
-        let end = Instant::now() + limit;
+        let deadline = Instant::now() + limit;
         loop {
             let found = check(&self.state());
-            if found.is_some() || Instant::now() > end {
+            if found.is_some() || Instant::now() > deadline {
                 return found;
             }
             sleep(WAIT_INTERVAL).await;
         }
     }
 
-    /// Waits until these nodes are ready, and follow the same leader. Errors: one has ended, or the time is over.
+    /// Waits until these nodes are ready, and follow the same leader. Errors: one has exited, or the wait timed out.
     async fn wait_until_ready(&self, ids: &[u64]) -> Result<()> {
         let outcome = self.wait_for(NODE_TIMEOUT, |state| match state.first_crash(ids) {
             Some(crash) => Some(Err(Error::Failed(crash))),

@@ -1,4 +1,4 @@
-//! From words like `leader` or `1,3` to nodes, and back.
+//! Resolves node selectors like `leader` or `1,3`, and formats lists of nodes.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -31,7 +31,7 @@ impl Supervisor {
         Ok(ids_of(&parties))
     }
 
-    /// The parties that each list names, with the same leader in all.
+    /// The parties that each list names, with `leader` resolved once for all lists.
     pub(super) async fn select_groups(&self, lists: &[String]) -> Result<Vec<Vec<Party>>> {
         let has_roles =
             lists.iter().flat_map(|list| words(list)).any(|word| ["leader", "follower", "followers"].contains(&word));

@@ -19,21 +19,21 @@ use crate::{
     layout::{Addresses, Layout},
 };
 
-/// Older events are forgotten.
+/// The maximum length of the timeline; older events are dropped.
 const MAX_EVENTS: usize = 5_000;
 
 pub(super) struct Member {
     pub(super) addresses: Addresses,
     pub(super) process: Option<Process>,
-    /// They outlast a process.
+    /// Kept across restarts of its process.
     pub(super) faults: NodeFaults,
-    /// Whether its process has got SIGTERM.
+    /// Whether its process was sent SIGTERM.
     pub(super) is_terminating: bool,
-    /// Whether its removal was asked for, after which it ends by itself.
+    /// Whether its removal was requested, after which it exits by itself.
     pub(super) is_leaving: bool,
-    /// How its last process ended, if nobody had asked for that.
+    /// How its last process exited, if that was unexpected.
     pub(super) crash: Option<String>,
-    /// Whether a leader has had it as a member.
+    /// Whether a leader has ever reported it as a member.
     pub(super) has_joined: bool,
 }
 
@@ -60,7 +60,7 @@ impl Member {
         self.process.as_ref().is_some_and(|process| !process.is_paused())
     }
 
-    /// Whether it is awake, and has no fault inside that may hold up writes. A wrong clock must not.
+    /// Whether it is awake, and has no in-process fault that may stall writes. A wrong clock must not stall them.
     fn is_healthy(&self) -> bool {
         let NodeFaults { peers, clients, skew_ms, drift, .. } = self.faults.clone();
         self.is_awake() && self.faults == NodeFaults { peers, clients, skew_ms, drift, ..NodeFaults::default() }
@@ -117,7 +117,7 @@ impl State {
         self.members.get(&id).is_some_and(|member| member.process.is_some())
     }
 
-    /// Those of these nodes that run. Errors: `Invalid` if none does.
+    /// The running nodes among `ids`. Errors: `Invalid` if there are none.
     pub(super) fn running(&self, ids: &[u64]) -> Result<Vec<u64>> {
         let running: Vec<u64> = ids.iter().copied().filter(|id| self.runs(*id)).collect();
         if running.is_empty() {
@@ -126,7 +126,7 @@ impl State {
         Ok(running)
     }
 
-    /// Those of these nodes that are still members.
+    /// The nodes among `ids` that are still members.
     pub(super) fn each(&self, ids: &[u64]) -> impl Iterator<Item = &Member> {
         ids.iter().filter_map(|id| self.members.get(id))
     }
@@ -139,7 +139,7 @@ impl State {
         self.each_mut(ids).filter_map(|member| member.process.as_mut()).for_each(|process| process.signal(signal));
     }
 
-    /// Kills all of these before it waits for the first.
+    /// Kills these nodes. All are signalled before the first is reaped.
     pub(super) fn kill(&mut self, ids: &[u64]) {
         self.signal(ids, Signal::KILL);
         self.each_mut(ids).for_each(|member| member.process = None);
@@ -191,7 +191,7 @@ impl State {
         self.members.get(&id).is_some_and(Member::is_awake) && reached.count() > self.members.len() / 2
     }
 
-    /// Whether a healthy node that clients reach has sound links to enough others to commit. A throttled link counts as sound.
+    /// Whether a healthy node that clients reach has intact links to enough others to commit. A throttled link counts as intact.
     fn has_healthy_majority(&self) -> bool {
         let healthy: Vec<u64> =
             self.members.iter().filter(|(_, member)| member.is_healthy()).map(|(id, _)| *id).collect();
@@ -202,7 +202,7 @@ impl State {
         })
     }
 
-    /// Those of these nodes that are not ready, although their faults would let them.
+    /// The nodes among `ids` that are not ready, although no fault prevents it.
     pub(super) fn not_ready(&self, ids: &[u64]) -> Vec<u64> {
         let quorum = self.quorum();
         let is_late = |id: &u64| match &quorum {
@@ -255,7 +255,7 @@ impl State {
         }
     }
 
-    /// Kills a node that is no member, and never starts it again.
+    /// Kills a node that is not a member, and never starts it again.
     pub(super) fn forget(&mut self, id: u64, layout: &Layout) {
         if self.members.remove(&id).is_some() {
             self.record(Some(format!("remove {id}")), format!("node {id} is no member any more"));
@@ -294,16 +294,16 @@ impl State {
     }
 }
 
-/// The error with which a log ends, after a colon; or nothing.
+/// The last error in the tail of a log file, prefixed with a colon; empty if there is none.
 fn last_logged_error(log: &Path) -> String {
-    let mut end = Vec::new();
+    let mut tail = Vec::new();
     if let Ok(mut file) = File::open(log) {
         // A shorter log is read from its start.
         let _ = file.seek(SeekFrom::End(-4_096));
-        let _ = file.read_to_end(&mut end);
+        let _ = file.read_to_end(&mut tail);
     }
-    let end = String::from_utf8_lossy(&end);
-    let error = end
+    let tail = String::from_utf8_lossy(&tail);
+    let error = tail
         .lines()
         .rev()
         .take(8)

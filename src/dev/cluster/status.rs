@@ -45,7 +45,7 @@ impl Supervisor {
         }
     }
 
-    /// The key is in the URL fragment, which browsers never send.
+    /// The URL of the console. The key is in the URL fragment, which browsers never send.
     fn console(&self, state: &State) -> Option<String> {
         let mut node = self.layout.config.node.clone();
         node.http = state.members.values().find(|member| member.is_awake())?.addresses.http.parse().ok()?;

@@ -1,4 +1,4 @@
-//! Apply that lags behind the log, as it does while storage cannot keep up.
+//! Makes the state machine lag behind the log, as it does while storage cannot keep up.
 
 use meshstore_api::model::Position;
 use meshstore_core::Commit;

@@ -1,4 +1,4 @@
-//! A wall clock that is wrong. The monotonic clock stays true, as it does when somebody sets the time.
+//! A wall clock with skew and drift. The monotonic clock is unaffected, as it is when somebody sets the system time.
 
 use std::{sync::Arc, time::Duration};
 

@@ -72,7 +72,7 @@ impl SourceArgs {
         let mut copy = || {
             let temporary = tempfile::NamedTempFile::new_in(temp_dir)?;
             let file = environment.disk.open(temporary.path(), OpenMode::Read)?;
-            // This removes the name before anything is written, so nothing remains however the command ends.
+            // This unlinks the file before anything is written, so nothing remains however the command ends.
             io::copy(&mut pipe, &mut temporary.into_file())?;
             Ok(file)
         };
@@ -85,7 +85,7 @@ impl SourceArgs {
         Ok(backup::open(file, name.into(), key.as_ref(), read_progress())?)
     }
 
-    /// The pipe that the backup comes from, if it does: standard input, or a named one, such as `<(...)` of a shell.
+    /// The pipe that the backup comes from, if any: standard input, or a named pipe, such as `<(...)` of a shell.
     fn pipe(&self) -> Result<Option<Box<dyn Read>>, Failure> {
         if pipe::is_dash(&self.backup) {
             if io::stdin().is_terminal() {

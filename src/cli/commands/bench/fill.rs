@@ -90,7 +90,7 @@ pub(super) async fn delete(client: &Client, keys: u64) -> Result<(), Failure> {
     let first = bench::key(0);
     let last = bench::key(keys.saturating_sub(1));
     let prefix: String = first.chars().zip(last.chars()).take_while(|(a, b)| a == b).map(|(same, _)| same).collect();
-    // The markers go first, so that an interruption leaves none that promises keys.
+    // The markers are deleted first, so that an interruption leaves no marker for missing keys.
     client.state().delete_matching(&format!("{MARKER_PREFIX}*")).await?;
     client.state().delete_matching(&format!("{prefix}*")).await?;
     Ok(())

@@ -165,7 +165,7 @@ impl Declare {
     }
 }
 
-/// Describes the changes of indexes, by their names. One that was both dropped and added had another declaration
+/// Describes the changes of indexes, by their names. One that was both dropped and added had a different declaration
 /// before: `before` returns it, if it is known.
 pub(super) fn index_changes<'s>(
     added: &[String],

@@ -1,4 +1,4 @@
-//! `meshstore config check`: what would keep a node from starting, or from being reached, as far as files can tell.
+//! `meshstore config check`: checks offline for mistakes that would keep a node from starting or from being reached.
 
 use std::{env, path::PathBuf};
 
@@ -102,7 +102,7 @@ fn config_warnings(cluster: &Cluster) -> Vec<String> {
     even.into_iter().chain(unreachable).collect()
 }
 
-/// Reads the certificates, keys and tokens that the configuration names, as a start does.
+/// Reads the certificates, keys and tokens that the configuration names, as a node does at startup.
 fn check_files(setup: &Setup, settings: &Settings) -> Result<(), String> {
     let environment = setup.environment();
     let config = &settings.config;

@@ -128,7 +128,7 @@ impl Analysis {
     }
 }
 
-/// A duration with its unit, for people.
+/// A duration with its unit, for display.
 fn format_duration(us: u64) -> String {
     match us {
         0..1_000 => format!("{us} us"),

@@ -127,7 +127,7 @@ impl Forecast {
         risks
     }
 
-    /// The name that a collection has before the earlier changes; `None` if they create it.
+    /// The stored name of a collection, before the earlier changes rename it; `None` if they create it.
     fn stored_name(&self, name: &str) -> Option<String> {
         let mut name = name;
         for change in self.earlier.iter().rev() {

@@ -17,7 +17,7 @@ use crate::{
     session::Session,
 };
 
-/// A migration that was run, or would be.
+/// A migration that was run, or that a dry run has planned.
 struct Summary {
     version: u64,
     name: String,
@@ -36,9 +36,9 @@ fn json(summaries: &[Summary], dry_run: bool) -> Value {
     json!({ "migrations": summaries.iter().map(migration).collect::<Vec<_>>(), "dry_run": dry_run })
 }
 
-/// The description of a migration, for people.
-fn summary_text(summary: &Summary, word: &str) -> String {
-    let mut text = format!("{word} {} {}", summary.version, visible(&summary.name));
+/// A human-readable description of a migration.
+fn summary_text(summary: &Summary, verb: &str) -> String {
+    let mut text = format!("{verb} {} {}", summary.version, visible(&summary.name));
     if summary.documents > 0 {
         text.push_str(&format!(" ({} documents)", summary.documents));
     }

@@ -100,17 +100,17 @@ pub(super) fn format_age(ms: u64) -> String {
 impl Command {
     pub(crate) async fn run(self, session: &Session, service: &str) -> Result<(), Failure> {
         let out = &session.out;
-        let write = |name: String| Ok::<Documents, Failure>(session.writer()?.broker(service).collection(name));
+        let writer = |name: String| Ok::<Documents, Failure>(session.writer()?.broker(service).collection(name));
         match self {
             Self::Set(set) => {
-                let documents = write(set.collection.clone())?;
+                let documents = writer(set.collection.clone())?;
                 out.written(set.apply(&documents).await?)
             }
             Self::Show { collection } => {
                 let retained = session.reader()?.broker(service).collection(collection).retention().await?;
                 out.print(&object(&retained), || lines(&retained))
             }
-            Self::Clear { collection } => out.written(write(collection)?.clear_retention().await?),
+            Self::Clear { collection } => out.written(writer(collection)?.clear_retention().await?),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The commands of `meshstore dev` that ask the supervisor of a running cluster.
+//! The commands of `meshstore dev` that send a request to the supervisor of a running cluster.
 
 use std::path::Path;
 

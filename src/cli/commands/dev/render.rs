@@ -31,7 +31,7 @@ pub(super) fn welcome(started: &Status, is_detached: bool) -> String {
     )
 }
 
-/// Commands for a POSIX shell. It unsets only what is set here.
+/// Commands for a POSIX shell. They unset only variables that are set in this process.
 pub(super) fn environment(status: &Status) -> String {
     let line = |(name, value): (&String, &Option<String>)| match value {
         Some(value) => Some(format!("export {name}={}", shell_quote(Path::new(value)))),

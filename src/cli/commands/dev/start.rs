@@ -32,7 +32,7 @@ use crate::{
 
 /// A larger file is not a mesh or manifest.
 const MAX_TEXT_BYTES: usize = 64 << 20;
-/// How long a program has to end after `meshstore dev stop`.
+/// How long a program is given to exit after `meshstore dev stop`.
 const GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug, Default, PartialEq)]
@@ -117,7 +117,7 @@ impl Start {
     }
 }
 
-/// Tells by its content what a path of `--load` is.
+/// Adds a path of `--load` to the options as a mesh file, a manifest or a backup, depending on its content.
 fn add_load(options: &mut Options, path: &Path) -> Result<(), Failure> {
     let name = path.to_string_lossy();
     let refuse = |reason: &str| Err(Failure::usage(format!("--load {name}: {reason}")));
@@ -158,7 +158,7 @@ fn detach(out: &Output) -> Result<(), Failure> {
     Err(Failure::Exit(signals::exit_code(ended.status).max(1)))
 }
 
-/// Prints the timeline while it grows, to standard error. Never returns.
+/// Prints timeline events to standard error as they happen. Never returns.
 pub(super) async fn print_events(out: &Output, cluster: &Cluster) {
     let mut events = cluster.events();
     loop {
@@ -168,7 +168,7 @@ pub(super) async fn print_events(out: &Output, cluster: &Cluster) {
     }
 }
 
-/// Standard output is left to the child.
+/// Runs the user's program against the cluster. Standard output is left to the child.
 async fn run_program(
     out: &Output,
     cluster: &Cluster,
@@ -198,7 +198,7 @@ async fn run_program(
         if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?))
             && !signals::reaches_child(signal, is_at_terminal)
         {
-            // It may end just now. Its id is not reused until it is reaped.
+            // Harmless if the child has just exited: its pid is not reused until it is reaped.
             let _ = kill_process(pid, signal);
         }
     };

@@ -1,6 +1,6 @@
 //! `meshstore doc insert`: documents from arguments, files and standard input.
 //!
-//! With `--lines` there may be more documents than fit into memory. So a batch of them is read, sent, reported and forgotten
+//! With `--lines` there may be more documents than fit into memory. So a batch of them is read, sent, reported and dropped
 //! before the next one is read. A mistake in the input is therefore found only after earlier batches were inserted, and the error
 //! says how many. A table is sent in the same way, but all its cells are checked first.
 
@@ -106,7 +106,7 @@ impl Insert {
     }
 }
 
-/// The note that numbers as IDs become text.
+/// Prints, at most once, the note that numeric IDs are converted to strings.
 struct IdNote<'a> {
     out: &'a Output,
     is_printed: bool,

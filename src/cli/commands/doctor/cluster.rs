@@ -102,7 +102,7 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     findings.extend(endpoints(&responses, newest));
     findings.extend(unexamined);
     findings.extend(waiting_nodes(&responses));
-    // Without a quorum no node is ready, which says nothing new.
+    // Without a quorum no node is ready, so these findings would add nothing.
     findings.extend(nodes.iter().filter(|_| !quorum.is_lost()).filter_map(unready));
     findings.extend(alarms.iter().map(String::as_str).filter_map(alarm_finding));
     let all_statuses: Vec<_> = statuses.values().map(|(_, status)| *status).collect();
@@ -131,12 +131,12 @@ async fn examine_node(client: &Client, address: &str, status: &Status) -> meshst
 
 /// An erasure runs in the background, so nobody may notice that it is stalled.
 async fn unfinished_erasure(client: &Client) -> Option<Finding> {
-    let seen = match client.cluster().erasure().await {
+    let observation = match client.cluster().erasure().await {
         Ok(erasure) if erasure.stage.is_empty() => return None,
         Ok(erasure) => format!("what was deleted before {} is not erased yet", time(erasure.at_ms)),
         Err(error) => format!("cannot tell whether the last erasure is complete: {error}"),
     };
-    Some(Finding::ok("erasure", seen).warning("`meshstore erase --status` says what it waits for"))
+    Some(Finding::ok("erasure", observation).warning("`meshstore erase --status` says what it waits for"))
 }
 
 /// The nodes that run, but have not found their cluster yet.
@@ -191,7 +191,7 @@ fn unready(node: &NodeReport) -> Option<Finding> {
     Some(finding.problem("read its log; the section Health of the operations manual explains each reason"))
 }
 
-/// The nodes by a property, such as `100 on node 1, 2; 200 on node 3`. `None` if they all have the same.
+/// Groups the nodes by a value, such as `100 on node 1, 2; 200 on node 3`. `None` if all values are equal.
 fn differences(values: impl Iterator<Item = (u64, String)>) -> Option<String> {
     let mut nodes = BTreeMap::<_, Vec<_>>::new();
     for (id, value) in values {
@@ -239,12 +239,12 @@ fn clocks(nodes: &[NodeReport]) -> Option<Finding> {
     let most_behind = nodes.iter().min_by_key(|node| node.max_offset_ms())?;
     let time = |ms: i128| Duration::from_millis(u64::try_from(ms).unwrap_or_default());
     let min_skew = time(most_ahead.min_offset_ms() - most_behind.max_offset_ms());
-    let found = rules::clocks(
+    let finding = rules::clocks(
         format!("{} is {} ahead of {}", most_ahead.name(), format_duration(min_skew), most_behind.name()),
         min_skew,
     );
-    if found.level > Level::Ok {
-        return Some(found);
+    if finding.level > Level::Ok {
+        return Some(finding);
     }
     let max_skew_ms =
         nodes.iter().map(NodeReport::max_offset_ms).max()? - nodes.iter().map(NodeReport::min_offset_ms).min()?;
@@ -292,15 +292,15 @@ fn reconnections(nodes: &[NodeReport]) -> Vec<Finding> {
 
 /// The certificates, CAs and tokens of the nodes, and of the doctor as their client.
 fn credentials(nodes: &[NodeReport], client: Option<TlsEndpoint>) -> Vec<Finding> {
-    let end = |node: &NodeReport| TlsEndpoint {
+    let endpoint_of = |node: &NodeReport| TlsEndpoint {
         name: node.name(),
         expires_at_ms: node.response.certificate_expires_at_ms,
         report: node.response.tls.clone(),
     };
-    let nodes: Vec<TlsEndpoint> = nodes.iter().map(end).collect();
+    let nodes: Vec<TlsEndpoint> = nodes.iter().map(endpoint_of).collect();
     let now_ms = RealClock.wall_ms();
-    let ends: Vec<&TlsEndpoint> = nodes.iter().chain(&client).collect();
-    [tls::certificates(&ends, now_ms), tls::tokens(&nodes, now_ms), tls::issuers(&nodes)].concat()
+    let endpoints: Vec<&TlsEndpoint> = nodes.iter().chain(&client).collect();
+    [tls::certificates(&endpoints, now_ms), tls::tokens(&nodes, now_ms), tls::issuers(&nodes)].concat()
 }
 
 /// The disk and limits of each node.
@@ -308,9 +308,9 @@ fn machines(nodes: &[NodeReport]) -> Vec<Finding> {
     let rules: [fn(&NodeReport) -> Option<Finding>; 3] = [
         |node| {
             let ExamineResponse { syncs, sync_median_us, sync_p99_us, .. } = node.response;
-            let took =
+            let latency =
                 SyncLatency { median: Duration::from_micros(sync_median_us), p99: Duration::from_micros(sync_p99_us) };
-            (syncs > 0).then(|| rules::syncs(&node.name(), took))
+            (syncs > 0).then(|| rules::syncs(&node.name(), latency))
         },
         |node| node.status.disk.as_ref().map(|disk| rules::space(&node.name(), disk.free_bytes, disk.needed_bytes)),
         |node| Some(rules::open_files(&node.name(), node.response.open_files_limit)),

@@ -1,4 +1,4 @@
-//! Checks encryption at rest: whether all files are under the current key, and whether a node would get its keys at a start.
+//! Checks encryption at rest: whether all files are under the current key, and whether a node could load its keys at startup.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
@@ -33,11 +33,11 @@ pub(super) fn of_node(status: &Status, key_problem: &str) -> Finding {
     }
 }
 
-/// For a machine whose node does not run; `None` if encryption plays no part there.
+/// For a machine whose node does not run; `None` if it does not use encryption.
 pub(super) fn of_machine(environment: &Environment, config: &Config) -> Option<Finding> {
     let keyed = environment.with_encryption(config.encryption.as_ref());
     if let Err(fault) = keyed.and_then(|keyed| meshstore_node::check_keys(&*keyed.disk, &config.data_dir)) {
-        // A directory that cannot be read at all is the topic "disks".
+        // A directory that cannot be read at all is reported under the topic "disks".
         let is_readable = fs::read_dir(&config.data_dir).is_ok();
         let finding =
             Finding::ok(TOPIC, fault.to_string()).problem("give the user of the node all keys that its files need");

@@ -37,7 +37,7 @@ pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
     for (purpose, address) in [("clients", &node.client), ("peers", &node.peer), ("HTTP", &node.http)] {
         findings.push(port(&environment, purpose, address).await);
     }
-    // `None` if the node could not call others at all.
+    // `None` if the TLS settings are unusable, so that the node could not call its peers.
     let peers = match security.transpose() {
         None => Some(Arc::clone(&environment.net)),
         Some(Ok(security)) => {
@@ -94,7 +94,7 @@ async fn port(environment: &Environment, purpose: &str, address: &Address) -> Fi
 }
 
 /// Times a connection to another node. A refusal takes a round trip, too, so that node need not run, unless it is to be joined.
-/// If it runs, it is called over `peers`, as the node will call it.
+/// If it is running, it is also called through `peers`, the transport that this node will use.
 async fn check_connection(
     environment: &Environment,
     peers: Option<&Arc<dyn Net>>,
@@ -104,13 +104,13 @@ async fn check_connection(
 ) -> Finding {
     let election_min = config.cluster.raft.election_min;
     let must_run = config.join.contains(address);
-    let found = tokio::net::lookup_host(address.to_string()).await.map(|mut all| all.next());
-    let Ok(Some(found)) = found else {
+    let resolved = tokio::net::lookup_host(address.to_string()).await.map(|mut all| all.next());
+    let Ok(Some(resolved)) = resolved else {
         return Finding::ok("ports", format!("the host of {name} is not known here"))
             .problem("add the name to DNS or /etc/hosts");
     };
     let started = Instant::now();
-    let failed = match tokio::time::timeout(TIMEOUT, environment.net.connect(&found.to_string())).await {
+    let reason = match tokio::time::timeout(TIMEOUT, environment.net.connect(&resolved.to_string())).await {
         Ok(Ok(_)) => {
             let distance = rules::distance(&name, started.elapsed(), election_min);
             let channel =
@@ -126,7 +126,7 @@ async fn check_connection(
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
     };
-    Finding::ok("ports", format!("cannot reach {name}: {failed}"))
+    Finding::ok("ports", format!("cannot reach {name}: {reason}"))
         .problem("start that machine and its node, and open this port between all nodes")
 }
 
@@ -162,9 +162,9 @@ fn time_syncs(directory: &Path) -> io::Result<SyncLatency> {
     let offsets = (0..SYNCS).map(|block| block * BLOCK.len() as u64);
     offsets.clone().try_for_each(|offset| file.write_all_at(&[0; BLOCK.len()], offset))?;
     file.sync_all()?;
-    let end = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + TIMEOUT;
     let mut times = Vec::new();
-    for offset in offsets.take_while(|offset| *offset == 0 || Instant::now() < end) {
+    for offset in offsets.take_while(|offset| *offset == 0 || Instant::now() < deadline) {
         file.write_all_at(&BLOCK, offset)?;
         let started = Instant::now();
         file.sync_data()?;

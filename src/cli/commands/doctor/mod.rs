@@ -41,7 +41,7 @@ enum Command {
     Machine(Setup),
 }
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Level {
     Ok,
@@ -61,7 +61,7 @@ impl Level {
     }
 }
 
-/// What was seen, and what to do about it.
+/// An observation, and advice on what to do about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Finding {
     topic: &'static str,
@@ -69,7 +69,7 @@ struct Finding {
     seen: String,
     /// Empty if healthy.
     advice: String,
-    /// Whether the advice restarts nodes or asks all members. While a voter is down, that fails or costs the quorum.
+    /// Whether the advice restarts nodes or needs all members. While a voter is down, that fails or costs the quorum.
     needs_all_voters: bool,
 }
 

@@ -14,7 +14,7 @@ const SYNC_STALLS: Duration = Duration::from_millis(100);
 const MIN_OPEN_FILES: u64 = 16_384;
 /// Clocks that differ by more than this were not set by NTP.
 const CLOCK_SKEW_WARNING: Duration = Duration::from_secs(1);
-/// From here on, tokens and certificates visibly expire at different times on different nodes.
+/// Above this skew, tokens and certificates visibly expire at different times on different nodes.
 const CLOCK_SKEW_PROBLEM: Duration = Duration::from_secs(60);
 
 /// A duration with two or three significant digits.
@@ -96,7 +96,7 @@ pub(super) fn distance(between: &str, round_trip: Duration, election_min: Durati
     }
 }
 
-/// How bad it is that a certificate or a token has only this long left.
+/// The severity for a certificate or a token that expires in `left_ms`.
 pub(super) fn urgency(left_ms: u64) -> Level {
     match left_ms / DAY_MS {
         0..7 => Level::Problem,

@@ -22,7 +22,7 @@ const REPLACE_CA_ADVICE: &str = "replace the CA, and then all certificates: begi
                                  signs nothing any more: `meshstore security ca retire`";
 
 const THIS_CLIENT: &str = "this client";
-/// How the subjects of the CAs begin that `meshstore security` creates.
+/// The subject prefix of the CAs that `meshstore security` creates.
 const OWN_CA_SUBJECT: &str = "CN=meshstore authority";
 
 /// The TLS credentials of a node or of this client.
@@ -76,15 +76,17 @@ impl TlsEndpoint {
         let Self { name, report: Some(report), .. } = self else { return Vec::new() };
         let mut findings = Vec::new();
         if !report.uncovered_addresses.is_empty() {
-            let seen = format!("{name}: its certificate is not valid for {}", report.uncovered_addresses.join(", "));
-            findings.push(Finding::ok("certificates", seen).problem(
+            let observation =
+                format!("{name}: its certificate is not valid for {}", report.uncovered_addresses.join(", "));
+            findings.push(Finding::ok("certificates", observation).problem(
                 "make one for all its hosts with `meshstore security cert --node ID=HOST,... --replace`, and copy it to the node",
             ));
         }
         if !report.files_problem.is_empty() {
-            let seen = format!("{name} could not start again: {}", report.files_problem);
+            let observation = format!("{name} could not start again: {}", report.files_problem);
             findings.push(
-                Finding::ok("certificates", seen).problem("fix the files while it runs, and do not restart it before"),
+                Finding::ok("certificates", observation)
+                    .problem("fix the files while it runs, and do not restart it before"),
             );
         }
         findings
@@ -106,7 +108,7 @@ fn automatic_renewal(subject: &str, expires_at_ms: u64, renew_by_ms: u64, now_ms
     }
 }
 
-/// The findings about the certificates of these ends, and about their CAs.
+/// The findings about the certificates of these endpoints, and about their CAs.
 pub(super) fn certificates(endpoints: &[&TlsEndpoint], now_ms: u64) -> Vec<Finding> {
     let mut users = BTreeMap::<_, Vec<&str>>::new();
     for endpoint in endpoints {
@@ -128,7 +130,7 @@ pub(super) fn certificates(endpoints: &[&TlsEndpoint], now_ms: u64) -> Vec<Findi
     authorities.chain(nodes_missing_new_ca(endpoints)).chain(own).collect()
 }
 
-/// Warns of nodes that the newest CA has not reached. Renewed certificates would cut them off.
+/// Warns of nodes that do not trust the newest CA yet. Renewed certificates would cut them off.
 fn nodes_missing_new_ca(endpoints: &[&TlsEndpoint]) -> Option<Finding> {
     let all =
         endpoints.iter().flat_map(|endpoint| endpoint.authorities()).filter(|ca| ca.name.starts_with(OWN_CA_SUBJECT));
@@ -164,10 +166,10 @@ pub(super) fn tokens(nodes: &[TlsEndpoint], now_ms: u64) -> Vec<Finding> {
     match all.first() {
         Some((expires_at_ms, name)) if expiring > 0 => {
             let more = if expiring > 1 { format!(", and {} more soon after", expiring - 1) } else { String::new() };
-            let seen = format!("token {name} {}{more}", rules::expiry(expires_at_ms - now_ms));
+            let observation = format!("token {name} {}{more}", rules::expiry(expires_at_ms - now_ms));
             // Only a warning, since many tokens are meant to expire.
             findings.push(
-                Finding::ok("tokens", seen)
+                Finding::ok("tokens", observation)
                     .warning("replace those that are still needed: `meshstore security token create`"),
             );
         }
@@ -187,21 +189,21 @@ pub(super) fn issuers(nodes: &[TlsEndpoint]) -> Vec<Finding> {
 }
 
 fn issuer(node: &TlsEndpoint, name: &str) -> Finding {
-    let seen = |detail: &str| Finding::ok("issuers", format!("{}: {name} {detail}", node.name));
+    let finding = |detail: &str| Finding::ok("issuers", format!("{}: {name} {detail}", node.name));
     let mut reports = node.report.iter().flat_map(|report| &report.issuers);
     let Some(IssuerReport { keys, problem, .. }) = reports.find(|report| report.issuer == name) else {
-        return seen("is not configured, but other nodes accept its tokens")
+        return finding("is not configured, but other nodes accept its tokens")
             .problem("give all nodes the same [[auth.jwt]]");
     };
-    let failure = seen(&format!("cannot be asked for its keys: {problem}"));
+    let failure = finding(&format!("cannot be asked for its keys: {problem}"));
     match (keys, problem.is_empty()) {
         (0, true) => {
-            seen("has no usable key").problem("have it sign with RSA of 2048 bits or more, P-256, P-384 or Ed25519")
+            finding("has no usable key").problem("have it sign with RSA of 2048 bits or more, P-256, P-384 or Ed25519")
         }
         (0, false) => failure.problem("none of its tokens works: check the issuer, and its table in cluster.toml"),
         (_, false) => failure.warning("the known keys still work, but a new one would not: check the issuer"),
-        (1, true) => seen("has 1 key"),
-        (_, true) => seen(&format!("has {keys} keys")),
+        (1, true) => finding("has 1 key"),
+        (_, true) => finding(&format!("has {keys} keys")),
     }
 }
 

@@ -64,13 +64,13 @@ fn key_id(text: &str) -> Result<String, &'static str> {
     Err("write the id of the key, not the key: 16 hex digits, as `meshstore encryption new-key` has printed them")
 }
 
-/// A node that has all its files under its first key.
+/// A node whose files are all encrypted with its current (first) key.
 struct Rotated {
     node_id: u64,
     status: EncryptionStatus,
-    /// The other keys in its source.
+    /// The other keys in its key source.
     old_key_ids: Vec<String>,
-    /// Whether it took a new key, or had files to rewrite.
+    /// Whether it loaded a new key, or had files to rewrite.
     has_changed: bool,
 }
 
@@ -100,10 +100,10 @@ async fn rotate(session: &Session, only: Option<u64>, new_keys: &[String]) -> Re
     let mut rotated = Vec::new();
     for member in members {
         // The address at which it responded may be the only one reachable from here.
-        let statuses =
+        let response =
             responses.iter().find(|(_, status)| status.as_ref().is_ok_and(|status| status.node_id == member.node_id));
-        let node = client.clone().pin(statuses.map_or(&member.client_address, |(address, _)| address))?;
-        let before = statuses.and_then(|(_, status)| status.as_ref().ok()?.encryption.as_ref());
+        let node = client.clone().pin(response.map_or(&member.client_address, |(address, _)| address))?;
+        let before = response.and_then(|(_, status)| status.as_ref().ok()?.encryption.as_ref());
         let node_id = member.node_id;
         let status = rotate_node(session, &node, node_id, new_keys).await?;
         let has_changed = before.is_some_and(|before| {
@@ -180,12 +180,12 @@ async fn rotate_node(
     }
 }
 
-/// How much a rotation has to rewrite.
+/// The number of bytes that a rotation has to rewrite.
 pub(super) fn outdated_bytes(status: &EncryptionStatus) -> u64 {
     status.old_key_bytes + if status.key_id.is_empty() { 0 } else { status.unencrypted_bytes }
 }
 
-/// One line about the files of a node.
+/// Describes the encryption of a node's files in one line.
 pub(super) fn describe(node: u64, status: Option<&EncryptionStatus>) -> String {
     let Some(status) = status else { return format!("node {node} does not encrypt its files") };
     let mut parts = vec![match (status.key_id.as_str(), outdated_bytes(status)) {

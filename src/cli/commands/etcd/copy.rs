@@ -74,7 +74,7 @@ impl Copier {
         Self { import: Some(ImportRequest::default()), ..self }
     }
 
-    /// Writes what differs, and returns what that was.
+    /// Writes the keys that differ, and returns the differences.
     pub(super) async fn write(&mut self, deletes: bool) -> Result<Differences, Failure> {
         self.pass(if deletes { Pass::WriteAndDelete } else { Pass::Write }).await
     }
@@ -83,13 +83,13 @@ impl Copier {
         self.pass(Pass::Compare).await
     }
 
-    /// How many leases the keys have.
+    /// The number of live leases that the keys are attached to.
     pub(super) fn leases(&self) -> u64 {
         self.leases.values().filter(|exists| **exists).count() as u64
     }
 
     async fn pass(&mut self, pass: Pass) -> Result<Differences, Failure> {
-        let mut found = Differences::default();
+        let mut differences = Differences::default();
         let mut source_range = self.all.clone();
         loop {
             let mut target_range = RangeRequest { revision: 0, ..source_range.clone() };
@@ -103,8 +103,8 @@ impl Copier {
                     import.revision = source_range.revision;
                 }
             }
-            found.keys += page.kvs.len() as u64;
-            self.reconcile(pass, page.kvs, target_range, &mut found).await?;
+            differences.keys += page.kvs.len() as u64;
+            self.reconcile(pass, page.kvs, target_range, &mut differences).await?;
             if !page.more {
                 break;
             }
@@ -113,7 +113,7 @@ impl Copier {
             self.send().await?;
             self.send_import().await?;
         }
-        Ok(found)
+        Ok(differences)
     }
 
     /// Compares a page of the source with the same range of the target.
@@ -122,7 +122,7 @@ impl Copier {
         pass: Pass,
         source: Vec<KeyValue>,
         mut range: RangeRequest,
-        found: &mut Differences,
+        differences: &mut Differences,
     ) -> Result<(), Failure> {
         for leased in source.iter().filter(|kv| pass != Pass::Compare && kv.lease != 0) {
             self.copy_lease(leased.lease).await?;
@@ -138,8 +138,8 @@ impl Copier {
                     Some(expected) if self.is_copy(&present, expected) => drop(missing.remove(&key)),
                     Some(_) => {}
                     None => {
-                        found.extra += 1;
-                        found.first.get_or_insert_with(|| key.clone());
+                        differences.extra += 1;
+                        differences.first.get_or_insert_with(|| key.clone());
                         if pass == Pass::WriteAndDelete {
                             self.push(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }.into()).await?;
                         }
@@ -148,8 +148,8 @@ impl Copier {
             }
         }
         for expected in missing.into_values() {
-            found.different += 1;
-            found.first.get_or_insert_with(|| expected.key.clone());
+            differences.different += 1;
+            differences.first.get_or_insert_with(|| expected.key.clone());
             if pass != Pass::Compare && (expected.lease == 0 || self.copy_lease(expected.lease).await?) {
                 self.copy_key(expected).await?;
             }
@@ -188,7 +188,7 @@ impl Copier {
         send_batch(&mut self.to, path::IMPORT, kvs, |kvs| ImportRequest { kvs, revision: *revision }).await
     }
 
-    /// Grants a lease at the target, or renews it there. Returns false if it has ended at the source, with its keys.
+    /// Grants a lease at the target, or renews it there. Returns false if it has ended at the source, which deleted its keys.
     async fn copy_lease(&mut self, id: i64) -> Result<bool, Failure> {
         if let Some(exists) = self.leases.get(&id) {
             return Ok(*exists);

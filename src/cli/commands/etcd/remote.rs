@@ -1,4 +1,4 @@
-//! A cluster that is called by etcd's API. Failed calls are retried at other addresses, so they must be idempotent.
+//! A client for a cluster that speaks etcd's API. Failed calls are retried at other addresses, so they must be idempotent.
 
 use std::{path::Path, time::Duration};
 
@@ -34,20 +34,20 @@ pub(super) struct TlsFiles<'a> {
     pub(super) key: Option<&'a Path>,
 }
 
-/// The way to one member of the cluster.
+/// The connection to one member of the cluster.
 enum Member {
     Etcd(Channel),
-    /// A client that is pinned to the node. It has the credentials, and follows their files.
+    /// A client that is pinned to the node. It has the credentials, and reloads their files.
     Meshstore(Client),
 }
 
 pub(super) struct Remote {
-    /// For messages.
+    /// The name of the cluster in messages.
     name: String,
     /// The first is the one that is tried next.
     members: Vec<Member>,
     token: Option<String>,
-    /// To get a new token when it has expired.
+    /// The credentials with which an expired token is renewed.
     login: Option<AuthenticateRequest>,
     /// The deadline of a call with all its retries, if the user has set one.
     timeout: Option<Duration>,

@@ -90,9 +90,9 @@ fn bar() -> (ProgressBar, impl FnMut(Progress) + Send) {
     let bar = ProgressBar::new(0).with_prefix("values");
     bar.set_style(progress::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}"));
     let callback_bar = bar.clone();
-    (bar, move |Progress { done: result, of }: Progress| {
-        callback_bar.set_length(of.max(result));
-        callback_bar.set_position(result);
+    (bar, move |Progress { done, of }: Progress| {
+        callback_bar.set_length(of.max(done));
+        callback_bar.set_position(done);
     })
 }
 

@@ -450,7 +450,7 @@ fn time_to_live(text: &str) -> Result<Duration, String> {
 async fn print_time_to_live(out: &Output, kv: &Kv, key: &str) -> Result<(), Failure> {
     let remaining_ms = kv.time_to_live(key).await?.map(millis);
     if remaining_ms.is_none() {
-        // Fails if the value is missing, which the first result does not tell.
+        // Fails if the value is missing, which `None` does not distinguish from a value without a TTL.
         kv.metadata(key).await?;
     }
     out.print(&json!({ "remaining_ms": remaining_ms }), || match remaining_ms {

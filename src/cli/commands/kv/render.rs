@@ -98,7 +98,7 @@ pub(super) fn row(entry: &Entry) -> Vec<String> {
     ]
 }
 
-/// The versions of a value.
+/// Prints the versions of a value.
 pub(super) fn history(session: &Session, versions: &[Version]) -> Result<(), Failure> {
     let item = |version: &Version| match version {
         Version::Value(entry) => object(entry),
@@ -122,7 +122,7 @@ pub(super) fn history(session: &Session, versions: &[Version]) -> Result<(), Fai
     session.out.list(&["revision", "version", "value", "written", "by"], list)
 }
 
-/// How much is stored.
+/// Prints the storage usage.
 pub(super) fn status(session: &Session, status: &StorageStatus) -> Result<(), Failure> {
     let StorageStatus { healthy, entries, bytes, namespaces, capacity } = status;
     let json = json!({

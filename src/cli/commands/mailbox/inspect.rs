@@ -67,7 +67,7 @@ enum FullAction {
 
 impl Configure {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let name = self.mailbox.map(super::named).transpose()?.unwrap_or_default();
+        let name = self.mailbox.map(super::non_empty_name).transpose()?.unwrap_or_default();
         let mailbox = session.writer()?.mailbox(name);
         let mask = self.changes.mask();
         let settings = self.changes.apply_to(mailbox.settings().await?);

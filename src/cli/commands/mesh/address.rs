@@ -43,7 +43,7 @@ pub(super) async fn of_all<'a>(
     lookups.buffered(CONCURRENT_LOOKUPS).try_collect().await
 }
 
-/// The address that an argument stands for. If it cannot be looked up, which needs a permission of its own, the argument itself.
+/// The address that an argument stands for. Returns the argument itself if the lookup, which needs its own permission, fails.
 pub(super) async fn resolve(topology: &Topology, argument: String) -> String {
     if !argument.contains('/') {
         return argument;
@@ -56,7 +56,7 @@ pub(super) async fn resolve(topology: &Topology, argument: String) -> String {
     lookup.await.unwrap_or(argument)
 }
 
-/// The name of a node for people, with its address if that differs.
+/// The display name of a node, with its address if that differs.
 pub(super) fn label(name: &str, address: &str) -> String {
     if name == address { name.into() } else { format!("{name} ({address})") }
 }

@@ -18,7 +18,7 @@ struct File {
     mesh: MeshPart,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     regions: Vec<RegionPart>,
-    /// `None` if the file has no such list; all nodes stay then.
+    /// `None` if the file has no such list; the nodes are then left unchanged.
     nodes: Option<Vec<NodePart>>,
     routes: Option<Vec<RoutePart>>,
 }
@@ -96,7 +96,7 @@ struct RoutePart {
     status: Option<String>,
 }
 
-/// Deserializes a number, `true` or `false`, also in quotes, as templates write them.
+/// Deserializes a number, `true` or `false`, even if quoted, as templates write them.
 fn quoted_or_not<'de, D: Deserializer<'de>, T: DeserializeOwned>(deserializer: D) -> Result<Option<T>, D::Error> {
     let value = Value::deserialize(deserializer)?;
     if let Some(unquoted) = value.as_str().and_then(|text| serde_json::from_str(text).ok()) {
@@ -105,7 +105,7 @@ fn quoted_or_not<'de, D: Deserializer<'de>, T: DeserializeOwned>(deserializer: D
     serde_json::from_value(value).map_err(|error| D::Error::custom(plain(&error.to_string())))
 }
 
-/// Deserializes a version as it was written: YAML takes `1.10` for a number.
+/// Deserializes a version as it was written: YAML parses `1.10` as a number.
 fn version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let written = Box::<RawValue>::deserialize(deserializer)?;
     match written.get().parse() {

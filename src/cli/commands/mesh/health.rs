@@ -1,4 +1,4 @@
-//! `meshstore mesh status`: what is observed in a mesh.
+//! `meshstore mesh status`: the observed health of a mesh.
 
 use meshstore_api::model::{
     health::{Backlog, Health, MeshHealth, NodeHealth, NodeState},
@@ -43,7 +43,7 @@ impl MeshStatus {
     }
 }
 
-/// A route with its ends, and what is observed about it.
+/// A route with its two nodes and its observed state.
 struct ObservedRoute<'a> {
     route: &'a Route,
     source: &'a Node,

@@ -1,4 +1,4 @@
-//! `meshstore mesh`: the definition of meshes, and what is observed in them.
+//! `meshstore mesh`: the definition of meshes, and their observed state.
 
 mod address;
 mod change;
@@ -71,7 +71,7 @@ fn writer(session: &Session, attribution: Attribution) -> Result<Topology, Failu
     Ok(session.writer()?.topology().by(attribution.author, attribution.reason))
 }
 
-/// The names of the nodes at the ends of changed routes, as far as the edits do not contain them.
+/// The names of the nodes at the ends of changed routes, except those that the edits already contain.
 async fn names(topology: &Topology, edits: &[Edit]) -> render::Names {
     let mut names = render::Names::new();
     for id in render::unnamed_nodes(edits) {

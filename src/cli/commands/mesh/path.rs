@@ -60,13 +60,13 @@ impl PathArgs {
             By::Latency => Metric::Latency,
         };
         let mut options = PathOptions { metric, assume_up: self.assume_up, ..PathOptions::default() };
-        let intact = graph.paths(&self.from, &options)?;
+        let baseline = graph.paths(&self.from, &options)?;
         for failure in &self.without {
             add_failure(&graph, failure, &mut options)?;
         }
         let tree = graph.paths(&self.from, &options)?;
         let is_cut_off = |name: &&String| {
-            !options.without_nodes.contains(name) && intact.next_hop(name).is_some() && tree.next_hop(name).is_none()
+            !options.without_nodes.contains(name) && baseline.next_hop(name).is_some() && tree.next_hop(name).is_none()
         };
         let cut_off: Vec<&String> = tree.nodes().iter().filter(is_cut_off).collect();
 
@@ -123,7 +123,7 @@ fn add_failure(graph: &Graph, text: &str, options: &mut PathOptions) -> Result<(
         let b = graph.nodes.get(&route.target_node_id)?.name.clone();
         Some(NodePair { a, b })
     };
-    // Names may contain commas themselves, so each one is tried.
+    // Names may contain commas themselves, so each comma is tried as the separator.
     let split_at = |(comma, _)| {
         let a = graph.node(text.get(..comma)?)?.name.clone();
         let b = graph.node(text.get(comma + 1..)?)?.name.clone();

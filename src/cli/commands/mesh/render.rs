@@ -1,4 +1,4 @@
-//! Meshes, nodes, routes and changes as people and programs see them.
+//! Renders meshes, nodes, routes and changes as text and JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,7 +80,7 @@ pub(super) fn node_row(stored: &Stored<Node>, address: &str) -> Vec<String> {
 /// The columns for routes.
 pub(super) const ROUTE_COLUMNS: [&str; 5] = ["route", "cost", "latency ms", "Mbit/s", "status"];
 
-/// A route between nodes of these names.
+/// The table row of a route; `from` and `to` are the names of its nodes.
 pub(super) fn route_row(route: &Route, from: &str, to: &str) -> Vec<String> {
     let arrow = if route.bidirectional { "<->" } else { "->" };
     vec![

@@ -138,7 +138,7 @@ impl UpArgs {
             let graph = client.topology().graph(&self.mesh).await?;
             links.extend(graph.neighbours(&self.node).into_iter().map(|peer| (peer.to_owned(), Link::up())));
         }
-        // Signals are caught first, so that none ends the process before it has left.
+        // Signals are caught first, so that none ends the process before it has released its presence.
         let mut signals = Signals::listen()?;
         let presence = builder.join().await?;
         let run_presence = async {

@@ -112,7 +112,7 @@ impl Command {
     }
 }
 
-/// An item for people, without empty members.
+/// An item as indented JSON, without empty members.
 fn pretty(item: &Value) -> String {
     let mut item = item.clone();
     if let Some(members) = item.as_object_mut() {

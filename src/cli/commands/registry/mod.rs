@@ -242,7 +242,7 @@ impl OffsetPaging {
     }
 }
 
-/// Parses a word for one of several values, in any letter case.
+/// Parses the name of an enum variant, ignoring case.
 fn parse_variant<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
     let word = text.trim().to_lowercase().replace([' ', '-'], "_");
     serde_json::from_value(word.into()).map_err(|error| {
@@ -303,10 +303,10 @@ impl Group {
             Command::Settings { unique_names, refuse_findings, compatibility } => {
                 if unique_names.is_some() || refuse_findings.is_some() {
                     let registry = writer()?;
-                    let now = registry.contracts().settings().await?;
+                    let current = registry.contracts().settings().await?;
                     let settings = Settings {
-                        unique_names: unique_names.unwrap_or(now.unique_names),
-                        refuse_findings: refuse_findings.unwrap_or(now.refuse_findings),
+                        unique_names: unique_names.unwrap_or(current.unique_names),
+                        refuse_findings: refuse_findings.unwrap_or(current.refuse_findings),
                     };
                     let mask = UpdateMask::of([
                         ("unique_names", unique_names.is_some()),

@@ -13,7 +13,7 @@ use crate::{
     output::{self, List, Output, fields, table, time},
 };
 
-/// Findings that are shown one by one.
+/// The maximum number of findings shown; the rest are only counted.
 const MAX_FINDINGS: usize = 10;
 
 fn value(item: &impl Serialize) -> Value {
@@ -148,7 +148,7 @@ fn detail(Detail { field, from, to }: &Detail) -> String {
     format!("    {} {text}", visible(field))
 }
 
-/// All that differs between two versions, line by line.
+/// All differences between two versions, line by line.
 fn difference_lines(changes: &[Change], details: &[Detail], sections: &[String]) -> Vec<String> {
     let mut lines: Vec<String> = changes.iter().map(change).chain(details.iter().map(detail)).collect();
     let has_details = |section: &&String| *section == "schema" && !details.is_empty();

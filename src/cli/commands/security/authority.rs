@@ -123,7 +123,7 @@ fn retire(out: &Output, dir: &Path) -> Result<(), Failure> {
 
 /// The certificate of a node or a client.
 struct Certificate {
-    /// Its file, without `.crt`.
+    /// Its file name, without `.crt`.
     name: String,
     pem: String,
 }

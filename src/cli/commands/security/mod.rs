@@ -167,14 +167,14 @@ pub(crate) struct Node {
 }
 
 fn node(text: &str) -> Result<Node, String> {
-    let shape = "write it like 1=node-1.example,10.0.0.1";
-    let (id, hosts) = text.split_once('=').ok_or(shape)?;
-    let id = id.parse().ok().filter(|id| *id > 0).ok_or(shape)?;
+    let usage_hint = "write it like 1=node-1.example,10.0.0.1";
+    let (id, hosts) = text.split_once('=').ok_or(usage_hint)?;
+    let id = id.parse().ok().filter(|id| *id > 0).ok_or(usage_hint)?;
     let host = |host: &str| {
         // Validate the host with the configuration's address parser, which needs a port.
         let bracketed = if host.contains(':') { format!("[{host}]:1") } else { format!("{host}:1") };
         let address: Result<config::Address, _> = bracketed.parse();
-        address.map(|address| address.host().to_owned()).map_err(|_| format!("\"{host}\" is not a host; {shape}"))
+        address.map(|address| address.host().to_owned()).map_err(|_| format!("\"{host}\" is not a host; {usage_hint}"))
     };
     Ok(Node { id, hosts: hosts.split(',').map(host).collect::<Result<_, _>>()? })
 }
@@ -240,7 +240,7 @@ fn key_pair_files<'a>(dir: &Path, name: &str, issued: &'a Issued) -> [File<'a>; 
     ]
 }
 
-/// A name for the files of a client; those of nodes are `node-ID`, and no client's begin so.
+/// A name for the files of a client; those of nodes are `node-ID`, and no client's name has that prefix.
 fn file_name(principal: &Principal) -> String {
     principal.to_string().replace('/', "-")
 }
@@ -266,7 +266,7 @@ fn init(
     out.print(&json!({ "files": names, "nodes": ids }), || next_steps(dir, &ids))
 }
 
-/// Creates what `security init` does, for the nodes of a cluster. Returns the paths of the files.
+/// Creates the same files as `security init`, for the nodes of a cluster. Returns the paths of the files.
 pub(crate) fn create_for(cluster: &Cluster, dir: &Path) -> Result<Vec<String>, Failure> {
     create(dir, &nodes_of(cluster), Validity { days: DEFAULT_DAYS }, Environment::real().clock.wall_ms())
 }
@@ -400,12 +400,12 @@ fn token_json(token: &Token, now_ms: u64) -> serde_json::Value {
 }
 
 fn token_row(token: &Token, now_ms: u64) -> Vec<String> {
-    let ends = match token.expires_ms {
+    let expires = match token.expires_ms {
         None => "never".into(),
         Some(ms) if token.has_expired(now_ms) => format!("{} (expired)", date(ms)),
         Some(ms) => date(ms),
     };
-    vec![token.id.clone(), token.principal.to_string(), date(token.created_ms), ends]
+    vec![token.id.clone(), token.principal.to_string(), date(token.created_ms), expires]
 }
 
 fn read(path: &Path) -> Result<Tokens, Failure> {

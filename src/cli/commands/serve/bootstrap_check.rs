@@ -16,7 +16,7 @@ use crate::failure::Failure;
 /// The default peer addresses of nodes 1 to 5.
 const PEERS: [&str; 5] = ["127.0.0.1:7501", "127.0.0.1:7502", "127.0.0.1:7503", "127.0.0.1:7504", "127.0.0.1:7505"];
 
-/// Errors: the node has no data, and a node at a default port has it as a member.
+/// Errors: the node has no data, and a node at a default port lists it as a member.
 pub(super) fn refuse_second_cluster(environment: &Environment, config: &Config) -> Result<(), Failure> {
     let [own, others @ ..] = PEERS;
     let has_data = std::fs::read_dir(&config.data_dir).is_ok_and(|mut files| files.next().is_some());

@@ -16,7 +16,7 @@ use crate::failure::Failure;
 /// An empty file in the data directory.
 const MARKER: &str = "NO_CONFIG";
 
-/// Sets or removes the marker before a start. Errors: `Usage` if the directory needs a file; those of [`Directory::open`].
+/// Sets or removes the marker before a start. Errors: `Usage` if the node needs a configuration file; those of [`Directory::open`].
 pub(super) fn update(environment: &Environment, config: &Config, is_built_in: bool) -> Result<(), Failure> {
     let data = &config.data_dir;
     let marker = data.join(MARKER);

@@ -147,8 +147,8 @@ fn restart() -> Failure {
     }
 }
 
-/// These modules log an error for each message that reaches Raft or its state machine while they stop. If that is for a fault, the
-/// node logs the fault.
+/// These modules log an error for each message that reaches Raft or its state machine while they stop. If they stop because of a
+/// fault, the node logs the fault.
 const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off,openraft::core::sm::worker=off,\
                      openraft::core::heartbeat::worker=off";
 

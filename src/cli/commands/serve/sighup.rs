@@ -10,7 +10,7 @@ use tokio::{
 /// Operators filter logs by target, so it does not follow the module path.
 const LOG_TARGET: &str = "meshstore_cli::serve::hangup";
 
-/// The signals since [`Hangups::catch`]. They stay harmless after this is dropped, since tokio never removes a handler.
+/// The SIGHUPs received since [`Hangups::catch`]. They stay harmless after this is dropped, since tokio never removes a handler.
 pub(super) struct Hangups {
     signal: Signal,
     /// A runtime of its own, because those of the node start later.

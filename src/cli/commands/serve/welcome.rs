@@ -1,4 +1,4 @@
-//! What a node without a configuration file prints when it is ready: the first commands, with its own addresses.
+//! What a node without a configuration file prints when it is ready: commands to try, with the node's addresses.
 
 use std::fmt::Write as _;
 

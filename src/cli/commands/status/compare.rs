@@ -9,7 +9,7 @@ use meshstore_client::{Client, latest_status_of_all};
 
 use super::{NodeStatus, Responses, alive, most_current};
 
-/// How many times nodes are asked for hashes of equal revisions, while writes continue.
+/// How often the nodes are polled for hashes at the same log position, which ongoing writes may prevent.
 const HASH_ROUNDS: u32 = 10;
 
 /// Explains why the cluster accepts no writes: no reachable node leads with a quorum. `None` if one does.
@@ -73,7 +73,7 @@ pub(super) fn compare(responses: &Responses) -> Comparison {
     let mut comparison = if alive(responses).any(alone) { Comparison::Alone } else { Comparison::TooFew };
     for ((applied_index, _), mut nodes) in hashes_by_position {
         nodes.sort_unstable();
-        // A node that was reached by two addresses is not two nodes.
+        // A node that was reached at two addresses counts once.
         nodes.dedup_by_key(|(id, _)| *id);
         let Some((_, first)) = nodes.first() else { continue };
         if nodes.iter().any(|(_, hash)| hash != first) {

@@ -47,7 +47,7 @@ pub(super) fn waiting_reason(error: &Error) -> Option<&str> {
 }
 
 /// Explains why no node has returned its status.
-fn why_no_status(responses: &Responses) -> String {
+fn no_status_reason(responses: &Responses) -> String {
     let errors = || responses.iter().filter_map(|(_, response)| response.as_ref().err());
     let is_rejection = |error: &&Error| matches!(error, Error::Unauthenticated(_) | Error::PermissionDenied(_));
     if let Some(reason) = errors().find_map(waiting_reason) {
@@ -96,7 +96,7 @@ impl Status {
                 + &mailboxes.as_ref().map(mailboxes_text).unwrap_or_default()
         })?;
         if !responses.iter().any(|(_, response)| response.is_ok()) {
-            return Err(Failure::Unavailable(why_no_status(&responses)));
+            return Err(Failure::Unavailable(no_status_reason(&responses)));
         }
         let without_quorum = without_quorum(&responses);
         match comparison {
@@ -109,7 +109,7 @@ impl Status {
     }
 }
 
-/// The messages in all mailboxes, as the leader has them. `None` if the cluster uses no mailboxes, or no leader reports them.
+/// The messages in all mailboxes, as the leader counts them. `None` if the cluster uses no mailboxes, or no leader reports them.
 async fn mailbox_totals(client: &Client, responses: &Responses) -> Option<MailboxTotals> {
     let has_totals = |status: &NodeStatus| status.role == "leader" && status.feature_level >= features::ENGINES;
     let (leader, _) = responses.iter().find(|(_, response)| response.as_ref().is_ok_and(has_totals))?;
@@ -235,7 +235,7 @@ fn alarms(responses: &Responses) -> Vec<String> {
         lines.push(format!("ALARM {}", output::visible(&status.divergence)));
     }
     for alarm in alive(responses).flat_map(|status| &status.alarms) {
-        // All nodes report a problem of the cluster.
+        // Every node reports a cluster-wide problem, so duplicates are dropped.
         let line = format!("ALARM {}", output::visible(alarm));
         if !lines.contains(&line) {
             lines.push(line);
@@ -248,7 +248,7 @@ fn alarms(responses: &Responses) -> Vec<String> {
     lines
 }
 
-/// How far the nodes are that still verify their storage.
+/// The progress of the nodes that are still verifying their storage.
 fn verifying(responses: &Responses) -> Option<String> {
     let line = |status: &NodeStatus| {
         let node = status.node_id;
@@ -259,14 +259,14 @@ fn verifying(responses: &Responses) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
-/// How much each node has under which key, if any has `[encryption]`.
+/// The encryption status of each node, if any has `[encryption]`.
 fn encryption_text(responses: &Responses) -> Option<String> {
     alive(responses).find(|status| status.encryption.is_some())?;
     let lines = alive(responses).map(|status| encryption::describe(status.node_id, status.encryption.as_ref()));
     Some(lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// What an erasure that is not complete is doing.
+/// The stage of an unfinished erasure.
 fn erasure_text(responses: &Responses) -> Option<String> {
     let stage = Some(&most_current(responses)?.erasure).filter(|stage| !stage.is_empty())?;
     Some(format!("an erasure is not complete: {}; see `meshstore erase --status`", output::visible(stage)))

@@ -1,6 +1,6 @@
 //! `meshstore watch`: prints a change stream, from now or from an earlier revision.
 //!
-//! A line for each change: `+` is new, `~` is different, `-` is gone, `=` is current content. With `--json` each line is an object.
+//! A line for each change: `+` is new, `~` is changed, `-` is deleted, `=` is current content. With `--json` each line is an object.
 
 mod handler;
 
@@ -228,13 +228,13 @@ impl Command {
         }
         tokio::select! {
             done = show(session, builder, &args) => done,
-            // Ctrl-C is the normal end of a watch, and no error.
+            // Ctrl-C is the normal end of a watch, not an error.
             ended = tokio::signal::ctrl_c() => Ok(ended?),
         }
     }
 }
 
-/// The collection and the filter, which may also follow `--`. A single word there that looks like a filter is one.
+/// The collection and the filter, which may also follow `--`. A single word there that looks like a filter is taken as the filter.
 fn arguments_of_documents(collection: Option<String>, filter: String, words: &mut Vec<String>) -> (String, String) {
     let is_escaped = collection.is_none();
     let collection = collection.unwrap_or_else(|| words.drain(..words.len().min(1)).collect());

@@ -1,4 +1,4 @@
-//! What a comparison of collections cannot show: which new fields documents already have, and which value documents get that
+//! What a comparison of collections cannot show: which new fields documents already have, and the backfill values for documents that
 //! lack a newly required field. The existing collections are passed under their [new names](Hints::renamed).
 
 use meshstore_api::model::document::Collection;
@@ -103,16 +103,18 @@ pub(super) async fn find_fills(
             if hints.fills.contains_key(&path) || before.get(old).is_some_and(|rules| rules.required) {
                 continue;
             }
-            let without = broker.collection(hints.stored_name(existing)).count(&json!({ old: null })).await?;
+            let missing_count = broker.collection(hints.stored_name(existing)).count(&json!({ old: null })).await?;
             let is_added = !before.contains_key(old) && !hints.populated.contains(&path);
-            if without == 0 || constant_default(&rules).is_some() || (is_added && rules.default.is_some()) {
+            if missing_count == 0 || constant_default(&rules).is_some() || (is_added && rules.default.is_some()) {
                 continue;
             }
             let advice = match rules.default {
                 None => format!("set a default in {}, or pass a value for them", source.noun()),
                 Some(_) => "its default is generated only for new ones, so pass a value for them".into(),
             };
-            errors.push(format!("{path} is required, but {without} documents lack it: {advice}: --fill {path}=VALUE"));
+            errors.push(format!(
+                "{path} is required, but {missing_count} documents lack it: {advice}: --fill {path}=VALUE"
+            ));
         }
     }
     Ok(errors)

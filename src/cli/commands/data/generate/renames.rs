@@ -1,4 +1,4 @@
-//! Whether something that is removed and something that is added are one renamed collection or field. A comparison cannot show
+//! Decides whether a removed collection or field was renamed to an added one. A comparison cannot show
 //! that, so it comes from `--rename` and `--drop`, or from the user at the terminal.
 
 use std::{
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{commands::data::losses::is_within, failure::Failure, output::visible};
 
-/// The drops that look like renames, and about which nobody has decided.
+/// The drops that look like renames, and that the user has not confirmed as either.
 #[derive(Default)]
 pub(super) struct Undecided {
     /// Those that would destroy data.
@@ -42,7 +42,7 @@ impl Undecided {
     }
 }
 
-/// Asks for which of the candidates something was renamed, if any.
+/// Asks the user which of the candidates, if any, `path` was renamed to.
 fn ask<'c>(path: &str, candidates: &'c [String]) -> Result<Option<&'c String>, Failure> {
     for candidate in candidates {
         let question = format!("{path} is removed, and {candidate} is added. Was it renamed to {candidate}? [y/N] ");

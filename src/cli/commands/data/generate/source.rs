@@ -34,7 +34,7 @@ impl<'p> Source<'p> {
         }
     }
 
-    /// Its collections, as an empty temporary node creates them.
+    /// Its collections, obtained by declaring them on an empty temporary node.
     pub(super) async fn collections(self, service: &str) -> Result<Vec<Collection>, Failure> {
         with_private_dir(&Environment::real(), &std::env::temp_dir(), async |directory| {
             let node = Loopback::open(&directory).await?;

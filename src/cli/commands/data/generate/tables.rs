@@ -15,7 +15,8 @@ use serde::Deserialize;
 
 use crate::{failure::Failure, output::visible};
 
-/// Its arguments are the file for its [`ScriptOutput`], and the paths. The modules may print, and leave timers or connections behind.
+/// The loader script. Its arguments are the file for its [`ScriptOutput`], and the paths. It writes a file and exits explicitly,
+/// because the modules may print, and leave timers or connections behind.
 const SCRIPT: &str = r"
 const [answerFile, ...paths] = process.argv.slice(1);
 function answer(content) {

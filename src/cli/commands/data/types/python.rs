@@ -1,6 +1,6 @@
-//! Writes the documents of collections as Python dataclasses, which the package `meshstore` takes.
+//! Writes the documents of collections as Python dataclasses, for use with the package `meshstore`.
 //!
-//! The metadata of a field tells the package its stored name, and which field takes all that are not declared.
+//! The metadata of a field tells the package its stored name, and which field collects the undeclared ones.
 
 use std::fmt::Write as _;
 
@@ -19,11 +19,11 @@ import datetime as dt
 from decimal import Decimal
 from typing import Any, ClassVar, Literal, Optional, Union
 ";
-/// No class and no field has this name.
+/// The alias of `uuid.UUID`, chosen so that no generated class or field can shadow it.
 const UUID: &str = "_UUID";
 const RESERVED_TYPES: [&str; 9] =
     ["Any", "ClassVar", "Decimal", "Union", "Literal", "Optional", "None", "True", "False"];
-/// Python's keywords, and the names that a field would hide from the annotations after it.
+/// Python's keywords, and the names that a field would shadow in the annotations after it.
 const RESERVED_FIELDS: [&str; 42] = [
     "and", "as", "assert", "async", "await", "break", "class", "continue", "def", "del", "elif", "else", "except",
     "finally", "for", "from", "global", "if", "import", "in", "is", "lambda", "nonlocal", "not", "or", "pass", "raise",

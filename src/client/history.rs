@@ -23,7 +23,7 @@ impl History {
         Self { client, target: target.to_string() }
     }
 
-    /// Begins the history with the present state, or replaces its limits.
+    /// Starts the history at the current state, or replaces its limits.
     pub async fn keep(&self, limits: HistoryLimits) -> Result<Written> {
         let limits = Some(limits.into());
         self.client.write(v1::KeepHistoryRequest { attempt: None, target: self.target.clone(), limits }).await
@@ -39,7 +39,7 @@ impl History {
         self.client.write(v1::CompactHistoryRequest { attempt: None, target: self.target.clone(), revision }).await
     }
 
-    /// How far back it reaches, its size and its limits.
+    /// The status of the history: how far back it reaches, its size and its limits.
     pub async fn show(&self) -> Result<HistoryStatus> {
         let request = v1::ShowHistoryRequest { read: None, target: self.target.clone(), at_ms: None };
         self.client.read(request).await.map(Into::into)

@@ -442,7 +442,7 @@ impl Client {
         Topology::new(self.clone())
     }
 
-    /// Makes a node of a mesh present, by their names. That happens with [`PresenceBuilder::join`].
+    /// The presence of a node in a mesh, both given by name. It begins with [`PresenceBuilder::join`].
     pub fn presence(&self, mesh: impl Into<String>, node: impl Into<String>) -> PresenceBuilder {
         PresenceBuilder::new(self.clone(), mesh.into(), node.into())
     }

@@ -2,7 +2,7 @@
 //!
 //! A call of a session may carry a hash of its request. These hashes follow the proposals, in version 2 of the batch, so the
 //! encoding of a proposal itself stays as it is in version 1. A batch without such hashes is written as version 1, which older
-//! programs can read. Likewise, version 3 adds the [results](crate::results) that sessions are to keep.
+//! releases can read. Likewise, version 3 adds the [results](crate::results) that sessions are to keep.
 
 use bytes::Bytes;
 use meshstore_api::model::{proposal::Batch, zero_copy};

@@ -1,7 +1,7 @@
 //! A cache of what readers have computed from the pairs of a scope: decoded settings, the matches of text searches, and sorted keys.
 //!
-//! Nothing has to be invalidated. A result is stored with the version of its scope, so a reader of other pairs does not find it. The
-//! cache belongs to one node and has no part in apply: it changes how fast a read is, never its result.
+//! Nothing has to be invalidated. A result is stored with the version of its scope, so a reader of another version does not find
+//! it. The cache belongs to one node and has no part in apply: it changes how fast a read is, never its result.
 
 use std::{
     any::Any,
@@ -12,7 +12,7 @@ use meshstore_api::model::{Key, ScopeId};
 use quick_cache::{Weighter, unsync};
 use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
-/// The memory of a result beyond its name and what it counts itself, in bytes.
+/// The memory of a result beyond its name and its reported size, in bytes.
 const OVERHEAD_BYTES: usize = 256;
 
 /// The results of one node. Clones share them.
@@ -22,7 +22,7 @@ pub struct Cache {
     max_bytes: usize,
 }
 
-/// By the scope and name of each.
+/// The results, keyed by scope and name.
 type Results = unsync::Cache<Key, CacheEntry, ByMemory, Xxh3DefaultBuilder>;
 
 struct CacheEntry {

@@ -56,7 +56,7 @@ impl Interest {
         Self::Prefix(scope.key(&[]))
     }
 
-    /// Whether a record may be among them, as far as its key tells.
+    /// Whether it may include a record, judging by the key alone.
     pub fn may_include(&self, key: &Key) -> bool {
         match self {
             Self::Key(one) => one == key,

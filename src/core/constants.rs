@@ -10,17 +10,17 @@ pub const DELETES: usize = 4_096;
 pub const EXPIRIES: usize = 1_024;
 /// From feature level 19 on, an expiry that exceeds [`DELETES`] or [`REPLACED_BYTES`] may delete this many records.
 pub const LARGE_EXPIRY_RECORDS: usize = 1 << 18;
-/// And this many bytes.
+/// Like [`LARGE_EXPIRY_RECORDS`], in bytes.
 pub const LARGE_EXPIRY_BYTES: usize = 256 << 20;
 /// `DropChanges` drops no further change after this many bytes.
 pub const DROPPED_CHANGES_BYTES: usize = 4 << 20;
-/// The highest revision to which `RaiseRevision` goes. It leaves as many more that are exact in JSON.
+/// The highest revision that `RaiseRevision` can set. As many revisions above it are still exact in JSON.
 pub const RAISED_REVISION: u64 = 1 << 52;
 /// When an expiry must be split, the records to delete first are searched at most this many levels down.
 pub const PART_HOPS: usize = 64;
 /// When an expiry is split, at most this many records are examined.
 pub const PART_RECORDS: usize = 16 * DELETES;
-/// The size of an expiry with so few records is not checked against [`REPLACED_BYTES`].
+/// The size of an expiry with at most this many records is not checked against [`REPLACED_BYTES`].
 pub const UNWEIGHED_RECORDS: usize = 16;
 /// How long an expiry is postponed if a `restrict` reference prevents it, in milliseconds of log time.
 pub const EXPIRY_PUT_OFF_MS: u64 = 60_000;

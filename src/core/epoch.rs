@@ -20,12 +20,12 @@ pub const SCOPE: ScopeId = ScopeId::new(keyspace::EPOCHS, keyspace::NO_SCOPE);
 
 /// 2020-01-01, in milliseconds since 1970. Frozen, like the rate: together they order the epochs of all releases.
 const ORIGIN_MS: u64 = 1_577_836_800_000;
-/// More than a cluster writes. Revisions stay below [`RAISED_REVISION`], and so exact in JSON, until the year 2162.
+/// Exceeds the write rate of any cluster. Revisions stay below [`RAISED_REVISION`], and so exact in JSON, until the year 2162.
 const REVISIONS_PER_MS: u64 = 1_000;
-/// How far the revision jumps if the clock is of no use.
+/// How far the revision jumps if the clock is unusable.
 pub const JUMP_WITHOUT_CLOCK: u64 = 1 << 32;
 
-/// The revision that stands for a time; `None` if the clock must be wrong.
+/// The revision that corresponds to a time; `None` if the clock must be wrong.
 pub fn revision_at(wall_ms: u64) -> Option<u64> {
     wall_ms.checked_sub(ORIGIN_MS)?.checked_mul(REVISIONS_PER_MS).filter(|revision| *revision < RAISED_REVISION)
 }

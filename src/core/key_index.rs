@@ -63,7 +63,8 @@ fn count_past(present: &View, revision: u64, start: Key, end: Option<Key>) -> Re
     let mut next = Some(start);
     while let Some(start) = next.filter(|start| end.as_ref().is_none_or(|end| start < end)) {
         let window = ReplacedSince::read(present, revision, &start, end.as_ref())?;
-        let replaced: BTreeSet<Bytes> = window.replacements.iter().map(|one| one.key.user_bytes()).collect();
+        let replaced: BTreeSet<Bytes> =
+            window.replacements.iter().map(|replacement| replacement.key.user_bytes()).collect();
         count += replaced.len() as u64;
         let window_end = window.next.as_ref().or(end.as_ref()).map(Key::user_bytes);
         visit_pairs(present, index, &start.user_bytes(), window_end.as_deref(), |key, created| {

@@ -20,7 +20,8 @@ pub trait ChangedRecords {
     /// The revision.
     fn revision(&self) -> u64;
 
-    /// Visits the changes of the records with `start <= key < end`, in order, until `visit` returns false. `view` is of the present.
+    /// Visits the changes of the records with `start <= key < end`, in order, until `visit` returns false. `view` shows the
+    /// current revision.
     ///
     /// Errors: `NoLongerCovered` if they were in a history that has dropped them.
     fn scan(

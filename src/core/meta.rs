@@ -117,7 +117,7 @@ impl Meta {
     }
 }
 
-/// The fault of a node whose program is too old for the log.
+/// The fault of a node whose binary is too old for the log.
 pub fn unknown_version(version: u32) -> Fault {
     Fault::new(format!(
         "the log needs apply version {version}, but this program supports only up to {APPLY_VERSION}: run a newer \

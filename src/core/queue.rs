@@ -35,16 +35,16 @@ impl QueueLengths {
         self.0.iter().map(|length| length.entries).sum()
     }
 
-    pub(crate) fn add(&mut self, index: u32, step: i64) {
+    pub(crate) fn add(&mut self, index: u32, delta: i64) {
         let position = self.0.partition_point(|length| length.index < index);
         match self.0.get_mut(position).filter(|length| length.index == index) {
             Some(length) => {
-                length.entries = length.entries.saturating_add_signed(step);
+                length.entries = length.entries.saturating_add_signed(delta);
                 if length.entries == 0 {
                     self.0.remove(position);
                 }
             }
-            None if step > 0 => self.0.insert(position, IndexLength { index, entries: step.unsigned_abs() }),
+            None if delta > 0 => self.0.insert(position, IndexLength { index, entries: delta.unsigned_abs() }),
             None => {}
         }
     }

@@ -131,8 +131,8 @@ impl RememberedCalls {
 pub struct Space {
     /// The size of all records.
     pub stored_bytes: u64,
-    /// From this size on, sessions wait that already have a result stored. So one that never confirms its responses does not hold up
-    /// the others.
+    /// From this size on, sessions that already have a stored result must wait. So one that never confirms its responses does not
+    /// hold up the others.
     pub soft_limit: u64,
     /// From this size on, all sessions wait.
     pub limit: u64,
@@ -140,7 +140,7 @@ pub struct Space {
 
 impl Space {
     /// Backpressure: checks that a call may add a result. A retry whose result is stored needs no space. Below the hard limit the
-    /// oldest unconfirmed call of a session goes on, too, since the client can confirm no later one before it.
+    /// oldest unconfirmed call of a session is admitted, too, since the client can confirm no later one before it.
     ///
     /// Errors: `ResourceExhausted`.
     pub fn check(self, view: &View, call: &Call) -> Result<()> {

@@ -47,11 +47,11 @@ pub struct Weight {
 /// A change of an account.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delta {
-    /// Keys added less keys removed.
+    /// Keys added minus keys removed.
     pub count: i64,
-    /// Bytes added less bytes removed.
+    /// Bytes added minus bytes removed.
     pub bytes: i64,
-    /// Hashes added less hashes removed, wrapping.
+    /// Hashes added minus hashes removed, wrapping.
     pub hash: u128,
     /// Whether readers can see the change.
     pub visible: bool,
@@ -141,7 +141,7 @@ pub fn weigh_derived(key: &[u8], value: &[u8]) -> Weight {
 struct Canonical(Vec<u8>);
 
 thread_local! {
-    /// The buffer of the thread's last form, unless that was larger than [`SCRATCH_BYTES`].
+    /// The reusable buffer of the thread's last [`Canonical`], unless it was larger than [`SCRATCH_BYTES`].
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 const SCRATCH_BYTES: usize = 64 << 10;

@@ -46,7 +46,7 @@ pub struct RememberedCall {
     pub outcome: Outcome,
 }
 
-/// The stored form of [`RememberedCall`]. Without a hash it is encoded exactly as an [`Outcome`], which older programs read.
+/// The stored form of [`RememberedCall`]. Without a hash it is encoded exactly as an [`Outcome`], which older releases read.
 /// Frozen: new variants are added at the end only.
 #[derive(Clone, Serialize, Deserialize)]
 enum Stored {

@@ -23,7 +23,7 @@ pub(crate) fn encode_shared(record: Record) -> (Bytes, Record) {
     (stored, shared.unwrap_or_else(|| record.detached()))
 }
 
-/// Decodes a record, with byte strings as slices of `stored`. Bytes that are no record are a fault, since storage has verified
+/// Decodes a record, with byte strings as slices of `stored`. Bytes that are not a record are a fault, since storage has verified
 /// them.
 pub fn decode(key: &[u8], stored: &Bytes) -> Result<Record, Fault> {
     let payload = codec::open(stored, Kind::Record, 1).map_err(|error| damaged(key, error))?.payload;

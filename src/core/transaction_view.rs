@@ -3,16 +3,16 @@
 //!
 //! Reads are kept as compares that hold while nothing has changed: for a record the revision of its last write, and for a range,
 //! of records or [of an index](crate::index_range), their number and that none was written since. Where a range is too long for
-//! that, its whole scope must be unchanged. They are noted below all layers, where the bytes are read. So whatever a layer does to
-//! serve a call, if the compares hold at the commit, the transaction would read the same then. That makes it serializable: no lost
-//! updates, no phantoms.
+//! that, its whole scope must be unchanged. They are recorded below all layers, where the bytes are read. So whatever a layer
+//! does to serve a call, if the compares hold at the commit, the transaction would read the same then. That makes it
+//! serializable: no lost updates, no phantoms.
 //!
-//! How far an index is built is not noted, nor are the marks that it has. They only make the query plan more cautious, which is
-//! right whatever happens later. That an index has *no* marks is noted, since a plan then reads narrower ranges.
+//! The build progress of an index is not recorded, nor are the marks that it has. They only make the query plan more cautious,
+//! which is right whatever happens later. That an index has *no* marks is recorded, since a plan then reads narrower ranges.
 //!
-//! A record that the transaction has written itself is not read from below. But its version and creation time depend on the
-//! record that it replaces, so reading it counts as reading that one, too. A write alone counts as no read. That is why a write
-//! in a transaction does not return the new version: it would have to be read, and blind writes would conflict.
+//! A record that the transaction has written itself is not read from the committed state. But its version and creation time
+//! depend on the record that it replaces, so reading it counts as reading that one, too. A write alone counts as no read. That is
+//! why a write in a transaction does not return the new version: it would have to be read, and blind writes would conflict.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,7 +44,7 @@ pub struct TransactionView {
     pub ground: Arc<dyn Source>,
     /// The pending writes, which must have been laid over `ground`.
     pub pending: Arc<Pending>,
-    /// Where reads are noted; `None` if they need not be.
+    /// The read set; `None` if reads need not be recorded.
     pub reads: Option<SharedReads>,
 }
 
@@ -76,7 +76,7 @@ struct Ranges {
     bytes: usize,
 }
 
-/// Limits for noted reads.
+/// Limits of the read set.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadLimits {
     /// Number of compares.
@@ -201,12 +201,12 @@ impl Ranges {
             return false;
         }
         // A list is read in consecutive parts, which are joined into one range.
-        if let Some((before, more)) = self.by_end.get(start.as_bytes()).cloned()
+        if let Some((before, earlier_count)) = self.by_end.get(start.as_bytes()).cloned()
             && before.scope() == scope
         {
             self.remove(start.as_bytes());
             start = before;
-            count += more;
+            count += earlier_count;
         }
         self.remove(&end);
         self.bytes += range_bytes(&start, &end);
@@ -263,7 +263,7 @@ impl TransactionView {
 }
 
 /// Whether a pair is the build progress of an index. It influences how values are found, but not which, so reading it is not
-/// noted.
+/// recorded.
 fn is_index_progress(pair_key: &[u8]) -> bool {
     let progress =
         |scope: ScopeId| matches!(scope.keyspace, keyspace::NAMESPACE_INDEXES | keyspace::COLLECTION_INDEXES);

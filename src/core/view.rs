@@ -83,7 +83,7 @@ pub struct IndexEntry {
 /// More entries than the history of a record can have: versions, and markers of deletions between them.
 const MAX_HISTORY_ENTRIES: usize = 2 * crate::constants::HISTORY as usize + 2;
 
-/// About how many times its stored size a decoded setting takes.
+/// The approximate ratio of a setting's decoded size to its stored size.
 const DECODED_FACTOR: usize = 4;
 
 /// A cached result of [`View::has_any`].
@@ -222,7 +222,7 @@ impl View {
         stored::decode(key.as_bytes(), &stored).map(Some).map_err(|fault| self.source.fault(fault))
     }
 
-    /// A record that many calls read and few write, as `decode` makes it. It is read and decoded again only after a write to its
+    /// A record that many calls read and few write, decoded by `decode`. It is read and decoded again only after a write to its
     /// scope, so `decode` must depend on nothing but the key and the record.
     #[doc(hidden)]
     pub fn setting<T: Any + Clone + Send + Sync>(

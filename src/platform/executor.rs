@@ -137,7 +137,7 @@ impl<T: Send + 'static, W: FnOnce() -> Result<T, Fault> + Send + 'static> Worker
     }
 }
 
-/// Runs long work, or what waits for apply, without holding up other tasks of the same thread.
+/// Runs long work, or work that waits for apply, without blocking other tasks of the same thread.
 pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|handle| handle.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),

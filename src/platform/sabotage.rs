@@ -32,7 +32,7 @@ pub enum Bug {
     ClaimNotChecked,
     /// A process that joins under the name of another leaves that one's lease alive.
     ReplacedLeaseKept,
-    /// A read of the past takes every scope for unchanged since.
+    /// A read of the past treats every scope as unchanged since then.
     PastNotUndone,
     /// A request to a peer times out although its bytes are still arriving.
     ProgressIgnored,

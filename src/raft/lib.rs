@@ -2,7 +2,7 @@
 //!
 //! `consensus` is the handle that the rest of the node uses, `state_machine` applies the log. `log` is the write-ahead log.
 //! `network` is the calling side of the connections between nodes, `peer` the called side. `types` and `wire` have the frozen
-//! forms of entries and messages. `monitor` keeps what nodes learn about each other on the way.
+//! forms of entries and messages. `monitor` keeps what nodes learn about each other from these messages.
 //!
 //! * No other module names openraft, and openraft's own types are never serialised, since they change between its releases.
 //! * Nodes of older releases have defects that a receiver must guard against. `docs/internals/testing.md` lists them, with their tests.

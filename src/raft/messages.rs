@@ -42,7 +42,7 @@ impl Appended {
         }
     }
 
-    /// The response for what openraft has made of an append.
+    /// Converts openraft's result of an append to the response.
     pub(crate) fn of(result: AppendResult<TypeConfig>) -> Self {
         match result {
             Ok(matched) => Self::PartialSuccess(matched),
@@ -104,7 +104,7 @@ impl VoteRequest {
         Self { vote: request.vote, last_log_id: request.last_log_id, leadership_transfer }
     }
 
-    /// The request for the openraft of a voter that has the vote `local_vote`.
+    /// Converts it to openraft's request, at a voter whose current vote is `local_vote`.
     pub(crate) fn for_voter(&self, local_vote: Vote) -> openraft::raft::VoteRequest<TypeConfig> {
         let leadership_transfer_from = self.is_authorised_by(local_vote.into()).then_some(local_vote);
         openraft::raft::VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from }

@@ -31,7 +31,7 @@ pub use crate::consensus::runtime::Runtime;
 /// A node's number in its cluster; never used again for another directory.
 pub type NodeId = u64;
 
-/// Where a member is reached, and its data directory. Part of the Raft membership.
+/// A member's addresses and data directory. Part of the Raft membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// `host:port` for peers.
@@ -132,7 +132,7 @@ impl LogEntry {
 
     /// The entry as plain data, for readers of the log.
     ///
-    /// Errors: its batch cannot be decoded. Its checksums were right, so the node is broken.
+    /// Errors: its batch cannot be decoded. Its checksums were valid, so the node is broken.
     pub fn opened(&self) -> Result<consensus_log::RaftEntry, Fault> {
         let position = Position { term: *self.term, index: self.index };
         let payload = match &self.payload {
@@ -165,7 +165,7 @@ impl LogEntry {
             .clone()
     }
 
-    /// Opens an entry's envelope.
+    /// Decodes an entry from its envelope.
     pub fn open(sealed: Bytes) -> Result<Self, DecodeError> {
         let stored: StoredEntry = codec::decode_shared(Kind::LogEntry, &sealed)?;
         let payload = match stored.payload {

@@ -1,8 +1,8 @@
 //! Messages between the nodes of a cluster: their frozen forms, and the conversion from and to openraft's types.
 //!
-//! Every message is one variant of [`Message`] in an envelope of [`Kind::Peer`]. So it has a checksum, and cannot be taken
-//! for the message of another call. Entries are not part of it: they travel alongside the head of an append, as the same bytes
-//! that are in the log.
+//! Every message is one variant of [`Message`] in an envelope of [`Kind::Peer`]. So it has a checksum, and cannot be mistaken for
+//! the message of another call. Entries are not part of it: they travel alongside the head of an append, as the same bytes that
+//! are in the log.
 
 use bytes::Bytes;
 use meshstore_api::{model::transaction::Transaction, proto::v1};
@@ -39,7 +39,7 @@ pub type Transfer = TransferLeaderRequest<TypeConfig>;
 pub type Transferred = TransferLeaderResponse<TypeConfig>;
 /// openraft's description of a snapshot: its last position and its membership.
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
-/// openraft's snapshot, around ours.
+/// openraft's snapshot, which wraps our snapshot data.
 pub type Snapshot<D> = openraft::Snapshot<CommittedLeaderId, Membership, D>;
 /// openraft's response to a snapshot.
 pub type Installed = SnapshotResponse<TypeConfig>;
@@ -156,13 +156,13 @@ pub fn append(request: Append) -> v1::AppendRequest {
     }
 }
 
-/// Adds to an append what its sender knows to be the newest state at this moment.
+/// Adds the sender's current [`Lead`] (quorum age and applied index) to an append.
 pub fn set_lead(request: &mut v1::AppendRequest, leadership: Option<Lead>) {
     request.quorum_age_ms = leadership.map_or(u64::MAX, |leadership| leadership.quorum_age_ms);
     request.applied_index = leadership.map(|leadership| leadership.applied_index);
 }
 
-/// What an append's sender knew to be the newest state; `None` if it did not know. Older binaries do not say it.
+/// The [`Lead`] that an append carries; `None` if its sender had none. Older binaries do not send it.
 pub fn lead(request: &v1::AppendRequest) -> Option<Lead> {
     let applied_index = request.applied_index.filter(|_| request.quorum_age_ms != u64::MAX)?;
     Some(Lead { quorum_age_ms: request.quorum_age_ms, applied_index })
@@ -199,9 +199,9 @@ fn verify_checksum(call: u64, sum: u32, expected: impl FnOnce() -> u32) -> Resul
     if (call, sum) == (0, 0) || sum == expected() { Ok(()) } else { Err(mismatch("what was sent")) }
 }
 
-/// Decodes an append. Verifies the checksum of every entry, and that the entries follow each other.
+/// Decodes an append. Verifies the checksum of every entry, and that the entries are consecutive.
 ///
-/// Errors: something in it is wrong.
+/// Errors: it is damaged or invalid.
 pub fn open_append(request: v1::AppendRequest) -> Result<Append, DecodeError> {
     verify_checksum(request.call, request.sum, || append_sum(&request))?;
     let Message::Append { vote, previous, committed } = open(&request.head)? else { return Err(mismatch("an append")) };
@@ -238,7 +238,7 @@ pub fn open_append_answer(response: &v1::AppendResponse) -> Result<Appended, Dec
 
 /// Decodes the response to an append.
 ///
-/// Errors: the bytes are damaged, or another message. So with all functions whose names begin with `open`.
+/// Errors: the bytes are damaged, or hold another message. The same applies to all functions whose names begin with `open`.
 pub fn open_appended(bytes: &[u8]) -> Result<Appended, DecodeError> {
     let Message::Appended(response) = open(bytes)? else { return Err(mismatch("the response to an append")) };
     Ok(match response {
@@ -344,7 +344,7 @@ pub fn open_snapshot(bytes: &[u8]) -> Result<SnapshotHead, DecodeError> {
     })
 }
 
-/// `check` judges the vote and the last position before the rest is converted.
+/// `check` validates the vote and the last position before the rest is converted.
 fn open_head(
     bytes: &[u8],
     check: impl FnOnce(StoredVote, Option<Position>) -> Result<(), DecodeError>,

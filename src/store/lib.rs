@@ -16,7 +16,7 @@
 //! * The writer (apply) writes to memory, or [spills](memtable::spill) a large revision. It freezes the memtable at a [`Checkpoint`] and continues with an empty one.
 //! * The [flusher](memtable::flush) writes a frozen table as a run once the log is durable up to the same position, so no run
 //!   ever holds what the log could still lose. After that the log may be purged up to there. The [compactor](files::compact)
-//!   joins files, and the [merger](index::merger) brings the index up to date. All three are step functions, so that the
+//!   merges files, and the [merger](index::merger) brings the index up to date. All three are step functions, so that the
 //!   simulation can drive them.
 //! * A [`View`] shows one revision and holds no lock between its reads; [`read`] explains why that is correct.
 //! * A [`Snapshot`] is a list of files, merged while it streams. Run, base, snapshot and backup share [one format](mod@file).
@@ -27,8 +27,8 @@
 //!   nothing. A full disk is no such fault. Work that finds no space and has changed nothing is tried again later; a file whose
 //!   sync found no space is deleted and rewritten, never synced again.
 //!
-//! Storage knows bytes, not records: what it must know of records (the totals of each scope, dropped scopes) it asks an
-//! [`integrity::Auditor`]. sled is named in `index/sled` only, bincode in `codec.rs` only.
+//! Storage handles bytes, not records. It gets what it must know of records (the totals of each scope, dropped scopes) from an
+//! [`integrity::Auditor`]. sled is used in `index/sled` only, bincode in `codec.rs` only.
 
 mod checkpoint;
 pub mod codec;

@@ -9,7 +9,7 @@ use crate::index::engine::Pair;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Pair(Pair),
-    /// Nothing up to this key, including it. A source that must pass over many keys says so now and then, so that the others can
+    /// No pair up to and including this key. A source that must skip many keys yields this periodically, so that the others can
     /// continue meanwhile.
     Gap(Bytes),
 }

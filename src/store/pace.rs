@@ -12,16 +12,16 @@ use meshstore_platform::{Clock, Step};
 
 use crate::index::engine::Pair;
 
-/// Bytes of pairs that a worker handles in one step, about.
+/// The approximate number of bytes of pairs that a worker handles in one step.
 pub(crate) const STEP_BYTES: usize = 1 << 20;
 /// How soon to check again whether there is free space. Nothing signals that space was freed.
 pub(crate) const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
-/// Rest after a step, as a multiple of the time that the step took: the worker uses a quarter of a core.
+/// The pause after a step, as a multiple of the time that the step took: the worker uses a quarter of a core.
 const PAUSE_FACTOR: u32 = 3;
-/// The longest rest. A step that took very long was held up by a slow disk, or the machine was suspended.
+/// The longest pause. A step that took very long was held up by a slow disk, or the machine was suspended.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// The size of a pair as it stands in a block: two lengths, key and value.
+/// The size of a pair as it is stored in a block: two lengths, key and value.
 pub(crate) fn pair_bytes((key, value): &Pair) -> usize {
     2 * size_of::<u32>() + key.len() + value.as_ref().map_or(0, |value| value.len())
 }
@@ -65,7 +65,7 @@ impl Throttle {
         self.0.store(signed(bytes), Ordering::Relaxed);
     }
 
-    /// Allows this many bytes, less what the writer has overdrawn.
+    /// Allows this many bytes, minus what the writer has overdrawn.
     pub(crate) fn allow_more(&self, bytes: u64) {
         self.0.fetch_min(0, Ordering::Relaxed);
         self.0.fetch_add(signed(bytes), Ordering::Relaxed);

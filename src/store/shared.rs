@@ -129,8 +129,8 @@ impl Shared {
 
     /// How much of the files and the index has been verified, in per cent.
     pub(crate) fn verified_percent(&self) -> u8 {
-        let at_most = if self.index_pending.load(Ordering::Acquire) { 99 } else { 100 };
-        self.scrubbed_percent.load(Ordering::Acquire).min(at_most)
+        let max_percent = if self.index_pending.load(Ordering::Acquire) { 99 } else { 100 };
+        self.scrubbed_percent.load(Ordering::Acquire).min(max_percent)
     }
 
     pub(crate) fn is_closing(&self) -> bool {
@@ -162,7 +162,7 @@ impl Shared {
 
     /// Replaces the readers' state by a changed copy. Concurrent changes are serialized.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Tables)) {
-        let _one_at_a_time = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut tables = Tables::clone(&self.tables.load());
         change(&mut tables);
         let replaced = self.tables.swap(Arc::new(tables));
@@ -170,8 +170,8 @@ impl Shared {
         self.flusher.raise();
     }
 
-    /// Gives readers the files of the last commit, in place of the memtables that those hold. Does nothing while a snapshot is
-    /// being installed.
+    /// Publishes the files of the last commit to readers, replacing the memtables whose data they contain. Does nothing while a
+    /// snapshot is being installed.
     pub(crate) fn publish_files(&self) {
         self.update(|tables| {
             let files = self.files.set();
@@ -190,7 +190,7 @@ impl Shared {
             self.end_views_of_replaced_files();
         }
         retired.append(&mut self.retired());
-        // Nobody can come by a retired set any more, so a count of one stays one.
+        // No new references to retired tables can be taken, so a reference count of one stays one.
         retired.retain(|tables| Arc::strong_count(tables) > 1);
         if retired.is_empty() {
             return Progress::Finished;

@@ -148,8 +148,8 @@ impl Cluster {
         }
     }
 
-    /// Has the leader, or the node to which this client is [pinned](Client::pin), read its master keys again and begin to rewrite
-    /// the files that are not under the first one. Its [status](Self::status) shows how far it is.
+    /// Makes the leader, or the node to which this client is [pinned](Client::pin), read its master keys again and begin to rewrite
+    /// the files that are not under the first one. Its [status](Self::status) shows the progress.
     ///
     /// Errors: `Refused` if the node has no `[encryption]`, cannot read its keys, or finds a new key that is not the first.
     pub async fn rotate_key(&self) -> Result<v1::EncryptionStatus> {

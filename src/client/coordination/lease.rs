@@ -126,8 +126,8 @@ impl Leases {
 
 async fn keep_alive(client: &Client, id: u64, deadline: Instant) -> Result<Duration> {
     let response = client.call_until(deadline, Preference::Leader, v1::KeepAliveRequest { ids: vec![id] }).await?;
-    let kept = response.kept.first().ok_or_else(|| Error::NotFound { kind: kind::LEASE, name: id.to_string() })?;
-    Ok(Duration::from_millis(kept.ttl_ms))
+    let renewed = response.kept.first().ok_or_else(|| Error::NotFound { kind: kind::LEASE, name: id.to_string() })?;
+    Ok(Duration::from_millis(renewed.ttl_ms))
 }
 
 /// A lease that is kept alive until this handle is dropped: it is renewed whenever a third of its time to live is over. After

@@ -55,7 +55,7 @@ pub(crate) struct CredentialProvider {
     current: Mutex<Arc<Credentials>>,
     /// When a change of the files was last noticed.
     changed_at: Mutex<Option<Instant>>,
-    /// Why some of their previous content stays in use.
+    /// The error that keeps some of the files' previous content in use.
     problem: Mutex<Option<Error>>,
 }
 
@@ -112,7 +112,7 @@ impl CredentialProvider {
         lock(&self.changed_at).is_some_and(|changed_at| started_at < changed_at + GRACE_PERIOD)
     }
 
-    /// Adds to a node's refusal why the client still has its previous credentials, if that is so. Many programs show no log.
+    /// If the client could not reload its credentials, adds the reason to a node's refusal. Many programs show no log.
     pub(crate) fn explain(&self, error: Error) -> Error {
         match (error, &*lock(&self.problem)) {
             (Error::Unauthenticated(refusal), Some(problem)) => {

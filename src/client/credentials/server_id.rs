@@ -27,7 +27,7 @@ pub(super) struct ServerIdVerifier {
 }
 
 impl ServerIdVerifier {
-    /// `bundle` has the CAs, in PEM. Errors: `InvalidArgument` if the pattern is malformed, or the bundle has
+    /// `bundle` holds the CAs, in PEM. Errors: `InvalidArgument` if the pattern is malformed, or the bundle has
     /// no CA for it.
     pub(super) fn new(pattern: &str, bundle: &[u8]) -> Result<Self> {
         if !is_pattern(pattern) {

@@ -74,7 +74,7 @@ impl CredentialSource {
     }
 }
 
-/// Without the path, which may be the secret by mistake.
+/// The error omits the path, in case the secret itself was passed as a path.
 fn unreadable(name: &str, reason: &str) -> Error {
     Error::invalid(name, "", format!("its file cannot be read: {reason}"))
 }

@@ -43,7 +43,7 @@ fn in_written_order<'m>(members: &'m Members<'_>) -> impl Iterator<Item = &'m St
     members.into_iter().map(|(name, _)| name)
 }
 
-/// An unchanged element keeps its stored text wherever it has moved. A changed one is taken for the element that was in its
+/// An unchanged element keeps its stored text wherever it has moved. A changed one is matched with the element that was in its
 /// position, if the list has kept its length and that element is nowhere else.
 fn merge_lists(stored: &str, before: &str, after: &str) -> Option<String> {
     let stored: Vec<&RawValue> = serde_json::from_str(stored).ok()?;

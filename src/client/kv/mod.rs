@@ -87,7 +87,7 @@ impl Kv {
         self.write_value(set, None).await
     }
 
-    /// Like [`set`](Self::set), for a value that is deleted after `ttl`. A later write without one makes it stay.
+    /// Like [`set`](Self::set), for a value that is deleted after `ttl`. A later write without a time to live removes the expiry.
     pub async fn set_expiring(&self, set: Set, ttl: Duration) -> Result<Saved> {
         self.write_value(set, Some(ttl)).await
     }
@@ -108,7 +108,7 @@ impl Kv {
     /// Adds to a number, exactly and atomically, and returns the sum. A missing value counts as 0, and is created with the time to
     /// live `ttl`; an existing one expires when it would have.
     ///
-    /// Errors: `InvalidArgument`; `Refused` if the value is not a number; `Unexpected` if the sum was written, but is no `N`.
+    /// Errors: `InvalidArgument`; `Refused` if the value is not a number; `Unexpected` if the sum was written, but is not an `N`.
     pub async fn increment<N: Serialize + DeserializeOwned>(
         &self,
         key: &str,

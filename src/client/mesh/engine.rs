@@ -106,7 +106,7 @@ impl Engine {
         self.presence.client()
     }
 
-    /// Reports how the link to another node works; see [`Presence::report_link`].
+    /// Reports the state of the link to another node; see [`Presence::report_link`].
     pub async fn report_link(&self, peer: &str, link: Link) -> Result<()> {
         self.presence.report_link(peer, link).await
     }

@@ -233,7 +233,7 @@ async fn await_upload<T>(
             }
         }
         if last_progress.elapsed() >= stall_timeout || last_alive.elapsed() >= timeout {
-            // With a source the status counts as a lost response, so another attempt finds out whether the message was
+            // With an error source, the status counts as a lost response, so another attempt finds out whether the message was
             // stored.
             let text = format!(
                 "the node accepted no chunk and sent no response for {} ms",

@@ -1,4 +1,4 @@
-//! Presence, link reports and paths: what is observed in a mesh, apart from what is configured.
+//! Presence, link reports and paths: what is observed in a mesh, as opposed to what is configured.
 //!
 //! A [`Presence`] is a lease, which is renewed like any other, and a fence. The store ends the lease when another process takes the
 //! node's name or the node is removed. So the process learns of that at its next renewal, and until then the fence keeps it from
@@ -132,7 +132,7 @@ impl PresenceBuilder {
 /// ```
 #[derive(Debug)]
 pub struct Presence {
-    /// With the fence.
+    /// A client whose writes carry the fence.
     client: Client,
     fence: Fence,
     lease: LeaseHandle,
@@ -141,7 +141,7 @@ pub struct Presence {
     mesh: String,
     node: String,
     address: String,
-    /// `None` until they are first asked for, so that an engine without use for paths costs no watch.
+    /// `None` until first requested, so that an engine that does not use paths needs no watch.
     paths: Mutex<Option<Paths>>,
 }
 
@@ -227,8 +227,8 @@ impl Presence {
         if newest == token { Ok(()) } else { Err(Error::Fenced { lock, token, newest }) }
     }
 
-    /// Reports how the link to another node works. Report as often as you measure: what differs little from the stored report costs
-    /// no write.
+    /// Reports the state of the link to another node. Report as often as you measure: a report that differs little from the
+    /// stored one causes no write.
     ///
     /// Errors: `InvalidArgument`; `NotFound` if the peer is not in the mesh; `Fenced`.
     pub async fn report_link(&self, peer: &str, link: Link) -> Result<()> {
@@ -302,7 +302,7 @@ impl Presence {
     }
 }
 
-/// Reports links of a node that is present with this token; 0: with any.
+/// Reports the links of a node that is present with this fencing token; 0 matches any token.
 pub(super) async fn report_links(client: &Client, node: &str, token: u64, links: Links) -> Result<ReportedLinks> {
     let request = v1::ReportLinksRequest { attempt: None, node: node.into(), token, links: link_reports(links) };
     let v1::ReportLinksResponse { revision, unknown_peers, .. } = client.execute(request).await?;

@@ -190,7 +190,7 @@ pub trait ApprovalRepository: Send + Sync {
     async fn list(&self, filter: ApprovalFilter, part: Part) -> Result<(Vec<ApprovalRequest>, u64)>;
 }
 
-/// A registry over anything that takes its calls. Cheap to clone.
+/// A registry on top of any implementation of [`Calls`]. Cheap to clone.
 #[derive(Clone)]
 pub struct Registry {
     calls: Arc<dyn Calls>,

@@ -89,7 +89,7 @@ pub trait Storage: Send + Sync + 'static {
     /// Errors: as for [`set`](Self::set).
     async fn set_many(&self, entries: Vec<SetEntry>, options: SetManyOptions) -> Result<Vec<SetResult>>;
 
-    /// Like [`set_many`](Self::set_many), for values that may have a time to live. A later write without one makes a value stay.
+    /// Like [`set_many`](Self::set_many), for values that may have a time to live. A later write without one removes the expiry.
     ///
     /// Errors: as for [`set`](Self::set); `Refused` if the backend cannot expire values.
     async fn set_expiring(&self, entries: Vec<Expiring<SetEntry>>, options: SetManyOptions) -> Result<Vec<SetResult>> {

@@ -29,7 +29,7 @@ pub struct Properties {
 }
 
 /// Implements the conversion from the name of a namespace; all other options have their defaults.
-macro_rules! in_a_namespace {
+macro_rules! impl_from_namespace {
     ($($options:ident),+ $(,)?) => {$(
         impl From<&str> for $options {
             #[allow(clippy::needless_update, reason = "some are nothing but a namespace")]
@@ -40,7 +40,7 @@ macro_rules! in_a_namespace {
     )+};
 }
 
-in_a_namespace!(
+impl_from_namespace!(
     GetOptions,
     SetOptions,
     DeleteOptions,

@@ -353,7 +353,7 @@ pub(crate) fn set_value(transport: &impl Transport, set: Set, ttl: Option<Durati
     v1::SetValue { ttl_ms: ttl_ms(ttl), ..Set { lease: set.lease.or(transport.lease()), ..set }.into() }
 }
 
-/// At least 1 if there is one, because 0 would keep the value.
+/// A time to live on the wire. It is at least 1 if there is one, because 0 means no expiry.
 fn ttl_ms(ttl: Option<Duration>) -> u64 {
     ttl.map_or(0, |ttl| millis(ttl).max(1))
 }

@@ -1,4 +1,4 @@
-//! Transactions that read before they write. There are two kinds:
+//! Transactions that read before they write. There are two kinds: optimistic and interactive.
 //!
 //! The documentation for users is that of `meshstore::client::transaction`, in `src/exports/client.rs`.
 

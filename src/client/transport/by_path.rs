@@ -1,6 +1,6 @@
 //! Calls by their path, with encoded messages: what bindings for other languages are built on.
 //!
-//! Such a call goes the same way as a typed one. A write gets a sequence number of the session, and a read this client's read
+//! Such a call takes the same route as a typed one. A write gets a sequence number of the session, and a read this client's read
 //! mode. Both are added to the encoded request without decoding it: protobuf merges a field that occurs twice.
 
 use std::{collections::HashMap, sync::LazyLock};

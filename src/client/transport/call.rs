@@ -136,7 +136,7 @@ impl<'a> Call<'a> {
         self
     }
 
-    /// Makes the call a long poll: it, and each of its attempts, may take so much longer.
+    /// Makes the call a long poll: it, and each of its attempts, may take `wait` longer.
     pub(crate) fn with_wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self.deadline += wait;
@@ -324,7 +324,7 @@ impl<'a> Call<'a> {
         self.may_have_applied |= is_write && !session_expired && error.may_have_applied();
         self.stale_responses += usize::from(matches!(error, Error::TooStale { .. }));
         if self.gives_up_on(error) {
-            // The caller's other call can go to the same node.
+            // The caller's fallback call can go to the same node.
             return;
         }
         if let Error::Unavailable { leader, .. } = error {

@@ -1,4 +1,4 @@
-//! Keeps the durations in a request true when it is sent late, or again.
+//! Corrects the durations in a request that is sent late, or retried.
 //!
 //! Clients and nodes share no clock, so such a duration counts from the arrival of the request. The correction is appended to the
 //! encoded request, since decoders take the last value of a field.
@@ -21,13 +21,13 @@ pub(super) fn correct(method: &Method, message: &Bytes, elapsed_ms: impl FnOnce(
 fn correction(method: &Method, message: &Bytes, elapsed_ms: impl FnOnce() -> u64) -> Option<Vec<u8>> {
     let delay_ms = || Some(elapsed_ms()).filter(|delay_ms| *delay_ms > 0);
     if method.path == v1::StartEngineRequest::METHOD.path {
-        // Or the process would seem to be younger than its successor.
+        // Otherwise the process would seem to be younger than its successor.
         let running_ms =
             delay_ms()?.saturating_add(<v1::StartEngineRequest as Message>::decode(message.clone()).ok()?.running_ms);
         return Some(v1::StartEngineRequest { running_ms, ..Default::default() }.encode_to_vec());
     }
     if method.path == v1::RequestReplyRequest::METHOD.path {
-        // Or the request would outlive its caller's wait.
+        // Otherwise the request would outlive its caller's wait.
         let delay_ms = delay_ms()?;
         let timeout_ms = <v1::RequestReplyRequest as Message>::decode(message.clone()).ok()?.timeout_ms;
         let timeout_ms = timeout_ms.saturating_sub(delay_ms).max(1).min(timeout_ms);

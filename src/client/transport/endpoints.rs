@@ -30,9 +30,9 @@ const INITIAL_COOLDOWN: Duration = Duration::from_millis(100);
 const MAX_COOLDOWN: Duration = Duration::from_secs(3);
 /// An endpoint counts as near if its round trip exceeds the shortest by at most this, or by at most half.
 const NEAR_TOLERANCE: Duration = Duration::from_millis(5);
-/// The estimate of a round trip rises by this part of the difference to a longer sample.
+/// The estimate of a round trip rises by this fraction (1/8) of the difference to a longer sample.
 const ROUND_TRIP_RISE_DIVISOR: u32 = 8;
-/// The estimate of a round trip is trusted after so many samples. The first includes the time to connect.
+/// The estimate of a round trip is trusted after this many samples. The first includes the time to connect.
 const TRUSTED_SAMPLES: usize = 2;
 
 /// One address of a node, and its connections.
@@ -270,7 +270,8 @@ impl Endpoint {
         });
     }
 
-    /// A key that sorts near endpoints first. It is zero for all that are about as near as `shortest`, and for all without one.
+    /// A key that sorts near endpoints first. It is zero for all that are about as near as `shortest`, and for all if that is
+    /// `None`.
     fn distance(&self, shortest: Option<Duration>) -> Duration {
         let Some(shortest) = shortest else { return Duration::ZERO };
         let round_trip = lock(&self.round_trip).unwrap_or(Duration::MAX);
@@ -285,9 +286,9 @@ impl Endpoint {
     /// Starts a cooldown, because the endpoint did not respond.
     pub(crate) fn record_failure(&self) {
         let mut cooldown = lock(&self.cooldown);
-        let time = INITIAL_COOLDOWN.saturating_mul(1 << cooldown.failures.min(10)).min(MAX_COOLDOWN);
+        let duration = INITIAL_COOLDOWN.saturating_mul(1 << cooldown.failures.min(10)).min(MAX_COOLDOWN);
         cooldown.failures = cooldown.failures.saturating_add(1);
-        cooldown.until = Some(Instant::now() + time);
+        cooldown.until = Some(Instant::now() + duration);
     }
 
     /// Ends the cooldown, because the endpoint responded.

@@ -2,7 +2,7 @@
 //!
 //! A query may take longer than the timeout of an attempt. Restarted on another node it would take as long again, and never
 //! finish. So the client keeps waiting as long as the node responds to status requests over the same connection. The status
-//! must also show that the node is able to finish the work ([`Work`]): otherwise another node may be.
+//! must also show that the node is able to finish the work ([`Work`]): if it is not, another node may be able to.
 
 use std::{error::Error as _, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::Client;
 /// The method that a probe calls; its request is empty.
 const STATUS_METHOD: &str = "/meshstore.v1.Cluster/Status";
 /// From this feature level on, nodes report whether they lead without a majority. Older ones may not.
-const REPORTS_QUORUM: u32 = features::REQUESTS;
+const QUORUM_REPORT_LEVEL: u32 = features::REQUESTS;
 
 /// What a node is working on.
 #[derive(Clone, Copy)]
@@ -100,7 +100,7 @@ impl Work {
                 status.leader_id == status.node_id
                     && status.leader_id != 0
                     && !status.without_quorum
-                    && status.known_feature_level >= REPORTS_QUORUM
+                    && status.known_feature_level >= QUORUM_REPORT_LEVEL
             }
         }
     }

@@ -242,8 +242,8 @@ impl Watch {
         }
         let candidates: Vec<_> =
             self.endpoints().into_iter().filter(|endpoint| !compacted_addresses.contains(&endpoint.address)).collect();
-        let random_turn = usize::try_from(self.client.shared.jitter.next() % 1_024).unwrap_or_default();
-        best_endpoint(&candidates, &Preference::Nearest, failed_attempts, random_turn)
+        let rotation = usize::try_from(self.client.shared.jitter.next() % 1_024).unwrap_or_default();
+        best_endpoint(&candidates, &Preference::Nearest, failed_attempts, rotation)
     }
 
     /// Decides after an error whether and how the watch continues.

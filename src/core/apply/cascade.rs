@@ -14,7 +14,7 @@ use meshstore_api::{
 use super::overlay::{Abort, Overlay};
 use crate::{base::Base, derived};
 
-/// Fewest referrers that are read at once, even if one would do: some may belong to dropped scopes and are skipped.
+/// The minimum number of referrers that are read at once, even if one would do: some may belong to dropped scopes and are skipped.
 const MIN_PAGE: usize = 64;
 
 /// The records that a deletion removes.

@@ -23,7 +23,7 @@ pub(crate) struct Effect {
     pub(crate) commit: Commit,
     /// If the transaction has spilled: the changes of records, of which `commit` has only an outline.
     pub(crate) large_commit: Option<LargeCommit>,
-    /// What `pairs` and `commit` take, in bytes.
+    /// The memory of `pairs` and `commit`, in bytes.
     pub(crate) memory_bytes: usize,
     scopes: Vec<(ScopeId, Option<Scope>)>,
     links: Vec<((ScopeId, ScopeId), i64)>,

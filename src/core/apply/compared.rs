@@ -17,7 +17,7 @@ pub(crate) struct ComparedRecords {
 }
 
 struct ComparedRecord {
-    /// Of the key, for when the table grows.
+    /// The hash of the key, kept for when the table grows.
     hash: u64,
     key: Key,
     record: Record,

@@ -81,7 +81,7 @@ impl<B: Base> Overlay<'_, B> {
             let Some(scope) = self.scope(*id) else { continue };
             let settings = scope.settings;
             let after = scope.account.changed(delta, self.revision);
-            let exceeds = |grew: bool, max: u64, now: u64| grew && max > 0 && now > max;
+            let exceeds = |grew: bool, max: u64, current: u64| grew && max > 0 && current > max;
             if exceeds(delta.count > 0, settings.max_keys, after.count)
                 || exceeds(delta.bytes > 0, settings.max_bytes, after.bytes)
             {

@@ -87,7 +87,7 @@ impl<B: Base> Overlay<'_, B> {
     }
 }
 
-/// The entries of such indexes can be larger than the value, and reads of the past do not use them.
+/// Removes the entries of user-defined indexes. They can be larger than the value, and reads of the past do not use them.
 pub(super) fn without_user_indexes(mut record: Record) -> Record {
     record.entries.retain(|entry| entry.scope < keyspace::FIRST_DYNAMIC_SCOPE);
     record

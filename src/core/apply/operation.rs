@@ -177,9 +177,9 @@ impl<B: Base> Overlay<'_, B> {
             let page = self.pairs_in(&start, Some(end), page_size)?;
             from = page.get(page_size - 1).map(|(last, _)| key::successor(last));
             page_size = next_page_size(&page);
-            for (found, _) in page {
+            for (key_bytes, _) in page {
                 // Copied, or its tombstone would keep the whole block in memory.
-                total += self.delete(&record_key_of(Bytes::copy_from_slice(&found))?)?;
+                total += self.delete(&record_key_of(Bytes::copy_from_slice(&key_bytes))?)?;
             }
         }
         Ok(OperationResult::Deleted(total))

@@ -97,7 +97,7 @@ pub(crate) struct Overlay<'a, B> {
     /// The memory of the changes since the last spill.
     pub(super) change_bytes: usize,
     pub(super) compared_records: ComparedRecords,
-    /// By their escaped names.
+    /// The queues whose lengths have changed, by their escaped names.
     pub(super) counted_queues: BTreeMap<Vec<u8>, Box<CountedQueue>>,
     /// For the scopes where it is known: whether any of their records may have a referrer.
     pub(super) referenced_scopes: BTreeMap<ScopeId, bool>,
@@ -221,7 +221,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         }
     }
 
-    /// Like [`Overlay::for_each_changed_key`], with the changes that readers see in the scopes that `selects`.
+    /// Like [`Overlay::for_each_changed_key`], with the changes that readers see in the scopes that `selects` accepts.
     pub(crate) fn for_each_change(
         &mut self,
         selects: impl Fn(&Self, ScopeId) -> bool,
@@ -488,9 +488,9 @@ impl<'a, B: Base> Overlay<'a, B> {
         self.ensure_derived_scope(record_key.scope(), derived_scope);
         let slot = derived::history(record_key, old.mod_revision);
         // An import can give a record a revision that it has had before.
-        let taken =
+        let existing =
             self.pairs_in(&slot, Some(&key::successor(&slot)), 1)?.pop().filter(|_| old.mod_revision < self.revision);
-        let earlier = taken.map(|(_, bytes)| stored::decode(&slot, &bytes)).transpose()?;
+        let earlier = existing.map(|(_, bytes)| stored::decode(&slot, &bytes)).transpose()?;
         self.set_history(&slot, earlier.as_ref(), Some(old))?;
         if deleted {
             let deletion = derived::deletion(self.revision, self.wall_ms);
@@ -532,9 +532,9 @@ impl<'a, B: Base> Overlay<'a, B> {
         self.set_history(pair_key, Some(&stored::decode(pair_key, &bytes)?), None)
     }
 
-    /// Drops those up to a revision, and returns their number.
+    /// Drops the older versions of a record up to a revision, and returns their number.
     pub(crate) fn drop_versions(&mut self, record_key: &Key, until: u64) -> Result<u64, Fault> {
-        // The pairs of a dropped scope stay until a compaction, which each replica makes at another time.
+        // The pairs of a dropped scope stay until a compaction, which each replica runs at a different time.
         if !self.is_live(derived::history_scope(record_key.scope())) {
             return Ok(0);
         }

@@ -59,7 +59,7 @@ impl<'a> EntryMemory<'a> {
 /// Pairs to store; `None` removes a key.
 #[derive(Default)]
 pub(crate) struct WriteSet {
-    /// They replace the spilled ones.
+    /// The pairs in memory. They take precedence over the spilled ones.
     pub(crate) in_memory: BTreeMap<Bytes, Option<Bytes>>,
     /// The entries of indexes that are not unique. No operation reads them, and none is written twice, so they need no order.
     index_entries: Vec<Pair>,

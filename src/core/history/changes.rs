@@ -38,7 +38,7 @@ pub struct KeptChange {
     pub principal: String,
     /// The record before it, without the entries of indexes that users define.
     pub old: Option<Record>,
-    /// What it counts in the account of [`changes_scope`](super::changes_scope).
+    /// Its size in the account of [`changes_scope`](super::changes_scope).
     pub bytes: u64,
     is_deletion: bool,
 }
@@ -187,12 +187,12 @@ impl History {
             return Ok(None);
         }
         let mut found = self.start.revision;
-        let mut at_most = view.revision();
-        while found < at_most {
-            let middle = found.midpoint(at_most) + 1;
+        let mut upper_bound = view.revision();
+        while found < upper_bound {
+            let middle = found.midpoint(upper_bound) + 1;
             match self.first_change_from(view, middle)? {
                 Some(change) if change.at_ms <= at_ms => found = change.revision,
-                _ => at_most = middle - 1,
+                _ => upper_bound = middle - 1,
             }
         }
         // `found` shows the same state, but after a restore `may_be_lost` could refuse it.
@@ -220,7 +220,7 @@ pub fn commits_after(view: &View, histories: &[History], after: u64, filter: imp
 pub enum NextCommits {
     /// Whole revisions, in memory.
     Small(Commits),
-    /// Nothing is wanted before this revision, which is too large for memory.
+    /// The next revision with matching changes, which is too large for memory.
     Large(LargeCommit),
 }
 

@@ -36,8 +36,8 @@ use crate::{View, epoch};
 /// The scope with a record for each history.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::HISTORIES, keyspace::NO_SCOPE);
 
-/// Revisions that are so far apart may be of different epochs. A cluster that is restored or recovered begins a new epoch with a
-/// jump of its revision, over those that its clients may have seen and that are lost.
+/// Revisions that are at least this far apart may belong to different epochs. A cluster that is restored or recovered begins a
+/// new epoch with a jump of its revision, over those that its clients may have seen and that are lost.
 pub const EPOCH_GAP: u64 = 1 << 31;
 
 /// The start of a history that was turned off, and whose changes are still being dropped.

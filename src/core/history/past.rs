@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{View, apply::overlay::is_record_keyspace, scope, stored, view::Source};
 
-/// How many present records are read at once, at least and at most.
+/// The minimum and maximum number of current records that are read at once.
 const RECORDS_MIN: usize = 16;
 const RECORDS_MAX: usize = 128;
 /// How many replacements are read at once. The rest of a key that has more is skipped by a seek.
@@ -63,7 +63,7 @@ enum Found {
 
 /// The records of a revision that have been replaced since, in the first part of a range of keys.
 pub(crate) struct ReplacedSince {
-    /// The last may be there twice.
+    /// The last one may occur twice.
     pub(crate) replacements: Vec<Replacement>,
     /// Where the rest of the range begins.
     pub(crate) next: Option<Key>,
@@ -140,7 +140,12 @@ impl Past {
             let records_end = self.find_present(&start, end.as_ref(), needed, &mut found)?;
             let replaced =
                 ReplacedSince::read(&self.present, self.revision, &start, records_end.as_ref().or(end.as_ref()))?;
-            found.extend(replaced.replacements.into_iter().map(|one| (one.key, Found::ReplacedAt(one.replaced))));
+            found.extend(
+                replaced
+                    .replacements
+                    .into_iter()
+                    .map(|replacement| (replacement.key, Found::ReplacedAt(replacement.replaced))),
+            );
             let window_end = replaced.next.or(records_end);
             let in_window = found.into_iter().take_while(|(key, _)| window_end.as_ref().is_none_or(|end| key < end));
             for (key, location) in in_window.take(needed) {

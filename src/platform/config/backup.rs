@@ -13,7 +13,7 @@ use super::{Invalid, file::Source};
 /// When backups are made, where they are kept, and for how long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
-    /// A directory, or the URL of a part of an object store.
+    /// A directory, or the URL of a prefix in an object store.
     pub place: String,
     /// The time between two backups.
     pub every: Duration,
@@ -23,7 +23,7 @@ pub struct Backup {
     pub keep_monthly: usize,
     /// After this many backups one is test-restored; 0: never.
     pub trial_every: u64,
-    /// The public keys for which backups are encrypted; if there are none they are not.
+    /// The public keys for which backups are encrypted. If empty, backups are not encrypted.
     pub recipients: Vec<String>,
     /// A file with a private key, with which encrypted backups are test-restored.
     pub identity: Option<PathBuf>,

@@ -8,7 +8,7 @@ use toml::Spanned;
 use super::{Config, Invalid, Node, Tls, address::is_host_name, file::Source, tls::file_path};
 use crate::security::jwt::check_url;
 
-/// The scope that makes a request of OAuth one of OpenID Connect.
+/// The scope that turns an OAuth request into an OpenID Connect request.
 const OPENID_SCOPE: &str = "openid";
 const DEFAULT_SCOPES: [&str; 2] = ["email", "profile"];
 
@@ -58,7 +58,7 @@ struct OidcTable {
     scopes: Option<Vec<Spanned<String>>>,
 }
 
-/// Errors: a host that is no host name; a provider whose tokens the nodes would refuse.
+/// Errors: an invalid host name; a provider whose tokens the nodes would refuse.
 pub(super) fn read(source: &Source<'_>, table: &ConsoleTable, tls: Option<&Tls>) -> Result<Console, Invalid> {
     let host = |setting: &Spanned<String>| {
         let name = setting.get_ref();
@@ -128,7 +128,7 @@ impl Config {
         exposes_tokens.then_some("tokens would cross the network in plain text; write http = true under [tls]")
     }
 
-    /// The URL of a node's console, without a last slash; `None` if it serves none.
+    /// The URL of a node's console, without a trailing slash; `None` if it serves none.
     pub fn console_url(&self, node: &Node) -> Option<String> {
         let scheme = if self.tls.as_ref().is_some_and(|tls| tls.http) { "https" } else { "http" };
         self.console_is_off(node).is_none().then(|| format!("{scheme}://{}", node.http))

@@ -17,7 +17,7 @@ use crate::encryption::is_key;
 pub struct Encryption {
     /// Where the master keys come from.
     pub keys: MasterKeySource,
-    /// Whether new files are encrypted. If not, the keys only open those that are.
+    /// Whether new files are encrypted. If not, the keys only decrypt existing files.
     pub on: bool,
     /// Whether the node makes and sends backups in plain text without an explicit request each time.
     pub unencrypted_backups: bool,
@@ -44,7 +44,7 @@ pub enum MasterKeySource {
 #[serde(deny_unknown_fields)]
 pub(super) struct EncryptionTable {
     key_file: Option<String>,
-    /// Any value, since the parser's error for a wrong type would repeat it.
+    /// Any value, since the parser's error for a wrong type would print it, and it may be secret.
     key_command: Option<toml::Value>,
     on: Option<bool>,
     unencrypted_backups: Option<bool>,
@@ -95,7 +95,7 @@ impl Encryption {
         Self { keys: MasterKeySource::Process, on: true, unencrypted_backups: true }
     }
 
-    /// Whether a backup in plain text has to be asked for as such.
+    /// Whether a backup in plain text has to be requested explicitly.
     pub fn guards_backups(&self) -> bool {
         self.on && !self.unencrypted_backups
     }

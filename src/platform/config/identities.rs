@@ -8,7 +8,7 @@ use toml::Spanned;
 use super::{Invalid, IssuerSettings, Mapping, RequiredClaim, RuleSettings, file::Source, tls::file_path};
 use crate::security::jwt::{Algorithm, check_url};
 
-/// The most bytes in the names of all roles of an issuer. A forwarded call carries them in a header.
+/// The maximum total size of an issuer's role names, in bytes. A forwarded call carries them in a header.
 const ROLES_BYTES: usize = 4 << 10;
 
 /// A SPIFFE trust domain.

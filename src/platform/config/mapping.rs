@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt};
 
 use meshstore_api::model::Principal;
 
-/// The principals that a rule must name in full: ours who may do everything, etcd's, and the owner of the registry.
+/// The principals that a rule must name in full: our administrator, etcd's root, and the owner of the registry.
 const ADMINISTRATORS: [&str; 3] = ["person/admin", "service/root", "service/registry"];
 
 /// Maps the names that match a pattern to principals.
@@ -68,9 +68,10 @@ impl Mapping {
         match (left.placeholders.last(), right.placeholders.last()) {
             (None, _) => other.can_yield(&left.prefix),
             (Some(_), None) => other.overlaps(self),
-            (Some(our_last), Some(their_last)) => {
+            (Some(left_last), Some(right_last)) => {
                 (left.prefix.starts_with(&right.prefix) || right.prefix.starts_with(&left.prefix))
-                    && (our_last.suffix.ends_with(&their_last.suffix) || their_last.suffix.ends_with(&our_last.suffix))
+                    && (left_last.suffix.ends_with(&right_last.suffix)
+                        || right_last.suffix.ends_with(&left_last.suffix))
             }
         }
     }

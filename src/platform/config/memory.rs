@@ -1,7 +1,7 @@
 //! Divides the memory of a node among its caches, buffers and calls.
 //!
-//! Each share is a fixed part of the limit, up to its default. From 2 GiB on, all have their defaults. A share that the file sets
-//! is never changed.
+//! Each share is a fixed fraction of the limit, up to its default. From 2 GiB on, all have their defaults. A share that is set in
+//! the configuration file is never changed.
 
 use meshstore_api::limits;
 
@@ -9,7 +9,7 @@ use super::Settings;
 use crate::os::MemoryLimit;
 
 const MIB: usize = 1 << 20;
-/// The smallest limit for which shares are derived. A lower one gets the same.
+/// The smallest limit for which shares are derived. A lower limit is treated as this one.
 pub(super) const MIN_LIMIT_MIB: u64 = 128;
 /// The budget for calls fits the largest aggregation, however low the limit is.
 const MIN_CALL_BYTES: usize = 64 * MIB;
@@ -50,18 +50,18 @@ impl MemoryShares {
     /// The shares of a node that may use this many bytes.
     fn of(limit_bytes: u64) -> Self {
         let limit = usize::try_from(limit_bytes.max(MIN_LIMIT_MIB << 20)).unwrap_or(usize::MAX);
-        let part = |divisor: usize, default: usize| (limit / divisor / MIB * MIB).min(default);
+        let share = |divisor: usize, default: usize| (limit / divisor / MIB * MIB).min(default);
         // The binary, the maps of the data files and the buffers of background work do not shrink with the limit.
         let for_calls = limit.saturating_sub(256 * MIB) / 5 * 3 / MIB * MIB;
         Self {
-            cache_bytes: part(16, 64 * MIB),
-            memtable_bytes: part(16, 64 * MIB),
-            watch_bytes: part(32, 64 * MIB),
+            cache_bytes: share(16, 64 * MIB),
+            memtable_bytes: share(16, 64 * MIB),
+            watch_bytes: share(32, 64 * MIB),
             call_bytes: for_calls.clamp(MIN_CALL_BYTES, limits::MEMORY_BYTES),
-            log_tail_bytes: part(64, 16 * MIB),
-            view_bytes: part(32, 64 * MIB),
-            search_cache_bytes: part(64, limits::SEARCH_CACHE_BYTES),
-            transaction_bytes: part(8, limits::OPEN_TRANSACTIONS_BYTES),
+            log_tail_bytes: share(64, 16 * MIB),
+            view_bytes: share(32, 64 * MIB),
+            search_cache_bytes: share(64, limits::SEARCH_CACHE_BYTES),
+            transaction_bytes: share(8, limits::OPEN_TRANSACTIONS_BYTES),
         }
     }
 }
@@ -74,14 +74,14 @@ impl Default for MemoryShares {
 }
 
 impl Settings {
-    /// Takes the limit of the container or machine, unless `node_memory_mib` is set.
+    /// Uses the limit of the container or machine, unless `node_memory_mib` is set.
     pub fn with_detected_memory(mut self, detected: Option<MemoryLimit>) -> Self {
         self.memory.limit = self.memory.limit.or(detected);
         self
     }
 
-    /// Derives the sizes that the file leaves open from the memory limit, if one is known. Writes them into the
-    /// [`Config`](super::Config), and logs and returns the shares in force.
+    /// Derives the sizes that the file leaves unset from the memory limit, if one is known. Writes them into the
+    /// [`Config`](super::Config), and logs and returns the effective shares.
     pub fn fit_to_memory(&mut self) -> MemoryShares {
         let limit = self.memory.limit;
         let derived = limit.map_or_else(MemoryShares::default, |limit| MemoryShares::of(limit.bytes));

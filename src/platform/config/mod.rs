@@ -42,7 +42,7 @@ pub use settings::Settings;
 pub(crate) use settings::{AuthSettings, IssuerSettings, RequiredClaim, RuleSettings};
 pub use tls::Tls;
 
-/// The default log filter. openraft warns of every heartbeat to a node that is down; the status shows what matters of that.
+/// The default log filter. openraft warns of every heartbeat to a node that is down; the status already reports that.
 const LOG_FILTER: &str = "info,openraft=error";
 
 /// Calls that take this long are logged as slow, unless configured otherwise.
@@ -64,7 +64,7 @@ pub struct Config {
     pub moved: bool,
     /// Whether this node, as the leader, deletes documents whose retention is over. Off for a node that shows old data.
     pub retires: bool,
-    /// Where its data lies.
+    /// Its data directory.
     pub data_dir: PathBuf,
     /// Encryption at rest; `None`: its files are plain.
     pub encryption: Option<Encryption>,
@@ -179,7 +179,7 @@ pub struct Node {
 pub struct Log {
     /// A level (`info`), or directives (`info,meshstore=debug`).
     pub filter: String,
-    /// One JSON object a line instead of text.
+    /// One JSON object per line instead of text.
     pub json: bool,
     /// Calls that take this long or longer are logged.
     pub slow_call: Duration,
@@ -190,9 +190,9 @@ pub struct Log {
 pub struct Flags {
     /// The id of this node. Not needed if the file has only one node.
     pub node: Option<u64>,
-    /// Where the data lies.
+    /// The data directory.
     pub data_dir: Option<PathBuf>,
-    /// Another engine than the file's.
+    /// Overrides the engine in the file.
     pub engine: Option<Engine>,
     /// Whether to listen in plain text on addresses that other machines can reach.
     pub insecure: bool,
@@ -225,7 +225,7 @@ pub struct Invalid {
 }
 
 impl Config {
-    /// Reads the file and joins it with the flags.
+    /// Reads the file and merges it with the flags.
     ///
     /// Errors: as for [`parse`](Self::parse).
     pub fn load(path: &Path, flags: &Flags) -> Result<Self, Invalid> {
@@ -239,7 +239,7 @@ impl Config {
         [Some(&node.client), Some(&node.peer), tls.http.then_some(&node.http)].into_iter().flatten().cloned().collect()
     }
 
-    /// Joins the text of a file with the flags. `path` is for messages, and relative data directories in
+    /// Merges the text of a file with the flags. `path` is for messages, and relative data directories in
     /// the file are relative to its directory.
     ///
     /// Errors: the first rule that is broken, with file and line; a setting that this type has no field for.
@@ -307,7 +307,7 @@ impl Config {
 }
 
 impl Cluster {
-    /// Reads the cluster's part of the file, for programs that are none of its nodes.
+    /// Reads the cluster's part of the file, for programs that are not one of its nodes.
     ///
     /// Errors: the first rule that is broken, with file and line.
     pub fn load(path: &Path) -> Result<Self, Invalid> {

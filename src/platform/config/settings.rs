@@ -24,7 +24,7 @@ pub(crate) struct AuthSettings {
     pub(crate) common_names: bool,
     /// The trust domains for which every CA in their bundle may sign, even if it also belongs to other domains.
     pub(crate) shared_bundles: BTreeSet<String>,
-    /// By the claim `iss`.
+    /// Keyed by the claim `iss`.
     pub(crate) issuers: BTreeMap<String, IssuerSettings>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct IssuerSettings {
 /// The settings of a rule that [`ClaimRule`](super::ClaimRule) does not hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RuleSettings {
-    /// Those of the issuer's table, and those of the rule itself.
+    /// The claims that the issuer's table or the rule itself requires.
     pub(crate) required: Vec<RequiredClaim>,
     /// Whether the claim is converted to lower case before it is matched.
     pub(crate) lowercase: bool,
@@ -56,12 +56,12 @@ pub(crate) struct RequiredClaim {
 }
 
 impl Settings {
-    /// Reads the file and joins it with the flags. Errors: the first rule that is broken, with file and line.
+    /// Reads the file and merges it with the flags. Errors: the first rule that is broken, with file and line.
     pub fn load(path: &Path, flags: &Flags) -> Result<Self, Invalid> {
         Self::parse(&read_text(path)?, path, flags)
     }
 
-    /// Joins the text of a file with the flags. `path` and the errors are as for [`Config::parse`].
+    /// Merges the text of a file with the flags. `path` and the errors are as for [`Config::parse`].
     pub fn parse(text: &str, path: &Path, flags: &Flags) -> Result<Self, Invalid> {
         let file = file::read(text, path)?;
         let auth = file.auth.clone();

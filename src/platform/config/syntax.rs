@@ -2,7 +2,7 @@
 
 use meshstore_api::model::{json::plain_as_written, lookalike};
 
-/// Tells the author of `text` why it was refused. The caller adds file and line.
+/// Describes why `text` failed to parse. The caller adds file and line.
 pub(crate) fn describe_error(text: &str, error: &toml::de::Error) -> String {
     let Some(span) = error.span() else { return plain_as_written(error.message(), "") };
     let message = plain_as_written(error.message(), text.get(span.clone()).unwrap_or_default());

@@ -30,7 +30,7 @@ pub struct Tls {
     pub tokens: Option<PathBuf>,
     /// Whether health and metrics are served over TLS, too.
     pub http: bool,
-    /// Whether clients may use TLS 1.2, as older ones of etcd must. Nodes among themselves never do.
+    /// Whether clients may use TLS 1.2, which older etcd clients need. Connections between nodes never use it.
     pub allow_1_2: bool,
     /// The trust domains whose certificates are accepted.
     pub spiffe: Vec<TrustDomain>,

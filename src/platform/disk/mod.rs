@@ -47,17 +47,17 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Free bytes on the file system of `path`, including those that a [`Reserve`](self::reserve::Reserve) holds there.
     fn available_bytes(&self, path: &Path) -> io::Result<u64>;
-    /// Free bytes without those that a reserve holds: for files that can wait.
+    /// Free bytes excluding the reserve, for writes that can be postponed.
     fn unreserved_bytes(&self, path: &Path) -> io::Result<u64> {
         self.available_bytes(path)
     }
-    /// Releases a part of the reserve on the file system of `path`, for files that are not written through this disk. False if
-    /// they may get no more of it.
+    /// Releases a part of the reserve on the file system of `path`, for files that are not written through this disk. False if no
+    /// more of it may be released for them.
     fn give_way(&self, path: &Path) -> bool {
         let _ = path;
         false
     }
-    /// Sets the disk space that a file owns, whatever its content; creates the file if necessary. Space that it gives up is free
+    /// Sets the disk space allocated to a file, regardless of its content; creates the file if necessary. Released space is free
     /// when this returns.
     ///
     /// Errors: `Unsupported`; or there is no space, and the file is unchanged.
@@ -65,7 +65,7 @@ pub trait Disk: Send + Sync + 'static {
         let _ = (path, bytes);
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// The disk space that a file owns, in bytes; 0 if it does not exist.
+    /// The disk space allocated to a file, in bytes; 0 if it does not exist.
     fn allocated(&self, path: &Path) -> io::Result<u64> {
         let _ = path;
         Ok(0)

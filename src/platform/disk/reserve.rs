@@ -20,7 +20,7 @@ use crate::encryption::Keyring;
 
 /// Bytes that are released at once. Other programs may take what is not needed.
 const RELEASE_BYTES: u64 = 1 << 20;
-/// Smaller amounts are not taken back, unless nothing more is missing. In bytes.
+/// The smallest refill, unless less than this is missing. In bytes.
 const MIN_REFILL_BYTES: u64 = 64 << 10;
 
 /// A disk with a reserve.
@@ -43,7 +43,7 @@ impl Reserve {
     /// Refills the reserve, as far as there is free space.
     pub fn refill(&self) -> io::Result<()> {
         let ReserveFile { disk, file, target_bytes, changing } = &*self.0;
-        let _one_at_a_time = changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = changing.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = disk.allocated(file)?;
         if reserved > *target_bytes {
             return disk.allocate(file, *target_bytes);
@@ -72,7 +72,7 @@ impl ReserveFile {
 
     /// Releases a piece of the reserve, but keeps at least `keep_bytes` bytes. Returns whether anything was released.
     fn release(&self, keep_bytes: u64) -> bool {
-        let _one_at_a_time = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = self.disk.allocated(&self.file).unwrap_or_default();
         reserved > keep_bytes
             && self.disk.allocate(&self.file, reserved.saturating_sub(RELEASE_BYTES).max(keep_bytes)).is_ok()

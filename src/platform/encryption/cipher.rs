@@ -105,7 +105,7 @@ impl KeyedHash {
 
 /// A data key as it is stored.
 pub struct WrappedKey {
-    /// The master key that opens it.
+    /// The master key that wraps it.
     pub master: KeyId,
     /// Nonce, ciphertext and tag.
     pub bytes: Vec<u8>,

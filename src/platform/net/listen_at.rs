@@ -1,6 +1,6 @@
-//! A network whose listeners bind one IP address, whatever hosts they are asked for.
+//! A network whose listeners bind one IP address, regardless of the requested host.
 //!
-//! In a container, or behind address translation, others reach a node at a host that is no address of its own machine.
+//! In a container, or behind address translation, others reach a node at a host that is not an address of its own machine.
 
 use std::{
     io,
@@ -16,7 +16,7 @@ use super::{Io, Listener, Net};
 pub struct ListenAt {
     /// The address to bind, such as 0.0.0.0.
     pub ip: IpAddr,
-    /// The network below.
+    /// The underlying network.
     pub inner: Arc<dyn Net>,
 }
 

@@ -66,7 +66,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 /// How the other end of a connection is authenticated: the result of the TLS handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Proof {
-    /// Nothing: the connection is in plain text.
+    /// Not at all: the connection is in plain text.
     #[default]
     Plain,
     /// TLS, without a certificate of the other end.
@@ -317,7 +317,7 @@ pub fn incoming(listener: Box<dyn Listener>) -> impl Stream<Item = io::Result<Io
     })
 }
 
-/// Waits for the next connection, whatever fails until then.
+/// Waits for the next connection, retrying after any error.
 pub async fn next_connection(listener: &mut dyn Listener) -> Io {
     loop {
         match listener.accept().await {

@@ -26,9 +26,9 @@ impl Net for ToNode {
         Box::pin(async move {
             let io = self.inner.connect(address).await?;
             match io.proof() {
-                Proof::Certified(found) if found.name != self.expected => {
+                Proof::Certified(certified) if certified.name != self.expected => {
                     let reason =
-                        format!("the certificate of {address} is for {}, not for {}", found.name, self.expected);
+                        format!("the certificate of {address} is for {}, not for {}", certified.name, self.expected);
                     Err(io::Error::new(io::ErrorKind::InvalidData, reason))
                 }
                 _ => Ok(io),

@@ -48,7 +48,7 @@ impl Mount {
 
     /// The lowest limit from the group of this process up to the mounted one.
     fn limit(&self, root: &Path, memberships: &str) -> Option<u64> {
-        let own = memberships.lines().find_map(|line| {
+        let own_group = memberships.lines().find_map(|line| {
             let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
             let is_this_hierarchy = match self.version {
                 Version::One => has_memory(controllers),
@@ -57,12 +57,12 @@ impl Mount {
             is_this_hierarchy.then_some(Path::new(group))
         })?;
         let directory = root.join(self.directory.strip_prefix("/").ok()?);
-        let groups = own.strip_prefix(&self.group).ok()?.ancestors();
+        let groups = own_group.strip_prefix(&self.group).ok()?.ancestors();
         groups.filter_map(|group| self.limit_of(&directory.join(group))).min()
     }
 
     fn limit_of(&self, group: &Path) -> Option<u64> {
-        // "max" is no number, and so no limit.
+        // "max" does not parse as a number, and so sets no limit.
         let number = |name: &str| read(&group.join(name)).trim().parse::<u64>().ok();
         let limits = match self.version {
             // The second includes the parents that a container cannot see.

@@ -33,7 +33,7 @@ pub(super) fn file_system(path: &Path) -> io::Result<FileSystem> {
 pub(super) fn allocate(file: &File, length: u64) -> io::Result<()> {
     // rustix asks `F_PREALLOCATE` for `length` bytes beyond the blocks that the file has, so all of that must be free.
     match fallocate(file, FallocateFlags::empty(), 0, length) {
-        // Unlike on Linux, this is another number than `EOPNOTSUPP`.
+        // Unlike on Linux, this error number differs from `EOPNOTSUPP`.
         Err(Errno::NOTSUP) => Err(io::ErrorKind::Unsupported.into()),
         allocated => Ok(allocated?),
     }

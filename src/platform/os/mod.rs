@@ -70,7 +70,7 @@ pub struct MemoryLimit {
 pub enum MemorySource {
     /// The control group of a container or service, or one of its parents.
     ControlGroup,
-    /// The machine has no more.
+    /// The machine's total memory.
     Machine,
     /// The configuration.
     Setting,
@@ -143,7 +143,7 @@ pub fn restart_path() -> io::Result<PathBuf> {
 /// caller must check afterwards that it still has the parent that it expects.
 ///
 /// On Linux the parent is the *thread* that started this process, and the setting belongs to the calling thread: call it on the
-/// main thread. On macOS a helper process looks four times per second.
+/// main thread. On macOS a helper process checks four times per second.
 pub fn die_with_parent() -> io::Result<()> {
     system::die_with_parent()
 }

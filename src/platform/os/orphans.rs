@@ -9,8 +9,8 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// The start time distinguishes the process from a later one with the same id. The loop runs in the background, so that it is no child of
-/// a program that may wait for all its children.
+/// The start time distinguishes the process from a later one with the same id. The loop runs in the background, so that it is not
+/// a child of a program that may wait for all its children.
 const WATCHER: &str = r#"
     started=$(ps -o lstart= -p "$1") || exit
     {

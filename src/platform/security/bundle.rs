@@ -1,8 +1,8 @@
 //! Trust bundles: reads them, and selects the CAs that may sign for a trust domain.
 //!
 //! A bundle should hold the CAs of one domain, but helpers also write those of all federated domains into one file. Each of them
-//! could then sign for every domain that names the file. So in a file that is recognisably mixed, only the CAs count that name the
-//! domain in a SPIFFE ID of their own (X509-SVID, 3.2).
+//! could then sign for every domain that names the file. So in a file that is recognisably mixed, a CA counts only if it names
+//! the domain in a SPIFFE ID of its own (X509-SVID, 3.2).
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ pub(super) fn to_pem(text: String) -> String {
 }
 
 impl Bundle {
-    /// `name` is that of the file in errors.
+    /// Parses a bundle in PEM. `name` is the file's name in error messages.
     pub(super) fn parse(name: &str, pem: &str) -> Result<Self, String> {
         let mut ca_certs = Vec::new();
         for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
@@ -49,7 +49,7 @@ impl Bundle {
     ) -> Option<Vec<CertificateDer<'static>>> {
         let domains: BTreeSet<Option<String>> = self.0.iter().map(domain_of).collect();
         let has_other_domain = domains.len() > 1 && domains.iter().flatten().any(|name| name != domain);
-        // A single CA is no mix, even if several domains share it.
+        // A bundle with a single CA is not mixed, even if several domains share it.
         let is_mixed = self.0.len() > 1 && (has_other_domain || others.any(|other| self.has_ca_certs_of(other)));
         if !is_mixed {
             return Some(self.all());

@@ -226,7 +226,7 @@ fn name_of(certificate: &X509Certificate<'_>) -> Option<String> {
     }
     let mut names = uris(certificate).into_iter().filter_map(|uri| uri.strip_prefix(SCHEME));
     let name = names.next()?.to_owned();
-    // A name of ours must not pass for a SPIFFE ID.
+    // A `meshstore://` name must not pass for a SPIFFE ID.
     (names.next().is_none() && trust_domain_of(&name).is_none()).then_some(name)
 }
 

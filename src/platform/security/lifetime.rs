@@ -1,8 +1,8 @@
 //! How long a connection lives on the certificate with which it was opened.
 //!
-//! TLS shows a certificate only once. So a client is asked to reconnect shortly before its certificate expires, and when its
-//! CA is removed. In the second case the connection is also cut, after a moment for calls in flight. Connections between
-//! nodes are not cut at expiry: an outage of whatever renews certificates should not end the quorum.
+//! TLS presents a certificate only once, in the handshake. So a client is asked to reconnect shortly before its certificate
+//! expires, and when its CA is removed. In the second case the connection is also cut, after a moment for calls in flight.
+//! Connections between nodes are not cut at expiry: an outage of whatever renews certificates should not end the quorum.
 
 use std::{sync::Arc, time::Duration};
 
@@ -59,7 +59,7 @@ impl PeerChain {
         }
     }
 
-    /// Limits the life of the connection on which they were shown.
+    /// Limits the lifetime of the connection on which the chain was presented.
     pub(super) fn limit(self, io: Io) -> Io {
         match io.proof() {
             Proof::Plain | Proof::Encrypted => io,
@@ -75,7 +75,7 @@ impl PeerChain {
         }
     }
 
-    /// Resolves when their CA is still gone after [`GRACE`]. A file may have been read while it was written.
+    /// Resolves when the chain's CA is still missing after [`GRACE`]. A file may have been read while it was written.
     async fn permanently_distrusted(self) {
         loop {
             self.clone().distrusted().await;
@@ -86,7 +86,7 @@ impl PeerChain {
         }
     }
 
-    /// Resolves when their CA is removed.
+    /// Resolves when the chain's CA is removed.
     async fn distrusted(self) {
         let mut reloads = self.security.generation.subscribe();
         reloads.mark_changed();

@@ -1,8 +1,8 @@
 //! Tokens that users get for their passwords.
 //!
 //! The slow hash of a password is the seed of an Ed25519 key, of which the cluster stores only the public half. A login derives
-//! the key again, and signs a token with it. So a login writes nothing, every node can verify its token, a new password ends all
-//! tokens, and whoever reads a disk or a backup cannot make one.
+//! the key again, and signs a token with it. So a login writes nothing, every node can verify its token, a new password
+//! invalidates all tokens, and whoever reads a disk or a backup cannot make one.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use meshstore_api::{Error, Result, model::principal::LOGIN_TOKEN_PREFIX};
@@ -37,7 +37,7 @@ impl PasswordKey {
         pair.map(Self).map_err(|error| Error::Unexpected(format!("the key of a password cannot be made: {error}")))
     }
 
-    /// The half that may be stored.
+    /// The public key, which may be stored.
     pub fn public_key(&self) -> &[u8] {
         self.0.public_key().as_ref()
     }
@@ -57,7 +57,7 @@ pub struct LoginToken {
 }
 
 impl LoginToken {
-    /// `None` if the text is no such token.
+    /// Parses a token; `None` if the text is not a login token.
     pub fn parse(text: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text.strip_prefix(LOGIN_TOKEN_PREFIX)?).ok()?;
         let (signature, rest) = bytes.split_first_chunk()?;

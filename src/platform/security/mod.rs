@@ -77,14 +77,14 @@ pub struct Security {
     issuers: Issuers,
     /// How many times `credentials` were replaced.
     generation: watch::Sender<u64>,
-    /// Held while a handshake has the certificates read again, so that all handshakes together occupy one thread.
+    /// Held while a handshake reloads the certificates, so that all handshakes together occupy one thread.
     early_reload: Arc<tokio::sync::Mutex<()>>,
     /// The content that was read last, valid or not, so that each problem is logged only once.
     contents: Mutex<FileContents>,
 }
 
 impl Security {
-    /// Reads the files of a node. Errors: which file has which problem.
+    /// Reads the files of a node. Errors: a fault that names the file and its problem.
     pub fn open(files: &Tls, node: u64, clock: &Arc<dyn Clock>) -> std::result::Result<Arc<Self>, Fault> {
         Self::open_with(files, &AuthSettings::default(), node, clock)
     }
@@ -102,9 +102,9 @@ impl Security {
         clock: &Arc<dyn Clock>,
     ) -> std::result::Result<Arc<Self>, Fault> {
         let contents = FileContents::read(files);
-        let to_fault = |rule: &str| Fault::new(format!("TLS cannot be used: {rule}"));
-        let credentials = contents.parse_credentials(files, auth, node, clock).map_err(|rule| to_fault(&rule))?;
-        let tokens = contents.parse_tokens(files).map_err(|rule| to_fault(&rule))?;
+        let to_fault = |reason: &str| Fault::new(format!("TLS cannot be used: {reason}"));
+        let credentials = contents.parse_credentials(files, auth, node, clock).map_err(|reason| to_fault(&reason))?;
+        let tokens = contents.parse_tokens(files).map_err(|reason| to_fault(&reason))?;
         Ok(Arc::new(Self {
             files: files.clone(),
             auth: auth.clone(),
@@ -176,7 +176,7 @@ impl Security {
             return spiffe::identity(domain, certified);
         }
         let principal =
-            certified.name.parse().map_err(|rule| format!("the name in the client's certificate: {rule}"))?;
+            certified.name.parse().map_err(|reason| format!("the name in the client's certificate: {reason}"))?;
         Ok(Identity::new(principal, Method::Certificate, Some(certified.until_ms)))
     }
 
@@ -208,7 +208,7 @@ impl Security {
         *self.generation.borrow()
     }
 
-    /// Tells when tokens or the keys of an issuer are replaced, so that calls which last long can authenticate their callers again.
+    /// Signals when tokens or the keys of an issuer are replaced, so that long-running calls can re-authenticate their callers.
     pub fn new_tokens(&self) -> watch::Receiver<()> {
         self.new_tokens.subscribe()
     }
@@ -231,7 +231,7 @@ pub fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     (scheme.eq_ignore_ascii_case("bearer") && values.next().is_none()).then(|| token.trim())
 }
 
-/// A stranger's text for a message: in quotes, escaped, and short.
+/// Formats untrusted text for a message: quoted, escaped and truncated.
 fn quoted(text: &str) -> String {
     format!("{:?}", text.chars().take(200).collect::<String>())
 }

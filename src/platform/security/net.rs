@@ -3,7 +3,7 @@
 //! tonic's own TLS is not used: its certificates cannot be replaced while it runs, and connections between peers do not go
 //! through it.
 //!
-//! How the other end of a connection is authenticated is passed along ([`Proof`]), and evaluated for each call: by the gate for
+//! Each connection carries a [`Proof`] of how its other end was authenticated, which is evaluated for each call: by the gate for
 //! peers, and before the services. Handshakes run concurrently, each with a time limit, so a slow caller delays nobody.
 //!
 //! Nothing is served in plain text, but callers who use it are told why. A gRPC client gets a connection with [`Proof::Plain`],
@@ -150,8 +150,8 @@ impl Listener for TlsListener {
                         Ok(Err(error)) => self.log_failure(&error),
                         Err(error) => self.log_failure(&io::Error::other(error)),
                     },
-                    arrived = self.inner.accept() => {
-                        let io = arrived?;
+                    accepted = self.inner.accept() => {
+                        let io = accepted?;
                         self.handshakes.spawn(handshake_with_timeout(io, Arc::clone(&self.security), self.callers));
                     }
                 }

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::config::Oidc;
 
-/// Max requests to log in that wait for the provider. Their callers are not authenticated yet.
+/// Max login requests that wait for the provider. Their callers are not authenticated yet.
 const MAX_WAITING: usize = 16;
 /// Max characters of a provider's error that are passed on.
 const MAX_ERROR_CHARS: usize = 500;
@@ -135,7 +135,7 @@ impl RelyingParty {
         let config = self.config.clone();
         let issuer = Arc::clone(&self.issuer);
         let request = blocking(move || token_request(&config, &issuer, endpoint)).await.map_err(|reason| {
-            // The cause names files, which is nothing for an unknown caller.
+            // The cause names files, which must not be revealed to an unknown caller.
             tracing::warn!("cannot ask the console's provider for a token: {reason}");
             unavailable(format!("this node cannot ask {} for a token; its log says why", self.issuer()))
         })?;

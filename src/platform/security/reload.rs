@@ -71,8 +71,8 @@ impl Security {
         match new.pem.as_ref().map_err(Clone::clone).and_then(|pem| self.use_certificates(pem)) {
             Ok(is_new) if is_new || has_changed => results.push(Reloaded::Taken("certificates")),
             Ok(_) => {}
-            Err(rule) => {
-                results.extend(has_changed.then_some(Reloaded::Kept(rule)));
+            Err(reason) => {
+                results.extend(has_changed.then_some(Reloaded::Kept(reason)));
                 if self.use_all_but_broken_bundles() == Ok(true) {
                     results.push(Reloaded::Taken("certificates"));
                 }
@@ -84,14 +84,14 @@ impl Security {
                     self.new_tokens.send_modify(|()| self.tokens.store(Arc::new(tokens)));
                     Reloaded::Taken("tokens")
                 }
-                Err(rule) => Reloaded::Kept(rule),
+                Err(reason) => Reloaded::Kept(reason),
             });
         }
         *contents = new;
         results
     }
 
-    /// Returns whether they differ from those in use. Errors: why they cannot be used.
+    /// Switches to these certificates, and returns whether they differ from those in use. Errors: why they cannot be used.
     fn use_certificates(&self, pem: &Pem) -> Result<bool, String> {
         if *pem == self.credentials().pem {
             return Ok(false);
@@ -101,7 +101,8 @@ impl Security {
         Ok(true)
     }
 
-    /// Keeps the previous content of broken bundles only. Otherwise one of another domain would let this node's SVID expire.
+    /// Keeps the previous content of broken bundles only. Otherwise a broken bundle of another domain would block the renewal of
+    /// this node's SVID.
     fn use_all_but_broken_bundles(&self) -> Result<bool, String> {
         let mut bundles = self.credentials().pem.bundles.clone();
         for (bundle, domain) in bundles.iter_mut().zip(&self.files.spiffe) {
@@ -178,8 +179,8 @@ impl Security {
                         tracing::info!("{subject} were reloaded, and are now in use");
                         last_warning = None;
                     }
-                    Reloaded::Kept(rule) => tracing::error!(
-                        "the changed files cannot be used, so the previous content stays in use: {rule}"
+                    Reloaded::Kept(reason) => tracing::error!(
+                        "the changed files cannot be used, so the previous content stays in use: {reason}"
                     ),
                 }
             }
@@ -225,9 +226,9 @@ fn parse_credentials(
     node: u64,
     clock: &Arc<dyn Clock>,
 ) -> Result<Credentials, String> {
-    Credentials::new(pem, node, clock, files, auth).map_err(|rule| {
+    Credentials::new(pem, node, clock, files, auth).map_err(|reason| {
         let ca = files.authority().map(|ca| format!("ca {}, ", ca.display())).unwrap_or_default();
-        format!("{rule} ({ca}cert {}, key {})", files.cert.display(), files.key.display())
+        format!("{reason} ({ca}cert {}, key {})", files.cert.display(), files.key.display())
     })
 }
 

@@ -36,7 +36,7 @@ impl Security {
         }
     }
 
-    /// Checks the content that was read last as a start would. The node may still use an earlier one.
+    /// Validates the most recently read file contents as at startup. The node may still use earlier ones.
     pub(super) fn check_files(&self) -> Result<(), String> {
         let contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
         contents.parse_credentials(&self.files, &self.auth, self.node, &self.clock)?;
@@ -44,12 +44,12 @@ impl Security {
     }
 }
 
-/// Subject and expiry of each certificate in a PEM file, in their order. What is not a certificate is left out.
+/// Subject and expiry of each certificate in a PEM file, in their order. Other items are skipped.
 pub fn certificates_in(pem: &[u8]) -> Vec<Credential> {
     CertificateDer::pem_slice_iter(pem).flatten().filter_map(|der| describe(&der, false)).collect()
 }
 
-/// The CA of a SPIFFE bundle that expires last. The others are on their way out.
+/// The CA of a SPIFFE bundle that expires last. The others are being rotated out.
 pub fn newest_authority(bundle: &[u8]) -> Option<Credential> {
     let ca_certs = CertificateDer::pem_slice_iter(bundle).flatten().filter_map(|der| describe(&der, true));
     ca_certs.max_by_key(|ca| ca.expires_at_ms)
@@ -57,9 +57,9 @@ pub fn newest_authority(bundle: &[u8]) -> Option<Credential> {
 
 fn describe(der: &CertificateDer<'_>, is_in_bundle: bool) -> Option<Credential> {
     let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
-    let ms = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1_000);
-    let until_ms = ms(parsed.validity().not_after);
-    let lifetime_ms = until_ms.saturating_sub(ms(parsed.validity().not_before));
+    let to_ms = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1_000);
+    let until_ms = to_ms(parsed.validity().not_after);
+    let lifetime_ms = until_ms.saturating_sub(to_ms(parsed.validity().not_before));
     let is_renewed_automatically =
         is_in_bundle || lifetime_ms <= DAY_MS || uris(&parsed).iter().any(|uri| trust_domain_of(uri).is_some());
     // Agents usually renew when a half or a third of the time is left.

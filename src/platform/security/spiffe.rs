@@ -9,7 +9,7 @@ use crate::{config::TrustDomain, net::Certified};
 /// Longest SPIFFE ID, in bytes.
 const ID_BYTES: usize = 2_048;
 
-/// The trust domain of a URI; `None` if it is no SPIFFE ID.
+/// The trust domain of a URI; `None` if it is not a SPIFFE ID.
 pub(super) fn trust_domain_of(uri: &str) -> Option<&str> {
     uri.strip_prefix("spiffe://")?.split('/').next()
 }

@@ -89,7 +89,7 @@ impl Tokens {
             let hash = from_hex(table.sha256.get_ref())
                 .ok_or_else(|| error_at(table.sha256.span(), "sha256 must be 64 hexadecimal digits"))?;
             let parse_time = |text: &Spanned<String>| {
-                milliseconds(text.get_ref())
+                parse_date_ms(text.get_ref())
                     .ok_or_else(|| error_at(text.span(), "a date must be like 2027-01-31T12:00:00Z, and after 1970"))
             };
             let created_ms = parse_time(&table.created)?;
@@ -181,7 +181,7 @@ fn from_hex(text: &str) -> Option<Hash> {
     Some(hash)
 }
 
-fn milliseconds(text: &str) -> Option<u64> {
+fn parse_date_ms(text: &str) -> Option<u64> {
     let seconds = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp();
     u64::try_from(seconds).ok()?.checked_mul(1_000)
 }

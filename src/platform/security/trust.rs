@@ -53,7 +53,7 @@ struct Anchors {
 }
 
 impl Anchors {
-    /// `name` is that of the file in errors.
+    /// `name` is the file's name in error messages.
     fn parse(name: &str, pem: &str) -> Result<Self, String> {
         Self::new(name, Bundle::parse(name, pem)?.all())
     }
@@ -87,7 +87,7 @@ impl Trust {
         self.verify_client(leaf, intermediates, UnixTime::since_unix_epoch(Duration::from_millis(now_ms)))
     }
 
-    /// The trust domain of a name; `None` if it is no SPIFFE ID of a configured one.
+    /// The trust domain of a name; `None` if it is not a SPIFFE ID of a configured domain.
     pub(super) fn domain_of(&self, name: &str) -> Option<&TrustDomain> {
         let name = trust_domain_of(name)?;
         self.domains.iter().find(|domain| domain.name == name)
@@ -110,7 +110,7 @@ impl Trust {
         self.verify_with(leaf, &|anchors| anchors.verifier.verify_client_cert(leaf, intermediates, now).map(drop))
     }
 
-    /// Has `check` verify a certificate against the CAs that may vouch for its name.
+    /// Uses `check` to verify a certificate against the CAs that may vouch for its name.
     fn verify_with(
         &self,
         leaf: &CertificateDer<'_>,
@@ -191,7 +191,7 @@ fn describe(error: &Error, ca_name: &str) -> String {
     }
 }
 
-/// Fails a handshake, for a reason that [`describe_certificate_error`] gives back.
+/// Fails a handshake, for a reason that [`describe_certificate_error`] returns.
 fn refuse(reason: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(io::Error::other(reason)))).into()
 }
@@ -243,9 +243,10 @@ impl ServerCertVerifier for Trust {
 #[derive(Debug)]
 pub(super) struct CallerVerifier {
     pub(super) trust: Arc<Trust>,
-    /// If not, any certificate passes whose key the caller has. In TLS 1.3 a client considers the connection established before the
-    /// server has verified its certificate. If the handshake failed then, the client would only see a lost call, without a reason.
-    /// So it is let in, and its calls are refused with the reason. It can do no more than a client without a certificate.
+    /// Whether a valid certificate is required. If not, any certificate whose key the caller has is accepted. In TLS 1.3 a client
+    /// considers the connection established before the server has verified its certificate. If the handshake failed then, the
+    /// client would only see a lost call, without a reason. So it is admitted, and its calls are refused with the reason. It can do
+    /// no more than a client without a certificate.
     pub(super) is_mandatory: bool,
 }
 

@@ -3,7 +3,7 @@
 //! From the moment openraft is asked for this, the leader takes no writes, so that its successor can catch up. If the successor has
 //! not taken over within an election timeout, the leader stands for election again.
 //!
-//! A leader that is stalled cannot bring a successor up to date, and takes [another way](crate::monitor::stall).
+//! A leader that is stalled cannot bring a successor up to date, and uses [another mechanism](crate::monitor::stall).
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -16,8 +16,8 @@ use crate::types::{NodeId, TypeConfig};
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Consensus {
-    /// On the leader: [`furthest_voter`](super::RaftStatus::furthest_voter). If no eligible voter is known to be close
-    /// it waits a while: a leader that was just elected has yet to learn how much of the log the others have.
+    /// On the leader: [`furthest_voter`](super::RaftStatus::furthest_voter). If no eligible voter is known to be nearly up to
+    /// date, it waits a while: a leader that was just elected has yet to learn how much of the log the others have.
     pub async fn voter_to_lead(&self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let mut watch = self.watch();
         let found = async {

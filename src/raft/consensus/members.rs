@@ -1,9 +1,9 @@
 //! Membership changes, by joint consensus: the membership entries of the log.
 //!
-//! Learners come and go in one entry, since no quorum counts them. Voters come and go one at a time, by a joint membership
-//! in which both the old and the new voters must agree, and then the new one alone. A leader that dies between the two
-//! leaves the joint one, and the next leader continues from there ([`Consensus::settle`]). A second change waits for the
-//! first to be committed.
+//! A learner is added or removed in one entry, since no quorum counts it. Voters are added and removed one at a time, by a joint
+//! membership in which both the old and the new voters must agree, and then the new one alone. A leader that dies between the two
+//! leaves the joint one, and the next leader continues from there ([`Consensus::settle`]). A second change waits for the first to
+//! be committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,9 +20,9 @@ use crate::types::{Member, NodeId, TypeConfig};
 /// The members as of the newest membership in this node's log, which may not be committed yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Those that vote; in a joint membership, those that will.
+    /// The voters; in a joint membership, the new ones.
     pub voters: BTreeSet<NodeId>,
-    /// All, learners too.
+    /// All members, including learners.
     pub all: BTreeMap<NodeId, Member>,
     /// Whether the voters are being changed: the old ones must agree as well.
     pub joint: bool,
@@ -86,12 +86,12 @@ impl Consensus {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node])), true).await
     }
 
-    /// Takes a voter out of the membership altogether.
+    /// Removes a voter from the membership entirely.
     pub async fn remove_voter(&self, node: NodeId) -> Result<()> {
         self.change(ChangeMembers::RemoveVoters(BTreeSet::from([node])), false).await
     }
 
-    /// Takes a learner out.
+    /// Removes a learner.
     pub async fn remove_learner(&self, node: NodeId) -> Result<()> {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([node])), false).await
     }

@@ -1,6 +1,6 @@
 //! Withholds votes after a restart, to keep the leader lease safe.
 //!
-//! A node that has heard from a leader votes for no other for a while. The leader counts on that when it serves reads without
+//! A node that has heard from a leader votes for no other for a while. The leader relies on that when it serves reads without
 //! asking a quorum ([`Consensus::leased_index`](super::Consensus::leased_index)). But a node that restarts does not
 //! know when it last heard from its leader. So it votes for nobody for the shortest election timeout. The exceptions are that
 //! leader itself and a successor that it has named: in both cases it no longer relies on its lease.

@@ -18,7 +18,7 @@ use openraft::{
 use super::Log;
 use crate::types::{LogEntry, LogId, StoredVote, TypeConfig, Vote, log_id_of, position_of};
 
-/// [`Log`] behind openraft's traits. Its clones, and the readers it gives away, are handles on the same log.
+/// [`Log`] behind openraft's traits. Its clones, and the readers it hands out, are handles on the same log.
 #[derive(Clone)]
 pub struct LogStore {
     log: Log,

@@ -1,4 +1,4 @@
-//! The bytes of a segment. Everything here is frozen: it outlives the version that wrote it.
+//! The on-disk format of a segment. Everything here is frozen, since later releases must read it.
 //!
 //! ```text
 //! <sequence, 8 digits>-<index of the first entry that it may hold, 20 digits>.log
@@ -7,8 +7,8 @@
 //! batch = LogBatch header | records: LogEntry, LogVote, LogCommitted, LogTruncate, LogPurge
 //! ```
 //!
-//! Batch headers ([`StoredBatch`]) and markers have a fixed size and never cross a sector; up to 68 zeros in front of them
-//! see to that. So after a power cut a header is either whole or all zeros, and anything else is damage.
+//! Batch headers ([`StoredBatch`]) and markers have a fixed size and never cross a sector; up to 68 zeros of padding before them
+//! ensure that. So after a power cut a header is either whole or all zeros, and anything else is damage.
 
 use meshstore_api::model::Position;
 use meshstore_store::codec::{self, DecodeError, HEADER_BYTES, Kind};
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::StoredVote;
 
-/// A disk writes this many bytes wholly or not at all.
+/// A disk writes this many bytes atomically.
 pub(super) const SECTOR: u64 = 512;
 /// The whole size of a batch header, and of a marker.
 pub(super) const BATCH_BYTES: u64 = HEADER_BYTES as u64 + 56;
@@ -29,7 +29,7 @@ pub(super) const SPARE: &str = "spare";
 pub(super) struct Batch {
     /// The log's random id.
     pub(super) log: u128,
-    /// Where this header or marker stands.
+    /// The location of this header or marker.
     pub(super) at: Location,
     /// Bytes of the records after it; 0 for a marker.
     pub(super) bytes: u64,
@@ -85,7 +85,7 @@ impl Batch {
     }
 }
 
-/// The first record of a segment. It sums up the log before it, so all earlier segments can be deleted.
+/// The first record of a segment. It summarizes the log before it, so all earlier segments can be deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SegmentHeader {
     /// The log's random id.
@@ -105,9 +105,9 @@ pub(super) struct SegmentHeader {
 pub(super) struct Checkpoint {
     /// The vote.
     pub(super) vote: Option<StoredVote>,
-    /// Up to where entries are known to be committed.
+    /// The last entry that is known to be committed.
     pub(super) committed: Option<Position>,
-    /// Up to where entries are purged.
+    /// The last entry that is purged.
     pub(super) purged: Option<Position>,
     /// The last entry; the purged position if there is none after it.
     pub(super) last: Option<Position>,
@@ -124,7 +124,7 @@ impl Checkpoint {
         self.last.map(|last| last.index.saturating_add(1))
     }
 
-    /// Notes one more entry; `Err` says why it cannot follow the last one.
+    /// Records an appended entry; `Err` says why it cannot follow the last one.
     pub(super) fn append(&mut self, entry: Position) -> Result<(), String> {
         if self.next_index().is_some_and(|next| next != entry.index) {
             let last = self.last.unwrap_or_default();
@@ -139,9 +139,9 @@ impl Checkpoint {
 
     /// Removes the entries that follow `after`, but none that are purged.
     pub(super) fn truncate(&mut self, after: Option<Position>) {
-        let kept = if index_of(after) < index_of(self.purged) { self.purged } else { after };
-        if index_of(kept) < index_of(self.last) {
-            self.last = kept;
+        let last_retained = if index_of(after) < index_of(self.purged) { self.purged } else { after };
+        if index_of(last_retained) < index_of(self.last) {
+            self.last = last_retained;
         }
     }
 

@@ -16,7 +16,7 @@ use openraft::entry::RaftEntry;
 use super::cipher::Cipher;
 use crate::types::LogEntry;
 
-/// A segment, and the readable entries that stand in it.
+/// A segment, and the readable entries in it.
 pub(super) struct Segment {
     sequence: u64,
     path: Arc<Path>,
@@ -35,7 +35,7 @@ pub(super) struct Index {
     segments: VecDeque<Segment>,
 }
 
-/// Entries that follow each other in one segment, to be read without any lock: what is written there is never
+/// Consecutive entries of one segment, to be read without any lock: what is written there is never
 /// overwritten, and a removed file can still be read through handles that are still open.
 pub(super) struct Run {
     path: Arc<Path>,
@@ -76,12 +76,12 @@ impl Index {
 
     /// Adds an entry in the last segment. It has to follow all others.
     pub(super) fn push(&mut self, index: u64, offset: u64) -> Result<(), Fault> {
-        let last = self.segments.iter().rev().find(|segment| !segment.offsets.is_empty()).map(Segment::end);
+        let next_index = self.segments.iter().rev().find(|segment| !segment.offsets.is_empty()).map(Segment::end);
         let Some((segment, offset)) = self.segments.back_mut().zip(u32::try_from(offset).ok()) else {
             return Err(Fault::bug(format!("no segment can hold entry {index} at {offset}")));
         };
-        if last.is_some_and(|next| next != index) {
-            return Err(Fault::bug(format!("entry {index} was written where {last:?} follows")));
+        if next_index.is_some_and(|next| next != index) {
+            return Err(Fault::bug(format!("entry {index} was written where {next_index:?} follows")));
         }
         if segment.offsets.is_empty() {
             segment.first = index;
@@ -112,7 +112,7 @@ impl Index {
         }
     }
 
-    /// Takes out the oldest segment and returns its path, if it is not the last one and none of it is needed once `purged` is
+    /// Removes the oldest segment and returns its path, if it is not the last one and none of it is needed once `purged` is
     /// durable.
     pub(super) fn remove_purged(&mut self, purged: Option<u64>) -> Option<Arc<Path>> {
         let oldest = self.segments.front()?;
@@ -144,17 +144,17 @@ impl Index {
     }
 
     /// Plans to read the entries of `range`, all of which are on disk: about `max_bytes` (one or two entries more, and at
-    /// least one). Returns how many bytes are left, too. Errors: the index of an entry that is missing.
+    /// least one). Also returns the unused part of `max_bytes`. Errors: the index of an entry that is missing.
     pub(super) fn runs(&self, range: Range<u64>, max_bytes: usize) -> Result<(Vec<Run>, usize), u64> {
         let mut runs: Vec<Run> = Vec::new();
         let mut at = range.start;
         let mut remaining = max_bytes;
         while at < range.end && (remaining > 0 || runs.is_empty()) {
-            let (run, cut) = self.run(at..range.end, remaining).ok_or(at)?;
+            let (run, is_limited) = self.run(at..range.end, remaining).ok_or(at)?;
             at = run.end();
             remaining = remaining.saturating_sub(run.span());
             runs.push(run);
-            if cut {
+            if is_limited {
                 break;
             }
         }
@@ -170,10 +170,13 @@ impl Index {
         let offsets = segment.offsets.get(from..to)?;
         let start = *offsets.first()?;
         let count = offsets.partition_point(|offset| (offset - start) as usize <= max_bytes).max(1);
-        let cut = count < offsets.len();
+        let is_limited = count < offsets.len();
         let offsets = offsets.iter().copied().take(count).collect();
         let Segment { path, file, cipher, .. } = segment;
-        Some((Run { path: path.clone(), file: file.clone(), cipher: cipher.clone(), first: range.start, offsets }, cut))
+        Some((
+            Run { path: path.clone(), file: file.clone(), cipher: cipher.clone(), first: range.start, offsets },
+            is_limited,
+        ))
     }
 }
 

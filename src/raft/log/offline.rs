@@ -1,4 +1,4 @@
-//! A node's log while the node does not run: reading it, and beginning a new one. Used to recover from a lost quorum.
+//! Offline access to the log of a stopped node: reading it, and creating a new one. Used to recover from a lost quorum.
 
 use std::{path::Path, sync::Arc};
 
@@ -41,7 +41,7 @@ pub fn members(log: &Log, from: u64) -> Result<Option<StoredMembers>, Fault> {
     }
 }
 
-/// Begins a log in an empty directory, for a node whose state already reaches up to `position`. It contains a vote of the
+/// Creates a log in an empty directory, for a node whose state already reaches up to `position`. It contains a vote of the
 /// node for itself in that term, so that the node can only lead in a later one.
 pub async fn begin(environment: &Environment, directory: &Path, position: Position, node: NodeId) -> Result<(), Fault> {
     let (log, writer, signal) = Log::open(environment, directory, log::Options::default())?;

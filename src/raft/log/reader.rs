@@ -33,7 +33,7 @@ pub(super) struct SegmentReader {
     synced: u64,
 }
 
-/// What was found where a batch header may stand.
+/// What was found at an offset where a batch header is expected.
 pub(super) enum HeaderSlot {
     /// A batch or a marker (which has no records).
     Batch { records: Range<u64>, marker: bool },
@@ -189,8 +189,8 @@ impl SegmentReader {
         // A cheap test first, since this is called for every offset.
         codec::sealed_len(bytes).filter(|length| *length as u64 == BATCH_BYTES)?;
         let (envelope, _) = codec::open_any(bytes).ok()?;
-        let header = [Kind::LogBatch as u8, Kind::LogSynced as u8].contains(&envelope.kind);
-        let batch = Batch::decode(envelope.payload).ok().filter(|_| header)?;
+        let is_header = [Kind::LogBatch as u8, Kind::LogSynced as u8].contains(&envelope.kind);
+        let batch = Batch::decode(envelope.payload).ok().filter(|_| is_header)?;
         (self.belongs_here(&batch, at) && batch.synced.segment == self.sequence).then_some(batch)
     }
 

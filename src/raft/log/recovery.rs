@@ -9,9 +9,9 @@
 //! * none of its sectors is all zeros: segments are filled with zeros ahead of time, and a power cut leaves each sector
 //!   either written or zero.
 //!
-//! Everything else is a torn end, and is cut: it is overwritten with zeros, so that nothing of it can come back. The last
-//! batch is also written again and synced. If the process (not the machine) was killed, its bytes may be in the system's
-//! cache only, and after a failed sync even the next sync would not write them.
+//! Everything else is a torn end, and is truncated: it is overwritten with zeros, so that none of it can reappear. The last
+//! batch is also written again and synced. If the process (not the machine) was killed, its bytes may be in the page cache only,
+//! and after a failed sync even the next sync would not write them.
 
 use std::{
     ops::Range,
@@ -53,7 +53,7 @@ pub(super) struct Recovered {
     pub(super) unmarked: bool,
 }
 
-/// Reads the log in `directory`; begins one if there is none.
+/// Reads the log in `directory`; creates one if there is none.
 pub(super) fn recover(environment: &Environment, directory: &Path, options: Options) -> Result<Recovered, Fault> {
     let disk = &*environment.disk;
     let failed = |error: std::io::Error| Fault::io("cannot open the log in", directory, &error);
@@ -152,7 +152,7 @@ impl OpenSegment {
     }
 }
 
-/// The log as far as it was read.
+/// The state of the log as replayed so far.
 #[derive(Default)]
 struct Replay {
     log: Option<u128>,
@@ -187,12 +187,12 @@ impl Replay {
         let mut reader =
             SegmentReader::new(opened.path.clone(), bytes, header, opened.header_end, opened.cipher.clone());
         self.unmarked = false;
-        let found = self.replay_batches(&mut reader, opened.header_end, end)?;
+        let found_end = self.replay_batches(&mut reader, opened.header_end, end)?;
         if end.is_none() {
-            reader.repair_end(&*opened.file, found)?;
+            reader.repair_end(&*opened.file, found_end)?;
         }
         let OpenSegment { path, file, cipher, header, length, .. } = opened;
-        Ok(ActiveSegment { sequence: header.sequence, path, file, cipher, bytes: length, end: found })
+        Ok(ActiveSegment { sequence: header.sequence, path, file, cipher, bytes: length, end: found_end })
     }
 
     /// Reads batches from `at` on, and returns where they end.
@@ -205,7 +205,7 @@ impl Replay {
                     return end_if_torn(reader, at, header_offset..header_offset + BATCH_BYTES, end, &reason);
                 }
             };
-            // A batch counts wholly or not at all, so all of it is checked before any record is taken.
+            // A batch is atomic, so all of it is checked before any record is replayed.
             if let Err((offset, reason)) = reader.check(&records)? {
                 return end_if_torn(reader, at, offset..records.end, end, &reason);
             }
@@ -238,22 +238,22 @@ impl Replay {
         length: usize,
     ) -> Result<(), String> {
         let payload = envelope.payload;
-        let text = |error: DecodeError| error.to_string();
+        let to_text = |error: DecodeError| error.to_string();
         if envelope.kind == Kind::LogEntry as u8 {
-            let entry = position(&reader.entry(at, length).map_err(text)?);
+            let entry = position(&reader.entry(at, length).map_err(to_text)?);
             self.checkpoint.append(entry)?;
             self.terms.push(entry);
             self.index.note_written(entry.index);
             return self.index.push(entry.index, at).map_err(|fault| fault.to_string());
         }
         if envelope.kind == Kind::LogVote as u8 {
-            self.checkpoint.vote = Some(codec::decode_payload(payload).map_err(text)?);
+            self.checkpoint.vote = Some(codec::decode_payload(payload).map_err(to_text)?);
         } else if envelope.kind == Kind::LogCommitted as u8 {
-            self.checkpoint.committed = Some(codec::decode_payload(payload).map_err(text)?);
+            self.checkpoint.committed = Some(codec::decode_payload(payload).map_err(to_text)?);
         } else if envelope.kind == Kind::LogTruncate as u8 {
-            self.truncate(codec::decode_payload(payload).map_err(text)?)?;
+            self.truncate(codec::decode_payload(payload).map_err(to_text)?)?;
         } else if envelope.kind == Kind::LogPurge as u8 {
-            self.purge(codec::decode_payload(payload).map_err(text)?)?;
+            self.purge(codec::decode_payload(payload).map_err(to_text)?)?;
         } else {
             return Err(format!("a record of kind {} is not allowed in a batch", envelope.kind));
         }
@@ -286,7 +286,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Whether an entry was read, or stood in segments that are deleted. Only for indexes up to the last entry.
+    /// Whether an entry was read, or was in a deleted segment. Only for indexes up to the last entry.
     fn has_entry(&self, index: u64) -> bool {
         Some(index) <= self.last_deleted || self.terms.at(index).is_some()
     }

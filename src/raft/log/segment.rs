@@ -46,7 +46,7 @@ impl Spare {
         self.bytes.saturating_sub(self.filled)
     }
 
-    /// Makes it smaller: `min_bytes`, or as much as is already filled.
+    /// Shrinks it to `min_bytes`, or to the part that is already filled if that is larger.
     pub(super) fn shrink(&mut self, min_bytes: u64) -> Result<(), Fault> {
         self.bytes = self.filled.max(min_bytes);
         self.file.set_len(self.bytes).map_err(|error| Fault::io("cannot shorten", &self.path, &error))

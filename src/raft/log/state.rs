@@ -1,5 +1,5 @@
-//! What the log's handles and its writer share: the log as it was accepted, which can be read at once, and the queue of what
-//! the writer has still to make durable.
+//! The state shared by the log's handles and its writer: the accepted log, which can be read immediately, and the queue of
+//! operations that the writer has yet to make durable.
 
 use std::{collections::VecDeque, mem, ops::Range};
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::types::{LogEntry, StoredVote};
 
-/// About the size of a vote, a truncation or a purge, in bytes.
+/// The approximate size of a vote, a truncation or a purge, in bytes.
 const CONTROL_RECORD_BYTES: usize = 64;
 
 /// Called when everything that was queued before it is durable, or never will be.
@@ -47,7 +47,7 @@ pub(super) enum Written {
     Truncation,
 }
 
-/// The log as it was accepted, whether durable yet or not. Under a mutex.
+/// The log as it was accepted, whether durable yet or not. Guarded by a mutex.
 pub(super) struct State {
     /// The summary; its vote is the last *durable* one.
     pub(super) checkpoint: Checkpoint,
@@ -55,21 +55,21 @@ pub(super) struct State {
     pub(super) index: Index,
     terms: Terms,
     queue: VecDeque<Operation>,
-    /// How many operations the writer has taken in all.
+    /// How many operations the writer has taken in total.
     operations_taken: u64,
     /// For each truncation that is not written yet: the last index that it keeps. Entries after that which are written in
     /// the meantime do not count.
     pending_truncations: VecDeque<Option<u64>>,
-    /// Set if the committed position is newer than the one in the log on disk: how many operations had been queued in all
+    /// Set if the committed position is newer than the one in the log on disk: how many operations had been queued in total
     /// when it became known.
     committed_unsaved: Option<u64>,
-    /// The purge floor: storage needs no entries up to there.
+    /// The purge floor: storage no longer needs the entries up to this position.
     pub(super) floor: Option<Position>,
-    /// Up to where entries should be purged once the floor allows it.
+    /// The position up to which entries should be purged once the floor allows it.
     purge_target: Option<Position>,
     /// Whether the writer waits until it is woken.
     pub(super) idle: bool,
-    /// Why nothing is accepted any more.
+    /// The fault that ended the log. Once it is set, nothing is accepted.
     pub(super) ended: Option<Fault>,
     /// The waiters for the close.
     pub(super) closing: Option<Vec<oneshot::Sender<Result<(), Fault>>>>,
@@ -95,7 +95,7 @@ impl State {
         }
     }
 
-    /// Whether changes are accepted; else why not.
+    /// Fails if the log no longer accepts changes.
     pub(super) fn check_open(&self) -> Result<(), Fault> {
         match (&self.ended, &self.closing) {
             (Some(fault), _) => Err(fault.clone()),
@@ -160,7 +160,7 @@ impl State {
         self.purge_up_to_floor();
     }
 
-    /// Purges up to what was asked for and the floor allows. Returns whether anything was purged.
+    /// Purges up to the requested position, as far as the floor allows. Returns whether anything was purged.
     pub(super) fn purge_up_to_floor(&mut self) -> bool {
         let Some(purge_target) = self.purge_target else { return false };
         let Some(floor) = self.floor else { return false };
@@ -208,17 +208,17 @@ impl State {
         self.tail.first().is_some_and(|first| first <= index)
     }
 
-    /// How to read the entries of `range` that there are, up to about `max_bytes`: runs on disk, then entries from the
-    /// tail. Made under one lock, so that it shows the log of one moment.
+    /// Plans a read of the existing entries of `range`, up to about `max_bytes`: runs on disk, then entries from the
+    /// tail. The plan is made under one lock, so it is a consistent view of the log.
     pub(super) fn plan(&self, range: Range<u64>, max_bytes: usize) -> Result<(Vec<Run>, Vec<LogEntry>), Fault> {
         let end = range.end.min(index_of(self.checkpoint.last).map_or(0, |last| last.saturating_add(1)));
         let start = range.start.max(self.first_index());
-        let on_disk = self.tail.first().map_or(end, |first| first.min(end));
-        let runs = self.index.runs(start..on_disk, max_bytes);
+        let disk_end = self.tail.first().map_or(end, |first| first.min(end));
+        let runs = self.index.runs(start..disk_end, max_bytes);
         let (runs, remaining) =
             runs.map_err(|at| Fault::bug(format!("log entry {at} is neither in memory nor on disk")))?;
         let at = runs.last().map_or(start, Run::end);
-        let reaches_tail = at >= on_disk && at < end && (remaining > 0 || runs.is_empty());
+        let reaches_tail = at >= disk_end && at < end && (remaining > 0 || runs.is_empty());
         let tail = if reaches_tail { self.tail.read(at..end, remaining) } else { Vec::new() };
         Ok((runs, tail))
     }

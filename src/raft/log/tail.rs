@@ -19,15 +19,15 @@ impl Tail {
         self.entries.front().map(|(entry, _)| entry.log_id_parts().1)
     }
 
-    /// About how much memory its entries take, in bytes.
+    /// The approximate memory of its entries, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Adds an entry after the last; `sealed` is the length of its envelope.
-    pub(super) fn push(&mut self, entry: LogEntry, sealed: usize) {
+    /// Adds an entry after the last; `sealed_bytes` is the length of its envelope.
+    pub(super) fn push(&mut self, entry: LogEntry, sealed_bytes: usize) {
         // An entry that this node has proposed holds its payload as well as its envelope.
-        let bytes = 2 * sealed + size_of::<LogEntry>();
+        let bytes = 2 * sealed_bytes + size_of::<LogEntry>();
         self.bytes += bytes;
         self.entries.push_back((entry, bytes));
     }
@@ -53,9 +53,9 @@ impl Tail {
         self.drop_front(|index, bytes| index < unsynced && bytes > limit);
     }
 
-    fn drop_front(&mut self, drops: impl Fn(u64, usize) -> bool) {
+    fn drop_front(&mut self, should_drop: impl Fn(u64, usize) -> bool) {
         while let Some((entry, bytes)) = self.entries.front()
-            && drops(entry.log_id_parts().1, self.bytes)
+            && should_drop(entry.log_id_parts().1, self.bytes)
         {
             self.bytes -= bytes;
             self.entries.pop_front();
@@ -68,11 +68,11 @@ impl Tail {
         let skip = usize::try_from(range.start.saturating_sub(first)).unwrap_or(usize::MAX);
         let mut read = Vec::new();
         for (entry, bytes) in self.entries.iter().skip(skip) {
-            let sealed = (bytes - size_of::<LogEntry>()) / 2;
-            if entry.log_id_parts().1 >= range.end || (!read.is_empty() && sealed > max_bytes) {
+            let sealed_bytes = (bytes - size_of::<LogEntry>()) / 2;
+            if entry.log_id_parts().1 >= range.end || (!read.is_empty() && sealed_bytes > max_bytes) {
                 break;
             }
-            max_bytes = max_bytes.saturating_sub(sealed);
+            max_bytes = max_bytes.saturating_sub(sealed_bytes);
             read.push(entry.clone());
         }
         read
@@ -91,8 +91,8 @@ mod tests {
         let mut tail = Tail::default();
         for index in indexes {
             let mut entry = LogEntry::new(log_id_of(Position { term: 1, index }), EntryPayload::Blank);
-            let sealed = entry.sealed().len();
-            tail.push(entry, sealed);
+            let sealed_bytes = entry.sealed().len();
+            tail.push(entry, sealed_bytes);
         }
         tail
     }

@@ -4,7 +4,7 @@
 //! A failed write or fsync is never retried: after a failed fsync the state on disk is unknown, and the next one may succeed
 //! without having written anything. The log stops permanently, and every waiter gets the fault.
 //!
-//! A full disk is no failure. Before the writer takes anything from the queue it makes sure that it has the blocks that it
+//! A full disk is not a failure. Before the writer takes anything from the queue it makes sure that it has the blocks that it
 //! may need, if necessary in a smaller segment than usual. If there are none, the queue waits.
 
 use std::{
@@ -62,7 +62,7 @@ pub(super) struct Writer {
     pub(super) last_write_at: Duration,
     /// The bytes of the batch being built.
     pub(super) buffer: Vec<u8>,
-    /// The entries that belong into `buffer`.
+    /// The entries that belong in `buffer`.
     pub(super) entries: Vec<PlacedEntry>,
     /// The callbacks to run once the batch in `buffer` is durable.
     pub(super) callbacks: Vec<Callback>,
@@ -179,12 +179,12 @@ impl Writer {
             Some(spare) if spare.bytes() >= min_bytes => spare,
             _ => Spare::begin(disk, &self.directory, self.shared.options.segment_bytes.max(min_bytes))?,
         };
-        // Writers wait while it is filled, and for a roll little of it may be prepared.
+        // Writers wait while the spare is filled, and at a forced roll little of it may be filled yet.
         if must_roll || free_bytes(disk, &self.directory)? < spare.missing() {
             spare.shrink(min_bytes.max(MIN_SEGMENT_BYTES.min(self.shared.options.segment_bytes)))?;
         }
         let bytes = spare.bytes();
-        // Kept before it is filled: if that fails, the next try goes on with the blocks that it has.
+        // Stored before it is filled: if that fails, the next attempt reuses the blocks that it already has.
         self.spare.insert(spare).fill(bytes)
     }
 
@@ -219,7 +219,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Leaves space for the batch's header, which is known when the batch is whole.
+    /// Leaves space for the batch's header, which is known once the batch is complete.
     fn begin_batch(&mut self) {
         self.buffer.clear();
         // One huge entry must not keep its memory forever.
@@ -314,9 +314,9 @@ impl Writer {
     fn write_and_sync(&mut self, start: u64) -> Result<(), Fault> {
         let ActiveSegment { file, path, end, .. } = &mut self.current;
         file.write_all_at(&self.buffer, start).map_err(|error| Fault::io("cannot write to", path, &error))?;
-        let began = self.environment.clock.monotonic();
+        let started_at = self.environment.clock.monotonic();
         file.sync().map_err(|error| Fault::io("cannot sync", path, &error))?;
-        self.shared.syncs.note(self.environment.clock.monotonic().saturating_sub(began));
+        self.shared.syncs.note(self.environment.clock.monotonic().saturating_sub(started_at));
         *end = start + self.buffer.len() as u64;
         self.shared.statistics.count_batch(self.buffer.len() as u64);
         Ok(())

@@ -1,12 +1,12 @@
 //! Finds replicas whose state differs from the others'.
 //!
-//! Each replica notes the hash of its state at the same log indexes. The leader asks the voters for theirs, and writes the
-//! hash that a majority has into the log. A replica that noted another hash at that index has diverged.
+//! Each replica records the hash of its state at the same log indexes. The leader asks the voters for theirs, and writes the
+//! hash that a majority has into the log. A replica that recorded a different hash at that index has diverged.
 //!
 //! * The result goes through the log so that every replica learns it at the same index, before it serves anything
 //!   later. No call to a peer decides, so none can be missed, or forged to make a node rebuild its data.
 //! * The majority is one of *all* voters, not of those that respond: two of five that agree on a wrong state must not outvote
-//!   one. Without a majority nothing is written, and no replica is taken for the wrong one.
+//!   one. Without a majority nothing is written, and no replica is marked as diverged.
 //! * The hash covers all stored pairs, index entries included. It does not see a bit that flips in a record at rest, until
 //!   that record is written again; checksums find that when the record is read.
 
@@ -45,7 +45,7 @@ pub struct Diverged {
     pub agreed: u128,
 }
 
-/// The hashes that this replica has noted, and whether it has diverged.
+/// The hashes that this replica has recorded, and whether it has diverged.
 pub struct Checks {
     every: u64,
     hashes: Mutex<BTreeMap<u64, u128>>,
@@ -58,12 +58,12 @@ impl Checks {
         Self { every: every.max(1), hashes: Mutex::default(), diverged: watch::Sender::new(None) }
     }
 
-    /// The last index up to `applied` at which the hash is noted; `None` before the first.
+    /// The last index up to `applied` at which the hash is recorded; `None` before the first.
     pub fn last_due(&self, applied: u64) -> Option<u64> {
         Some(applied - applied % self.every).filter(|index| *index > 0)
     }
 
-    /// Whether the hash has to be noted at this index.
+    /// Whether the hash has to be recorded at this index.
     pub fn is_due(&self, index: u64) -> bool {
         index.is_multiple_of(self.every)
     }
@@ -72,7 +72,7 @@ impl Checks {
         self.hashes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the hash at an index.
+    /// Records the hash at an index.
     pub fn note(&self, index: u64, hash: u128) {
         let mut hashes = self.hashes();
         hashes.insert(index, hash);
@@ -81,7 +81,7 @@ impl Checks {
         }
     }
 
-    /// The hash that was noted at an index; `None` if that is not applied yet, or forgotten.
+    /// The hash that was recorded at an index; `None` if that is not applied yet, or forgotten.
     pub fn noted(&self, index: u64) -> Option<u128> {
         self.hashes().get(&index).copied()
     }
@@ -127,7 +127,7 @@ impl Checks {
 /// The result of comparing the voters' hashes at one index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// More than half of all have this hash.
+    /// A majority of all voters has this hash.
     Agreed(u128),
     /// Too few have responded.
     Open,

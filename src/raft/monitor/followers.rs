@@ -1,9 +1,9 @@
-//! What this node knows of the others: when each of them last followed it, how long responses take, and how far they may have
-//! applied the log.
+//! Tracks the other nodes: when each of them last acknowledged this node as leader, their round-trip times, and how far they may
+//! have applied the log.
 //!
-//! A node that accepts an append follows this leader at that moment, which is later than the moment at which the append was
-//! made. openraft notes the same moments, but by a clock that stops while the machine is suspended: a leader that was
-//! replaced in the meantime would believe that it is fresh when it wakes.
+//! A node that accepts an append follows this leader at that moment, which is later than the time at which the append was
+//! created. openraft records the same times, but by a clock that stops while the machine is suspended: a leader that was replaced
+//! in the meantime would believe that it is fresh when it wakes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +28,7 @@ pub struct Followers {
 
 #[derive(Default)]
 struct State {
-    /// The newest moment (monotonic) at which each is known to have followed.
+    /// The latest time (monotonic) at which each node is known to have followed this leader.
     last_followed_at: BTreeMap<NodeId, Duration>,
     round_trips: BTreeMap<NodeId, RoundTrip>,
     /// The nodes that have accepted no entries since an append to them failed.
@@ -46,7 +46,7 @@ struct RoundTrip {
 
 /// A node that has followed within this time will probably respond.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(1);
-/// Older measurements are ignored. Only leaders and candidates ask, so a node that was neither has none that is newer.
+/// Older measurements are ignored. Only leaders and candidates send requests, so other nodes have no recent samples.
 const MAX_SAMPLE_AGE: Duration = Duration::from_secs(10);
 
 impl Followers {
@@ -65,7 +65,7 @@ impl Followers {
         self.clock.monotonic()
     }
 
-    /// Notes a commit index, before an append with it leaves this node.
+    /// Records a commit index before the append that carries it is sent.
     pub(crate) fn announce(&self, committed: u64) {
         self.announced.fetch_max(committed, Ordering::SeqCst);
     }
@@ -97,16 +97,16 @@ impl Followers {
         self.state().failing.contains(&node)
     }
 
-    /// Records a round-trip sample: a node has just responded to a small request that was sent at `sent`.
-    pub fn answered(&self, node: NodeId, sent: Duration) {
+    /// Records a round-trip sample: a node has just responded to a small request that was sent at `sent_at`.
+    pub fn answered(&self, node: NodeId, sent_at: Duration) {
         let now = self.now();
-        let elapsed = now.saturating_sub(sent);
-        // One late response (a busy node, a lost packet) changes little; if all are late, the value follows.
+        let elapsed = now.saturating_sub(sent_at);
+        // One late response (a busy node, a lost packet) changes little; if all are late, the estimate rises.
         let next = |before: Option<Duration>| {
             before.map_or(elapsed, |before| elapsed.min(before + before / 8 + Duration::from_millis(1)))
         };
         let mut state = self.state();
-        let estimate = state.round_trips.get(&node).map(|distance| next(distance.estimate));
+        let estimate = state.round_trips.get(&node).map(|round_trip| next(round_trip.estimate));
         state.round_trips.insert(node, RoundTrip { estimate, sampled_at: now });
     }
 
@@ -134,7 +134,7 @@ impl Followers {
             };
             let mut others: Vec<&NodeId> = voters.iter().filter(|id| **id != local_node).filter(follows).collect();
             others.sort_by_key(|id| {
-                state.round_trips.get(id).and_then(|distance| distance.estimate).unwrap_or(Duration::MAX)
+                state.round_trips.get(id).and_then(|round_trip| round_trip.estimate).unwrap_or(Duration::MAX)
             });
             let needed = voters.len() / 2 + usize::from(!voters.contains(&local_node));
             nearest.extend(others.get(..needed)?.iter().copied());
@@ -158,12 +158,12 @@ impl Followers {
 /// The greatest, over all voter sets, of the time that the fastest majority of a set needs; `None` if a set has too few known
 /// times.
 fn slowest_quorum_time(voters: &[BTreeSet<NodeId>], time: impl Fn(&NodeId) -> Option<Duration>) -> Option<Duration> {
-    let of_quorum = |voters: &BTreeSet<NodeId>| {
+    let quorum_time = |voters: &BTreeSet<NodeId>| {
         let mut times: Vec<Duration> = voters.iter().filter_map(&time).collect();
         times.sort_unstable();
         times.get(voters.len() / 2).copied()
     };
-    voters.iter().map(of_quorum).try_fold(None, |farthest, time| Some(farthest.max(Some(time?)))).flatten()
+    voters.iter().map(quorum_time).try_fold(None, |farthest, time| Some(farthest.max(Some(time?)))).flatten()
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub struct Lead {
 /// Measures the age of this node's data from the pulses that the leader echoes.
 pub struct Freshness {
     clock: Arc<dyn Clock>,
-    /// A random number for this process. Pulses of an earlier process are ignored, since its clock had another beginning.
+    /// A random number for this process. Pulses of an earlier process are ignored, since its monotonic clock had another origin.
     process: u64,
     samples: Mutex<Samples>,
     /// Returns this node's [`Lead`] while it leads. Set once Raft runs.
@@ -53,7 +53,7 @@ struct Samples {
 const MAX_PENDING: usize = 64;
 
 impl Freshness {
-    /// Starts with an unknown age, and draws the number of this process.
+    /// Starts with an unknown age, and picks the random number of this process.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         // The low half of 128 random bits is random enough to tell one process from the next.
         let process = u64::try_from(clock.random() & u128::from(u64::MAX)).unwrap_or_default();

@@ -1,8 +1,8 @@
-//! Notices that this node's log has stopped moving, and replaces a leader of which that is true.
+//! Detects that this node's log has stopped making progress, and replaces a leader that is stalled in this way.
 //!
 //! Raft replaces only a leader that is silent. One whose disk hangs, or whose large packets are lost, still sends heartbeats. So the
 //! watchdog judges by results, whatever the cause: entries wait to be synced, committed or applied, and none is. A stage that is
-//! slow but advances is no stall, and neither is an entry that is still crossing a thin link.
+//! slow but advances is not stalled, and neither is an entry that is still crossing a slow link.
 //!
 //! A stalled leader cannot bring a successor up to date. It asks the follower with the most complete log to stand for election at
 //! once; the voters compare logs as always. Two rules keep leadership from going round in circles: the other voters must be a quorum
@@ -140,7 +140,7 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Sees nothing before [`Watchdog::run`].
+    /// Creates a watchdog, which observes nothing until [`Watchdog::run`] is called.
     pub fn new(consensus: Consensus, log: Log, progress: watch::Receiver<Progress>, peers: Arc<Peers>) -> Arc<Self> {
         Arc::new(Self { consensus, log, progress, peers, waits: Mutex::default() })
     }

@@ -1,4 +1,4 @@
-//! What openraft calls to reach another node.
+//! The network adapter through which openraft reaches other nodes.
 //!
 //! Every failure becomes `Unreachable` (openraft waits a moment, then tries again) or `Timeout`. What exactly went wrong
 //! makes no difference: the node may come back, so openraft has to try again.
@@ -71,7 +71,7 @@ impl<D> PeerNetwork<D> {
         Self { peers, executor: environment.executor.clone(), log: None, connections_created: 0, data: PhantomData }
     }
 
-    /// [Paces](super::pacing) appends by what happens in this node's log.
+    /// [Paces](super::pacing) appends according to the activity of this node's log.
     pub fn paced_by(self, log: Log) -> Self {
         Self { log: Some(log), ..self }
     }
@@ -146,7 +146,7 @@ pub(super) struct SentAppend {
     pub(super) last: Option<LogId>,
 }
 
-/// What is kept between appends to a node.
+/// The state kept between appends to a node.
 #[derive(Default)]
 pub(super) struct AppendState {
     /// The pulse of the last response, which the next append echoes.
@@ -171,7 +171,7 @@ impl AppendState {
         }
     }
 
-    /// Encodes an append; none is sent without passing here. Returns what its response will be matched with, too.
+    /// Encodes an append; every append passes through here. Also returns the record that its response is matched with.
     pub(super) fn request(&self, peers: &Peers, append: Append) -> (AppendRequest, SentAppend) {
         let call = peers.next_call();
         let created_at = peers.followers().now();
@@ -242,8 +242,7 @@ impl<D> PeerConnection<D> {
         self.timeout(action, limit).into()
     }
 
-    /// Handles an error status: notes why the node refused, and gives up the connection if a healthy one would not bring such
-    /// a status.
+    /// Handles an error status: logs why the node refused, and drops the connection if the status shows that it is unhealthy.
     pub(super) fn on_error_status(&mut self, lane: Lane, status: &Status) -> RPCError<TypeConfig> {
         self.peers.log_refusal(self.node, &self.member, status);
         self.peers.note_status(self.node, lane, status);
@@ -268,8 +267,8 @@ impl<D> PeerConnection<D> {
         decode: fn(&A) -> Result<T, DecodeError>,
     ) -> Result<T> {
         self.peers.note_answer(self.node, lane);
-        let opened = wire::answers(call, echoed_call).and_then(|()| decode(response));
-        opened.map_err(|error| {
+        let decoded = wire::answers(call, echoed_call).and_then(|()| decode(response));
+        decoded.map_err(|error| {
             self.discard_connection(lane);
             self.note_failed_append(lane);
             unreachable(format_args!("malformed response: {error}"))
@@ -289,7 +288,7 @@ impl<D> PeerConnection<D> {
         *lock(&self.append_state.paused_until) = pause.map(|pause| Instant::now() + pause);
     }
 
-    /// Decodes the response to an append, and notes what it says of the node.
+    /// Decodes the response to an append, and records what it reports about the node.
     pub(super) fn on_append_response(
         &mut self,
         sent: &SentAppend,
@@ -335,11 +334,11 @@ impl<D> PeerConnection<D> {
     {
         let client = self.client(Lane::Liveness).map_err(unreachable)?;
         let call = self.peers.next_call();
-        let sent = self.peers.followers().now();
+        let sent_at = self.peers.followers().now();
         let response = send(client, Frame { envelope, call });
         let response =
             self.await_response(Lane::Liveness, action, option.soft_ttl().max(MIN_RPC_TIMEOUT), response).await?;
-        self.peers.followers().answered(self.node, sent);
+        self.peers.followers().answered(self.node, sent_at);
         self.decode(Lane::Liveness, call, response.call, response.envelope.as_ref(), decode)
     }
 }

@@ -31,7 +31,7 @@ impl Attempts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An attempt begins. Returns whether it is the first since one succeeded.
+    /// Records the start of an attempt. Returns whether it is the first since one succeeded.
     pub(crate) fn begin(&self, node: NodeId) -> bool {
         let mut attempts = self.lock();
         let is_first = !attempts.contains_key(&node);
@@ -39,16 +39,16 @@ impl Attempts {
         is_first
     }
 
-    /// An attempt has failed. Returns whether to warn now.
+    /// Records a failed attempt. Returns whether to warn now.
     pub(crate) fn fail(&self, node: NodeId) -> bool {
         let mut attempts = self.lock();
         let Some(attempt) = attempts.get_mut(&node) else { return false };
-        let warns = !attempt.warned && attempt.since.elapsed() >= WARN_AFTER;
-        attempt.warned |= warns;
-        warns
+        let should_warn = !attempt.warned && attempt.since.elapsed() >= WARN_AFTER;
+        attempt.warned |= should_warn;
+        should_warn
     }
 
-    /// An attempt has succeeded, or no more are wanted.
+    /// Forgets a node's attempts, because one has succeeded or no more are needed.
     pub(crate) fn end(&self, node: NodeId) {
         self.lock().remove(&node);
     }

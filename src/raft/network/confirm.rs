@@ -1,7 +1,7 @@
 //! Leadership confirmation for ReadIndex: asks members whether they still follow this leader, in streams that stay open.
 //!
 //! Each linearizable read of a single caller waits for one such request. In a stream it costs no headers and no new tasks. Each
-//! runtime that asks has connections of its own, so that request and response pass no other thread.
+//! calling runtime has its own connections, so that request and response do not hop between threads.
 
 use std::{
     collections::BTreeMap,
@@ -52,7 +52,7 @@ struct MemberStream {
 }
 
 impl ConfirmStreams {
-    /// No streams yet.
+    /// Creates an empty pool.
     pub fn new(peers: Arc<Peers>) -> Arc<Self> {
         Arc::new(Self { peers, pool: Mutex::default() })
     }
@@ -62,10 +62,10 @@ impl ConfirmStreams {
         let peers = &self.peers;
         if let Some(mut stream) = self.take(node) {
             let request = FollowsRequest { term, leader: peers.identity().node(), call: peers.next_call() };
-            let sent = peers.followers().now();
+            let sent_at = peers.followers().now();
             // A stream that has ended says nothing about the member, which may have restarted.
             if let Some(follows) = tokio::time::timeout(timeout, stream.ask(request)).await.ok()? {
-                peers.followers().answered(node, sent);
+                peers.followers().answered(node, sent_at);
                 self.pool().idle.push(stream);
                 return Some(follows);
             }

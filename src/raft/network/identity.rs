@@ -10,7 +10,7 @@ use tonic::{Request, Status, service::Interceptor};
 
 use crate::types::NodeId;
 
-/// The cluster that the caller means, in hex.
+/// The cluster id that the caller expects, in hex.
 pub const CLUSTER: HeaderName = HeaderName::from_static("x-meshstore-cluster");
 /// The caller's node id.
 pub const FROM: HeaderName = HeaderName::from_static("x-meshstore-from");
@@ -19,9 +19,9 @@ pub const FROM_DIRECTORY: HeaderName = HeaderName::from_static("x-meshstore-from
 /// The number of the caller's process. It differs for two processes with copies of one data directory. Older binaries do not
 /// send it.
 pub const FROM_PROCESS: HeaderName = HeaderName::from_static("x-meshstore-from-process");
-/// The node id that the caller means.
+/// The node id that the caller expects of the receiver.
 pub const TO: HeaderName = HeaderName::from_static("x-meshstore-to");
-/// The data directory that the caller means, in hex.
+/// The data directory that the caller expects of the receiver, in hex.
 pub const TO_DIRECTORY: HeaderName = HeaderName::from_static("x-meshstore-to-directory");
 /// All headers that only peers may send begin with this.
 pub const PREFIX: &str = "x-meshstore-";
@@ -39,7 +39,7 @@ struct Inner {
 }
 
 impl Identity {
-    /// A node's identity, as its data directory has it.
+    /// A node's identity, as stored in its data directory.
     pub fn new(node: NodeId, directory: u128, cluster: Option<u128>) -> Self {
         Self(Arc::new(Inner { node, directory, cluster: watch::Sender::new(cluster), process: OnceLock::new() }))
     }
@@ -59,7 +59,7 @@ impl Identity {
         self.0.process.get().copied().unwrap_or_default()
     }
 
-    /// Makes the number of this process known to all clones. The first one stays.
+    /// Makes the number of this process known to all clones. Only the first call has an effect.
     pub fn run_as(&self, process: u64) {
         let _ = self.0.process.set(process);
     }
@@ -84,7 +84,7 @@ impl Identity {
         self.0.cluster.send_replace(Some(cluster));
     }
 
-    /// What this node says of itself to node `to`. `directory` is the data directory that it expects there, if it knows it.
+    /// The headers that identify this node to node `to`. `directory` is the data directory that it expects there, if it knows it.
     pub fn introduce(&self, to: NodeId, directory: Option<u128>) -> Introduction {
         let mut headers = vec![
             (FROM, HeaderValue::from(self.node())),
@@ -118,12 +118,12 @@ impl Interceptor for Introduction {
     }
 }
 
-/// An id as it is written everywhere: 32 hex digits.
+/// Formats an id in its canonical form: 32 hex digits.
 pub fn hex(id: u128) -> String {
     format!("{id:032x}")
 }
 
-/// The id that 32 hex digits stand for.
+/// Parses an id from 32 hex digits.
 pub fn from_hex(text: &str) -> Option<u128> {
     let is_hex = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_hex.then(|| u128::from_str_radix(text, 16).ok()).flatten()

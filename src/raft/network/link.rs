@@ -1,11 +1,12 @@
 //! Congestion control for bulk data between nodes: entries, snapshots and forwarded calls.
 //!
-//! TCP fills whatever queue there is before a bottleneck, and on a thin link that is seconds of data. Heartbeats and keep-alives
+//! TCP fills whatever queue there is before a bottleneck, and on a slow link that is seconds of data. Heartbeats and keep-alives
 //! would wait behind it, so followers would elect another leader, and connections would be closed. A [`Link`] hands the bodies of
 //! requests to HTTP/2 piece by piece, no faster than they arrive.
 //!
 //! It learns what has arrived by *probes*: small requests between the pieces, which every release serves without its disk. Their
-//! responses size the [window](super::window), and show that a large request makes progress. So no timeout must assume a rate.
+//! responses size the [window](super::window), and show that a large request makes progress. So no timeout has to assume a
+//! transfer rate.
 
 use std::{
     io,
@@ -37,7 +38,7 @@ use crate::types::{Member, NodeId};
 const PROBE_PATH: &str = "/meshstore.v1.Peer/Identify";
 /// A gRPC message without fields.
 const PROBE_MESSAGE: &[u8] = &[0; 5];
-/// After this time, the data before a probe is taken for lost. Keep-alives close a dead connection sooner.
+/// After this time, the data before a probe is considered lost. Keep-alives close a dead connection sooner.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Data up to this size may exceed the window by as much again, so that a small call need not wait for the end of a large one.
 const SMALL_BYTES: usize = 1 << 10;

@@ -1,11 +1,11 @@
-//! Which address, and which process, is a member.
+//! Tracks the current address of each member, and which process is that member.
 //!
 //! A data directory can be copied, and then two processes claim to be the same node. Nothing on disk could tell them apart,
 //! since it would be copied, too. So the member's recorded address decides: the node is the process that responds there. Each
 //! process has a random number, which it sends with every call. When a process calls for the first time, the member's address
 //! is asked for the number of the process there; a caller with another number is refused.
 //!
-//! If nobody responds there the caller is let in: it may be starting, or only some members may reach it. That is safe, since a
+//! If nobody responds there the caller is admitted: it may be starting, or only some members may reach it. That is safe, since a
 //! candidate is judged by its log, and a leader was elected.
 //!
 //! Some members have moved to an address that is not in the log yet ([`Moved`]). Connections use the new one.
@@ -31,15 +31,15 @@ use crate::{
 
 /// How long the process at an address may take to identify itself.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
-/// If nobody responded at a node's address, the calling process is let in for this long before the address is asked again.
+/// If nobody responded at a node's address, the calling process is admitted for this long before the address is probed again.
 const UNVERIFIED_TTL: Duration = Duration::from_secs(10);
 
 /// A member whose address is not the one in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moved {
-    /// The peer address in the log. Once the log has another one, that counts, and not `to`.
+    /// The peer address in the log. Once the log has another one, that takes precedence over `to`.
     pub from: String,
-    /// Where the member is reached.
+    /// The member's current addresses.
     pub to: Member,
 }
 
@@ -48,7 +48,7 @@ pub struct Moved {
 pub(super) struct AddressBook {
     moved: Mutex<BTreeMap<NodeId, Moved>>,
     known: Mutex<BTreeMap<NodeId, KnownProcess>>,
-    /// One lock for each node, held while its address is asked for its process.
+    /// One lock for each node, held while its address is probed.
     probe_locks: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<()>>>>,
 }
 
@@ -83,15 +83,15 @@ impl Peers {
         lock(&self.address_book.moved).extend(moved);
     }
 
-    /// From now on the address in the log counts for a member.
+    /// Reverts to the address in the log for a member.
     pub fn forget_moved(&self, node: NodeId) {
         lock(&self.address_book.moved).remove(&node);
     }
 
     /// The members whose addresses differ from those in the log, with their current addresses.
     pub fn moved_members(&self, logged: &Members) -> BTreeMap<NodeId, Member> {
-        let now = logged.all.iter().map(|(id, member)| (*id, self.address_book.resolve(*id, member)));
-        now.filter(|(id, now)| logged.all.get(id) != Some(now)).collect()
+        let current = logged.all.iter().map(|(id, member)| (*id, self.address_book.resolve(*id, member)));
+        current.filter(|(id, current)| logged.all.get(id) != Some(current)).collect()
     }
 
     /// Whether a calling process is known to be the member that it claims to be. True for callers that are not members, since
@@ -108,12 +108,12 @@ impl Peers {
 
     /// Finds out whether a calling process is the member that it claims to be.
     ///
-    /// Errors: another process is. The text says what to do.
+    /// Errors: another process is that member. The message says what to do.
     pub async fn find_process(self: &Arc<Self>, node: NodeId, directory: u128, process: u64) -> Result<(), String> {
         let peers = Arc::clone(self);
         // In a task of its own, which goes on if the caller gives up. Otherwise a caller that gives up early would never get
         // a response.
-        let found = tokio::spawn(async move {
+        let probe = tokio::spawn(async move {
             let probe_lock = Arc::clone(lock(&peers.address_book.probe_locks).entry(node).or_default());
             let _guard = probe_lock.lock().await;
             if peers.is_process_of(node, directory, process) {
@@ -122,7 +122,7 @@ impl Peers {
             peers.probe_process(node, directory, process).await
         });
         // The task fails only when the runtime ends.
-        found.await.unwrap_or(Ok(()))
+        probe.await.unwrap_or(Ok(()))
     }
 
     async fn probe_process(&self, node: NodeId, directory: u128, process: u64) -> Result<(), String> {

@@ -3,7 +3,7 @@
 //! For each entry openraft sends each follower two appends: one with the entry, and one that says that it is committed. In a
 //! *burst* two things wait, for a few milliseconds at most:
 //!
-//! * News of a commit waits for the next entry, and travels with it.
+//! * A new commit index waits for the next entry, and travels with it.
 //! * Entries wait for more if the follower's last response came after its entries were committed. A quorum is quicker without
 //!   that follower, and it syncs once for all of them. Once one of its responses is needed, it gets each entry at once again.
 //!

@@ -41,7 +41,7 @@ use crate::{
 #[doc(hidden)] // Released name.
 pub use self::status_text as said;
 
-/// A connection is replaced when so many calls in a row have failed on it, over at least this time.
+/// A connection is replaced when this many calls in a row have failed on it, over at least this time.
 const MAX_FAILED_CALLS: u32 = 3;
 const MAX_FAILING_TIME: Duration = Duration::from_secs(5);
 
@@ -93,7 +93,7 @@ pub struct Peers {
 struct Connection {
     /// The address that it was opened to.
     address: String,
-    /// That of this node's certificates then.
+    /// The generation of this node's certificates when it was opened.
     generation: Option<u64>,
     /// A connection with newer certificates. It takes over only once it works, and calls in flight end on the old one.
     successor: Option<oneshot::Receiver<Channel>>,
@@ -101,7 +101,7 @@ struct Connection {
     failures: Option<Failures>,
 }
 
-/// The calls that have failed on a connection since it last brought a response.
+/// The calls that have failed on a connection since its last response.
 struct Failures {
     count: u32,
     since: Instant,
@@ -124,7 +124,7 @@ impl Drop for InstallGuard {
 }
 
 impl Peers {
-    /// No connections yet.
+    /// Creates an empty pool.
     pub fn new(net: Arc<dyn Net>, identity: Identity, freshness: Arc<Freshness>, space: Arc<Space>) -> Arc<Self> {
         let followers = Arc::new(Followers::new(Arc::clone(freshness.clock())));
         Arc::new(Self {
@@ -180,7 +180,7 @@ impl Peers {
         members
             .all
             .get(&node)
-            .filter(|now| now.directory == before.directory && now.peer_address != before.peer_address)
+            .filter(|current| current.directory == before.directory && current.peer_address != before.peer_address)
             .cloned()
     }
 

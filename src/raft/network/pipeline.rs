@@ -3,7 +3,7 @@
 //! With one at a time, a batch of entries would wait until the previous batch is on the follower's disk. Responses come in the
 //! order of the requests, and repeat the number of the call.
 //!
-//! An append is split if it is larger than what the link carries in a round trip. So on a thin link entries are committed steadily,
+//! An append is split if it is larger than what the link carries in a round trip. So on a slow link entries are committed steadily,
 //! and little is sent again after a failure.
 
 use std::{

@@ -58,10 +58,10 @@ impl Peers {
         let members = self.members();
         let mut client = self.client(node, members.all.get(&node)?, Lane::Liveness).ok()?;
         let request = FollowsRequest { term, leader: self.identity().node(), call: self.next_call() };
-        let sent = self.followers().now();
+        let sent_at = self.followers().now();
         // An error status keeps the connection: this leader's heartbeats use the same lane, and discard it if it is broken.
         let response = tokio::time::timeout(timeout, client.follows(request)).await.ok()?.ok()?;
-        self.followers().answered(node, sent);
+        self.followers().answered(node, sent_at);
         let follows = wire::open_follows(&request, response.get_ref());
         if follows.is_err() {
             self.discard_connection(node, Lane::Liveness);
@@ -83,7 +83,7 @@ impl Peers {
         matches!(wire::open_transferred(&response.get_ref().envelope), Ok(Ok(())))
     }
 
-    /// ReadIndex: asks the leader for an index that covers all that any node had applied before this call.
+    /// ReadIndex: asks the leader for an index that covers every entry that any node had applied before this call.
     ///
     /// Errors: `Unavailable`, if it does not respond in time or is not the leader.
     pub async fn read_index(&self, leader: NodeId, member: &Member, timeout: Duration) -> Result<u64> {

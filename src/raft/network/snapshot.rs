@@ -53,25 +53,25 @@ pub trait SnapshotReader: Send {
 const READ_AHEAD_CHUNKS: usize = 4;
 /// How often a reader that waits for its receiver checks whether it may keep its files. The store sends no signal for that.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum bytes in a message to a peer. Progress is seen by the message, so one must cross a thin link within [`STALL_TIMEOUT`].
+/// Maximum bytes in a message to a peer. Progress is measured per message, so one must cross a slow link within [`STALL_TIMEOUT`].
 const MESSAGE_BYTES: usize = 128 << 10;
 /// A receiver that takes nothing for this long times out.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// After the last byte the receiver verifies, syncs and installs the snapshot. For this it has the time of one
-/// chunk, and as long as the snapshot takes at this speed, in bytes per millisecond: that of small, compressed records on a
-/// busy disk. (A machine that is gone is noticed much sooner, by the connection's keep-alive.)
+/// After the last byte the receiver verifies, syncs and installs the snapshot. For this it gets the timeout of one chunk, plus
+/// the time that the snapshot takes at this speed, in bytes per millisecond: the speed for small, compressed records on a busy
+/// disk. (A machine that is gone is noticed much sooner, by the connection's keep-alive.)
 const INSTALL_BYTES_PER_MS: u64 = 1 << 10;
 
-/// A snapshot on its way.
+/// A snapshot that is being sent.
 pub(super) struct Outgoing {
     pub(super) vote: Vote,
     pub(super) transfer: u64,
     pub(super) meta: SnapshotMeta,
-    /// The error if there is no progress for the time that it names.
+    /// The stall timeout, as the error to return when it is exceeded.
     pub(super) timeout: Timeout<TypeConfig>,
 }
 
-/// How far a stream has come.
+/// The progress of a stream.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
     bytes: u64,
@@ -154,10 +154,10 @@ async fn await_outcome(
 }
 
 /// How long there may be no progress.
-fn stall_limit(chunk: Duration, progress: Progress) -> Duration {
+fn stall_limit(chunk_timeout: Duration, progress: Progress) -> Duration {
     match progress.ended {
-        false => chunk,
-        true => chunk + Duration::from_millis(progress.bytes / INSTALL_BYTES_PER_MS),
+        false => chunk_timeout,
+        true => chunk_timeout + Duration::from_millis(progress.bytes / INSTALL_BYTES_PER_MS),
     }
 }
 
@@ -281,9 +281,9 @@ struct ReadAhead {
 impl Worker for ReadAhead {
     fn step(&mut self) -> Result<Step, Fault> {
         let piece = self.pending.take().unwrap_or_else(|| self.reader.next_chunk());
-        let last = !matches!(piece, Ok(Some(_)));
+        let is_last = !matches!(piece, Ok(Some(_)));
         match self.sender.try_send(piece) {
-            Ok(()) if last => Ok(Step::Done),
+            Ok(()) if is_last => Ok(Step::Done),
             Ok(()) => Ok(Step::Again),
             Err(mpsc::error::TrySendError::Full(piece)) => {
                 if let Err(fault) = self.reader.check_space() {

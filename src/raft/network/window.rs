@@ -1,4 +1,4 @@
-//! The congestion window of a [link](super::link): how many bytes may be on their way.
+//! The congestion window of a [link](super::link): how many bytes may be in flight.
 //!
 //! The window is what the link has been seen to carry in its base round-trip time plus [`QUEUE_DELAY`]. That keeps the link busy, and
 //! the queue before its bottleneck short.
@@ -25,7 +25,8 @@ const PROBES_PER_WINDOW: usize = 4;
 /// All times are counted from an epoch that the links of a node share.
 pub(super) struct Window {
     bytes: usize,
-    /// Positions in the data of the link: how much was sent, how much of it before the last probe, and how much is no longer on its way.
+    /// Positions in the data of the link: how much was sent, how much of it before the last probe, and how much is no longer in
+    /// flight.
     sent: u64,
     probed: u64,
     settled: u64,
@@ -38,7 +39,7 @@ pub(super) struct Window {
 /// A request that follows some data. Its response says that the data has arrived.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
-    /// The data that was on its way when the probe was sent.
+    /// The data that was in flight when the probe was sent.
     from: u64,
     to: u64,
     /// Since when the link has had this data to carry.
@@ -93,7 +94,7 @@ impl Window {
         usize::try_from(without_queue * 3 / 4).unwrap_or(self.bytes).max(self.bytes / 4).max(MIN_BYTES)
     }
 
-    /// The bytes that are on their way.
+    /// The bytes that are in flight.
     pub(super) fn in_flight(&self) -> usize {
         between(self.settled, self.sent)
     }
@@ -134,13 +135,13 @@ impl Window {
         self.settle(now, probe);
     }
 
-    /// Notes that the data before a probe is no longer on its way: it has arrived, or was lost with its connection.
+    /// Notes that the data before a probe is no longer in flight: it has arrived, or was lost with its connection.
     pub(super) fn settle(&mut self, now: Duration, probe: Probe) {
         self.settled = self.settled.max(probe.to);
         self.settled_at = now;
     }
 
-    /// The round-trip time of a link that is just busy.
+    /// The round-trip time of a link that is just saturated.
     fn target(&self) -> Duration {
         self.base.get() + QUEUE_DELAY
     }

@@ -22,7 +22,7 @@ use crate::{
     wire::{self, Append, Appended},
 };
 
-/// What the response to an append needs of the request.
+/// The fields of an append request that its response needs.
 pub(super) struct AppendMeta {
     echo: Option<Pulse>,
     lead: Option<Lead>,
@@ -93,8 +93,8 @@ impl<C: Consensus> PeerParts<C> {
             let message = message?;
             let Some(caller) = caller else { return Ok(message) };
             check_member(&*standing, caller)?;
-            let other = || Status::unavailable("it must be checked again which process is the caller's node");
-            standing.is_process_of(caller, process).then_some(message).ok_or_else(other)
+            let unverified = || Status::unavailable("it must be checked again which process is the caller's node");
+            standing.is_process_of(caller, process).then_some(message).ok_or_else(unverified)
         };
         request.into_inner().take_until(end.boxed()).map(admit).boxed()
     }
@@ -109,8 +109,8 @@ impl<C: Consensus> PeerParts<C> {
         let appends = self.checked_messages(requests).scan(
             (meta_sender, Arc::clone(self)),
             move |(meta_sender, parts), request| {
-                let opened = request.and_then(|request| parts.decode_append(request));
-                let (append, meta) = match opened {
+                let decoded = request.and_then(|request| parts.decode_append(request));
+                let (append, meta) = match decoded {
                     Ok((append, meta)) => (Some(append), Ok(meta)),
                     Err(status) => (None, Err(status)),
                 };

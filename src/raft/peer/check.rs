@@ -1,4 +1,4 @@
-//! The gate of the peer listener: checks the caller's identity, and whether the caller means this node.
+//! The gate of the peer listener: checks the caller's identity, and whether the call is meant for this node.
 //!
 //! It is in front of all services of that listener. So no handler is reached by an outsider, by a node that dialled a wrong
 //! address, or by one whose data directory is not the one that the cluster knows. There are exceptions for nodes that belong
@@ -50,7 +50,7 @@ const CALLS_OPEN_TO_ANY_PROCESS: [&str; 5] = [
     "/meshstore.v1.Peer/StateHash",
 ];
 
-/// Puts the gate before a service. For the whole peer listener: `Server::builder().layer(..)`.
+/// Puts the gate in front of a service. For the whole peer listener: `Server::builder().layer(..)`.
 #[derive(Clone)]
 pub struct IdentityLayer {
     identity: Identity,
@@ -93,17 +93,17 @@ impl IdentityLayer {
         let own_node = self.identity.node();
         let own_directory = self.identity.directory();
         let own_cluster = self.identity.cluster();
-        let right_directory = match claim.to_directory {
+        let directory_matches = match claim.to_directory {
             Some(directory) => directory == own_directory,
             None => false,
         };
         // The handler of `Adopt` checks the cluster, which is in the request. A node that joins takes the cluster that it
         // finds.
-        let right_cluster = any_cluster || (own_cluster.is_some() && claim.cluster == own_cluster);
-        if claim.to == own_node && right_directory && right_cluster {
+        let cluster_matches = any_cluster || (own_cluster.is_some() && claim.cluster == own_cluster);
+        if claim.to == own_node && directory_matches && cluster_matches {
             return Ok(());
         }
-        if claim.to == own_node && right_directory && own_cluster.is_none() {
+        if claim.to == own_node && directory_matches && own_cluster.is_none() {
             // A node that joins learns that it is a member a moment later than the others. That is not a mistake in the
             // configuration.
             return Err(Status::unavailable(format!("this is node {}, which has not joined a cluster yet", own_node)));

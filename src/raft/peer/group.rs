@@ -1,4 +1,4 @@
-//! Hands the messages of other nodes to openraft, and guards against what it does wrong with some of them.
+//! Passes the messages of other nodes to openraft, and works around its mishandling of some of them.
 
 use futures_util::{
     StreamExt, TryStreamExt,
@@ -17,7 +17,7 @@ use crate::{
     wire::{Append, Appended, Installed, Snapshot, SnapshotMeta, Transfer, Transferred, VoteRequest, VoteResponse},
 };
 
-/// openraft, and where its snapshots are received.
+/// A running openraft instance, and the receiver of its snapshots.
 pub struct Group<SM: RaftStateMachine<TypeConfig>, R> {
     raft: Raft<TypeConfig, SM>,
     receiver: R,
@@ -25,7 +25,7 @@ pub struct Group<SM: RaftStateMachine<TypeConfig>, R> {
 }
 
 impl<SM: RaftStateMachine<TypeConfig>, R> Group<SM, R> {
-    /// Around a running Raft. Votes are refused as `hold` says.
+    /// Wraps a running Raft. `hold` decides which vote requests are refused.
     pub fn new(raft: Raft<TypeConfig, SM>, receiver: R, hold: VoteHold) -> Self {
         Self { raft, receiver, hold }
     }
@@ -132,7 +132,7 @@ where
 
 /// Removes a commit index of a later term than the append's own. A leader of release 0.1.2 or older sends one if it is elected again
 /// while the stream of its earlier term makes an append. The entries that this node has from the earlier term may have been
-/// replaced since, and must not be taken for committed.
+/// replaced since, and must not be treated as committed.
 fn without_later_commit(append: Append) -> Append {
     let term = StoredVote::from(append.vote).term;
     let leader_commit = append.leader_commit.filter(|committed| position_of(*committed).term <= term);

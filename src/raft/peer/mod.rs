@@ -53,7 +53,7 @@ pub use self::{
     NodeInfo as Standing, ProposalSink as Scribe, SnapshotProvider as SnapshotStock, SnapshotResult as Stocked,
 };
 
-/// Snapshots that may be sent at once to peers that ask.
+/// How many snapshots may be sent concurrently to peers that fetch one.
 const MAX_CONCURRENT_FETCHES: usize = 2;
 
 /// Where a node listens.
@@ -89,7 +89,7 @@ pub trait Consensus: Send + Sync + 'static {
     fn transfer(&self, request: Transfer) -> impl Future<Output = Result<Transferred, Fatal<TypeConfig>>> + Send;
     /// Where a snapshot is received.
     fn receiver(&self) -> &Self::Receiver;
-    /// Installs a snapshot that was received wholly.
+    /// Installs a snapshot that was received completely.
     fn install(
         &self,
         vote: Vote,
@@ -111,7 +111,7 @@ pub struct PeerService<C> {
     fetch_permits: Arc<Semaphore>,
 }
 
-/// What a [`PeerService`] is made of.
+/// The dependencies of a [`PeerService`].
 pub struct PeerParts<C> {
     /// This node's identity.
     pub identity: Identity,

@@ -1,4 +1,4 @@
-//! What the peer service needs of the node around it.
+//! The traits through which the peer service accesses its node.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::{
 pub trait NodeInfo: Send + Sync + 'static {
     /// Whether its log, its vote and its state are all empty, as in a new directory.
     fn is_empty(&self) -> bool;
-    /// The data directory of each member, as the newest membership here has it.
+    /// The data directory of each member, according to the newest local membership.
     fn members(&self) -> BTreeMap<NodeId, u128>;
     /// Index of the last entry in its log.
     fn last_log_index(&self) -> u64 {
@@ -62,7 +62,7 @@ pub trait NodeInfo: Send + Sync + 'static {
     }
     /// Finds out whether a calling process is the member that it claims to be.
     ///
-    /// Errors: another process is. The text says what to do.
+    /// Errors: another process is that member. The message says what to do.
     fn find_process(&self, _caller: Caller, _process: Process) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(std::future::ready(Ok(())))
     }
@@ -86,7 +86,7 @@ pub trait Adopt: Send + Sync + 'static {
 pub struct Newcomer {
     /// Its id.
     pub node: NodeId,
-    /// Its data directory, and where it is reached.
+    /// Its data directory and addresses.
     pub member: Member,
     /// Whether it is to stay a learner.
     pub learner: bool,
@@ -101,7 +101,7 @@ pub enum Joined {
     Cluster(u128),
     /// Only the leader can decide. This is its peer address.
     AskAt(String),
-    /// The node is a copy: at this address runs another process with its data directory, which is the member.
+    /// The node is a copy: the real member is another process with the same data directory, which runs at this address.
     IsCopyOf(String),
 }
 
@@ -109,7 +109,7 @@ pub enum Joined {
 pub trait Admission: Send + Sync + 'static {
     /// Makes a node a member, or notes a member's new address. May be repeated.
     ///
-    /// Errors: they are returned to the node, which asks again if they are retryable.
+    /// Errors: they are returned to the node, which retries if they are retryable.
     fn join(&self, newcomer: Newcomer) -> BoxFuture<'_, Result<Joined, Error>>;
 }
 
@@ -123,7 +123,7 @@ pub trait ProposalSink: Send + Sync + 'static {
 
 /// Where the leader's read index comes from.
 pub trait ReadIndexSource: Send + Sync + 'static {
-    /// An index that covers all that any node had applied before this call.
+    /// An index that covers every entry that any node had applied before this call.
     ///
     /// Errors: `Unavailable` if this node does not lead.
     fn read_index(&self) -> BoxFuture<'_, Result<u64, Error>>;

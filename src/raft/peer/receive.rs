@@ -43,7 +43,7 @@ pub trait SnapshotSink: Send + 'static {
     ///
     /// Errors: they cannot be written, or are damaged.
     fn push(&mut self, bytes: &[u8]) -> Result<(), Fault>;
-    /// Ends the snapshot: verifies that it is complete and what the head says, and makes it durable.
+    /// Ends the snapshot: verifies that it is complete and matches its head, and makes it durable.
     ///
     /// Errors: as `push`, and if something is missing.
     fn finish(self, head: &SnapshotHead) -> Result<Self::Data, Fault>;
@@ -58,7 +58,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Receives one snapshot. `permit` is released when the snapshot is complete, or when everything of it is removed.
 ///
-/// Errors: what to tell the sender. Nothing of the snapshot is left then.
+/// Errors: the status to return to the sender. Nothing of the snapshot is left then.
 pub(super) async fn receive<R: SnapshotReceiver>(
     request: Request<Streaming<SnapshotChunk>>,
     receiver: &R,

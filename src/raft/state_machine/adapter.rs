@@ -52,7 +52,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 let installed = executor::run_blocking(executor, "snapshot-install", install).await;
                 installed.map_err(|fault| self.report_fault(fault))
             }
-            // openraft offers a state machine that lost its state its own snapshot again. Ours starts from these very files.
+            // If a state machine has lost its state, openraft reinstalls its own snapshot. Ours already starts from those files.
             SnapshotData::Outgoing(_) if meta.last_log_id <= self.core().applied => Ok(()),
             SnapshotData::Outgoing(_) => Err(self.report_fault(Fault::bug("the state is behind its own files"))),
         }

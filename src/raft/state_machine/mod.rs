@@ -1,8 +1,8 @@
 //! The state machine behind openraft: committed entries are applied to the core, and snapshots are lists of files.
 //!
 //! [`Machine`] is the only place where replicated state changes. It owns the core's [`State`] behind a lock (the *apply
-//! lock*), which everybody else may hold for a moment only. After each entry, and before any response is sent, it publishes in
-//! [`Progress`] how far the state is. So a client that has its response finds the revision of its write readable.
+//! lock*), which everybody else may hold for a moment only. After each entry, and before any response is sent, it publishes its
+//! [`Progress`]. So a client that has its response finds the revision of its write readable.
 
 mod adapter;
 pub(crate) mod progress;
@@ -57,8 +57,8 @@ pub type Snapshot = RaftSnapshot<CommittedLeaderId, Membership, SnapshotData>;
 /// What openraft knows of a snapshot.
 pub type SnapshotMeta = RaftSnapshotMeta<CommittedLeaderId, Membership>;
 
-/// How often it is checked whether storage takes writes again.
-const BACKED_UP_CHECK: Duration = Duration::from_millis(2);
+/// How often to check whether storage accepts writes again.
+const BACKPRESSURE_POLL: Duration = Duration::from_millis(2);
 /// How long a task that waits for the apply lock may hold up the other tasks of its thread.
 const SHORT_WAIT: Duration = Duration::from_millis(10);
 
@@ -98,7 +98,7 @@ pub trait Observer: Send + Sync + 'static {
     }
 }
 
-/// The files of a snapshot, on their way out or in.
+/// The files of an outgoing or incoming snapshot.
 pub enum SnapshotData {
     /// This node's own, to be streamed to another node.
     Outgoing(meshstore_store::Snapshot),
@@ -190,7 +190,7 @@ impl Machine {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The store below.
+    /// The underlying store.
     pub fn store(&self) -> &Store {
         &self.inner.store
     }
@@ -210,7 +210,7 @@ impl Machine {
         &self.inner.checks
     }
 
-    /// A watch on how far the state is.
+    /// A watch on the progress of apply.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.inner.publisher.progress()
     }
@@ -284,12 +284,12 @@ impl Machine {
     /// Applies one entry, and returns the outcomes of its proposals.
     fn apply_entry(&self, entry: &LogEntry) -> Result<Applied, Fault> {
         let clock = &self.inner.environment.clock;
-        let began = clock.monotonic();
+        let started_at = clock.monotonic();
         let traced = StageStart::now();
         let index = entry.log_id().index;
         let _span = tracing::debug_span!("apply", entry = %position_of(entry.log_id())).entered();
         let applied = self.apply_to_core(entry)?;
-        self.inner.applies.note(clock.monotonic().saturating_sub(began));
+        self.inner.applies.note(clock.monotonic().saturating_sub(started_at));
         if let Some(started) = traced {
             self.inner.timeline.note(index..=index, started);
         }
@@ -372,7 +372,7 @@ impl Machine {
         let is_blocked = || self.inner.observer.as_ref().is_some_and(|observer| observer.holds_up_apply());
         // Polls, because a flush has many steps and nothing signals the end of the last one.
         while (self.inner.store.is_backed_up() || is_blocked()) && !self.core().stopped {
-            tokio::time::sleep(BACKED_UP_CHECK).await;
+            tokio::time::sleep(BACKPRESSURE_POLL).await;
         }
     }
 

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 
 use crate::monitor::divergence::Checks;
 
-/// How far the state is. Published after every entry.
+/// The progress of the state machine. Published after every entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The last entry applied.

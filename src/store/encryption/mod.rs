@@ -2,9 +2,9 @@
 //!
 //! An encrypted file begins with a *key header*: an envelope with the id of a master key, and the file's wrapped data key. Runs,
 //! bases and maps continue in [pages], below their own format. The log encrypts each entry, since it is written in pieces of any
-//! size, each of which must be durable. A file without that header is plain, so both kinds can lie side by side.
+//! size, each of which must be durable. A file without that header is plain, so both kinds can coexist.
 //!
-//! The header has a checksum that needs no key. So a key that is missing is never taken for damage, nor damage for a missing key.
+//! The header has a checksum that needs no key. So a missing key is never mistaken for damage, nor damage for a missing key.
 
 mod pages;
 
@@ -24,7 +24,7 @@ use crate::codec::{self, Kind};
 pub const KEY_HEADER_BYTES: usize = codec::HEADER_BYTES + size_of::<KeyId>() + WrappedKey::BYTES;
 /// The flag of an envelope whose payload is encrypted.
 pub const ENCRYPTED: u8 = 1;
-/// A key header is a file header of this version. So programs that know no encryption ask for a newer one, and repair nothing.
+/// A key header is a file header of this version. So releases without encryption ask for an upgrade, and repair nothing.
 const KEY_HEADER_VERSION: u8 = 2;
 
 /// The key of an encrypted file.
@@ -51,7 +51,7 @@ impl FileKey {
         Ok(Some(Self { master: wrapped.master, data }))
     }
 
-    /// The key of a file; `None` if it is plain. Errors: the keyring lacks its master key, which is no damage.
+    /// The key of a file; `None` if it is plain. Errors: the keyring lacks its master key, which does not count as damage.
     pub fn read(keyring: Option<&Keyring>, file: &dyn File, path: &Path) -> Result<Option<Self>, Fault> {
         let Some(wrapped) = read_header(file, path)? else { return Ok(None) };
         let data = require_key(keyring, wrapped.master, path)?.unwrap_key(&wrapped);
@@ -63,7 +63,7 @@ impl FileKey {
 fn read_header(file: &dyn File, path: &Path) -> Result<Option<WrappedKey>, Fault> {
     let mut header_bytes = [0; KEY_HEADER_BYTES];
     file.read_at(&mut header_bytes, 0).map_err(|error| Fault::io("reading", path, &error))?;
-    // A damaged key header is no valid beginning of a plain file either, so the reader of that format reports it.
+    // A damaged key header is not a valid beginning of a plain file either, so the reader of that format reports it.
     let header = codec::open(&header_bytes, Kind::FileHeader, KEY_HEADER_VERSION)
         .ok()
         .filter(|header| header.flags == ENCRYPTED);

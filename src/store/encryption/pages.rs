@@ -4,8 +4,8 @@
 //! key header | page 0 | tag | page 1 | tag | ... | last page, which may be shorter | tag
 //! ```
 //!
-//! The nonce of a page is its number, so a page cannot be moved. Missing pages at the end show in the format inside, which has a
-//! trailer or a length. Offsets and lengths are those of the plain content.
+//! The nonce of a page is its number, so a page cannot be moved. Missing pages at the end are detected by the inner format, which
+//! has a trailer or a length. Offsets and lengths are those of the plain content.
 
 use std::{
     io,
@@ -82,17 +82,17 @@ pub(super) struct PageWriter {
     file: Box<dyn File>,
     key: DataKey,
     /// `None` once the file is complete or a write has failed. So no page is ever encrypted twice.
-    end: Mutex<Option<OpenEnd>>,
+    end: Mutex<Option<Tail>>,
 }
 
 #[derive(Default)]
-struct OpenEnd {
+struct Tail {
     written_pages: u64,
     /// Plaintext after those pages.
     pending: Vec<u8>,
 }
 
-impl OpenEnd {
+impl Tail {
     fn offset(&self) -> u64 {
         self.written_pages * PAGE_BYTES as u64 + self.pending.len() as u64
     }
@@ -101,10 +101,10 @@ impl OpenEnd {
 impl PageWriter {
     /// For a file that has only its key header, with a new key.
     pub(super) fn new(file: Box<dyn File>, key: DataKey) -> Self {
-        Self { file, key, end: Mutex::new(Some(OpenEnd::default())) }
+        Self { file, key, end: Mutex::new(Some(Tail::default())) }
     }
 
-    fn end(&self) -> MutexGuard<'_, Option<OpenEnd>> {
+    fn end(&self) -> MutexGuard<'_, Option<Tail>> {
         self.end.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -136,7 +136,7 @@ impl File for PageWriter {
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.end().as_ref().map(OpenEnd::offset).ok_or_else(unsupported)
+        self.end().as_ref().map(Tail::offset).ok_or_else(unsupported)
     }
 
     fn read_at(&self, _: &mut [u8], _: u64) -> io::Result<usize> {

@@ -4,7 +4,7 @@
 //! base. Parts in which nothing has changed stay as they are.
 //!
 //! The runs are removed by the last commit, all together. Until then they also lie on top of parts that already hold their pairs.
-//! That changes no read, because for each key the newest run that has it says what the new part says. So a crash, or a compaction
+//! That changes no read, because for each key the newest run that has it agrees with the new part. So a crash, or a compaction
 //! that is abandoned, leaves a valid set of files, and the next compaction continues where this one stopped.
 //!
 //! A range that might not fit on the disk is first read once, to count its live bytes. If those do not fit either, it is skipped:
@@ -75,13 +75,13 @@ impl SpaceTracker {
     }
 }
 
-/// What a step has achieved.
+/// The outcome of a step.
 pub(super) enum Outcome {
     Unfinished,
-    /// Nothing: readers keep replaced files, and going on would use up the space that writes need.
+    /// No progress: readers still hold replaced files, and continuing would use up the space that writes need.
     WaitsForReaders,
     Finished,
-    /// It has ended, but has skipped a range when only so many bytes were free.
+    /// It has ended, but has skipped a range when only `free_bytes` were free.
     OutOfSpace {
         free_bytes: u64,
     },
@@ -93,7 +93,7 @@ pub(super) struct BaseCompaction {
     /// The checkpoint of the new parts.
     checkpoint: Arc<Checkpoint>,
     integrity_check: Box<dyn Audit>,
-    /// All runs as of its beginning, newest first.
+    /// All runs as of the start of the compaction, newest first.
     runs: Vec<Arc<StoredFile>>,
     part_bytes: u64,
     /// The ranges that are left, in key order. `stage` belongs to the first.
@@ -102,7 +102,7 @@ pub(super) struct BaseCompaction {
     /// The input of all ranges, and of those that are done, in bytes.
     total_bytes: u64,
     done_bytes: u64,
-    /// The least free space at which a range was skipped.
+    /// The lowest free space at which a range was skipped.
     skipped_at_free_bytes: Option<u64>,
 }
 
@@ -112,7 +112,7 @@ struct KeyRange {
     start: Bytes,
     end: Option<Bytes>,
     parts: Vec<Arc<StoredFile>>,
-    /// Whether these are all parts.
+    /// Whether `parts` holds all parts of the base.
     is_whole_base: bool,
 }
 
@@ -148,7 +148,7 @@ impl BaseCompaction {
         Ok(compaction)
     }
 
-    /// The ranges to rewrite; at least one. A part covers all keys up to the next part, and the first also for those before it.
+    /// The ranges to rewrite; at least one. A part covers all keys up to the next part, and the first part also those before it.
     fn plan(&self, shared: &Shared, set: &FileSet) -> Result<VecDeque<KeyRange>, Fault> {
         let rewrite = *shared.rewrite();
         let mut ranges = VecDeque::<KeyRange>::new();
@@ -297,9 +297,9 @@ impl BaseCompaction {
     /// How the work on a range begins.
     fn first_stage(&self, shared: &Shared, space: &SpaceTracker, range: &KeyRange, free_bytes: u64) -> Stage {
         let growth: u64 = range.parts.iter().map(|part| space.rewritten_bytes(part) - part.bytes).sum();
-        let at_most = self.input_bytes(range) + growth;
+        let max_bytes = self.input_bytes(range) + growth;
         let usable_bytes = free_bytes.saturating_sub(shared.options.floor_bytes);
-        if at_most <= usable_bytes {
+        if max_bytes <= usable_bytes {
             return self.copying(shared, range);
         }
         let inputs = || self.runs.iter().chain(&range.parts);
@@ -326,7 +326,7 @@ impl BaseCompaction {
         Merge::new(self.runs.iter().map(within).chain([shared.files.read_sequentially(range.parts.clone())]))
     }
 
-    /// Passes the live ones of the next pairs to `take`.
+    /// Reads the next pairs, and passes the live ones to `take`.
     fn next_pairs(
         &self,
         pairs: &mut Merge<Source>,
@@ -377,7 +377,7 @@ impl BaseCompaction {
         shared.publish_files();
         // The next range may need this space at once.
         shared.release_unused();
-        // The merger lets go of the old files at its next step.
+        // The merger releases the old files at its next step.
         shared.merger.raise();
         Ok(())
     }

@@ -45,7 +45,7 @@ impl Disposable {
         self.disposed.load(Ordering::Acquire)
     }
 
-    /// Takes back [`Disposable::dispose`].
+    /// Undoes [`Disposable::dispose`].
     pub fn keep(&self) {
         self.disposed.store(false, Ordering::Release);
     }

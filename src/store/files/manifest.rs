@@ -37,7 +37,7 @@ pub(crate) struct ManifestEntry {
     pub(crate) number: u64,
     /// Its length in bytes.
     pub(crate) bytes: u64,
-    /// Whether the index holds all pairs of the file, of every keyspace. This program keeps no such index: it writes false, and
+    /// Whether the index holds all pairs of the file, of every keyspace. This release keeps no such index: it writes false, and
     /// removes the index of a manifest that says true.
     pub(crate) indexed: bool,
 }

@@ -179,7 +179,7 @@ impl Files {
         runs.chain([set.parts.clone()]).map(|files| self.read_sequentially(files)).collect()
     }
 
-    /// Like [`Map::invalidate`], for damage in any of the files: the next start verifies all of them, whichever map it misses.
+    /// Like [`Map::invalidate`], for damage in any of the files: the next start verifies all of them, whichever map is missing.
     pub(crate) fn invalidate_maps(&self, fault: Fault) -> Fault {
         let mut reported = fault.clone();
         for file in self.set().newest_first() {

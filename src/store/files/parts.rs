@@ -100,7 +100,7 @@ impl PartWriter {
         Ok(())
     }
 
-    /// Bytes of all parts so far, about.
+    /// The approximate size of all parts so far, in bytes.
     pub(crate) fn written(&self) -> u64 {
         self.complete_bytes + self.open.as_ref().map_or(0, |open| open.writer.content_bytes())
     }

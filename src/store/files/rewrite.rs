@@ -5,7 +5,7 @@ use meshstore_api::error::Fault;
 
 use super::{FileSet, Files, StoredFile};
 
-/// Tells old files from new ones; see [`Store::rewrite`](crate::Store::rewrite).
+/// Distinguishes old files from new ones; see [`Store::rewrite`](crate::Store::rewrite).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rewrite {
     /// Files and indexes with lower numbers are old.
@@ -29,7 +29,7 @@ pub enum RewriteProgress {
 
 impl Rewrite {
     pub(crate) fn needs_base(&self, set: &FileSet) -> bool {
-        // New numbers are not enough: joined runs keep their tombstones until the base has taken them in.
+        // New numbers are not enough: merged runs keep their tombstones until they are compacted into the base.
         set.base_revision() < self.revision || set.newest_first().any(|file| self.is_old(file))
     }
 
@@ -42,7 +42,7 @@ impl Rewrite {
         set.revision() < self.revision || set.newest_first().any(|file| self.is_old(file))
     }
 
-    /// Judges by the names in the directory, so that nothing is overlooked that a reader keeps.
+    /// Determines the progress from the directory listing, so that files which a reader still holds are not overlooked.
     pub(crate) fn progress(&self, files: &Files) -> Result<RewriteProgress, Fault> {
         if self.needs_base(&files.set()) {
             return Ok(RewriteProgress::Compacting);

@@ -14,8 +14,8 @@ use crate::{
     integrity::{Auditor, ScopeAccount},
 };
 
-/// The base is compacted when runs or garbage have reached this fraction (1/4) of the live bytes. A smaller one would save space,
-/// and have each byte rewritten more often.
+/// The base is compacted when runs or garbage have reached this fraction (1/4) of the live bytes. A smaller fraction would save
+/// space, but increase write amplification.
 const CHANGED_DIVISOR: u64 = 4;
 /// Writes during a compaction may add this fraction (1/8) of the live bytes.
 pub(super) const BACKLOG_DIVISOR: u64 = 8;
@@ -60,7 +60,7 @@ impl Usage {
         (range_bytes + growth_bytes).min(self.live_bytes())
     }
 
-    /// Whether the base should be compacted to save space, however much of it is free.
+    /// Whether the base should be compacted to save space, regardless of how much disk space is free.
     pub(crate) fn is_wasteful(&self) -> bool {
         self.changed_bytes() > 0 && self.changed_bytes() >= self.live_bytes() / CHANGED_DIVISOR
     }

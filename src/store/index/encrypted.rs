@@ -1,9 +1,9 @@
 //! Encrypts the values of an index on disk, and replaces its keys by keyed hashes. The index serves only reads by key, so it can
 //! do without their order; but it cannot be [compared](super::pass) with the files.
 //!
-//! Both secrets are stored nowhere, and each start builds a new index. So a counter is a safe nonce however much is written, and no
-//! index is ever left under an old master key. The tag of a value covers its real key, so even if two hashes collided, no reader
-//! would get the value of another key.
+//! Neither secret is stored anywhere, and each start builds a new index. So a counter is a safe nonce however much is written,
+//! and no index is ever left under an old master key. The tag of a value covers its real key, so even if two hashes collided, no
+//! reader would get the value of another key.
 //!
 //! ```text
 //! key:   hash (16 bytes)

@@ -19,12 +19,12 @@ pub struct Page {
 }
 
 impl Page {
-    /// Takes as many of the found entries as fit on a page. `open` makes a pair of an entry, or `None` if it was removed
+    /// Takes as many of the found entries as fit on a page. `to_pair` makes a pair of an entry, or `None` if it was removed
     /// meanwhile.
     pub(crate) fn fill<T>(
         found: impl Iterator<Item = T>,
         limit: usize,
-        mut open: impl FnMut(T) -> Result<Option<(Bytes, Bytes)>, Fault>,
+        mut to_pair: impl FnMut(T) -> Result<Option<(Bytes, Bytes)>, Fault>,
     ) -> Result<Self, Fault> {
         let mut page = Self::default();
         let mut bytes = 0;
@@ -32,7 +32,7 @@ impl Page {
             if page.pairs.len() >= limit || bytes >= PAGE_BYTES {
                 return Ok(page);
             }
-            if let Some((key, value)) = open(pair)? {
+            if let Some((key, value)) = to_pair(pair)? {
                 bytes += key.len() + value.len();
                 page.pairs.push((key, value));
             }
@@ -76,7 +76,7 @@ pub trait Engine: Send + Sync + 'static {
     fn ran_out(&self) -> bool {
         false
     }
-    /// Whether the engine has found its files damaged or gone. This tells such a failure of `sync` from one of the disk.
+    /// Whether the engine has found its files damaged or gone. This distinguishes such a failure of `sync` from a disk failure.
     fn is_damaged(&self) -> bool {
         false
     }

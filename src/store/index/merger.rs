@@ -1,9 +1,9 @@
 //! The merger: keeps the index up to date with the data files, in small steps alongside readers.
 //!
-//! Readers get an index only after a [pass](super::pass) has compared it with the files. One that a start has found usually lacks
-//! the newest runs; what differs is written, and a second pass must then find no difference. An index is thrown away if it breaks,
-//! if a snapshot or a rewrite has replaced the files, if it is encrypted and a compaction has overtaken it, or if the disk has no space
-//! to spare. A new one is built when there is space for it.
+//! Readers get an index only after a [pass](super::pass) has compared it with the files. An index found at startup usually lacks
+//! the newest runs; the differences are written, and a second pass must then find no difference. An index is discarded if it
+//! breaks, if a snapshot or a rewrite has replaced the files, if it is encrypted and a compaction has overtaken it, or if the
+//! disk has no space to spare. A new one is built when there is space for it.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -34,15 +34,15 @@ const BUILD_RETRY: Duration = Duration::from_secs(5);
 /// How much larger an index may be than the pairs in it.
 const INDEX_GROWTH_FACTOR: u64 = 3;
 
-/// The worker that keeps the index.
+/// The worker that maintains the index.
 pub(crate) struct Merger {
     shared: Arc<Shared>,
     // Fields are dropped in this order: the index is closed before the worker counts as ended.
     current: Option<Current>,
-    /// Whether the index that the start may have found on disk was tried already.
+    /// Whether the index that was on disk at startup, if any, has been tried.
     has_tried_existing: bool,
-    /// Free space that an index must leave. It rises to what was free when the disk ran short of space, so that the next index does
-    /// not bring that about again.
+    /// Free space that an index must leave. It rises to what was free when the disk ran short of space, so that the next index
+    /// does not cause another shortage.
     floor_bytes: u64,
     _exit: WorkerExitGuard,
 }
@@ -59,7 +59,7 @@ struct Current {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// It was empty.
+    /// It is being built from scratch.
     Building,
     /// It was found on disk.
     Verifying,
@@ -86,14 +86,14 @@ impl Merger {
         self.shared.options.engine == EngineKind::Sled
     }
 
-    /// Whether the index can grow by so much without taking the space that a running node needs.
+    /// Whether the index can grow by `bytes` without taking the space that a running node needs.
     fn has_free_space(&self, bytes: u64) -> Result<bool, Fault> {
         let needed = bytes.saturating_add(self.floor_bytes).saturating_add(2 * ROOM_BYTES);
         Ok(!self.is_on_disk()
             || (self.shared.spare_bytes()? > bytes && self.shared.files.unreserved_bytes()? >= needed))
     }
 
-    /// Opens the index that the start has found, or else creates one. `None` if there is no space.
+    /// Opens the index that was on disk at startup, or else creates one. `None` if there is no space.
     fn open(&mut self, set: &FileSet) -> Result<Option<Current>, Fault> {
         let files = &self.shared.files;
         let current = |stage| {
@@ -118,7 +118,7 @@ impl Merger {
         }
     }
 
-    /// Takes the index from the readers, and has it removed.
+    /// Withdraws the index from readers, and marks it for removal.
     fn discard(&self, current: Current) {
         current.index.discard();
         self.shared.index_pending.store(true, Ordering::Release);
@@ -219,7 +219,7 @@ impl Current {
     fn finish(&mut self, shared: &Shared, pass: Pass) -> Result<(), Fault> {
         let Pass { files, revision, scanned, written, .. } = pass;
         if written > 0 {
-            // Nothing depends on that, but it saves the next start work, and the engine frees space then.
+            // Not needed for correctness, but it saves work at the next start, and lets the engine free space.
             self.index.sync()?;
         }
         match self.stage {
@@ -258,7 +258,7 @@ impl Current {
     }
 }
 
-/// Size of the pairs that belong into the index, before compression.
+/// Size of the pairs that belong in the index, before compression.
 fn resident_bytes(set: &FileSet) -> u64 {
     set.scopes().filter(|scope| is_resident(&scope.prefix)).map(|scope| scope.raw_bytes).sum()
 }

@@ -30,7 +30,7 @@ use crate::{EngineKind, files::disposable::Disposable, shared::Shared};
 /// The keyspaces that the index holds: messages, state, node state, routing, runtime configuration and topology.
 const RESIDENT_KEYSPACES: RangeInclusive<Keyspace> = keyspace::MESSAGES..=keyspace::TOPOLOGY;
 
-/// Whether a key belongs into the index.
+/// Whether a key belongs in the index.
 pub(crate) fn is_resident(key: &[u8]) -> bool {
     key.first().is_some_and(|keyspace| RESIDENT_KEYSPACES.contains(keyspace))
 }
@@ -127,12 +127,12 @@ impl Index {
         synced.unwrap_or(Ok(()))
     }
 
-    /// Has its directory removed when the last reader has let go of it.
+    /// Marks its directory for removal once the last reader has released the index.
     fn discard(&self) {
         self.directory.iter().for_each(Disposable::dispose);
     }
 
-    /// Syncs the index and closes its files. Errors: as of [`Index::sync`].
+    /// Syncs the index and closes its files. Errors: as for [`Index::sync`].
     fn close(mut self) -> Result<(), Fault> {
         // Finds damage that would make closing fail.
         self.sync()?;
@@ -151,7 +151,7 @@ impl Drop for Index {
             self.call(|engine| engine.sync());
         }
         let is_broken = self.is_broken();
-        // Closing a broken engine in order could wait for threads that have died.
+        // An orderly close of a broken engine could wait for threads that have died.
         if let Some(engine) = self.engine.take_if(|engine| is_broken || engine.ran_out() || engine.is_damaged()) {
             engine.abandon();
         }

@@ -30,7 +30,7 @@ use crate::{
 /// How soon to check again whether the log is durable far enough. It nearly always is: entries are applied after a quorum has
 /// synced them.
 const DURABLE_POLL: Duration = Duration::from_millis(5);
-/// How soon to check again whether the last reader has let go of what is to be freed.
+/// How soon to check again whether the last reader has released the tables that are to be freed.
 const RELEASE_POLL: Duration = Duration::from_millis(100);
 /// A run that took longer than this to write is logged.
 const SLOW_FLUSH: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ struct Flush {
     number: u64,
     writer: Writer,
     last_key: Option<Bytes>,
-    began: Duration,
+    started_at: Duration,
 }
 
 impl Flusher {
@@ -79,13 +79,13 @@ impl Flusher {
             number,
             writer: files.create(number, FileKind::Run, &frozen.checkpoint)?,
             last_key: None,
-            began: self.shared.environment.clock.monotonic(),
+            started_at: self.shared.environment.clock.monotonic(),
         });
         Ok(Step::Again)
     }
 
     fn finish(&mut self, flush: Flush) -> Result<(), Fault> {
-        let Flush { frozen, generation, number, writer, began, .. } = flush;
+        let Flush { frozen, generation, number, writer, started_at, .. } = flush;
         let files = &self.shared.files;
         let run = files.open_new(number, FileKind::Run, &frozen.checkpoint, writer.finish_with_map()?)?;
         let bytes = run.bytes;
@@ -94,7 +94,7 @@ impl Flusher {
             set.checkpoint = Some(Arc::new(frozen.checkpoint.clone()));
         })?;
         self.shared.publish_files();
-        let elapsed = self.shared.environment.clock.monotonic().saturating_sub(began);
+        let elapsed = self.shared.environment.clock.monotonic().saturating_sub(started_at);
         if elapsed > SLOW_FLUSH {
             tracing::warn!(bytes, took_ms = elapsed.as_millis(), position = %frozen.checkpoint.position, "slow flush");
         }
@@ -154,7 +154,7 @@ impl Worker for Flusher {
                 }
                 Ok(Step::WaitFor(DISK_FULL_RETRY))
             }
-            done => done,
+            result => result,
         }
     }
 }

@@ -8,8 +8,9 @@
 //! not newer than R.
 //!
 //! A superseded version is kept only for readers of older revisions. The memtable does not know which revisions can still be
-//! read; the store tells it up to which one superseded versions may go ([`Memtable::retire`]). So a key that is overwritten again
-//! and again takes little memory. It also costs the disk only one write for each flush, and not one for each overwrite.
+//! read; the store tells it up to which one superseded versions may be dropped ([`Memtable::retire`]). So a key that is
+//! overwritten again and again takes little memory. It also costs the disk only one write for each flush, and not one for each
+//! overwrite.
 //!
 //! A revision that is too large for memory is attached as a [spill]. Those of its keys that have a slot get their version there,
 //! too. So a version in a slot is never older than a spilled one that the same reader can see, and readers look at the slots first.
@@ -94,13 +95,13 @@ pub struct Memtable {
     dead_ranges: Mutex<DeadRanges>,
     /// Oldest first.
     spilled: RwLock<Vec<SpilledRevision>>,
-    /// Saves readers that lock, since most tables have no spill.
+    /// Lets readers skip the lock of `spilled`, since most tables have no spill.
     has_spills: AtomicBool,
 }
 
 impl Memtable {
-    /// The table that follows this one, which was frozen at `revision`. It knows the dead ranges that a base of `base_revision`
-    /// has not made needless.
+    /// The table that follows this one, which was frozen at `revision`. It inherits the dead ranges that a base of
+    /// `base_revision` has not made obsolete.
     pub(crate) fn successor(&self, revision: u64, base_revision: u64) -> Self {
         let dead_ranges = Mutex::new(self.dead_ranges().newer_than(base_revision));
         Self { begins_after: revision, highest: AtomicU64::new(revision), dead_ranges, ..Self::default() }
@@ -147,9 +148,9 @@ impl Memtable {
         self.highest.store(revision, Ordering::Release);
     }
 
-    /// Adds all pairs of a revision. They count as if they were in memory, so that the table is flushed as soon.
+    /// Adds all pairs of a revision. They count as if they were in memory, so that the table is flushed just as early.
     pub(crate) fn attach(&self, revision: u64, pairs: Arc<Spill>) -> Result<(), Fault> {
-        // First, so that no range with one of its keys is reported as dead after the loop has passed that key.
+        // Registered first, so that no range with one of its keys is reported as dead after the loop has passed that key.
         let spilled = SpilledRevision { revision, pairs: Arc::clone(&pairs) };
         self.spilled.write().unwrap_or_else(PoisonError::into_inner).push(spilled);
         self.has_spills.store(true, Ordering::Release);
@@ -242,11 +243,11 @@ impl Memtable {
     /// The revision up to which [`Memtable::retire`] must be called to bring superseded versions down to `bytes`; `None` if they
     /// take no more than that.
     pub fn to_retire(&self, bytes: usize) -> Option<u64> {
-        let mut left = self.superseded_bytes();
+        let mut remaining = self.superseded_bytes();
         let contents = self.read();
         let needed = contents.undo_log.iter().take_while(|version| {
-            let more = left > bytes;
-            left = left.saturating_sub(version.bytes());
+            let more = remaining > bytes;
+            remaining = remaining.saturating_sub(version.bytes());
             more
         });
         needed.last().map(|version| version.superseded_at)

@@ -141,7 +141,7 @@ impl SpillFile {
         Ok(stored.into())
     }
 
-    /// This is no damage to repair: the next start makes the file again.
+    /// The fault for a corrupt spill file. It needs no repair, since the next start recreates the file.
     fn altered(&self) -> Fault {
         let directory = self.space.directory.display();
         Fault::new(format!("a temporary file in {directory} does not hold what was written; check the disk"))

@@ -45,7 +45,8 @@ pub(super) struct Superseded {
     pub(super) superseded_at: u64,
     /// The position of the key's version before it.
     previous: usize,
-    /// The position of the key's last version in an earlier block, by which an old reader skips the many versions of a hot key.
+    /// The position of the key's last version in an earlier block, by which a reader of an old revision skips the many versions
+    /// of a hot key.
     skip: usize,
 }
 

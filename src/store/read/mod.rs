@@ -1,12 +1,12 @@
 //! Snapshot reads (MVCC): reads at one revision.
 //!
-//! A reader takes one set of [`Tables`], which nothing changes under it. It looks at the memtables, where it skips versions that are newer than
-//! its revision, and then at the files, which never change and are no newer than its revision. The first that has the key
-//! decides. Ranges are merged from all of them.
+//! A reader takes one set of [`Tables`], which is never modified. It looks at the memtables, where it skips versions that are
+//! newer than its revision, and then at the files, which never change and are no newer than its revision. The first that has the
+//! key decides. Ranges are merged from all of them.
 //!
 //! Filters tell which is the newest file that may have a key. If the [index](crate::index) holds that key's keyspace and has caught
-//! up with that file, a view asks it instead of the files, and keeps the value in the block cache. The writer never does: what it
-//! decides on every node depends on the files alone, and their blocks are quicker to read.
+//! up with that file, a view asks it instead of the files, and keeps the value in the block cache. The writer never does: its
+//! decisions on every node depend on the files alone, and their blocks are quicker to read.
 
 pub(crate) mod last_writes;
 pub(crate) mod open_views;

@@ -118,7 +118,8 @@ impl OpenViews {
         (tables.files.revision() <= revision).then(|| Arc::clone(tables))
     }
 
-    /// The revision before which the views are that read the pinned tables which `selects`; 0 if there are none.
+    /// An exclusive upper bound of the revisions of the views that read pinned tables which `selects` accepts; 0 if there are no
+    /// such tables.
     pub(crate) fn pinned_before(&self, selects: impl Fn(&Tables) -> bool) -> u64 {
         self.pinned.iter().rfind(|(_, tables)| selects(tables)).map_or(0, |(before, _)| *before)
     }
@@ -128,7 +129,7 @@ impl OpenViews {
         self.pinned.values().map(|tables| tables.memtable_bytes()).sum()
     }
 
-    /// Gives up the pinned tables that no open view needs.
+    /// Removes and returns the pinned tables that no open view needs.
     pub(crate) fn take_unused(&mut self) -> Vec<Arc<Tables>> {
         let open = &self.open;
         let is_unused =
@@ -136,7 +137,7 @@ impl OpenViews {
         self.pinned.extract_if(.., is_unused).map(|(_, tables)| tables).collect()
     }
 
-    /// Ends the views of the oldest pinned tables that `selects`, and gives those up. `None` if there are none.
+    /// Ends the views of the oldest pinned tables that `selects` accepts, and removes and returns those. `None` if there are none.
     pub(crate) fn end_oldest(&mut self, selects: impl Fn(&Tables) -> bool) -> Option<Arc<Tables>> {
         let (before, tables) = self.pinned.extract_if(.., |_, tables| selects(tables)).next()?;
         for (_, (_, token)) in self.open.extract_if(tables.files.revision()..before, |_, _| true) {

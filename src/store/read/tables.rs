@@ -1,4 +1,5 @@
-//! All that a reader looks at: memtables, files and the index. It is replaced as a whole, so a reader always has a consistent set.
+//! Everything that a reader uses: memtables, files and the index. It is replaced as a whole, so a reader always has a consistent
+//! set.
 
 use std::sync::Arc;
 
@@ -17,11 +18,11 @@ pub(crate) struct FrozenTable {
     pub(crate) checkpoint: Checkpoint,
 }
 
-/// An index that readers may ask.
+/// An index that readers may use.
 #[derive(Clone)]
 pub(crate) struct ReadyIndex {
     pub(crate) index: Arc<Index>,
-    /// It holds all that the files up to this revision do.
+    /// It has caught up with the files up to this revision.
     pub(crate) revision: u64,
 }
 

@@ -18,7 +18,7 @@ pub(super) struct Tombstones<'a> {
     reported_revision: u64,
     /// Whether the scan goes backwards.
     reverse: bool,
-    /// Tombstones since the last live key or the last look.
+    /// Tombstones since the last live key or the last lookup of a dead range.
     passed: usize,
     /// The boundary up to which the run is reported. `None` in the first stride after a live key, since short runs are not worth a
     /// report.

@@ -1,7 +1,7 @@
 //! Lets a snapshot replace the files of a store on a disk that has no space for both.
 //!
 //! A running store cannot give up its files. It leaves a mark, an empty file whose name has the log index of the snapshot, and the
-//! node restarts. The start decides whether the files may go.
+//! node restarts. At startup the node decides whether the files may be deleted.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use super::replace::temporary_path;
 
 const MARK_PREFIX: &str = "outdated-by-";
 
-/// The mark in the directory of a store that a snapshot did not fit alongside.
+/// The mark in a store's directory that says that a snapshot did not fit next to its files.
 pub struct Outdated {
     directory: PathBuf,
     /// The log index that the snapshot reaches.

@@ -100,7 +100,7 @@ impl Replacement {
 
     /// Ends a received base: syncs it and reads all of it back.
     ///
-    /// Errors: `Refused` if it is no complete, undamaged base of this cluster.
+    /// Errors: `Refused` if it is not a complete, undamaged base of this cluster.
     pub fn finish(self) -> Result<Prepared, ReceiveError> {
         let (checkpoint, parts) = self.unpacker.finish(&*self.auditor)?;
         Ok(Prepared::commit(self.directory, self.new, checkpoint, &parts)?)

@@ -1,9 +1,9 @@
 //! Crash recovery: opens a data directory.
 //!
 //! * A large store serves as soon as the maps of its files are loaded, and is [scrubbed](crate::files::scrub) in the background.
-//!   A small store, and one that misses the map of a file, is scrubbed first.
+//!   A small store, and one in which a file has no map, is scrubbed first.
 //! * Damage in the manifest, the base or a run is a fault that names file and offset, since these are the source of truth.
-//! * Files that no manifest names, such as work cut off by a crash, are removed.
+//! * Files that no manifest names, such as work interrupted by a crash, are removed.
 
 use std::{
     path::{Path, PathBuf},
@@ -31,12 +31,12 @@ use crate::{
     pace::Progress,
 };
 
-/// A store is small if it holds less than this fraction (1/4) of a memtable: verifying it takes less than replaying the log may.
+/// A store is small if it holds less than this fraction (1/4) of a memtable: verifying it is quicker than a log replay can be.
 const SMALL_STORE_DIVISOR: u64 = 4;
 /// How often the progress of a scrub is logged.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The files of a store after its start.
+/// The files of a store once it is open.
 pub(crate) struct OpenedFiles {
     pub(crate) files: Files,
     pub(crate) is_scrubbed: bool,
@@ -70,8 +70,8 @@ pub(crate) fn start(environment: &Environment, options: &Options, auditor: &dyn 
     let listed = list_files(disk, &options.directory, &manifest)?;
     remove_orphans(disk, &options.directory, &manifest, &listed)?;
     let saved: Vec<Option<Map>> = listed.iter().map(|file| Map::load(&**disk, &file.path)).collect();
-    let misses_a_map = listed.iter().zip(&saved).any(|(file, map)| map.is_none() && file.entry.bytes >= MAPPED_BYTES);
-    let scrub_first = misses_a_map || is_small(saved.iter().flatten().map(|map| map.raw_bytes).sum(), options);
+    let lacks_a_map = listed.iter().zip(&saved).any(|(file, map)| map.is_none() && file.entry.bytes >= MAPPED_BYTES);
+    let scrub_first = lacks_a_map || is_small(saved.iter().flatten().map(|map| map.raw_bytes).sum(), options);
     let maps = if scrub_first {
         scrub_and_map(environment, options, auditor, &listed, &saved)?
     } else {
@@ -84,10 +84,10 @@ pub(crate) fn start(environment: &Environment, options: &Options, auditor: &dyn 
     let cache = BlockCache::new(options.block_cache_bytes())?;
     let set = open_set(disk, &cache, listed, maps)?;
     let files = Files::new(disk.clone(), options.directory.clone(), &manifest, set, cache);
-    // If this start is cut off, the next one must not believe that the store was closed cleanly.
+    // If this process crashes, the next start must not assume that the store was closed cleanly.
     if manifest.clean {
         match files.commit(0, |_| {}) {
-            // If the mark stays, only what the next start logs about this stop may be wrong.
+            // A stale mark is harmless: at worst the next start logs the wrong kind of shutdown.
             Err(fault) if fault.is_full() => tracing::warn!(%fault, "starting on a full disk"),
             committed => committed?,
         }

@@ -16,7 +16,7 @@ use crate::{
 /// What a backup contains.
 #[derive(Clone, Debug)]
 pub struct Backup {
-    /// Id of the cluster that it was made of.
+    /// Id of the cluster that it was taken from.
     pub cluster: u128,
     /// The checkpoint whose state it holds.
     pub checkpoint: Checkpoint,
@@ -30,7 +30,7 @@ impl Backup {
     /// Reads a backup completely and verifies checksums, order, counts and the accounts of the core. Takes as long as reading the
     /// file.
     ///
-    /// Errors: the file is no backup, or damaged; the fault names file and offset.
+    /// Errors: the file is not a backup, or is damaged; the fault names file and offset.
     pub fn inspect(file: Box<dyn File>, path: &Path, auditor: &dyn Auditor) -> Result<Self, Fault> {
         let mut reader = Reader::of(file, path)?;
         let (checkpoint, pairs) = verify_base(&mut reader, auditor)?
@@ -41,7 +41,7 @@ impl Backup {
     /// Opens a backup to be read once. Returns its cluster, its checkpoint and its pairs. The pairs are verified only when the
     /// iterator has ended without an error.
     ///
-    /// Errors: the file is no backup, or its header is damaged.
+    /// Errors: the file is not a backup, or its header is damaged.
     pub fn open(
         file: Box<dyn File>,
         path: &Path,
@@ -59,8 +59,12 @@ impl Backup {
     /// Errors: the bytes are not the beginning of a backup.
     pub fn front(bytes: &[u8]) -> Result<Option<(u128, Checkpoint)>, codec::DecodeError> {
         let Some(length) = codec::sealed_len(bytes) else {
-            let foreign = bytes.len() >= codec::HEADER_BYTES;
-            return if foreign { Err(codec::DecodeError::Payload("no envelope begins here".into())) } else { Ok(None) };
+            let is_foreign = bytes.len() >= codec::HEADER_BYTES;
+            return if is_foreign {
+                Err(codec::DecodeError::Payload("no envelope begins here".into()))
+            } else {
+                Ok(None)
+            };
         };
         let Some(sealed) = bytes.get(..length) else { return Ok(None) };
         let header = format::decode_front(sealed)?;

@@ -84,8 +84,8 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Has it end with a [full disk](Fault::is_full) if the files that it keeps take the space that writes need. For a transfer
-    /// that is tried again anyway.
+    /// Makes the reader fail with a [full disk](Fault::is_full) if the files that it pins take up space that writes need. For a
+    /// transfer that is retried anyway.
     #[must_use]
     pub fn yielding(self) -> Self {
         Self { is_yielding: true, ..self }
@@ -132,7 +132,7 @@ impl Iterator for SnapshotReader {
         {
             self.encoder = None;
             self.buffer = Vec::new();
-            // Otherwise the node might lead and meet the damage again after each start, before it has verified this file.
+            // Otherwise the node might become leader and hit the damage again after each start, before it has verified this file.
             self.shared.files.invalidate_maps(fault.clone());
             return Some(Err(fault));
         }

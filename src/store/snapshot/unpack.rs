@@ -18,7 +18,7 @@ use crate::{
     pace::Progress,
 };
 
-/// What errors call the received bytes.
+/// The name of the received bytes in error messages.
 const NAME: &str = "the received file";
 
 /// Unpacks one snapshot. Dropping it removes all that it has written.
@@ -36,8 +36,8 @@ impl Unpacker {
         Self { destination, part_bytes, decoder: Decoder::new(Path::new(NAME)), writer: None, error: None }
     }
 
-    /// Takes the next bytes. Errors: the disk is full. All others are left to [`Unpacker::finish`], whose callers tell a bad
-    /// snapshot from a failed disk; the bytes up to then are ignored.
+    /// Takes the next bytes. Errors: the disk is full. Other errors are deferred to [`Unpacker::finish`], whose callers
+    /// distinguish a bad snapshot from a failed disk; bytes pushed in the meantime are ignored.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         if self.error.is_none()
             && let Err(error) = self.unpack(bytes)
@@ -84,7 +84,7 @@ impl Unpacker {
         self.error = Some(fault.into());
     }
 
-    /// Bytes on disk so far, about.
+    /// The approximate number of bytes on disk so far.
     pub(crate) fn written(&self) -> u64 {
         self.writer.as_ref().map_or(0, PartWriter::written)
     }

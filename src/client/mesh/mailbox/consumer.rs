@@ -4,7 +4,7 @@
 //! delivery, which the node sends alone, is never held together with other messages.
 //!
 //! Each batch is *due* shortly after its arrival. Then a background task releases what the handler has not taken, and sends the
-//! acknowledgements, so that a slow handler keeps no message from other consumers. A fast one never lets it come to that.
+//! acknowledgements, so that a slow handler keeps no message from other consumers. With a fast handler that never happens.
 
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
@@ -53,7 +53,7 @@ impl Mailbox {
 /// Hands out the messages of a mailbox one at a time, and receives and acknowledges them in batches; see [`Mailbox::consumer`].
 ///
 /// It begins with one message per batch, and doubles that while the handler gets through each within 250 ms. Messages that have
-/// waited here for so long are released. If it is dropped, it [closes](Self::close) in the background.
+/// waited here that long are released. If it is dropped, it [closes](Self::close) in the background.
 ///
 /// ```no_run
 /// use meshstore::client::mailbox::Consumer;
@@ -282,7 +282,7 @@ struct State {
     /// The number of messages in that batch; 0 once the window has been adapted to it.
     batch_size: usize,
     due_at: Instant,
-    /// The most messages in a batch, from 1 to `prefetch`.
+    /// The maximum number of messages in a batch, from 1 to `prefetch`.
     window: u32,
     prefetch: u32,
     /// The acknowledgements that no node has confirmed, by sequence number.
@@ -324,7 +324,7 @@ impl State {
         self.is_closed || self.due_at <= Instant::now()
     }
 
-    /// The next message, unless the batch is due: then it is being released, or its claim may have run out.
+    /// The next message, unless the batch is due: then it is being released, or its claim may have expired.
     fn take(&mut self) -> Option<Delivery> {
         if self.is_due() { None } else { self.buffer.pop_front() }
     }

@@ -1,4 +1,4 @@
-//! What an operator does with mailboxes: status, settings, dead letters and purging.
+//! Administration of mailboxes: status, settings, dead letters and purging.
 
 use meshstore_api::{
     Result,

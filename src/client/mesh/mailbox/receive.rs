@@ -98,7 +98,7 @@ impl Mailbox {
     }
 
     /// Gives back up to 1,000 messages that no handler has seen. Unlike [`nack`](Self::nack) it does not count the delivery, and
-    /// skips claims that are lost. With a node of an earlier release it does nothing, and the claims run out.
+    /// skips claims that are lost. With a node of an earlier release it does nothing, and the claims expire.
     ///
     /// Errors: `InvalidArgument`.
     pub async fn release(&self, claims: impl IntoIterator<Item = Claim>) -> Result<()> {

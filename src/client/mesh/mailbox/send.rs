@@ -1,6 +1,6 @@
 //! Sending, publishing and acknowledging: the transactions of mailboxes.
 //!
-//! `Commit` can express all of them. Plain messages use `Send` and `Ack` nevertheless, which older nodes know, too.
+//! `Commit` can express all of them. Plain messages still use `Send` and `Ack`, which older nodes also support.
 
 use bytes::Bytes;
 use meshstore_api::{

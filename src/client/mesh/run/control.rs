@@ -188,8 +188,8 @@ impl Control {
         self.update(|state| drop(state.problems.insert(activity, reason)));
     }
 
-    /// Records an error, and pauses. A lasting error of an activity that has never succeeded is a mistake in the program or its
-    /// permissions, and ends the run. Any other may be fixed while the run waits.
+    /// Records an error, and pauses. A non-transient error of an activity that has never succeeded is a mistake in the program or
+    /// its permissions, and ends the run. Any other may be fixed while the run waits.
     ///
     /// While joins or renewals fail, only they are retried, so that a recovering store is not flooded with the engines' other calls.
     pub(super) async fn fail(&self, activity: Activity, error: Error) {

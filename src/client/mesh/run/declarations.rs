@@ -27,7 +27,7 @@ pub(super) struct Declared {
     pub(super) subjects: BTreeSet<String>,
 }
 
-/// The versions of the declarations that the current presence has.
+/// The versions of the declarations that have been written for the current presence.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Written {
     reports: Option<u64>,

@@ -17,13 +17,13 @@ use crate::{Delivery, Mailbox, mailbox::POLL};
 /// How often mail for other nodes is forwarded while all handlers are busy. The interval doubles each time that there is none.
 const MIN_TRANSIT_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_TRANSIT_INTERVAL: Duration = Duration::from_secs(1);
-/// For how long a run that ends waits for each of its last calls.
+/// How long a stopping run waits for each of its final calls.
 pub(super) const FINAL_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Dispatcher {
     worker: Arc<Worker>,
     /// Whether mail for other nodes bypasses the handler.
-    forwards: bool,
+    forwards_transit: bool,
     /// Handlers outlive the presence under which they began.
     handlers: JoinSet<()>,
     /// A permit for each free [`Slot`].
@@ -32,11 +32,11 @@ pub(super) struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub(super) fn new(worker: Worker, forwards: bool) -> Self {
+    pub(super) fn new(worker: Worker, forwards_transit: bool) -> Self {
         let slots = Arc::new(Semaphore::new(worker.options.concurrency as usize));
         Self {
             worker: Arc::new(worker),
-            forwards,
+            forwards_transit,
             handlers: JoinSet::new(),
             slots,
             transit_interval: MIN_TRANSIT_INTERVAL,
@@ -60,11 +60,11 @@ impl Dispatcher {
     }
 
     async fn step(&mut self, mailbox: &Mailbox, wait: Duration) -> Result<()> {
-        let Self { worker, forwards, handlers, slots, transit_interval } = self;
+        let Self { worker, forwards_transit, handlers, slots, transit_interval } = self;
         while handlers.try_join_next().is_some() {}
         let free = u32::try_from(slots.available_permits()).unwrap_or(u32::MAX);
         if free == 0 {
-            if timeout(*transit_interval, slots.acquire()).await.is_err() && *forwards {
+            if timeout(*transit_interval, slots.acquire()).await.is_err() && *forwards_transit {
                 *transit_interval = match mailbox.route(Vec::new(), true).await? {
                     true => MIN_TRANSIT_INTERVAL,
                     false => (*transit_interval * 2).min(MAX_TRANSIT_INTERVAL),
@@ -75,7 +75,7 @@ impl Dispatcher {
         }
         let deliveries = worker.control.monitor(Activity::Receiving, wait, mailbox.receive(free, wait)).await?;
         let (transit, local): (Vec<_>, _) =
-            deliveries.into_iter().partition(|next| *forwards && worker.is_transit(next));
+            deliveries.into_iter().partition(|next| *forwards_transit && worker.is_transit(next));
         let permits = iter::from_fn(|| Arc::clone(slots).try_acquire_owned().ok());
         for (delivery, permit) in local.into_iter().zip(permits) {
             let slot = Slot { _permit: Arc::new(permit) };
@@ -86,7 +86,7 @@ impl Dispatcher {
         while !claims.is_empty()
             && let Err(error) = mailbox.route(claims.clone(), true).await
         {
-            // On a full disk the claims run out, and the mail behind them gets its turn meanwhile.
+            // On a full disk the claims expire, and the mail behind them gets its turn meanwhile.
             if !is_transient(&error) || error.is_full() {
                 return Err(error);
             }
@@ -95,7 +95,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Waits for the handlers of a run that ends.
+    /// Waits for the handlers of a stopping run.
     pub(super) async fn finish(mut self) {
         let limit = self.worker.options.shutdown_timeout.saturating_add(FINAL_CALL_TIMEOUT);
         if timeout(limit, async { while self.handlers.join_next().await.is_some() {} }).await.is_err() {

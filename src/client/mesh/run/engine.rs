@@ -172,7 +172,7 @@ impl EngineRunner {
         self.0.declare(|declared| declared.services.retain(|other| other.name != service));
     }
 
-    /// Reports how the link to another node works. A report about a node that is not in the mesh has no effect.
+    /// Reports the state of the link to another node. A report about a node that is not in the mesh has no effect.
     ///
     /// Errors: `InvalidArgument`, also for more than 1,000 peers.
     pub fn report_link(&self, peer: &str, link: Link) -> Result<()> {
@@ -295,7 +295,7 @@ impl EngineRunner {
 
 impl Shared {
     fn declare<T>(&self, change: impl FnOnce(&mut Declared) -> T) -> T {
-        let _turn = self.declaring.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.declaring.lock().unwrap_or_else(PoisonError::into_inner);
         let mut declared = self.declared.borrow().clone();
         let result = change(&mut declared);
         declared.version += 1;
@@ -347,7 +347,7 @@ impl Shared {
         control.ending().await
     }
 
-    /// Goes from presence to presence, until the run ends.
+    /// Joins, and rejoins whenever the presence ends, until the run ends.
     async fn stay_joined(&self, membership: &Membership<'_>, dispatcher: &mut Option<Dispatcher>) {
         let mut previous = None;
         while !self.control.is_ending() {

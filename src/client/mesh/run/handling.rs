@@ -93,7 +93,7 @@ enum Verdict {
     Interrupted,
 }
 
-/// All that the handling of a message needs.
+/// The shared state for handling messages.
 pub(super) struct Worker {
     pub(super) control: Arc<Control>,
     pub(super) options: RunOptions,
@@ -141,7 +141,7 @@ impl Worker {
             () = shutdown => return Verdict::Interrupted,
         };
         tracing::warn!(id = delivery.message().id, attempt = delivery.delivery_count(), reason, "a handler has failed");
-        Verdict::Failed(shorten(reason))
+        Verdict::Failed(truncate_reason(reason))
     }
 
     async fn call(self: Arc<Self>, delivery: Delivery, slot: Slot) -> Result<(), HandlerError> {
@@ -150,7 +150,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Retries through an outage, during which the claim does not run out.
+    /// Retries through an outage, during which the claim does not expire.
     async fn settle(&self, delivery: &Delivery, verdict: &Verdict) {
         while !delivery.is_settled() {
             match self.try_settle(delivery, verdict).await {
@@ -207,10 +207,10 @@ async fn keep_claim(delivery: &Delivery) {
 }
 
 /// Cuts a reason to the length that the store accepts.
-fn shorten(reason: String) -> String {
+fn truncate_reason(reason: String) -> String {
     reason
         .char_indices()
-        .take_while(|(at, next)| at + next.len_utf8() <= limits::ID_BYTES)
-        .map(|(_, next)| next)
+        .take_while(|(at, character)| at + character.len_utf8() <= limits::ID_BYTES)
+        .map(|(_, character)| character)
         .collect()
 }

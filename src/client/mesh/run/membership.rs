@@ -31,7 +31,7 @@ const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 /// One presence of an engine.
 #[derive(Clone, Debug)]
 pub(super) struct Joined {
-    /// With the fence and the lease.
+    /// The mailbox, with the presence's fence and lease.
     pub(super) mailbox: Mailbox,
     pub(super) lease: u64,
     pub(super) fence: Fence,

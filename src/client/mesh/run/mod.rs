@@ -1,4 +1,4 @@
-//! Runners: they hand the messages of a mailbox or an engine to a handler, and outlast any outage of the store.
+//! Runners: they hand the messages of a mailbox or an engine to a handler, and survive any outage of the store.
 //!
 //! A run is one future, made of loops that share its `Control`:
 //!

@@ -6,9 +6,9 @@ use meshstore_api::{Error, Result, limits};
 
 use super::Undeliverable;
 
-/// The delay of retries stops doubling here.
+/// The cap of the exponential retry delay.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-const MAX_TIME: Duration = Duration::from_millis(limits::DELAY_MAX_MS);
+const MAX_INITIAL_RETRY_DELAY: Duration = Duration::from_millis(limits::DELAY_MAX_MS);
 
 /// How a runner handles messages.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ impl RunOptions {
         Self { handler_timeout, ..self }
     }
 
-    /// For how long a runner that ends waits for its handlers. It then cancels them, and returns their messages. Default: 10 seconds.
+    /// How long a stopping runner waits for its handlers. It then cancels them, and returns their messages. Default: 10 seconds.
     pub fn shutdown_timeout(self, shutdown_timeout: Duration) -> Self {
         Self { shutdown_timeout, ..self }
     }
@@ -90,7 +90,7 @@ impl RunOptions {
         if self.handler_timeout.is_zero() {
             return Err(Error::invalid("handler_timeout", "0", "must be positive"));
         }
-        if self.retry_delay > MAX_TIME {
+        if self.retry_delay > MAX_INITIAL_RETRY_DELAY {
             return Err(Error::invalid("retry_delay", format!("{:?}", self.retry_delay), "must be at most 30 days"));
         }
         Ok(())
@@ -136,7 +136,7 @@ impl EngineOptions {
         Self { assume_links, ..self }
     }
 
-    /// Whether the handler also gets the mail for other nodes. What it does not settle is then forwarded. Default: false.
+    /// Whether the handler also gets the mail for other nodes. Mail that it does not settle is then forwarded. Default: false.
     pub fn handle_transit(self, handle_transit: bool) -> Self {
         Self { handle_transit, ..self }
     }

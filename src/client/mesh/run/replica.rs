@@ -187,7 +187,7 @@ impl Replica {
         instances
     }
 
-    /// Follows the mesh once it is wanted.
+    /// Follows the mesh once the copy is requested.
     pub(super) async fn follow(&self, control: &Control, mesh_id: &str, node_id: &str) -> Infallible {
         self.requested.notified().await;
         let client = control.client.clone().with_read(ReadMode::Linearizable);

@@ -24,7 +24,7 @@ pub struct Discovery {
     pub authorization_endpoint: Option<String>,
     /// Where codes are exchanged for tokens.
     pub token_endpoint: Option<String>,
-    /// Whether it names itself when it sends a browser back (RFC 9207).
+    /// Whether it adds `iss` to the redirect after a login (RFC 9207).
     #[serde(default)]
     pub authorization_response_iss_parameter_supported: bool,
 }
@@ -48,7 +48,7 @@ fn is_loopback(url: &Url) -> bool {
 /// A client for the server of `url`, with the current content of the issuer's `ca`.
 pub(in crate::security) fn client(config: &JwtIssuer, url: &str) -> Result<Client, String> {
     let url = check_url(url)?;
-    // The implementation of TLS is chosen once for the whole process; an error says that this was done.
+    // The implementation of TLS is chosen once for the whole process; an error means that it has been chosen already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder().timeout(TIMEOUT).redirect(Policy::none()).user_agent("meshstore");
     // For plain HTTP the machine needs no CAs of its own.
@@ -73,23 +73,23 @@ pub(super) fn bearer_token(config: &JwtIssuer) -> Result<Option<String>, String>
 
 pub(super) async fn discover(config: &JwtIssuer) -> Result<Discovery, String> {
     let url = format!("{}/.well-known/openid-configuration", config.issuer.trim_end_matches('/'));
-    let found: Discovery = serde_json::from_slice(&get(config, &url).await?)
+    let discovery: Discovery = serde_json::from_slice(&get(config, &url).await?)
         .map_err(|_| format!("{url} is not a discovery document, which is JSON with issuer and jwks_uri"))?;
-    if found.issuer != config.issuer {
-        return Err(format!("{url} is that of the issuer {}: write exactly that as issuer", quoted(&found.issuer)));
+    if discovery.issuer != config.issuer {
+        return Err(format!("{url} is that of the issuer {}: write exactly that as issuer", quoted(&discovery.issuer)));
     }
-    let keys = (config.keys == KeySource::Discovery).then_some(&found.jwks_uri);
+    let keys = (config.keys == KeySource::Discovery).then_some(&discovery.jwks_uri);
     let is_safe = |endpoint: &String| {
         check_url(endpoint).is_ok_and(|endpoint| endpoint.scheme() == "https" || url.starts_with("http:"))
     };
     if let Some(keys) = keys.filter(|keys| !is_safe(keys)) {
         return Err(format!("{url} names keys at {}, which must be a URL with https://", quoted(keys)));
     }
-    // Other endpoints are dropped and no error: issuers without a login have placeholders there.
+    // Other unsafe endpoints are dropped without an error: issuers without a login have placeholders there.
     Ok(Discovery {
-        authorization_endpoint: found.authorization_endpoint.filter(is_safe),
-        token_endpoint: found.token_endpoint.filter(is_safe),
-        ..found
+        authorization_endpoint: discovery.authorization_endpoint.filter(is_safe),
+        token_endpoint: discovery.token_endpoint.filter(is_safe),
+        ..discovery
     })
 }
 

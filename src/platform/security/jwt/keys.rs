@@ -1,16 +1,16 @@
 //! Key sets (JWKS, RFC 7517) and the signatures that they verify (RFC 7518, RFC 8037).
 //!
-//! There are only algorithms with public keys. So no token can have a public key taken for the secret of an HMAC.
+//! Only asymmetric algorithms are supported. So no token can cause a public key to be used as an HMAC secret.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The most keys in a set. A token without a key id is tried with all of them.
+/// The maximum number of keys in a set. A token without a key id is tried with all of them.
 const MAX_KEYS: usize = 100;
 
-/// An algorithm of signatures, by its name in tokens.
+/// A signature algorithm, by its name in tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the names are those of the standards")]

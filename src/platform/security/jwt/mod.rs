@@ -1,9 +1,9 @@
 //! JSON Web Tokens of other issuers, such as Kubernetes or a company's identity provider.
 //!
 //! A token's `iss` selects a configured [`Issuer`], and only that one's keys and rules apply to it. Verified tokens are cached
-//! until they expire or the keys change, so that a call costs a hash and no signature.
+//! until they expire or the keys change, so that a call costs a hash and no signature check.
 //!
-//! Signatures are verified by `ring`. The crate `jsonwebtoken` would bring a second library of cryptography.
+//! Signatures are verified by `ring`. The crate `jsonwebtoken` would pull in a second cryptography library.
 
 mod fetch;
 mod issuer;
@@ -65,7 +65,7 @@ pub(super) struct Issuers {
 struct Verified {
     identity: Arc<Identity>,
     issuer: Arc<Issuer>,
-    /// The keys that the issuer had then.
+    /// The issuer's keys at the time of verification.
     keys: Arc<KeySet>,
 }
 

@@ -74,7 +74,7 @@ fn is_email(claim: &str) -> bool {
     claim.trim_start_matches('/') == "email"
 }
 
-/// Many issuers let users enter any address.
+/// Checks that the issuer has verified the email address, since many let users enter any address.
 fn check_email_verified(token: &Jwt<'_>, settings: &IssuerSettings) -> Result<(), String> {
     match token.claim("email_verified") {
         // Some send the flag as text.

@@ -1,7 +1,7 @@
 //! One token: its syntax, its signature and its claims. Nothing here waits or fetches.
 //!
-//! Of the header only `alg`, `kid`, `typ` and `crit` are read. Keys that a token brings or points to (`jwk`, `jku`, `x5c`, `x5u`)
-//! mean nothing.
+//! Of the header only `alg`, `kid`, `typ` and `crit` are read. Keys that a token embeds or points to (`jwk`, `jku`, `x5c`, `x5u`)
+//! are ignored.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::Deserialize as _;
@@ -68,7 +68,7 @@ impl<'a> Jwt<'a> {
         self.header.get("kid")?.as_str()
     }
 
-    /// Checks the header `typ` (RFC 8725, 3.11). `accepted` is empty if any type but that of a refresh token is.
+    /// Checks the header `typ` (RFC 8725, 3.11). An empty `accepted` allows any type except those of refresh tokens.
     pub(super) fn check_type(&self, accepted: &[String]) -> Result<(), String> {
         let actual = self.header.get("typ").and_then(Value::as_str);
         // Keycloak has the type in a claim.

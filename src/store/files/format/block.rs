@@ -22,7 +22,7 @@ pub(super) fn open_block(sealed: &[u8]) -> Result<Bytes, DecodeError> {
     decompress(compressed, raw_len).map(Bytes::from).map_err(|error| malformed(&error))
 }
 
-/// A pair as it stands in a block.
+/// A pair as it is stored in a block.
 pub(super) struct RawPair<'b> {
     pub(super) key: &'b [u8],
     pub(super) value: Option<&'b [u8]>,

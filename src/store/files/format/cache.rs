@@ -18,19 +18,19 @@ use super::{BLOCK_BYTES, KeyHash, block::Block};
 const BLOCK_OVERHEAD_BYTES: usize = 192;
 /// Memory for a cached value beyond it and its key, in bytes.
 const VALUE_OVERHEAD_BYTES: usize = 128;
-/// A larger value is not cached: its system call is little of what it costs to serve.
+/// A larger value is not cached: the system call is a small part of the cost of serving it.
 const MAX_VALUE_BYTES: usize = 4 * BLOCK_BYTES;
-/// Parts of the cache, each with its own lock. A fixed number, so that what is evicted does not depend on the machine.
+/// The number of shards, each with its own lock. It is fixed, so that eviction does not depend on the machine.
 const SHARDS: usize = 8;
 
-/// Names a block among all files of a store.
+/// Identifies a block among all files of a store.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct BlockId {
     pub(super) file: u64,
     pub(super) offset: u64,
 }
 
-/// Names the value that a key has in a file and the older ones.
+/// Identifies the value of a key as of one file: in that file or an older one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct ValueId {
     pub(super) file: u64,
@@ -66,12 +66,12 @@ impl Weighter<Id, Item> for ByMemory {
     }
 }
 
-/// The cache for all files of a store, up to a total size. What is read once, as by a scan, does not displace what is read again
-/// and again.
+/// The cache for all files of a store, up to a total size. It is scan-resistant: items that are read once do not evict those that
+/// are read often.
 pub(crate) struct BlockCache(Cache<Id, Item, ByMemory, Xxh3DefaultBuilder>);
 
 impl BlockCache {
-    /// An empty cache that takes up to so much memory.
+    /// An empty cache that uses at most `bytes` of memory.
     pub(crate) fn new(bytes: u64) -> Result<Arc<Self>, Fault> {
         let options = OptionsBuilder::new()
             .shards(SHARDS)

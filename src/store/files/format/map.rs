@@ -211,7 +211,7 @@ impl Map {
     }
 
     /// To be called with a fault of a data file of a running store. If it is damage, the map is removed and the fault asks for a
-    /// restart: a start that misses a map verifies everything before it serves, and so has the damage repaired.
+    /// restart: a start that finds a map missing verifies everything before it serves, and so has the damage repaired.
     pub(crate) fn invalidate(disk: &dyn Disk, file: &Path, fault: Fault) -> Fault {
         if !fault.is_damage() || fault.asks_for_rebuild() {
             return fault;

@@ -9,7 +9,7 @@
 //! A pair is `key length u32 | 1 + value length u32, 0 for a deletion | key | value` (little-endian). Nothing follows the
 //! trailer. Files are written once, front to back, and read the same way; neither writer nor reader holds more than a block in
 //! memory. Each envelope has its own checksum, and the trailer has one of the whole content, which reveals lost or repeated
-//! blocks. With its [map] a file can also be [read at random](SortedFile). Every error names file and offset.
+//! blocks. With its [map] a file also supports [random access](SortedFile). Every error names file and offset.
 
 mod block;
 mod cache;
@@ -57,19 +57,19 @@ const BLOCK_ZSTD_LEVEL: i32 = -1;
 /// The highest compression ratio of zstd: a block of at least 4 bytes decompresses to at most 128 KiB.
 const ZSTD_RATIO_MAX: usize = (128 << 10) / 4;
 
-/// The content of a file.
+/// The kind of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileKind {
     /// Changes since the previous file: newest values and deletions (tombstones).
     Run,
-    /// A file without deletions, on top of nothing: the complete state, or in a store its first keys.
+    /// The bottom file, without deletions: the complete state, or in a store the first part of the base.
     Base,
 }
 
 /// The header of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The content of the file.
+    /// The kind of the file.
     pub kind: FileKind,
     /// Id of the cluster that the file belongs to.
     pub cluster: u128,

@@ -23,7 +23,7 @@ pub struct SortedFile {
     disk: Arc<dyn Disk>,
     file: Box<dyn File>,
     path: Box<Path>,
-    /// Tells its blocks from those of the other files in the cache.
+    /// Distinguishes its blocks from those of the other files in the cache.
     number: u64,
     cache: Arc<BlockCache>,
     pub(crate) map: Map,

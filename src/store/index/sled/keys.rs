@@ -6,19 +6,19 @@ use bytes::{Bytes, BytesMut};
 
 /// Inserted after every three bytes 0xFF. This keeps the order of the keys.
 const STUFFING: u8 = 0;
-const RUN: [u8; 3] = [0xFF; 3];
+const FF_RUN: [u8; 3] = [0xFF; 3];
 
 /// Encodes a key.
 pub(super) fn escape(key: &[u8]) -> Cow<'_, [u8]> {
-    if !key.windows(RUN.len()).any(|run| run == RUN) {
+    if !key.windows(FF_RUN.len()).any(|run| run == FF_RUN) {
         return Cow::Borrowed(key);
     }
-    let mut stored = Vec::with_capacity(key.len() + key.len() / RUN.len());
+    let mut stored = Vec::with_capacity(key.len() + key.len() / FF_RUN.len());
     let mut run = 0;
     for byte in key {
         stored.push(*byte);
         run = if *byte == 0xFF { run + 1 } else { 0 };
-        if run == RUN.len() {
+        if run == FF_RUN.len() {
             stored.push(STUFFING);
             run = 0;
         }
@@ -33,8 +33,8 @@ pub(super) fn unescape(stored: &[u8]) -> Option<Bytes> {
     }
     let mut key = BytesMut::with_capacity(stored.len());
     let mut rest = stored;
-    while let Some(at) = rest.windows(RUN.len()).position(|run| run == RUN) {
-        let (before, after) = rest.split_at(at + RUN.len());
+    while let Some(at) = rest.windows(FF_RUN.len()).position(|run| run == FF_RUN) {
+        let (before, after) = rest.split_at(at + FF_RUN.len());
         key.extend_from_slice(before);
         rest = after.strip_prefix(&[STUFFING])?;
     }

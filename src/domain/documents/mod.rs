@@ -20,7 +20,7 @@
 //! A collection can be migrated ([`migration`]) without rewriting its documents: each is stored as it was written, and
 //! brought to the collection's current [`shape`] when it is read.
 //!
-//! Writes use optimistic concurrency control. Each is computed on a view, and guarded by all that it relied on (the
+//! Writes use optimistic concurrency control. Each is computed on a view, and guarded by everything that it relied on (the
 //! collection, the grant that allows it, and the documents that it changes). If one of these has changed when the write is
 //! applied, it is refused and retried on a newer view.
 

@@ -21,7 +21,7 @@ use crate::{
 
 /// How many documents a step looks at.
 const STEP_DOCUMENTS: usize = 128;
-/// A step rewrites no further document after this many bytes.
+/// A step stops rewriting documents after this many bytes.
 const STEP_BYTES: usize = 256 << 10;
 
 /// Scans collections in the order of their scopes, which a swap of their names does not change.
@@ -97,7 +97,7 @@ fn rewrite_outdated(view: &View, collection: &Collection, page: &[(Key, Record)]
         if bytes >= STEP_BYTES || !collection.discards_since(collection.shape_of(view, key, record)?) {
             continue;
         }
-        // Its job gives documents index entries that a rewrite would take away.
+        // The migration's job gives documents index entries that a rewrite would remove.
         if collection.pending_migration().is_some() {
             return Ok(Progress::Wait);
         }

@@ -132,7 +132,7 @@ impl DocumentWatch {
         Some(key.scope()) == self.documents() || self.depends_on(key)
     }
 
-    /// Translates the change of a record by a transaction, and moves the watch after it.
+    /// Translates the change of a record by a transaction, and advances the watch past it.
     ///
     /// Errors: `NotFound` when the collection is dropped; `NoLongerCovered` when a migration takes effect or the collection
     /// is swapped with another, since these change documents without writing them.

@@ -70,7 +70,7 @@ pub fn increment(view: &View, principal: &str, request: &Increment<'_>) -> Resul
 
     let references = record.map(|record| record.references).unwrap_or_default();
     let put = Put { entries: index::entries(&namespace, &sum), references, ..Put::value(encode(sum, principal)) };
-    // The transaction reads the sum, so that a retry gets that of the attempt that was applied.
+    // The transaction reads the sum, so that a retry gets the sum of the attempt that was applied.
     let read = Operation::Range { start: key.clone(), end: successor(key.as_bytes()).into(), limit: 1 };
     let write = match expiry {
         Expiry::Never => Operation::Put { key, put },

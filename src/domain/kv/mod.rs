@@ -9,8 +9,8 @@
 //! ([`mod@write`]). That way a refusal can name the key, its version or the limit, and a write that lost a race is decided again.
 //! [`read`] has the reads; [`query`] finds values by their content, with the help of [`index`].
 //!
-//! A write creates the namespace that it names, and to a read a missing one is empty. Overwriting replaces the value and merges
-//! the attributes. Deleting a missing key is no error, reading it is. Keys are ordered by their bytes.
+//! A write creates the namespace that it names, and a read treats a missing one as empty. Overwriting replaces the value and
+//! merges the attributes. Deleting a missing key is not an error, but reading it is. Keys are ordered by their bytes.
 
 pub mod counter;
 pub mod expiry;
@@ -50,7 +50,7 @@ struct StoredValue {
     data: Bytes,
 }
 
-/// Frozen: grows at the end only.
+/// Frozen: variants may only be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Format {
     Json,

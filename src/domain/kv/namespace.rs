@@ -88,11 +88,11 @@ pub fn check_name(name: &str) -> Result<&str> {
     }
     check::check_length("namespace", name.len(), limits::ID_BYTES)?;
     let rest = name.strip_prefix(PRINCIPAL_PREFIX).unwrap_or(name);
-    let is_principals = rest.len() < name.len();
+    let has_principal_prefix = rest.len() < name.len();
     if rest.is_empty()
         || rest.contains('*')
         || rest.chars().any(char::is_control)
-        || !is_principals && rest.contains(['/', ':'])
+        || !has_principal_prefix && rest.contains(['/', ':'])
     {
         let rule = "must not contain * or control characters, and / or : only after principal://";
         return Err(Error::invalid("namespace", name, rule));
@@ -104,7 +104,8 @@ pub fn check_name(name: &str) -> Result<&str> {
 }
 
 /// What a principal may do without a grant: write `principal://ID` and `principal://ID/namespace/*`. `ID` is its full name, such as
-/// `person/ada`, or its bare name. That is a service's, unless it has an `@`, so that no namespace has two owners.
+/// `person/ada`, or its bare name. A bare name belongs to a service, or to a person if it contains `@`, so that no namespace
+/// has two owners.
 pub fn own_rules(principal: &Principal) -> Vec<Rule> {
     let bare_name = match principal {
         Principal::Service(name) if !name.contains('@') && !["service", "person"].contains(&name.as_str()) => {
@@ -174,7 +175,7 @@ impl Namespace {
     }
 
     /// Like [`find`](Self::find), but a missing namespace is an error: `NotFound`. Only the default namespace may have no record
-    /// yet; it exists always, and is empty until it is first written.
+    /// yet; it always exists, and is empty until it is first written.
     pub(super) fn existing(view: &View, name: &str) -> Result<Option<Self>> {
         let found = Self::find(view, name)?;
         match found {

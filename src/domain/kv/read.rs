@@ -30,7 +30,7 @@ use crate::{
 /// Reads a value: the newest version, or with `as_of` the one that was current at that revision. `attributes`: also reads the
 /// attributes.
 ///
-/// Errors: `InvalidArgument`, also if the revision is too old to tell; `NotFound`.
+/// Errors: `InvalidArgument`, also if the history does not reach back to the revision; `NotFound`.
 pub fn get_entry(view: &View, namespace: &str, key: &str, attributes: bool, as_of: Option<u64>) -> Result<Entry> {
     check_key(key)?;
     // Uncommitted writes of a transaction belong to no revision.

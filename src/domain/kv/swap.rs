@@ -18,11 +18,11 @@ pub fn swap(view: &View, name: &str, other: &str) -> Result<Write> {
     if check_name(name)? == check_name(other)? {
         return Err(Error::invalid("other", other, "must be another namespace"));
     }
-    let one = Namespace::require(view, name)?;
-    let two = Namespace::require(view, other)?;
-    let guards = vec![one.guard(), two.guard()];
+    let first = Namespace::require(view, name)?;
+    let second = Namespace::require(view, other)?;
+    let guards = vec![first.guard(), second.guard()];
     let mut operations = vec![];
-    for namespace in [one.renamed(two.name()), two.renamed(one.name())] {
+    for namespace in [first.renamed(second.name()), second.renamed(first.name())] {
         operations.push(namespace.put());
         operations.extend(build::rename_progress(view, &namespace)?);
     }

@@ -275,7 +275,7 @@ pub struct Deletes {
     keys: Vec<(String, Option<String>)>,
 }
 
-/// Deletes values in one transaction: all or none, or with `per_key` those that can be deleted. Missing keys are no error.
+/// Deletes values in one transaction: all or none, or with `per_key` those that can be deleted. Missing keys are not an error.
 ///
 /// Errors: `InvalidArgument`; without `per_key` also `ConditionFailed`.
 pub fn delete(view: &View, namespace: &str, deletions: Vec<Deletion>, per_key: bool) -> Result<Deletes> {

@@ -31,7 +31,7 @@ enum Node {
     Any(Vec<Node>),
     Not(Box<Node>),
     Test(Test),
-    /// See [`Comparison::like_mongodb`]. Its check is no negation.
+    /// See [`Comparison::like_mongodb`]. Its check is never a negation.
     LikeMongodb(Test),
 }
 
@@ -51,7 +51,7 @@ pub enum Check {
     Equal(Value<'static>),
     /// Not equal to this value.
     NotEqual(Value<'static>),
-    /// In this relation to a text, number or truth value; false for another type.
+    /// In this relation to a text, number or boolean; false for another type.
     Relates(Relation, Value<'static>),
     /// A text that contains this text, or a list that has this element. Lists may hold numbers, so it need not be a text.
     Contains(Value<'static>),
@@ -235,7 +235,7 @@ fn compile_node(filter: &Filter, location: &str) -> Result<Node> {
             let Test { field, check } = compile_test(comparison, location)?;
             let negation = |field, check| Node::Not(Box::new(Node::LikeMongodb(Test { field, check })));
             match check {
-                // A key is never missing, and no list.
+                // A key is never missing, and never a list.
                 check if field == Field::Key => Node::Test(Test { field, check }),
                 Check::NotEqual(value) => negation(field, Check::Equal(value)),
                 Check::NotIn(values) => negation(field, Check::In(values)),

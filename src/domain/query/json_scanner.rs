@@ -49,7 +49,7 @@ impl<'a> JsonScanner<'a> {
         self.0.get(begin..end)
     }
 
-    /// The members of an object, in their order; none if the text is no object.
+    /// The members of an object, in their order; none if the text is not an object.
     pub(crate) fn members(self) -> Vec<Member<'a>> {
         let mut members = Vec::with_capacity(TYPICAL_MEMBERS);
         members.extend(self.items(b'{', move |at| {
@@ -65,7 +65,7 @@ impl<'a> JsonScanner<'a> {
         members
     }
 
-    /// The elements of a list; none if the text is no list.
+    /// The elements of a list; none if the text is not a list.
     pub(crate) fn elements(self) -> impl Iterator<Item = &'a str> {
         self.items(b'[', move |at| self.value(at))
     }
@@ -151,19 +151,19 @@ impl<'a> JsonScanner<'a> {
     fn find_in_list(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<Lookup> {
         let mut at = self.skip_whitespace(begin + 1);
         let mut found = None;
-        let mut number = 0;
+        let mut position = 0;
         if self.byte(at)? == b']' {
             return Some(Lookup { found: None, end: at + 1 });
         }
         loop {
-            if first.element() == Some(number) {
+            if first.element() == Some(position) {
                 let lookup = self.find_in_value(at, rest)?;
                 found = lookup.found;
                 at = lookup.end;
             } else {
                 at = self.value_end(at)?;
             }
-            number += 1;
+            position += 1;
             at = self.skip_whitespace(at);
             match self.byte(at)? {
                 b',' => at = self.skip_whitespace(at + 1),

@@ -11,8 +11,8 @@ use super::value::{self, Segment, Value};
 pub(crate) struct FoundValue<'a> {
     /// `None`: the value is missing.
     pub(crate) value: Option<Value<'a>>,
-    /// Whether the elements of a list are examined as well. They are not if the path has selected the list by its number in
-    /// another.
+    /// Whether the elements of a list are examined as well. They are not if the path selected this list by its position in an
+    /// outer list.
     pub(crate) expands_lists: bool,
 }
 

@@ -89,15 +89,15 @@ fn indexes(repository: Repository) -> Vec<IndexSpec> {
 /// Creates missing collections and indexes. `None`: nothing is missing.
 pub fn prepare(view: &View) -> Result<Option<Write>> {
     let actor = Actor::internal(SERVICE);
-    let mut all = CollectionBatch::new(view, &actor)?;
+    let mut batch = CollectionBatch::new(view, &actor)?;
     for repository in Repository::ALL {
         let description = format!("the contract registry keeps its {repository} here");
         let declaration = Declaration { description, indexes: Some(indexes(repository)), ..Declaration::default() };
-        all.add(repository.name(), &declaration, false)?;
+        batch.add(repository.name(), &declaration, false)?;
     }
     let description = "the contract registry keeps its settings here".into();
-    all.add(SETTINGS, &Declaration { description, ..Declaration::default() }, false)?;
-    Ok(all.write())
+    batch.add(SETTINGS, &Declaration { description, ..Declaration::default() }, false)?;
+    Ok(batch.write())
 }
 
 /// The reads and writes of one call. All reads are guarded, and all writes go into one transaction.

@@ -1,8 +1,8 @@
 //! Backfill: processes existing records in the background, for online index builds and migrations of collections.
 //!
 //! Each step scans a limited number of records, in order of their keys, and makes one transaction. It updates the records
-//! that need it, and stores how far the work has come. The transaction is guarded by the definition, the progress, and each
-//! record that it updates. So it does not matter who makes a step or how often, and a new leader continues where the last one
+//! that need it, and stores the progress. The transaction is guarded by the definition, the progress, and each
+//! record that it updates. So it does not matter who runs a step or how often, and a new leader continues where the last one
 //! stopped.
 //!
 //! *Why it terminates under concurrent writes*: a write that follows the new definition indexes or migrates its record itself. So
@@ -53,7 +53,7 @@ pub(crate) struct Checkpoint {
     pub(crate) last_key: Bytes,
 }
 
-/// A record because of which an index cannot be built, or a migration cannot take effect.
+/// A record that prevents an index from being built, or a migration from taking effect.
 pub(crate) struct Violation {
     /// The key of the progress record.
     pub(crate) progress: Key,
@@ -66,7 +66,7 @@ pub(crate) trait BackfillTarget: Sized {
     /// The scope of the progress records.
     const PROGRESS: ScopeId;
 
-    /// Decodes a progress record; `None` if that work is finished, given up or paused.
+    /// Decodes a progress record; `None` if that work is finished, aborted or paused.
     fn checkpoint(view: &View, key: &Key, record: &Record) -> Result<Option<Checkpoint>>;
     /// Reads the namespace or collection `target`, if it still has the index or migration whose progress is stored under `key`.
     fn find(view: &View, key: &Key, target: &str) -> Result<Option<Self>>;
@@ -180,7 +180,7 @@ pub(crate) fn erase_cursors<T: BackfillTarget>(view: &View, _: &Erasure) -> Resu
     Ok(Progress::Done)
 }
 
-/// For a cursor whose record is deleted: the key of the record before it, after which the same records are left. `None` if the
+/// For a cursor whose record is deleted: the key of the preceding record, which leaves the same records to process. `None` if the
 /// cursor may stay.
 pub(crate) fn moved_cursor(view: &View, records: ScopeId, last_key: &[u8]) -> Result<Option<Bytes>> {
     let last_processed = view.records_back(records, &[], Some(&successor(last_key)), 1)?;

@@ -18,15 +18,15 @@ use crate::list::{Cursor, successor};
 
 /// How many records are read at once. This limits the memory used on top of the page.
 const READ_BATCH: usize = 32;
-/// Largest batch, used while records are small: each range read costs as much as some dozen small records. Large records may
+/// Largest batch, used while records are small: each range read costs as much as a few dozen small records. Large records may
 /// follow, so this also bounds memory.
 const MAX_READ_BATCH: usize = 128;
 /// A batch grows beyond [`READ_BATCH`] only if it stays within this size, estimated from the largest record of the previous batch.
 const READ_BATCH_BYTES: usize = 1 << 20;
-/// The view is checked whenever the filter has gone through this many bytes. A check reads the clock, which costs a good part of
-/// what a small record does.
+/// The view is checked whenever the filter has gone through this many bytes. A check reads the clock, which costs a significant
+/// fraction of examining a small record.
 pub(crate) const BYTES_PER_CHECK: usize = 8 << 10;
-/// What a record or an entry counts for that besides its bytes.
+/// Bytes that a record or an entry counts towards [`BYTES_PER_CHECK`] in addition to its size.
 const EXAMINE_OVERHEAD_BYTES: usize = 128;
 /// Length of the hash of the sort fields in a cursor.
 const CHECKSUM_BYTES: usize = 4;
@@ -62,7 +62,7 @@ pub(crate) struct Executor<'r, S: Searchable> {
     /// Whether records are read with their index entries.
     reads_entries: bool,
     filter_cost: usize,
-    /// What the filter has gone through since the view was checked.
+    /// Bytes that the filter has processed since the view was last checked.
     unchecked_bytes: usize,
 }
 
@@ -184,7 +184,8 @@ impl<'r, S: Searchable> Executor<'r, S> {
         })
     }
 
-    /// The filter for the entries of an index, if that covers it. A transaction reads the records, so that it depends on them.
+    /// The filter for the entries of an index, if the index covers it. A transaction reads the records instead, so that they
+    /// are in its read set.
     pub(super) fn entry_filter<'f>(&self, index: &'f SearchIndex) -> Option<EntryFilter<'f, S>>
     where
         'r: 'f,
@@ -291,7 +292,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
                     let read_records = if self.reads_entries { View::records } else { View::records_without_entries };
                     let page = read_records(self.view, self.source.records(), &start, end.as_deref(), batch_size)?;
                     let is_last_batch = page.len() < batch_size;
-                    let read = page.len();
+                    let read_count = page.len();
                     let largest = page.iter().map(|(_, record)| record.value.len()).max().unwrap_or_default();
                     if let Some((key, _)) = page.last() {
                         start = successor(&key.user_bytes());
@@ -305,7 +306,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
                     if is_last_batch {
                         return Ok(());
                     }
-                    batch_size = self.next_batch_size(read, largest);
+                    batch_size = self.next_batch_size(read_count, largest);
                 }
             }
             Plan::KeyList(keys) => {
@@ -340,8 +341,8 @@ impl<'r, S: Searchable> Executor<'r, S> {
         }
     }
 
-    /// How many records to read at once after `read` records, the largest of which has `largest` bytes: the more, the smaller they
-    /// are, but not more than the page is likely to need.
+    /// How many records to read at once after `read` records, the largest of which has `largest` bytes: more if they are small,
+    /// but not more than the page is likely to need.
     fn next_batch_size(&self, read: usize, largest: usize) -> usize {
         // Reading ahead would enlarge the read set of an interactive transaction, and cause conflicts.
         if self.view.is_uncommitted() {

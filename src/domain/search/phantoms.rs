@@ -15,14 +15,14 @@ use super::{
 };
 use crate::query::filter::Test;
 
-/// The most entries of a range that apply examines.
+/// Maximum number of entries in a range that the apply step examines.
 const MAX_ENTRIES: usize = UNCHANGED_KEYS as usize;
 
-/// Guards that fail if others make a record meet all `conjuncts`: the range of the most selective index must get no new entry, and
-/// the records in it must not change, since they could begin to match by a field that is not indexed.
+/// Guards that fail if a concurrent write makes a record meet all `conjuncts`: the range of the most selective index must get
+/// no new entry, and the records in it must not change, since they could begin to match by a field that is not indexed.
 ///
-/// `None` if no index gives a single range, or if that has too many committed entries. Inside a transaction one is too many, because
-/// all its calls share the limit on guards.
+/// `None` if no index gives a single range, or if that has too many committed entries. Inside a transaction even one is too
+/// many, because all its calls share the limit on guards.
 pub(crate) fn phantom_guards(
     view: &View,
     mut indexes: Vec<SearchIndex>,

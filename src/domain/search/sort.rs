@@ -1,8 +1,8 @@
 //! Sorting without an index: a top-k sort over everything that the plan finds.
 //!
-//! A first page keeps only the keys that may appear on it. Whoever asks for a second is likely to read all, so that page sorts
-//! ahead, as many keys as the node's cache accepts. Otherwise every page would read all records again. The keys are cached under the
-//! query and its revision, so they are never out of date.
+//! A first page keeps only the keys that may appear on it. A client that requests a second page is likely to read them all, so
+//! that page reads ahead and sorts as many keys as the node's cache accepts. Otherwise every page would read all records again.
+//! The keys are cached under the query and its revision, so they are never out of date.
 
 use std::{cmp::Ordering, collections::BinaryHeap, sync::Arc};
 
@@ -36,30 +36,30 @@ impl<S: Searchable> Executor<'_, S> {
         if let Some(keys) = cached.as_ref().and_then(|cached| cached.after(&after.key, needed)) {
             return self.push_keys(keys);
         }
-        let first = TopK::reading_ahead(needed, cache.max_result_bytes());
-        let sorted = Arc::new(self.sort(plan, Some(after), first)?);
+        let top_k = TopK::reading_ahead(needed, cache.max_result_bytes());
+        let sorted = Arc::new(self.sort(plan, Some(after), top_k)?);
         cache.put(name, Arc::clone(&sorted), sorted.memory_bytes());
         self.push_keys(&sorted.keys)
     }
 
-    /// Offers all matching records that sort after `after` to `first`, and returns the keys that it has kept.
-    fn sort(&mut self, plan: &Plan<'_>, after: Option<&SortEntry>, mut first: TopK) -> Result<SortedKeys> {
+    /// Offers all matching records that sort after `after` to `top_k`, and returns the keys that it has kept.
+    fn sort(&mut self, plan: &Plan<'_>, after: Option<&SortEntry>, mut top_k: TopK) -> Result<SortedKeys> {
         self.for_each_candidate(plan, None, |executor, key, record| {
             executor.begin_examining(&record)?;
             let Some(sort_key) = executor.source.sort_key_if_match(executor.view, &key, &record)? else {
                 return Ok(true);
             };
             // Most records sort after the page. Reject them before their keys are decoded.
-            if first.excludes(&sort_key, || key.user_bytes()) {
+            if top_k.excludes(&sort_key, || key.user_bytes()) {
                 return Ok(true);
             }
             let entry = SortEntry { sort_key, key: key.user_bytes() };
             if after.is_none_or(|after| entry > *after) {
-                first.push(entry)?;
+                top_k.push(entry)?;
             }
             Ok(true)
         })?;
-        Ok(first.into_sorted())
+        Ok(top_k.into_sorted())
     }
 
     fn push_keys(&mut self, keys: &[Bytes]) -> Result<()> {
@@ -103,7 +103,7 @@ impl TopK {
         Self { heap: BinaryHeap::new(), bytes: 0, needed, capacity: needed, max_bytes: limits::SORT_BYTES }
     }
 
-    /// Keeps more, as long as all fit into `max_bytes`.
+    /// Keeps more than `needed` entries, as long as all fit into `max_bytes`.
     fn reading_ahead(needed: usize, max_bytes: usize) -> Self {
         Self { capacity: usize::MAX, max_bytes: max_bytes.min(limits::SORT_BYTES), ..Self::new(needed) }
     }
@@ -172,11 +172,11 @@ mod tests {
 
     #[test]
     fn read_ahead_respects_the_memory_limit_without_leaving_a_gap() {
-        let mut first = TopK::reading_ahead(1, limits::SORT_BYTES);
+        let mut top_k = TopK::reading_ahead(1, limits::SORT_BYTES);
         for entry in [entry(1, 3), entry(2, 3), entry(3, 3), entry(4, 1_000)] {
-            first.push(entry).unwrap();
+            top_k.push(entry).unwrap();
         }
-        let sorted = first.into_sorted();
+        let sorted = top_k.into_sorted();
         assert_eq!(sorted.keys, [[1].as_slice(), &[2]]);
         assert_eq!(sorted.after(&[1], 1).unwrap(), [[2].as_slice()]);
         assert!(sorted.after(&[1], 2).is_none(), "more results follow");
@@ -184,9 +184,9 @@ mod tests {
 
     #[test]
     fn the_needed_entries_are_not_dropped() {
-        let mut first = TopK::reading_ahead(3, 1);
-        first.push(entry(1, 3)).unwrap();
-        first.push(entry(2, 3)).unwrap();
-        assert!(matches!(first.push(entry(3, 3)), Err(Error::Refused(_))));
+        let mut top_k = TopK::reading_ahead(3, 1);
+        top_k.push(entry(1, 3)).unwrap();
+        top_k.push(entry(2, 3)).unwrap();
+        assert!(matches!(top_k.push(entry(3, 3)), Err(Error::Refused(_))));
     }
 }

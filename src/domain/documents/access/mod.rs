@@ -3,7 +3,7 @@
 //! A grant is a record, which the core itself deletes when it expires. A write is guarded by the grant that allows it, so
 //! none is applied after the grant was revoked or has expired.
 //!
-//! The cluster's own rules ([`policy`]) apply as well. A caller to whom they allow a call is marked so
+//! The cluster's own rules ([`policy`]) apply as well. A caller that they authorise is marked as such
 //! ([`by_rule`](Actor::by_rule)), and needs neither ownership nor a grant.
 
 pub mod requests;
@@ -53,7 +53,7 @@ struct StoredGrant {
     ttl_ms: u64,
 }
 
-/// Frozen: grows at the end only.
+/// Frozen: variants may only be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum StoredPermission {
     Read,
@@ -84,7 +84,7 @@ impl From<StoredPermission> for Permission {
 /// The caller, or the service on whose behalf it calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Actor {
-    /// The service; `None`: an operator of the cluster, or somebody to whom the cluster's rules allow the call.
+    /// The service; `None`: an operator of the cluster, or a principal that the cluster's rules authorise.
     service: Option<String>,
     principal: String,
     roles: Roles,

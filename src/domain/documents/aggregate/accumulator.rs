@@ -1,4 +1,4 @@
-//! Accumulators: make one value of many, those of a group or the elements of a list.
+//! Accumulators: reduce the values of a group, or the elements of a list, to a single value.
 
 use std::{cmp::Ordering, collections::HashSet};
 
@@ -39,7 +39,7 @@ impl Function {
         })
     }
 
-    /// The types of its result, if the values have these.
+    /// The types of its result, given the types of its input values.
     pub(super) fn result_types(self, values: &Types) -> Types {
         match self {
             Self::Sum | Self::Average if values.is(FieldType::Decimal) => Types::scalar(FieldType::Decimal),
@@ -73,7 +73,7 @@ pub(super) enum Accumulator {
     Set(Box<Set>),
 }
 
-/// Distinct values, in the order in which they came.
+/// Distinct values, in insertion order.
 #[derive(Default)]
 pub(super) struct Set {
     keys: HashSet<Box<[u8]>>,
@@ -90,7 +90,7 @@ impl Accumulator {
             (Self::First(current) | Self::Last(current), value) => value.unwrap_or(&NULL).clone_into(current),
             (_, None) | (Self::Extreme { .. }, Some("null")) => {}
             (Self::Sum(sum) | Self::Average(sum), Some(value)) => sum.add(value)?,
-            // Most values are no new minimum or maximum. For short numbers that is known without building a key.
+            // Most values are not a new minimum or maximum. For short numbers that is known without building a key.
             (Self::Extreme { wins, value: current, .. }, Some(value))
                 if compare_short(value, current).is_some_and(|order| order != *wins) => {}
             (Self::Extreme { wins, key, value: current }, Some(value)) => {
@@ -113,7 +113,7 @@ impl Accumulator {
         Ok(())
     }
 
-    /// The memory that it takes.
+    /// Its memory use, in bytes.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {

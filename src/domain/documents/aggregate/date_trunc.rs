@@ -14,9 +14,9 @@ const DAY_MS: i64 = 86_400_000;
 /// 2000-01-01, in days since 1970.
 const ORIGIN_DAY: i64 = 10_957;
 const ORIGIN_YEAR: i64 = 2_000;
-/// From the weekday of the origin on.
+/// The weekdays, starting with that of the origin.
 const WEEKDAYS: [&str; 7] = ["saturday", "sunday", "monday", "tuesday", "wednesday", "thursday", "friday"];
-/// The largest `binSize`, with which no period overflows.
+/// The largest `binSize`. It ensures that no period overflows.
 const MAX_BIN_SIZE: u64 = 1_000_000_000;
 
 pub(super) struct DateTrunc {
@@ -106,7 +106,7 @@ impl DateTrunc {
         }
     }
 
-    /// When a day begins in the zone: at its first midnight, or if the clocks skip that, when they do.
+    /// When a day begins in the zone: at its first midnight, or at the clock change if that skips midnight.
     fn midnight(&self, day: i64) -> Option<i64> {
         let local_ms = day * DAY_MS;
         let before = self.offset_ms(local_ms - DAY_MS)?;

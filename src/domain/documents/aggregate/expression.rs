@@ -136,7 +136,7 @@ impl Expression {
         }
     }
 
-    /// Errors: `InvalidArgument` if an operator meets a value that it does not take; those of the budget.
+    /// Errors: `InvalidArgument` if an operator gets a value that it does not accept; any error of the budget.
     pub(super) fn evaluate<'a>(&'a self, row: &'a Row<'_>, budget: &Budget<'_>) -> Result<Json<'a>> {
         self.node.evaluate(row, budget)
     }
@@ -196,7 +196,7 @@ impl Node {
     }
 }
 
-/// The value under a path. A list on the way gives the list of what its objects have there; numbers select no elements.
+/// The value under a path. A list along the path yields a list of the values in its objects; numbers do not select elements.
 fn follow<'a>(text: &'a str, path: &[Segment]) -> Result<Json<'a>> {
     let Some((first, rest)) = path.split_first() else { return Ok(Some(text.into())) };
     match text.as_bytes().first() {

@@ -17,7 +17,7 @@ use super::{
 use crate::documents::json::path::ID;
 
 const ACCUMULATORS: &str = "$sum, $avg, $min, $max, $first, $last, $push, $addToSet, $count";
-/// What a group takes besides its id, its key and its accumulators: its slots in two tables that may be half empty.
+/// The memory that a group uses besides its id, its key and its accumulators: its slots in two tables that may be half empty.
 const GROUP_OVERHEAD: usize = 4 * OVERHEAD;
 
 pub(super) struct Grouping {

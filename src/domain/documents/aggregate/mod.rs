@@ -43,7 +43,7 @@ use super::{
 };
 use crate::list::{Cursor, fingerprint};
 
-/// What a result takes on a page besides its text, in bytes.
+/// Bytes that are charged for a result on a page in addition to its text.
 const RESULT_OVERHEAD: usize = 8;
 
 /// A request for a page of the results of a pipeline.
@@ -71,7 +71,7 @@ impl Aggregation {
         self.after.as_ref().map(|cursor| cursor.revision)
     }
 
-    /// The filter of its first stage; empty if that is no `$match`.
+    /// The filter of its first stage; empty if that is not a `$match`.
     pub fn filter(&self) -> &str {
         pipeline::first_filter(&self.pipeline)
     }
@@ -122,7 +122,7 @@ impl Aggregation {
     }
 }
 
-/// The end of the pipeline.
+/// The sink of the pipeline, which collects one page of results.
 #[derive(Default)]
 struct Page {
     to_skip: u64,

@@ -40,7 +40,7 @@ const MAX_COUNT: u64 = i64::MAX.cast_unsigned();
 pub(super) struct Pipeline {
     /// Its leading `$match` stages.
     pub(super) filter: Matcher,
-    /// Set if the other stages need only the first documents of an order, which an index may have.
+    /// Set if the other stages need only the first documents in a sort order, which an index may provide.
     pub(super) top: Option<Top>,
     pub(super) stages: Vec<Box<dyn Stage>>,
     /// The types of its results.
@@ -121,7 +121,7 @@ impl Pipeline {
     }
 }
 
-/// The filter of the first stage; empty if that is no `$match`.
+/// The filter of the first stage; empty if that is not a `$match`.
 pub(super) fn first_filter(pipeline: &str) -> &str {
     value::find(pipeline, &["0", "$match"].map(|name| Segment::named(name.into()))).unwrap_or_default()
 }
@@ -150,7 +150,7 @@ fn split(text: &str) -> Result<Vec<StageText<'_>>> {
     Ok(stages)
 }
 
-/// How many documents these stages take at most.
+/// How many documents these stages consume at most.
 fn max_consumed<'s>(stages: impl Iterator<Item = &'s StageText<'s>>) -> u64 {
     let mut count = 0u64;
     for StageText { name, operand, .. } in stages {

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// Max names on the way to a field, in all the objects that lead to it together.
+/// Max segments in the path of a field, counted across all enclosing objects.
 const MAX_DEPTH: usize = 32;
 
 pub(super) struct Project {

@@ -22,7 +22,7 @@ pub(super) struct Sort {
     criteria: Vec<Criterion>,
     /// How many documents the following stages take at most.
     limit: u64,
-    /// By their keys, which end with the number of their arrival.
+    /// The rows by their sort keys. Each key ends with a sequence number, which keeps the sort stable.
     rows: BTreeMap<Vec<u8>, OwnedRow>,
     arrivals: u64,
 }
@@ -70,7 +70,8 @@ impl Sort {
 }
 
 impl Criterion {
-    /// Of several values the one that comes first counts. A missing value is null, and an empty list less than that.
+    /// The sort key of a document. Of several values, the one that sorts first is used. A missing value counts as null, and an
+    /// empty list is less than null.
     fn key(&self, document: &Document<'_>) -> Vec<u8> {
         let mut first: Option<Vec<u8>> = None;
         let mut offer = |write: &dyn Fn(&mut Vec<u8>)| {

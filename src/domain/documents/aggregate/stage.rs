@@ -24,12 +24,12 @@ pub(super) enum Flow {
     Stop,
 }
 
-/// Takes documents, and passes documents on. After it has returned `Stop` it gets no more, and it passes on no more after that
-/// result from the next stage.
+/// Takes documents, and passes documents on. It receives no more after it has returned `Stop`, and must pass on no more after
+/// the next stage has returned `Stop`.
 pub(super) trait Stage {
     fn push(&mut self, row: &Row<'_>, next: &mut Next<'_>) -> Result<Flow>;
 
-    /// Passes on what it has kept. It is called once, after the last document.
+    /// Passes on what it has buffered. It is called once, after the last document.
     fn finish(&mut self, _next: &mut Next<'_>) -> Result<()> {
         Ok(())
     }

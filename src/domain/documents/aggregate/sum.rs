@@ -8,7 +8,7 @@ use crate::query::number::{Number, Spelling};
 
 /// Longest number that is added as an integer, in characters. Its digits fit into 64 bits.
 const SHORT_NUMBER: usize = 19;
-/// The memory that the sum of the other numbers takes besides its digits.
+/// The memory that the sum of long numbers uses besides its digits.
 const LONG_SUM_BYTES: usize = 64;
 
 /// A sum. Short numbers without an exponent, which are nearly all, are added without allocating.
@@ -52,7 +52,7 @@ impl Sum {
         }
     }
 
-    /// The average; `None` without numbers. `is_decimal`: the field is declared so.
+    /// The average; `None` without numbers. `is_decimal`: the field is declared as a decimal.
     pub(super) fn average(&self, is_decimal: bool) -> Result<Option<String>> {
         if self.count == 0 {
             return Ok(None);
@@ -117,9 +117,9 @@ impl Scaled {
             return self.units.to_string();
         }
         let sign = if self.units < 0 { "-" } else { "" };
-        let size = self.units.unsigned_abs();
-        let one = 10u128.pow(self.places);
-        format!("{sign}{}.{:0places$}", size / one, size % one, places = self.places as usize)
+        let magnitude = self.units.unsigned_abs();
+        let scale = 10u128.pow(self.places);
+        format!("{sign}{}.{:0places$}", magnitude / scale, magnitude % scale, places = self.places as usize)
     }
 }
 

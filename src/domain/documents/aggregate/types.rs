@@ -12,7 +12,7 @@ use crate::{
 
 /// Max bytes of the paths of typed fields. Each stage could multiply them, and they are sent with every page.
 const MAX_PATH_BYTES: usize = 256 << 10;
-/// What a name counts for that besides its bytes.
+/// Bytes that a name counts towards that limit in addition to its length.
 const NAME_OVERHEAD: usize = 24;
 
 /// The typed parts of a value. Lists are transparent: a path stands for each of their elements.
@@ -24,7 +24,7 @@ impl Types {
         Self(fields)
     }
 
-    /// Those of a value that has this type itself.
+    /// The types of a value that is itself of type `kind`.
     pub(super) fn scalar(kind: FieldType) -> Self {
         Self(vec![TypedField { path: vec![], kind }])
     }
@@ -33,12 +33,12 @@ impl Types {
         self.0.iter().any(|field| field.path.is_empty() && field.kind == kind)
     }
 
-    /// Those of a member.
+    /// The types of a member.
     pub(super) fn member(&self, name: &str) -> Self {
         Self(self.0.iter().filter_map(|field| field.within(name)).collect())
     }
 
-    /// Adds those of a member. Errors: `InvalidArgument` if they are too many.
+    /// Adds the types of a member. Errors: `InvalidArgument` if there are too many.
     pub(super) fn add_member(&mut self, name: &str, member: Self) -> Result<()> {
         self.0.extend(member.0.into_iter().map(|field| field.under(name)));
         let names = self.0.iter().flat_map(|field| &field.path);

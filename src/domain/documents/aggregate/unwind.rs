@@ -26,7 +26,7 @@ pub(super) struct Unwind {
     path: Vec<Segment>,
     /// Where to put the position of the element.
     index: Option<Vec<Segment>>,
-    /// Whether a document without elements passes.
+    /// Whether a document without elements is passed on.
     keeps_empty: bool,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! What a declaration leaves out stays as it is. New indexes are built in the background; a new schema applies to what is
 //! written from then on. References to other documents can only be declared while the collection is empty: the core knows
-//! nothing of references in documents that were written before, and nobody would notice when one of these breaks.
+//! nothing of references in documents that were written before, so it could not enforce them.
 
 use std::collections::BTreeMap;
 

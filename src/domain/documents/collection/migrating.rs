@@ -1,6 +1,6 @@
-//! A collection while it is being migrated. It keeps working as it is, but whatever is written must also fit what it will
-//! become. So once all existing documents have been checked, it can become that in a single step. If writers did not have to
-//! fit both, there would always be one more document to check.
+//! A collection while it is being migrated. It keeps working with its current definition, but every write must also satisfy the
+//! target definition. So once all existing documents have been checked, it can switch to the target in a single step. If writes
+//! did not have to satisfy both, there would always be one more document to check.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -269,7 +269,7 @@ impl CollectionBatch<'_> {
         let steps = Steps::new(&target.steps)?;
         collection.shapes.check_capacity(name, &steps)?;
         let required = schema.as_deref().map(Schema::indexes).unwrap_or_default();
-        let is_missing = |spec: &IndexSpec| !target.indexes.iter().any(|one| one.name == spec.name);
+        let is_missing = |spec: &IndexSpec| !target.indexes.iter().any(|declared| declared.name == spec.name);
         let specs: Vec<IndexSpec> =
             target.indexes.iter().cloned().chain(required.into_iter().filter(is_missing)).collect();
         let specs = index::check_all(&specs)?;

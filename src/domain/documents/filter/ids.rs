@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl Matcher {
-    /// Errors: `InvalidArgument` if it asks for ids above or below a number, since their texts have another order.
+    /// Errors: `InvalidArgument` if it asks for ids above or below a number, since numbers sort differently as strings.
     pub(super) fn with_ids_as_text(mut self) -> Result<Self> {
         convert_node(&mut self.root).map(|()| self)
     }

@@ -59,7 +59,8 @@ pub(super) struct Parser {
     regexes: usize,
     subject: Subject,
     ignores_member_order: bool,
-    /// Whether the filter may be stored. It must then mean the same to every release, so it has neither `$endsWith` nor marked dates.
+    /// Whether the filter may be stored. It must then mean the same in every release, so it has neither `$endsWith` nor marked
+    /// dates.
     is_stored: bool,
     /// The search for `$text`.
     pub(super) text: Option<TextQuery>,
@@ -393,7 +394,7 @@ impl ElementMatcher {
     /// are equal to a value. Errors: `InvalidArgument` naming `location`.
     pub(in crate::documents) fn parse(text: &str, location: &str) -> Result<Self> {
         if text.trim_start().starts_with('{') {
-            // An update may have many filters of elements, so each gets one regular expression only.
+            // An update may have many element filters, so each gets one regular expression only.
             let mut parser = Parser { regexes: MAX_REGEXES - 1, ..Parser::stored(Subject::Objects) };
             return Ok(Self { for_pull: true, ..parser.element(text, location)? });
         }

@@ -134,7 +134,7 @@ pub(in crate::documents) fn distinct(document: &Document<'_>, path: &Path) -> Ve
 /// The sort key of an empty list, which comes before everything else.
 const EMPTY_LIST: u8 = 0x08;
 
-/// The sort key of a document for a path: of several values the least, or the greatest in descending order. A missing value
+/// The sort key of a document for a path: the smallest of its values, or the largest in descending order. A missing value
 /// counts as null, and an empty list comes before it.
 pub(in crate::documents) fn sort_key(document: &Document<'_>, path: &Path, descending: bool) -> Vec<u8> {
     let mut keys = Vec::new();

@@ -1,7 +1,7 @@
 //! Secondary indexes on the documents of a collection: compound, multikey, unique, partial and full-text.
 //!
 //! **An index** is its definition, in the record of its collection; a scope of the core that holds the entries of each
-//! document; and a record of how far it is built. Documents own their entries, so the core deletes them together. Every write
+//! document; and a record of its build progress. Documents own their entries, so the core deletes them together. Every write
 //! of a document puts its entries into all indexes, including those that are not built yet. None can be missed: creating an
 //! index changes the collection's record, by which every such write is guarded. [`Build`] backfills the documents that
 //! were there before.
@@ -9,15 +9,15 @@
 //! **Entries.** A field has an entry for every value under its path, and for every element of a value that is a list
 //! ([`key::components`]); an index on several fields has one for every combination. So one rule holds whatever a filter asks:
 //! of every document that matches, some entry is within the ranges that the plan scans. A document with a list in an
-//! indexed field also has the mark [`MULTIKEY_MARK`] among its entries, and one whose value was too long and therefore cut
+//! indexed field also has the mark [`MULTIKEY_MARK`] among its entries, and one whose value was too long and therefore truncated
 //! has the mark [`TRUNCATED_MARK`]. An index with such marks gives no sort order, and with [`MULTIKEY_MARK`] a range is
 //! narrowed by one of its bounds only, since different elements may satisfy each.
 //!
 //! **Unique indexes** have a second scope, in which the core keeps each entry unique. They need both, since unique entries
-//! cannot be walked in order. Nothing is cut there: what is too long is refused. A document whose indexed fields are all
-//! missing or null has no unique entry. If documents that were there before have the same values, or too much in a field, the
-//! index cannot be built. Then its scopes are dropped, its record says why and which documents are in the way, and it
-//! enforces nothing: a write must not fail because of it.
+//! cannot be walked in order. Nothing is truncated there: a value that is too long is refused. A document whose indexed fields
+//! are all missing or null has no unique entry. If existing documents have duplicate values, or too much data in a field, the
+//! index cannot be built. Then its scopes are dropped, its record says why and which documents conflict, and it enforces
+//! nothing: a write must not fail because of it.
 //!
 //! **Partial indexes** only have entries of documents that match their filter, and serve queries that imply this filter.
 //!
@@ -93,7 +93,7 @@ const MAX_ENTRY_BYTES: usize = 256 << 10;
 /// When a text search should be repeated if its index is still being built, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 
-/// How far an index is built. Frozen (kind `CollectionIndex`, version 1).
+/// The build progress of an index. Frozen (kind `CollectionIndex`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Progress {
     collection: String,
@@ -211,7 +211,7 @@ impl Index {
         Operation::Put { key: self.progress_key(), put: Put::value(codec::encode(Kind::CollectionIndex, progress)) }
     }
 
-    /// Drops its scopes. Those of an index that could not be built were dropped when it was given up.
+    /// Drops its scopes. Those of an index that could not be built were dropped when the build was aborted.
     fn drop_scopes(&self, scopes: &mut Scopes) -> Vec<Operation> {
         if self.definition.failed {
             return Vec::new();
@@ -372,7 +372,8 @@ impl Index {
         self.filter.as_ref().is_none_or(|filter| is_reliable(filter) && matcher.implies(filter))
     }
 
-    /// The index as the query planner sees it; `None` if its first field is of no use to the search, and so no other is.
+    /// The index as the query planner sees it; `None` if its first field is of no use to the search, which rules out its other
+    /// fields too.
     fn for_planner(&self, view: &View, is_useful: impl Fn(&Field) -> bool) -> Result<Option<SearchIndex>> {
         let by = |SortPath { path, descending }: &SortPath| {
             Some(By { field: path.index_field(&self.datetimes)?, descending: *descending })
@@ -402,7 +403,7 @@ pub(super) fn text_index(collection: &Collection) -> Option<&Index> {
 }
 
 impl Index {
-    /// Searches a text index: the documents that match as far as the entries tell, of those that the caller sees.
+    /// Searches a text index: the documents that match according to the entries alone, among those visible to the caller.
     ///
     /// Unlike other queries, this one cannot do without its index: all documents would have to be split into words for each
     /// search.

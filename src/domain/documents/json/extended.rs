@@ -126,7 +126,7 @@ pub(crate) fn unwrap_marked_dates<'t>(location: &str, text: &'t str) -> Result<C
     replace_values(location, text, |_, text| Ok(marked_date(text).map(Into::into)))
 }
 
-/// Whether a value that cannot be converted is one that MongoDB has, and no mistake.
+/// Whether a value that cannot be converted is valid in MongoDB, rather than malformed.
 fn is_bson_only(text: &str) -> bool {
     only_member(text).is_some_and(|(name, inner)| match name.as_str() {
         "$numberDouble" | "$numberDecimal" => [r#""NaN""#, r#""Infinity""#, r#""-Infinity""#].contains(&inner),

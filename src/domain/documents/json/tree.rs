@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use crate::query::value::Segment;
 
-/// How far after the end of a list an element may be written.
+/// How far beyond the end of a list an element may be written.
 const MAX_GAP: usize = 100;
 
 /// A JSON value, parsed as far as needed.
@@ -25,7 +25,7 @@ pub(crate) enum Tree {
     List(Vec<Tree>),
 }
 
-/// The members of an object, in their order. Of several with the same name the last value counts.
+/// The members of an object, in their order. If a name occurs several times, the last value wins.
 struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {

@@ -108,7 +108,7 @@ pub(super) fn is_within(name: &str, field: &str) -> bool {
 fn explicit_indexes(existing: &Collection) -> Vec<IndexSpec> {
     let required = existing.schema().map(|schema| schema.indexes()).unwrap_or_default();
     let specs = existing.indexes.iter().map(|index| index.spec());
-    specs.filter(|spec| !required.iter().any(|one| one.name == spec.name)).collect()
+    specs.filter(|spec| !required.iter().any(|required_spec| required_spec.name == spec.name)).collect()
 }
 
 impl Draft {
@@ -202,7 +202,7 @@ impl Draft {
     /// Checks that no check and no partial index names a field that is removed or renamed. Errors: `Refused`.
     fn check_unused(&self, field: &str) -> Result<()> {
         let mentions = |text: &str| {
-            text.split(|one: char| !(one.is_alphanumeric() || matches!(one, '_' | '-' | '.')))
+            text.split(|character: char| !(character.is_alphanumeric() || matches!(character, '_' | '-' | '.')))
                 .any(|name| is_within(name, field))
         };
         let checks = self.schema.iter().flat_map(|schema| &schema.checks);
@@ -304,7 +304,7 @@ impl Draft {
     /// Adds an index, and returns a description of the change.
     pub(super) fn add_index(&mut self, collection: &str, spec: IndexSpec) -> Result<String> {
         let name = if spec.name.is_empty() { auto_name(&spec) } else { spec.name.clone() };
-        if self.indexes.iter().any(|one| one.name == name) {
+        if self.indexes.iter().any(|index| index.name == name) {
             return Err(Error::Refused(format!("{} already has an index {name}", self.name)));
         }
         let description = format!("{collection}: gets the index {name}");

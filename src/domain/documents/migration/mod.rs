@@ -1,18 +1,18 @@
 //! Online schema migrations change the schema, indexes and documents of a service's collections, in the order of their
 //! versions, and can be undone.
 //!
-//! A migration that affects no existing documents is one transaction. Otherwise each collection notes what it is to become
+//! A migration that affects no existing documents is one transaction. Otherwise each collection records its target definition
 //! ([`migrating`](super::collection::migrating)), and the leader runs a job ([`job`]) through its documents. The job checks
 //! that each of them can be migrated, and gives it the index entries and references that it will need. Once all have been
-//! checked, a single transaction turns the collections into what they are to become. So at no time are some documents
+//! checked, a single transaction switches the collections to their target definitions. So at no time are some documents
 //! migrated and others not. If one of them cannot be migrated, or the migration is cancelled, everything stays as it was.
 //!
-//! What is written in the meantime must fit the collection both before and after the migration. Otherwise it is refused, with
-//! the migration that is in its way.
+//! What is written in the meantime must fit the collection both before and after the migration. Otherwise it is refused, and
+//! the error names the migration.
 //!
-//! One record for each service says which version is in effect and how far the work is. Every call that begins, pauses,
-//! resumes or cancels a migration is guarded by this record and writes it, so these calls are serialised. Each migration is
-//! stored with what undoes it, since its file may be lost.
+//! One record for each service says which version is in effect and how far the work has progressed. Every call that begins,
+//! pauses, resumes or cancels a migration is guarded by this record and writes it, so these calls are serialised. Each
+//! migration is stored with the changes that undo it, since its file may be lost.
 
 mod datetimes;
 mod draft;
@@ -52,7 +52,7 @@ use super::{access::Actor, collection::CollectionBatch};
 use crate::{Write, check, yaml};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::MIGRATIONS, NO_SCOPE);
-/// The key prefix of the records that say how far a service is ([`Head`]).
+/// The key prefix of the records that hold the migration state of a service ([`Head`]).
 const HEAD_PREFIX: u8 = b'h';
 /// The key prefix of the records that hold a [`StoredMigration`].
 const MIGRATION_PREFIX: u8 = b'm';
@@ -439,8 +439,8 @@ pub fn list(view: &View, actor: &Actor, version: u64) -> Result<(Vec<Migration>,
         let corrupt = |reason: String| view.fault(Fault::bug(format!("the record {key} cannot be read: {reason}")));
         let migration: StoredMigration =
             codec::decode(Kind::Migration, &record.value).map_err(|error| corrupt(error.to_string()))?;
-        let user = key.user_bytes();
-        let version = user.last_chunk::<8>().ok_or_else(|| corrupt("its key is malformed".into()))?;
+        let user_key = key.user_bytes();
+        let version = user_key.last_chunk::<8>().ok_or_else(|| corrupt("its key is malformed".into()))?;
         bytes += record.value.len();
         found.push(migration.describe(&head, &in_effect, u64::from_be_bytes(*version), &record));
     }

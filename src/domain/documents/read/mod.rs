@@ -309,8 +309,8 @@ impl<'s> Documents<'s> {
         })
     }
 
-    /// Like [`visit`](Self::visit), for a caller that changes nothing: the records may lack their index entries. Without an order
-    /// they come by their ids.
+    /// Like [`visit`](Self::visit), for a caller that changes nothing: the records may lack their index entries. Without a sort
+    /// order they are visited in id order.
     pub(super) fn scan(&self, view: &View, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<Explanation> {
         if let Some(explanation) = self.visit_by_text(view, &mut visit)? {
             return Ok(explanation);
@@ -322,7 +322,8 @@ impl<'s> Documents<'s> {
         })
     }
 
-    /// Calls `visit` with the first documents in MongoDB's order, if an index has them ready. `None`, without a call, if none has.
+    /// Calls `visit` with the first documents in MongoDB's order, if an index provides that order. Otherwise returns `None`
+    /// without calling it.
     pub(super) fn visit_first(
         &self,
         view: &View,
@@ -360,7 +361,7 @@ impl<'s> Documents<'s> {
         })
     }
 
-    /// Guards that fail if others make a document match.
+    /// Guards that fail if a concurrent write makes a document match.
     pub(super) fn phantom_guards(&self, view: &View) -> Result<Vec<Compare>> {
         let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
         let conjuncts: Vec<_> = conjuncts.iter().collect();
@@ -423,7 +424,7 @@ impl Searchable for Documents<'_> {
     }
 
     fn fields_for_filter<'i>(&'i self, view: &View, index: &'i SearchIndex) -> Option<Vec<&'i Field>> {
-        // That no document has a list in the index is known from its marks, on which a transaction must not depend.
+        // Only the marks of the index show that no document has a list in it, and a transaction must not depend on them.
         if view.is_uncommitted() { None } else { self.matcher.fields_in(index) }
     }
 

@@ -45,7 +45,7 @@ struct Join<'n> {
     other: Collection,
     /// Row filter of the caller for that collection; `None` if all rows are visible.
     row_filter: Option<RowFilter>,
-    /// The field that refers, in whichever of the two collections has it.
+    /// The reference field, in whichever of the two collections has it.
     relation: StoredRelation,
     /// Whether the related documents refer to the found one, and not the other way round.
     is_reverse: bool,

@@ -1,15 +1,15 @@
-//! Finds and deletes documents that have been kept for as long as their collection's policy says.
+//! Finds and deletes documents whose retention period, set by their collection's policy, has passed.
 //!
-//! A *part* of a collection is searched in one view, its documents are archived if the policy wants that, and then they are
-//! deleted. Each deleted document is guarded, including those that are deleted along because they refer to it. So exactly
+//! A *part* of a collection is searched in one view, its documents are archived if the policy requires it, and then they are
+//! deleted. Each deleted document is guarded, including those that are deleted by cascade because they refer to it. So exactly
 //! what was archived is deleted.
 //!
-//! If others are deleted along, their collections must not have been written to at all since the view on which the deletion
-//! was decided. Otherwise a document that has just come to refer to a deleted one would be deleted without being archived.
-//! The fewer documents are deleted at once, the shorter this time is.
+//! If the deletion cascades, the referring collections must not have been written to at all since the view on which the deletion
+//! was decided. Otherwise a document that has just gained a reference to a deleted one would be deleted without being archived.
+//! The fewer documents are deleted at once, the shorter this window is.
 //!
-//! There is no index by age, since every write would pay for it. Instead, each part says until when nothing in it can expire,
-//! so that it need not be searched before.
+//! There is no index by age, since every write would pay for it. Instead, each part reports the earliest time at which anything
+//! in it can expire, so that it need not be searched until then.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -45,7 +45,7 @@ const MAX_EXPIRED_BYTES: usize = 8 << 20;
 /// Maximum number of documents that one transaction deletes, and the bytes after which it takes no more.
 pub const MAX_BATCH: usize = 250;
 const MAX_BATCH_BYTES: usize = 8 << 20;
-/// Maximum bytes of documents that are deleted along with one.
+/// Maximum bytes of documents that the deletion of one document may cascade to.
 const MAX_CASCADE_BYTES: usize = 48 << 20;
 const _: () = assert!(MAX_BATCH_BYTES + MAX_CASCADE_BYTES < REPLACED_BYTES);
 /// Smaller numbers are not taken for timestamps: they may be years (2026) or days (20260131). As seconds since 1970 they
@@ -117,8 +117,8 @@ fn document_date_ms(path: &Path, decoded: &DecodedDocument, record: &Record) -> 
     for value in path.values(&document) {
         let value = value?;
         let elements = path::elements(&value);
-        for one in if elements.is_empty() { vec![value.clone()] } else { elements } {
-            latest = latest.max(Some(time_ms(&one)?));
+        for date in if elements.is_empty() { vec![value.clone()] } else { elements } {
+            latest = latest.max(Some(time_ms(&date)?));
         }
     }
     latest
@@ -181,8 +181,8 @@ impl Scanner<'_> {
                 if bytes > MAX_CASCADE_BYTES {
                     return Ok(Err(format!("more than {MAX_CASCADE_BYTES} bytes go with {}", id(key))));
                 }
-                let one = self.document_to_delete(source, &other, &record)?;
-                to_delete.insert(other, one);
+                let document = self.document_to_delete(source, &other, &record)?;
+                to_delete.insert(other, document);
             }
         }
         Ok(Ok(ExpiredDocument {
@@ -351,7 +351,7 @@ fn select_batch(
         batch.consumed += 1;
         let Some(record) = scanner.view.record(&expired.key)? else { continue };
         let scanned = revisions(expired);
-        // The document, or one that would be deleted with it, may have changed, or another may have come to refer to it.
+        // The document, or one that would be deleted with it, may have changed, or another may have gained a reference to it.
         if expired.collection_revision == collection.revision()
             && scanner
                 .expired_document(collection, &expired.key, &record)?
@@ -380,8 +380,10 @@ impl Batch {
             write
                 .guards
                 .extend(self.revisions.iter().map(|(key, revision)| Compare::written_at(key.clone(), *revision)));
-            let cascades = |one: &&Collection| {
-                one.schema().is_some_and(|schema| schema.references().any(|field| field.on_delete == OnDelete::Cascade))
+            let cascades = |referrer: &&Collection| {
+                referrer
+                    .schema()
+                    .is_some_and(|schema| schema.references().any(|field| field.on_delete == OnDelete::Cascade))
             };
             let cascading = scanner.collections.values().filter(cascades);
             let scopes = cascading.map(Collection::documents).chain([schema::relations_scope()]);

@@ -107,7 +107,8 @@ pub fn all(view: &View) -> Result<Vec<Policy>> {
     }
 }
 
-/// For an erasure: forgets the examples of documents that are held, which may be deleted by now. The next pass finds others.
+/// For an erasure: clears the examples of held documents (`held_by`), which may have been deleted since. The next pass finds
+/// others.
 pub(crate) fn erase_examples(view: &View, _: &Erasure) -> Result<Progress> {
     let mut guards = Vec::new();
     let mut operations = Vec::new();

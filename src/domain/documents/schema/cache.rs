@@ -1,5 +1,5 @@
 //! Cache of parsed schemas and migration steps, keyed by their JSON. Each write and read of a document needs those of its
-//! collection, and parsing them takes long.
+//! collection, and parsing them is slow.
 
 use std::{
     collections::BTreeMap,

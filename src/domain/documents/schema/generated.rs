@@ -12,11 +12,11 @@ use crate::documents::json::{datetime, extended::REGEX_LITERAL};
 
 /// The length of `2026-12-31`.
 const DATE_BYTES: usize = 10;
-/// The bits of a UUID that hold its version and variant, and what they are in a random one.
+/// The bits of a UUID that hold its version and variant, and their values in a random (version 4) UUID.
 const VERSION_MASK: u128 = 0xF000_C000 << 48;
 const VERSION_4: u128 = 0x4000_8000 << 48;
 
-/// When a call was made, and a random number that no caller learns.
+/// The time of a call, and a random number that is never revealed to callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::documents) struct Stamp {
     pub(in crate::documents) wall_ms: u64,
@@ -38,7 +38,7 @@ impl Stamp {
         text.into()
     }
 
-    /// What the [`uuid`]s of a field are made from.
+    /// The seed for the [`uuid`]s of a field.
     pub(in crate::documents) fn seed(self, field: &str) -> String {
         format!("{:032x}{field}", self.random)
     }
@@ -58,12 +58,12 @@ pub(in crate::documents) fn uuid(seed: &str, id: &str) -> Value {
 /// Whether the JSON of a schema or a migration has rules that need [`APPLICATIONS`](meshstore_api::model::features::APPLICATIONS).
 pub fn has_application_rules(json: &str) -> bool {
     fn search(value: &Value) -> bool {
-        let is_one = |rules: FieldRules| {
+        let is_application_rule = |rules: FieldRules| {
             matches!(rules.kind, FieldType::Decimal | FieldType::Uuid) || rules.generated_default().is_some()
         };
         match value {
             Value::Object(members) => {
-                FieldRules::deserialize(value).is_ok_and(is_one)
+                FieldRules::deserialize(value).is_ok_and(is_application_rule)
                     || members.contains_key(REGEX_LITERAL)
                     || members.values().any(search)
             }
@@ -71,7 +71,7 @@ pub fn has_application_rules(json: &str) -> bool {
             _ => false,
         }
     }
-    // A number that is too large for this parser must not hide them.
+    // A number that is too large for this parser must not hide such rules.
     super::value::read(json)
         .map_or(json.contains("uuid") || json.contains("decimal") || json.contains("now"), |value| search(&value))
 }

@@ -71,7 +71,7 @@ pub(super) struct Schema {
 
 static SCHEMAS: ParseCache<Schema> = ParseCache::new();
 
-/// A reference that a field of a document makes.
+/// A reference from a field of a document to another document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Link {
     pub(super) reference: Reference,
@@ -149,7 +149,7 @@ impl Schema {
         Ok(Self { text: text.into(), fields, checks, datetimes, dates, typed_fields, declared })
     }
 
-    /// The fields whose types JSON does not have.
+    /// The fields whose declared types have no JSON equivalent.
     pub(super) fn typed_fields(&self) -> &[TypedField] {
         &self.typed_fields
     }

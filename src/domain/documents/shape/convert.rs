@@ -139,11 +139,11 @@ fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// Converts a value to another type, if that is possible without rounding or cutting anything.
+/// Converts a value to another type, if that is possible without rounding or truncation.
 fn convert(json: &str, kind: FieldType) -> Option<Cow<'_, str>> {
     let number = |number: &Decimal| {
         let text = number.to_json();
-        // Schemas know integers of 64 bits.
+        // Schemas support only 64-bit integers.
         let fits = kind != FieldType::Integer || text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok();
         fits.then_some(Cow::Owned(text))
     };

@@ -1,8 +1,8 @@
-//! What a search remembers of its candidates: some five bytes for each, in the order of their keys.
+//! What a search remembers of its candidates: about five bytes for each, in the order of their keys.
 //!
-//! Scores can only be computed after all candidates were found, so a million of them must fit in memory. But few of their keys
-//! are needed in the end, those of a page. So if there are many, the table keeps only one in two, four, eight and so on. The
-//! others are found by reading the index again from the last key before them.
+//! Scores can only be computed after all candidates were found, so a million of them must fit in memory. But only the keys of
+//! one page are needed in the end. So if there are many, the table keeps only every second, fourth or eighth key, and so on.
+//! The others are found by reading the index again from the last key before them.
 
 use bytes::Bytes;
 use meshstore_api::{Result, limits};

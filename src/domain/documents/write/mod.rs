@@ -5,8 +5,8 @@
 //! goes through documents one by one. An upsert that inserts because nothing matched is guarded by the new document's id if
 //! the filter names it. Otherwise the guards are on the index range that a match would be in, or failing that on the whole collection.
 //!
-//! Deduplication: the retry of a call that was already applied is served from what its session has kept. The filter cannot
-//! tell, since the first attempt has changed what it matches.
+//! Deduplication: the retry of a call that was already applied is served from what its session has kept. Running the filter
+//! again would not work, since the first attempt has changed what it matches.
 
 mod batch;
 mod cascade_permissions;
@@ -53,8 +53,8 @@ use crate::{Write, check, json, list::successor, query::value::Value, search::Pa
 
 /// Maximum number of documents that one call changes: each needs a guard, and the guards of a transaction are limited.
 const MAX_CHANGED_DOCUMENTS: usize = limits::COMPARES - 96;
-/// Maximum bytes of documents that one call changes or deletes: all of them are in memory at once, and apply limits what one
-/// transaction replaces.
+/// Maximum bytes of documents that one call changes or deletes: all of them are in memory at once, and the apply step limits
+/// how much one transaction may replace.
 pub const CHANGED_BYTES: usize = 32 << 20;
 
 /// Splits a document into its id, if it contains one, and its text without the id. Errors: `InvalidArgument`.
@@ -281,7 +281,7 @@ fn insert_for_upsert(
     target.insert(view, id.as_deref(), new_id, &text)
 }
 
-/// The id that a filter compares for equality. Errors: `InvalidArgument` if that is no id.
+/// The id that a filter compares for equality. Errors: `InvalidArgument` if that is not a valid id.
 fn id_in(matcher: &Matcher) -> Result<Option<String>> {
     let id = |Equality { value, .. }| {
         let text = path::to_json(value);
@@ -290,7 +290,7 @@ fn id_in(matcher: &Matcher) -> Result<Option<String>> {
     matcher.equalities().into_iter().rfind(|equality| *equality.path == Path::Id).map(id).transpose()
 }
 
-/// Makes a write depend on no document beginning to match.
+/// Guards a write against phantoms: it is refused if a document begins to match.
 fn guard_against_matches(view: &View, target: &mut Target, matcher: &Matcher) -> Result<()> {
     let restricted = target.restrict(matcher);
     let order = Order::default();
@@ -302,9 +302,9 @@ fn guard_against_matches(view: &View, target: &mut Target, matcher: &Matcher) ->
 
 /// Changes the documents that a filter matches.
 ///
-/// Errors: `InvalidArgument`, also if one of them cannot be updated so; `NotFound` for the collection; `PermissionDenied`;
-/// `ConditionFailed`; `AlreadyExists` for a duplicate in a unique index. Too many documents are an `InvalidArgument` of
-/// `documents`.
+/// Errors: `InvalidArgument`, also if one of them cannot be updated in this way; `NotFound` for the collection;
+/// `PermissionDenied`; `ConditionFailed`; `AlreadyExists` for a duplicate in a unique index. Too many documents are an
+/// `InvalidArgument` of `documents`.
 pub fn update(
     view: &View,
     actor: &Actor,
@@ -390,7 +390,7 @@ pub struct Replacement<'a> {
 /// Replaces a document; with `upsert` it is inserted if it is not there.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the collection, and without `upsert` for the document; `PermissionDenied`;
-/// `ConditionFailed` if it was not last written at `if_revision`; `AlreadyExists` for what is unique.
+/// `ConditionFailed` if it was not last written at `if_revision`; `AlreadyExists` for a duplicate in a unique index.
 pub fn replace_document(view: &View, actor: &Actor, name: &str, replacement: &Replacement<'_>) -> Result<Write> {
     let Replacement { id, document, if_revision, upsert } = *replacement;
     check_id(id)?;

@@ -247,7 +247,8 @@ impl Visitor<'_> for LengthVisitor {
 /// The JSON text of a stored value; `None` if the value is bytes.
 fn text<'r>(view: &View, record: &'r Record) -> Result<Option<&'r str>> {
     let corrupt = |error| view.fault(Fault::bug(format!("a stored value is broken: {error}")));
-    // The record's checksum, which was just verified, covers the value. Its own is verified if it is returned.
+    // The record's checksum, which was just verified, covers the value. The value's own checksum is verified only if it is
+    // returned.
     let payload = record.value.get(codec::HEADER_BYTES..).unwrap_or_default();
     let ValueLayout { format, data, .. } = codec::decode_payload(payload).map_err(corrupt)?;
     // The data is the last field.

@@ -1,4 +1,4 @@
-//! Decides whom a change breaks, and suggests what to do instead.
+//! Decides in which direction a change breaks compatibility, and suggests what to do instead.
 
 use meshstore_api::model::registry::{Change, ChangeKind, Compatibility};
 use serde_json::Value;

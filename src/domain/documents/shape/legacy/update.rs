@@ -195,11 +195,11 @@ impl Action {
                     }
                 }
             }
-            Self::Pull(unwanted) => {
+            Self::Pull(matcher) => {
                 if let Some(existing) = tree.get_mut(path)? {
                     existing.list_mut()?.ok_or(NOT_A_LIST)?.retain(|element| {
                         let text = element.to_text();
-                        !Value::read(&text).is_some_and(|element| unwanted.matches(&element))
+                        !Value::read(&text).is_some_and(|element| matcher.matches(&element))
                     });
                 }
             }

@@ -34,7 +34,7 @@ const FIRST_BACKUP_GRACE_MS: u64 = 600_000;
 /// interval between two backups.
 const INITIAL_BACKOFF_MS: u64 = 60_000;
 
-/// The record of backups made, failed and tried. Frozen (kind `BackupLedger`, version 1).
+/// The record of completed backups, failures and test restores. Frozen (kind `BackupLedger`, version 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
     /// The interval between backups, in milliseconds.
@@ -165,15 +165,15 @@ impl Ledger {
     pub fn alarm(&self, now_ms: u64) -> Option<String> {
         let newest_ms = self.last.as_ref().map_or(self.since_ms, |last| last.at_ms);
         let age_ms = now_ms.saturating_sub(newest_ms);
-        let age = age_ms / 60_000;
+        let age_minutes = age_ms / 60_000;
         let interval_minutes = self.every_ms / 60_000;
         let max_age_ms = self.every_ms.saturating_mul(2);
         let overdue_message = match (&self.last, &self.failed) {
             (None, Some(_)) if age_ms > max_age_ms.min(FIRST_BACKUP_GRACE_MS) => {
-                Some(format!("no backup was made in {age} min"))
+                Some(format!("no backup was made in {age_minutes} min"))
             }
-            (None, _) if age_ms > max_age_ms => Some(format!("no backup was made in {age} min")),
-            (Some(_), _) if age_ms > max_age_ms => Some(format!("the last backup is {age} min old")),
+            (None, _) if age_ms > max_age_ms => Some(format!("no backup was made in {age_minutes} min")),
+            (Some(_), _) if age_ms > max_age_ms => Some(format!("the last backup is {age_minutes} min old")),
             _ => None,
         };
         if let Some(late) = overdue_message.filter(|_| self.every_ms > 0) {

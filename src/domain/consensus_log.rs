@@ -129,7 +129,7 @@ pub fn delete(group: &str, indexes: impl Into<IndexRange>) -> Result<Write> {
     Ok(Write::always(if indexes.is_empty() { vec![] } else { vec![Operation::DeleteRange { start, end }] }))
 }
 
-/// Makes an application's entry for the Raft log. Errors: `InvalidArgument`.
+/// Builds an application's entry for the Raft log. Errors: `InvalidArgument`.
 pub fn application(entry_json: String) -> Result<Write> {
     json::check("entry_json", &entry_json)?;
     Ok(Write::always(vec![Operation::Put { key: application_key(), put: Put::value(entry_json) }]))

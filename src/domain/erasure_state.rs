@@ -1,7 +1,7 @@
 //! The replicated state of an [erasure](crate::erasure), which the layers read: its record, and the floor of each scope.
 //!
-//! Where the past of a scope is gone, its [`floor`] makes reads of that past fail. They would otherwise report that nothing was
-//! there.
+//! Where the history of a scope is erased, its [`floor`] makes reads of earlier revisions fail. They would otherwise report that
+//! nothing was there.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -61,7 +61,7 @@ impl Stage {
         }
     }
 
-    /// What it does, in words that name no data.
+    /// A description of the stage that reveals no user data.
     pub fn describe(self) -> &'static str {
         match self {
             Self::Documents => "looking for fields that migrations have removed",
@@ -77,12 +77,12 @@ impl Stage {
     }
 }
 
-/// What was asked for. Frozen.
+/// The request for an erasure. Frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
     /// The principal that requested it.
     pub by: String,
-    /// The targets that keep their past: those of histories, or `topology`.
+    /// The targets that keep their history: those of histories, or `topology`.
     pub keep: Vec<String>,
     /// Whether the audit trail is deleted, too.
     pub audit: bool,
@@ -104,9 +104,9 @@ struct StoredErasure {
     /// The scopes of [`Order::keep`].
     kept_scopes: Vec<ScopeId>,
     stage: Stage,
-    /// `None`: with the write of this record.
+    /// `None`: it began with the write of this record.
     begun: Option<Begun>,
-    /// The past up to this revision is dropped. It is set after [`Stage::Documents`], whose writes leave a past, too.
+    /// History up to this revision is dropped. It is set after [`Stage::Documents`], whose writes create history, too.
     until: u64,
 }
 
@@ -138,7 +138,7 @@ impl Erasure {
         Ok(Some(Self { stored, record }))
     }
 
-    /// What was asked for.
+    /// The request that started it.
     pub fn order(&self) -> &Order {
         &self.stored.order
     }
@@ -153,12 +153,12 @@ impl Erasure {
         self.stored.stage
     }
 
-    /// The first revision whose state has nothing of what is erased; `None` if that is still to come.
+    /// The first revision whose state contains no erased data; `None` if it is not reached yet.
     pub fn clean_revision(&self) -> Option<u64> {
         (self.stage() == Stage::Files).then_some(self.record.mod_revision)
     }
 
-    /// The revision up to which the past is dropped.
+    /// The revision up to which history is dropped.
     pub fn until(&self) -> u64 {
         self.stored.until
     }
@@ -172,7 +172,7 @@ impl Erasure {
         self.stored.kept_scopes.contains(&scope)
     }
 
-    /// Ends its stage, whose work `view` shows to be done.
+    /// Moves on to the next stage. `view` must show that the current one is done.
     pub fn advance(&self, view: &View) -> Write {
         let until = if self.stage() == Stage::Documents { view.revision() } else { self.until() };
         let next =
@@ -191,7 +191,7 @@ impl Erasure {
     }
 }
 
-/// Notes that a node has no file from before a revision, unless a later one is noted.
+/// Records that a node has no file from before a revision, unless a later one is already recorded.
 pub fn note_rewritten(node: u64, revision: u64) -> Transaction {
     let is_noted =
         Compare::Value { key: node_key(node), relation: Relation::GreaterOrEqual, to: encode_revision(revision) };
@@ -202,7 +202,7 @@ fn node_key(node: u64) -> Key {
     SCOPE.key(&[NODE_PREFIX, &node.to_be_bytes()].concat())
 }
 
-/// The revision before which the past of a scope is erased; 0 if none of it is.
+/// The revision before which the history of a scope is erased; 0 if none of it is.
 pub(crate) fn floor(view: &View, scope: ScopeId) -> Result<u64> {
     read_revision(view, &floor_key(scope))
 }
@@ -234,11 +234,11 @@ pub(crate) fn read_revision(view: &View, key: &Key) -> Result<u64> {
     bytes.map(u64::from_be_bytes).map_err(|_| view.fault(Fault::bug(format!("{key} is not a revision"))))
 }
 
-/// What a step of a stage has found. A stage moves on only past what it has seen clean, so a lost proposal is made again.
+/// The result of one step of a stage. A stage advances only past data that it has seen to be clean, so a lost proposal is retried.
 pub(crate) enum Progress {
     /// This has to be written.
     Write(Vec<Compare>, Vec<Operation>),
-    /// Nothing, but there is more to look at.
+    /// Nothing to write, but there is more to scan.
     More,
     /// Something else has to end first.
     Wait,

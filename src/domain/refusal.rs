@@ -1,7 +1,7 @@
 //! Translates the core's refusals into error messages for callers.
 //!
 //! The core knows only keys and the numbers of scopes, and a [`Refusal`] displays those: that is for logs. Callers get the names
-//! that they gave, and the value of the limit that they met. Layers that know more, such as the name of an index, report before
+//! that they gave, and the value of the limit that they hit. Layers that know more, such as the name of an index, report before
 //! this module is asked (see [`Meaning`](crate::Meaning)).
 
 use meshstore_api::model::{Key, Refusal, key::unescape, keyspace};

@@ -2,7 +2,7 @@
 //!
 //! The core accepts a new scope only if its number is greater than all earlier ones. So all layers take their numbers from one
 //! record. Everybody who creates or drops scopes is guarded on it, so concurrent creations are decided one after the other.
-//! The leader lets such writes take turns ([`Write::changes_scopes`]), since of those that race all but one lose.
+//! The leader serializes such writes ([`Write::changes_scopes`]), since otherwise all but one of the concurrent ones would fail.
 
 use meshstore_api::{
     Error, Result,

@@ -1,4 +1,4 @@
-//! What a layer makes of a call: a transaction, its guards, and how to interpret its outcome.
+//! What a layer turns a call into: a transaction, its guards, and how to interpret its outcome.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ pub struct Meaning {
     pub(crate) deleted_from: Option<u32>,
 }
 
-/// What the error for a duplicate needs of an index.
+/// The details of a unique index that a duplicate key error reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UniqueIndex {
     /// The scope of its unique entries.

@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// A chunk ends with the key that takes it beyond this size in memory.
+/// A chunk ends with the first key at which it reaches this size in memory.
 pub const CHUNK_BYTES: usize = 512 << 10;
 /// How many records are read at once.
 const READ_BATCH: usize = 32;
@@ -45,7 +45,7 @@ pub fn serve(view: &View, request: &RangeRequest) -> Result<bool> {
 }
 
 impl Chunks {
-    /// The beginning of the response to a request that chunks [`serve`]. Errors: those of [`history::check_revision`].
+    /// Starts the response to a request for which [`serve`] is true. Errors: those of [`history::check_revision`].
     pub fn new(view: &View, request: RangeRequest, header: ResponseHeader, counts: Counts) -> Result<Self> {
         let revision = match request.revision {
             ..=0 => view.revision(),
@@ -96,9 +96,9 @@ impl Chunks {
         let mut kvs = Vec::new();
         let mut bytes = 0;
         // Batches grow, so that a chunk of large values does not read many more than it holds.
-        let mut batch = 1;
+        let mut batch_size = 1;
         loop {
-            let records = view.records_without_entries(scope, &self.next_key, self.end.as_deref(), batch)?;
+            let records = view.records_without_entries(scope, &self.next_key, self.end.as_deref(), batch_size)?;
             for (key, record) in &records {
                 let mut found = keys::decode(&view, key, record)?;
                 let is_selected = matches_revision_filters(&self.request, &found);
@@ -125,9 +125,9 @@ impl Chunks {
                     return Ok(Some(RangeResponse { kvs, ..RangeResponse::default() }));
                 }
             }
-            let Some((key, _)) = records.get(batch - 1) else { return Ok(Some(RangeResponse { kvs, ..last })) };
+            let Some((key, _)) = records.get(batch_size - 1) else { return Ok(Some(RangeResponse { kvs, ..last })) };
             self.next_key = successor(&key.user_bytes());
-            batch = READ_BATCH.min(2 * batch);
+            batch_size = READ_BATCH.min(2 * batch_size);
         }
     }
 }

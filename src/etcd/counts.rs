@@ -1,5 +1,5 @@
-//! Counts the keys of a range. etcd reports with each page how many are left, so without the last count a list would take
-//! quadratic time.
+//! Counts the keys of a range. etcd reports with each page how many are left, so without caching the previous count, paging
+//! through a list would take quadratic time.
 
 use std::{
     collections::VecDeque,
@@ -9,10 +9,10 @@ use std::{
 use meshstore_api::{Result, limits, model::ScopeId};
 use meshstore_core::{View, key_index};
 
-/// How many lists are remembered.
+/// How many counts are cached, one for each list.
 const LISTS: usize = 64;
 
-/// The last counts of a node. Clones share them.
+/// A node's cache of recent counts. Clones share it.
 #[derive(Clone, Default)]
 pub struct Counts(Arc<Mutex<VecDeque<Count>>>);
 

@@ -1,6 +1,6 @@
 //! Imports keys from etcd with their revisions and versions, so that locks keep their holders and no client sees a revision go back.
 //!
-//! The store's revision jumps beyond the source's. What led to these keys is unknown, so everything before counts as compacted.
+//! The store's revision jumps beyond the source's. The history of these keys is unknown, so everything before counts as compacted.
 
 use std::collections::BTreeMap;
 

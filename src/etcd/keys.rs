@@ -63,7 +63,7 @@ impl Span {
         }
     }
 
-    /// Records of a scope that include all its keys. For a range that is no prefix they are more.
+    /// The records of a scope to watch for this span. For a range that is not a prefix, this is a superset.
     pub(crate) fn interest(&self, values: ScopeId) -> Interest {
         match self {
             Self::One(key) => Interest::Key(values.key(key)),
@@ -195,9 +195,9 @@ impl<'v> Keys<'v> {
         let merge = |key: &Key, record: &Record| {
             let name = key.user_bytes();
             let mut is_replaced = false;
-            while let Some((other, now)) = overlay.next_if(|(other, _)| **other <= name) {
+            while let Some((other, overlaid)) = overlay.next_if(|(other, _)| **other <= name) {
                 is_replaced = *other == name;
-                now.iter().try_for_each(|now| visit(KeyRef::Changed(now)))?;
+                overlaid.iter().try_for_each(|overlaid| visit(KeyRef::Changed(overlaid)))?;
             }
             let is_deleted = self.deleted.iter().any(|span| span.contains(&name));
             if is_replaced || is_deleted { Ok(()) } else { visit(KeyRef::Stored(view, key, record)) }
@@ -205,11 +205,11 @@ impl<'v> Keys<'v> {
         if let Some(scope) = self.scope {
             self.guards.extend(scan_stored(view, scope, span, merge)?);
         }
-        overlay.filter_map(|(_, now)| now.as_ref()).try_for_each(|now| visit(KeyRef::Changed(now)))
+        overlay.filter_map(|(_, overlaid)| overlaid.as_ref()).try_for_each(|overlaid| visit(KeyRef::Changed(overlaid)))
     }
 }
 
-/// The end of a range as the core names it.
+/// The end of a range as a key of the core.
 pub(crate) fn stored_end(scope: ScopeId, end: Option<&[u8]>) -> Bytes {
     end.map(|end| scope.key(end).as_bytes().clone()).or_else(|| prefix_end(&scope.prefix())).unwrap_or_default()
 }

@@ -85,7 +85,7 @@ pub enum MessagePart {
     Next(WatchResponse),
 }
 
-/// A watch that has got a part of a large revision.
+/// A watch that has received a part of a large revision.
 struct Unfinished {
     id: i64,
     /// The stored key at which its events continue.
@@ -137,7 +137,7 @@ fn span_of(request: &WatchCreateRequest) -> Span {
     Span::new(&Bytes::copy_from_slice(key), &Bytes::copy_from_slice(&request.range_end))
 }
 
-/// The records that a new watch has to hear of, if the keys are in `values`.
+/// The records that a new watch must be notified of, if the keys are in `values`.
 pub fn interest_of(request: &WatchCreateRequest, values: ScopeId) -> Interest {
     span_of(request).interest(values)
 }
@@ -224,7 +224,8 @@ impl Watches {
         self.by_id.len()
     }
 
-    /// The records that the watches have to hear of, if the keys are in `values`: the namespace's, and one interest for each watch.
+    /// The records that the watches must be notified of, if the keys are in `values`: the namespace's, and one interest for each
+    /// watch.
     pub fn interests(&self, values: Option<ScopeId>) -> Vec<Interest> {
         let key_interests = self.by_id.values().filter_map(|watch| Some(watch.span.interest(values?)));
         key_interests.chain([Interest::Key(raw::record_key(NAMESPACE))]).collect()
@@ -290,9 +291,10 @@ impl Watches {
         Ok(true)
     }
 
-    /// Like [`Watches::dispatch`], for a large commit. `view` is of the present.
+    /// Like [`Watches::dispatch`], for a large commit. `view` must show the current revision.
     ///
-    /// Errors: `Unavailable` if the commit is compacted when a part of it was sent. The client then resumes, and is told so.
+    /// Errors: `Unavailable` if the commit is compacted after a part of it was sent. The client then resumes, and learns of the
+    /// compaction.
     pub fn dispatch_large(
         &mut self,
         view: &View,
@@ -318,7 +320,7 @@ impl Watches {
         }
     }
 
-    /// Whether a watch has got only a part of a revision. Nothing else may be sent until it has the rest.
+    /// Whether a watch has received only a part of a revision. Nothing else may be sent until it has the rest.
     pub fn is_in_revision(&self) -> bool {
         self.unfinished.is_some()
     }
@@ -529,7 +531,7 @@ fn event_bytes(event: &Event) -> usize {
 }
 
 fn event(view: &View, &KeyChange { key, old, new }: &KeyChange<'_>, revision: u64) -> Result<Event> {
-    let (kind, now) = match new {
+    let (kind, key_value) = match new {
         Some(new) => (EventType::Put, keys::decode(view, key, new)?),
         None => {
             let tombstone =
@@ -538,5 +540,5 @@ fn event(view: &View, &KeyChange { key, old, new }: &KeyChange<'_>, revision: u6
         }
     };
     let prev_kv = old.map(|old| keys::decode(view, key, old)).transpose()?;
-    Ok(Event { r#type: kind.into(), kv: Some(now), prev_kv })
+    Ok(Event { r#type: kind.into(), kv: Some(key_value), prev_kv })
 }

@@ -33,7 +33,7 @@ pub(crate) fn step(view: &View, erasure: &Erasure, ages: &Ages) -> Result<Progre
     let keep_nothing = Rules { on: true, reads: Reads::Off, keep_ms: 0, keep_bytes: 0 };
     Ok(match Seals::new(keep_nothing).drop_oldest(view, &Ages::at(u64::MAX), 0)? {
         Some(Step::Propose(guards, transaction)) => Progress::Write(guards, transaction.then),
-        // It is not sealed yet.
+        // The oldest record is not sealed yet.
         _ => Progress::Wait,
     })
 }

@@ -8,7 +8,7 @@
 //! [`seal`] protects the records against tampering and deletes old ones, [`verify`] checks the trail against its seals, and
 //! [`list`] shows it.
 //!
-//! The trail contains names, ids and filters, but no documents. A filter may contain personal data. So long ones are cut, and
+//! The trail contains names, ids and filters, but no documents. A filter may contain personal data. So long ones are truncated, and
 //! only cluster administrators may read the trail. Operations are recorded as text, so that an older release can read records of
 //! operations that it does not know.
 
@@ -37,7 +37,7 @@ const MARKS: ScopeId = ScopeId::new(keyspace::AUDIT_MARKS, NO_SCOPE);
 
 /// Length of the position of a record: its revision and ordinal.
 const POSITION_BYTES: usize = 12;
-/// Longest text of an entry, in bytes. Longer ones are cut.
+/// Longest text of an entry, in bytes. Longer ones are truncated.
 const TEXT_BYTES: usize = 512;
 /// Max entries in one record.
 const ENTRIES_PER_RECORD: usize = 128;
@@ -48,7 +48,7 @@ struct StoredRecord {
     entries: Vec<Entry>,
 }
 
-/// Cuts a text to the length that entries may have.
+/// Truncates a text to the maximum length of an entry's fields.
 pub fn truncate(text: &str) -> String {
     shortened(text, TEXT_BYTES)
 }

@@ -196,7 +196,7 @@ struct SealWrite {
 }
 
 impl Seals {
-    /// Makes the sweep with the configured rules.
+    /// Creates the sweep with the configured rules.
     pub fn new(rules: Rules) -> Self {
         Self::with_marks(rules, AgeMarks::default())
     }
@@ -210,7 +210,7 @@ impl Seals {
     fn seal(view: &View) -> Result<Option<SealWrite>> {
         let (previous, guard) = read_mark(view, SEALED)?;
         let previous_seal = StoredSeal::read(view, &previous)?;
-        // If the previous seal is missing, verification will report that. New records are sealed all the same.
+        // If the previous seal is missing, verification will report that. New records are sealed anyway.
         let previous_hash = previous_seal.map(|seal| seal.hash).unwrap_or_default();
         let mut content = ContentHasher::new();
         let mut bytes = 0;

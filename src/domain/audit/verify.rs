@@ -190,8 +190,8 @@ impl Report {
             let expected = if order.is_ge() { sealed.next() } else { None };
             match (found, expected) {
                 (Some(found), Some(expected)) if found.sum != expected.sum => {
-                    let now = summaries.get(&id(found)).cloned().unwrap_or_default();
-                    self.add_flaw(id(found), format!("was altered; it now says:{now}"));
+                    let summary = summaries.get(&id(found)).cloned().unwrap_or_default();
+                    self.add_flaw(id(found), format!("was altered; it now says:{summary}"));
                 }
                 (Some(found), None) => self.add_flaw(id(found), "was added after it was sealed"),
                 (None, Some(expected)) => self.add_flaw(id(expected), "was removed"),

@@ -1,8 +1,9 @@
 //! Erasure: removes every copy of what was deleted or overwritten before it began.
 //!
-//! One record says how far the last erasure is, so it continues under any leader. It passes through [stages](Stage). In the first
-//! ones the leader's sweep [`Erase`] drops the past from the replicated state. In the last one each node rewrites its own files,
-//! and notes that here; one that is down does so when it is back. `keyspaces.rs` says for each keyspace what erases it.
+//! One record stores the progress of the last erasure, so it continues under any leader. It passes through [stages](Stage). In
+//! the first ones the leader's sweep [`Erase`] drops old versions from the replicated state. In the last one each node rewrites its
+//! own files, and records its completion; one that is down does so when it is back. `keyspaces.rs` says for each keyspace what
+//! erases it.
 
 mod keyspaces;
 mod orphans;

@@ -21,10 +21,10 @@ const IDLE_MS: u64 = 1_000;
 /// The pause while a stage waits for something else.
 const WAIT_MS: u64 = 200;
 
-/// Drops the past for the last erasure.
+/// Drops the old versions that the last erasure covers.
 #[derive(Default)]
 pub struct Erase {
-    /// The revision at which the stage began to which the positions below belong.
+    /// The start revision of the stage that the positions below belong to.
     stage_revision: u64,
     documents: OutdatedDocuments,
     versions: OlderVersions,

@@ -11,14 +11,14 @@ use crate::kv::namespace;
 
 /// How many keys a step looks at.
 const STEP_KEYS: usize = 128;
-/// A step looks at no further key once their versions have this many bytes.
+/// A step ends once it has read this many bytes of versions.
 const STEP_BYTES: usize = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct OlderVersions {
     /// The scopes that are left, the next one last; `None` before the first step.
     scopes: Option<Vec<ScopeId>>,
-    /// In the next one, all keys up to this one are clean.
+    /// In the next scope, all keys up to this one are clean.
     after: Option<Key>,
 }
 
@@ -61,7 +61,7 @@ impl OlderVersions {
 fn last_replaced(view: &View, key: &Key, versions: &[Version], until: u64) -> Result<Option<u64>> {
     let mut earlier: Vec<&Version> = versions.iter().filter(|version| version.revision() <= until).collect();
     if view.record(key)?.is_none_or(|current| current.mod_revision > until) {
-        // This one was the value then.
+        // This version was the current value at `until`, so it stays.
         earlier.pop_if(|last| matches!(last, Version::Record(_)));
     }
     Ok(earlier.last().map(|version| version.revision()))

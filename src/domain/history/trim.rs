@@ -24,7 +24,7 @@ use crate::ages::{AgeMarks, Ages};
 /// The pause after a pass that found nothing to drop.
 const IDLE_PAUSE_MS: u64 = 1_000;
 
-/// Goes round the histories, with at most one proposal for each in a pass.
+/// Visits the histories in turn, with at most one proposal for each in a pass.
 #[derive(Default)]
 pub struct Trim {
     /// The key of the next history.
@@ -93,7 +93,7 @@ impl Trim {
         let mut operations = vec![Operation::DropChanges { scope, from, until }];
         if until > history.start.revision {
             let mut compacted = history.compacted(view, until)?;
-            // Compaction never moves the time back, so one from the future would refuse all reads by time until it has come.
+            // Compaction never moves the time back, so a start time in the future would refuse all reads by time until then.
             if ages.now_ms() > 0 && ages.is_future(compacted.start.at_ms) {
                 compacted.start.at_ms = ages.written_at_ms(until, last.at_ms);
             }

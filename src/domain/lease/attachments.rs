@@ -9,7 +9,7 @@
 //! **Counting.** A counter beside each lease holds an upper bound of how many keys are attached. A write that attaches more adds to
 //! it blindly, guarded by the limit. Detaching does not lower the counter, since a blind write does not know what it
 //! overwrites. When the counter says that the lease is full, the attached keys are counted and the counter is set to the result,
-//! guarded by its not having changed. Inside an interactive transaction the keys are always counted, because a blind addition
+//! guarded against concurrent changes. Inside an interactive transaction the keys are always counted, because a blind addition
 //! cannot wait for the commit.
 
 use meshstore_api::{
@@ -145,7 +145,7 @@ pub(crate) fn try_increment(view: &View, lease: u64, added: usize, limit: usize)
     Ok(Some(CounterUpdate { guards: vec![guard], operation: add }))
 }
 
-/// Sets the counter, guarded by its not having changed.
+/// Sets the counter, with a guard that it has not changed.
 pub(crate) fn set_counter(view: &View, lease: u64, count: usize) -> Result<CounterUpdate> {
     let key = COUNTERS.key(&lease.to_be_bytes());
     let revision = view.record(&key)?.map_or(0, |record| record.mod_revision);

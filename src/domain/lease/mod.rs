@@ -157,7 +157,7 @@ pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Renewals)> {
         };
         let stored = decode(view, id, &record)?;
         response.kept.push((id, stored.ttl_ms));
-        // The guard asks for the lease's create revision, so another keep-alive in between does no harm.
+        // The guard compares the lease's create revision, so another keep-alive in between does no harm.
         guards.push(unchanged(&key, &record));
         // The lease of a presence references it, and ends with it.
         operations.push(put(key, &stored, record.references));

@@ -231,9 +231,9 @@ pub fn grant(view: &View, grant: &PolicyGrant) -> Result<Option<Write>> {
 /// Checks that there is capacity for another grant to somebody. The limit for each granting principal keeps those with few
 /// permissions from using up the capacity of others. Errors: `Refused`.
 fn check_grant_count(view: &View, PolicyGrant { to, granted_by, .. }: &PolicyGrant) -> Result<()> {
-    let present = grants_to(view, to)?;
-    let from_grantor = present.iter().filter(|grant| grant.granted_by == *granted_by).count();
-    if present.len() < MAX_GRANTS && from_grantor < MAX_GRANTS_PER_GRANTOR {
+    let existing = grants_to(view, to)?;
+    let from_grantor = existing.iter().filter(|grant| grant.granted_by == *granted_by).count();
+    if existing.len() < MAX_GRANTS && from_grantor < MAX_GRANTS_PER_GRANTOR {
         return Ok(());
     }
     let max = format!("at most {MAX_GRANTS} are allowed, and {MAX_GRANTS_PER_GRANTOR} from the same grantor");
@@ -292,7 +292,7 @@ impl Grants {
     }
 }
 
-/// Whether a principal may do everything without any grant. That is so for nodes, for the first admin, and for everybody on a node
+/// Whether a principal may do everything without any grant. This holds for nodes, for the first admin, and for everybody on a node
 /// that runs without TLS, since it does not know its callers.
 pub fn is_operator(principal: &Principal) -> bool {
     match principal {

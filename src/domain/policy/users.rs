@@ -28,7 +28,7 @@ const MAX_USERS: usize = 10_000;
 /// Frozen (kind `User`, version 1).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct User {
-    /// `None` for one who is known only by a certificate or a token.
+    /// `None` for a user who is identified only by a certificate or a token.
     pub password: Option<PasswordVerifier>,
 }
 
@@ -86,7 +86,7 @@ pub fn is_login_required(view: &View) -> Result<bool> {
     Ok(view.record(&login_key())?.is_some())
 }
 
-/// Turns that on or off.
+/// Turns the login requirement on or off.
 pub fn require_login(is_required: bool) -> Operation {
     let key = login_key();
     if is_required { Operation::Put { key, put: Put::default() } } else { Operation::Delete { key } }

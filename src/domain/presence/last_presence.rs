@@ -1,7 +1,7 @@
 //! The last presence of each node: which process had it, and how and when it has ended.
 //!
 //! A join writes the record, and revoking the lease marks it as left. An expiry runs no code, so the leader's [upkeep](super::upkeep)
-//! marks the rest as failed. That also deletes the records of removed nodes: a reference would make the removal of a mesh larger.
+//! marks the others as failed. It also deletes the records of removed nodes: a reference would make the removal of a mesh larger.
 
 use meshstore_api::{
     Result,

@@ -30,7 +30,7 @@ use crate::{
 };
 
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::LINK_REPORTS, keyspace::NO_SCOPE);
-/// A latency may differ by this part of the stored one without being stored.
+/// A change of latency is not stored if it is at most the stored latency divided by this.
 const LATENCY_TOLERANCE_DIVISOR: u32 = 10;
 /// It may always differ by this many microseconds, since a tenth of a very short latency is noise.
 const LATENCY_TOLERANCE_US: u32 = 100;
@@ -62,7 +62,7 @@ pub(super) struct Reports {
     mod_revision: u64,
 }
 
-/// What to do about a report.
+/// The result of handling a report.
 #[derive(Debug)]
 pub struct Reported {
     /// `None` if nothing has to be stored.
@@ -145,7 +145,7 @@ impl Reports {
     }
 }
 
-/// A link that loses everything is down.
+/// A link with 100% loss counts as down.
 pub(super) fn effective(link: Link) -> Link {
     Link { up: link.up && link.loss < 1.0, ..link }
 }

@@ -39,7 +39,7 @@ use crate::{
 
 /// The scopes that [`Meshes`] are read from.
 pub const SCOPES: [ScopeId; 4] = [item::SCOPE, PRESENCES, engine::SCOPE, links::SCOPE];
-/// The most entries in the cached routing tables of a mesh.
+/// Max entries in the cached routing tables of a mesh.
 const CACHED_ROUTES: usize = 1 << 18;
 /// Up to this many nodes, reading all meshes is cheap enough to be done after every change.
 const FEW_NODES: u64 = 200;
@@ -69,7 +69,7 @@ impl Meshes {
     pub fn read(view: &View) -> Result<Self> {
         let mut meshes = Self { revision: view.revision(), by_id: BTreeMap::new() };
         let mut mesh_ids = HashMap::new();
-        // By their ids, nodes come before routes.
+        // In id order, nodes come before routes.
         for_each_record(view, item::SCOPE, |key, record| {
             let id = item::id_of(key);
             if !["mesh_", "node_", "route_"].iter().any(|prefix| id.starts_with(prefix)) {
@@ -181,8 +181,8 @@ fn node_in_mesh(view: &View, mesh_id: &str, name: &str) -> Result<Option<String>
 /// Routes messages of a node. `meshes` is called only if there are any. Errors: `InvalidArgument`; `NotFound` for the node.
 pub fn route(view: &View, request: &Route, now: Now, meshes: impl Fn() -> Result<Arc<Meshes>>) -> Result<Write> {
     let node = super::node_at(view, "mailbox", request.claims.mailbox())?.value;
-    let read = OnceLock::new();
-    let next_hop = |destination: &str| read.get_or_init(&meshes).clone()?.next_hop(view, &node, destination);
+    let cached_meshes = OnceLock::new();
+    let next_hop = |destination: &str| cached_meshes.get_or_init(&meshes).clone()?.next_hop(view, &node, destination);
     let mut write = request.decide(view, &node.name, now, next_hop)?;
     // A next hop may be renamed or removed before the write is applied.
     write.guards.push(Compare::unchanged_since(mail_moves::SCOPE, view.revision()));

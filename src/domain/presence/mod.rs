@@ -187,7 +187,7 @@ struct Joiner<'a> {
     records: Vec<Operation>,
 }
 
-/// Replaces the presence of a node, if it has one, with that of a newcomer.
+/// Replaces the presence of a node, if it has one, with that of the joining process.
 fn replace(view: &View, node: &Stored<Node>, request: &Join, joiner: Joiner<'_>) -> Result<Write> {
     let Joiner { principal, lease_id, process, records } = joiner;
     let Stored { value: node, mod_revision, .. } = node;
@@ -255,7 +255,7 @@ pub(crate) fn check_token(view: &View, node_id: &str, token: u64) -> Result<()> 
 }
 
 impl Reporter {
-    /// The node, if it is present as the reporter demands. Errors: `InvalidArgument`; `NotFound`; `Fenced`.
+    /// The node, after checking the reporter's token, if it has one. Errors: `InvalidArgument`; `NotFound`; `Fenced`.
     fn check(&self, view: &View) -> Result<Node> {
         let node = node_at(view, "node", &self.node)?.value;
         if self.token != 0 {

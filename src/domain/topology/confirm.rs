@@ -148,7 +148,7 @@ fn find_waiting(view: &View, revision: u64) -> Result<Waiting> {
     }))
 }
 
-/// Why the change at a revision does not wait.
+/// Explains why the change at a revision is not waiting for a confirmation.
 fn describe_end(view: &View, revision: u64) -> Result<String> {
     if history::erased_up_to(view, revision.saturating_sub(1))?.is_some() {
         return Ok(format!("nothing waits at revision {revision}, whose past was erased"));

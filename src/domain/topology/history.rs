@@ -148,7 +148,7 @@ pub(super) fn for_each_entry(view: &View, since: u64, until: u64, mut visit: imp
     }
 }
 
-/// What `find` returns for the newest entry for which it returns anything.
+/// Searches from the newest entry backwards, and returns the first `Some` of `find`.
 pub(super) fn find_last<T>(view: &View, find: impl Fn(&Change) -> Option<T>) -> Result<Option<T>> {
     let mut end = None;
     while let Some((key, record)) = view.records_back(SCOPE, &[], end.as_deref(), 1)?.pop() {
@@ -189,7 +189,8 @@ pub(crate) fn erased_up_to(view: &View, revision: u64) -> Result<Option<u64>> {
     Ok(Some(erasure_state::floor(view, SCOPE)?).filter(|floor| (1..*floor).contains(&revision)))
 }
 
-/// One change that stands for the compacted past, and creates each item after those that it refers to. Empty if there is no such past.
+/// One synthetic change that replaces the compacted history, and creates each item after those that it refers to. Empty if
+/// nothing was compacted.
 pub(crate) fn erased_past(view: &View) -> Result<Vec<HistoryEntry>> {
     let revision = erasure_state::floor(view, SCOPE)?;
     let Some(last) = erasure_state::Erasure::last(view)?.filter(|_| revision > 0) else { return Ok(Vec::new()) };
@@ -237,7 +238,7 @@ pub(super) fn edits_at(view: &View, revision: u64) -> Result<Vec<Edit>> {
     Ok(edits)
 }
 
-/// A change, and how its waiting for a confirmation ended.
+/// A change, and how its wait for a confirmation ended.
 pub(super) struct Resolution {
     pub(super) change: Cause,
     /// The change that confirmed or undid it, with its revision.

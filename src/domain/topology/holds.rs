@@ -1,6 +1,6 @@
-//! What a change that waits for a confirmation holds up: the changes that its rollback would undo, or that would prevent it.
+//! A change that waits for a confirmation blocks the changes that its rollback would undo, or that would prevent it.
 //!
-//! That is every change of its own mesh. Other meshes share only regions and the space of names with it. So they can be changed,
+//! That is every change of its own mesh. Other meshes share only regions and the set of names with it. So they can be changed,
 //! as long as they leave alone the regions that it has changed or needs back, and the names that it has taken or freed.
 
 use std::collections::{BTreeMap, BTreeSet};

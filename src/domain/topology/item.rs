@@ -119,18 +119,18 @@ pub(super) fn index_prefix(name: &str) -> Vec<u8> {
 }
 
 /// The ids that an index lists under a name, in its order.
-pub(crate) fn ids_under(view: &View, index: u32, name: &str, chunk: usize) -> Result<Vec<String>> {
+pub(crate) fn ids_under(view: &View, index: u32, name: &str, batch_size: usize) -> Result<Vec<String>> {
     let mut start = index_prefix(name);
     let end = prefix_end(&start);
     let mut ids = Vec::new();
     loop {
-        let entries = view.entries(index, &start, end.as_deref(), chunk)?;
+        let entries = view.entries(index, &start, end.as_deref(), batch_size)?;
         let count = entries.len();
         for entry in entries {
             ids.push(id_of(&entry.record_key));
             start = successor(&entry.position);
         }
-        if count < chunk {
+        if count < batch_size {
             return Ok(ids);
         }
     }

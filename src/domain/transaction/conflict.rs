@@ -1,8 +1,8 @@
 //! Error messages for conflicts: names the record that made a transaction abort, in the terms of its client.
 //!
-//! A transaction may also depend on documents that would be deleted or changed along with those it deletes. Its client is told
-//! their collection only with permission to read it, and their ids only if, besides, the collection does not restrict users to
-//! their own documents.
+//! A transaction may also depend on documents that would be deleted or changed along with those it deletes. The message names
+//! their collection only if the client may read it, and their ids only if the collection also does not restrict users to their
+//! own documents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +63,7 @@ pub fn is_whole_scan(guard: &Compare) -> bool {
 /// The error for the client if the core refused the commit. Errors: those of the view.
 pub fn commit_error(view: &View, principal: &str, guards: &[Compare], refusal: &Refusal) -> Result<Error> {
     let Names { namespaces, collections, .. } = Names::read(view, principal, guards)?;
-    let full = match refusal {
+    let full_error = match refusal {
         Refusal::ScopeFull(scope) => {
             namespaces.get(scope).map(Namespace::full).or_else(|| collections.get(scope).map(Collection::full))
         }
@@ -83,7 +83,7 @@ pub fn commit_error(view: &View, principal: &str, guards: &[Compare], refusal: &
         _ => vec![],
     };
     let hidden = involved.into_iter().filter(|key| !is_visible(key)).map(|key| key.scope().scope).collect();
-    Ok(full.unwrap_or_else(|| Meaning { hidden, ..Meaning::default() }.refusal_error(refusal)))
+    Ok(full_error.unwrap_or_else(|| Meaning { hidden, ..Meaning::default() }.refusal_error(refusal)))
 }
 
 /// The namespaces and collections that a transaction has used, as far as its client may know them.

@@ -431,7 +431,7 @@ impl Transaction {
 
     /// Handles records that this transaction deleted and now writes again: the commit overwrites them instead of deleting them.
     /// References that others have made to them meanwhile would survive, although a deletion would have cascaded to the
-    /// referring records. So the commit is guarded by there being no new references in their scope.
+    /// referring records. So the commit has a guard that their scope has no new references.
     fn guard_recreations(&self, operations: &[Operation], new_guards: &mut GuardSet) -> Result<()> {
         for operation in operations {
             let Operation::Put { key, .. } = operation else { continue };
@@ -472,7 +472,7 @@ impl Transaction {
     }
 }
 
-/// Of records that are deleted along with others, those that the commit must be guarded by. Records that were read are guarded
+/// The keys of cascaded deletions that still need a guard at the commit. Records that were read are guarded
 /// already, and attributes can never belong to another value.
 fn unguarded_keys<'k>(reads: &Reads, cascaded: &'k [Key]) -> impl Iterator<Item = &'k Key> {
     cascaded.iter().filter(|key| key.scope().keyspace != keyspace::ATTRIBUTES && !reads.has(key))

@@ -4,8 +4,8 @@
 //! version 1.1, in which a contract could not say `unit: y`, nor a schema abbreviate Norway. `007` is read as a text, too,
 //! because a number would lose the zeros. This module exists so that no caller can forget these options.
 //!
-//! [`document()`] keeps all digits of numbers, and the line of everything for messages. [`json`] uses it for content of documents
-//! and schemas, because numbers in a value have only 64 bits.
+//! [`document()`] keeps all digits of numbers, and the line of each node for error messages. [`json`] uses it for content of
+//! documents and schemas, because numbers in a value have only 64 bits.
 
 mod document;
 mod spaces;

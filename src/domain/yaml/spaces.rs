@@ -1,4 +1,4 @@
-//! Refuses a no-break space, or another odd one, where YAML needs a plain space.
+//! Refuses a no-break space, or another unusual ("odd") Unicode space, where YAML needs a plain space.
 //!
 //! To YAML such a space is a letter. So a line that is indented with it becomes a member of another object, and
 //! `name:<U+00A0>lab` is one word. But within a description it is data, and must stay. Therefore a text is refused only if it would

@@ -13,12 +13,12 @@ use meshstore_api::model::{
 
 use crate::wire::{TxnRequest, request_op::Request};
 
-/// What it takes to read keys.
+/// The rule that is required to read keys.
 pub fn read_rule(key: &[u8], range_end: &[u8]) -> Rule {
     Rule { permission: Permission::Read, resource: Resource::etcd_keys(KeyRange::new(key, range_end)) }
 }
 
-/// What it takes to change keys.
+/// The rules that are required to change keys.
 pub fn write_rules(key: &[u8], range_end: &[u8], reads_previous: bool) -> Vec<Rule> {
     let resource = Resource::etcd_keys(KeyRange::new(key, range_end)).write_only();
     let read = reads_previous.then(|| read_rule(key, range_end));
@@ -30,7 +30,7 @@ pub fn any_user_rule() -> Rule {
     Rule { permission: Permission::Read, resource: Resource::etcd_keys(KeyRange::none()) }
 }
 
-/// What a transaction needs, whichever branches are taken.
+/// The rules that a transaction requires, whichever branches are taken.
 pub fn txn_rules(txn: &TxnRequest) -> Vec<Rule> {
     let requests = txn.success.iter().chain(&txn.failure).filter_map(|operation| operation.request.as_ref());
     let request_rules = requests.flat_map(|request| match request {

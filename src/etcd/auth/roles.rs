@@ -104,7 +104,7 @@ pub fn add(view: &View, name: &str) -> Result<Vec<Operation>> {
     Ok(vec![policy::store_role(view, &Role { name: policy_name(name), ..Role::default() })?])
 }
 
-/// Deletes a role, and takes it from all users.
+/// Deletes a role, and revokes it from all users.
 pub fn delete(view: &View, name: &str) -> Result<Vec<Operation>> {
     if name == ROOT && users::is_login_required(view)? {
         return Err(INVALID_AUTH_MANAGEMENT.into());
@@ -126,7 +126,7 @@ pub fn grant_permission(view: &View, name: &str, new: &Rule) -> Result<Vec<Opera
     Ok(vec![policy::store_role(view, &role)?])
 }
 
-/// Takes the permission for exactly this range from a role.
+/// Revokes the permission for exactly this range from a role.
 pub fn revoke_permission(view: &View, name: &str, range: &KeyRange) -> Result<Vec<Operation>> {
     let mut role = require(view, name)?;
     if role.rules.extract_if(.., |rule| rule.resource.key_range() == Some(range)).count() == 0 {

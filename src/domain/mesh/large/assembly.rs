@@ -44,15 +44,16 @@ impl Assembly {
             ));
         }
         let max = limits::LARGE_MESSAGE_BYTES as u64;
-        let largest = limits::MESSAGE_CHUNK_BYTES as u64;
+        let max_chunk_bytes = limits::MESSAGE_CHUNK_BYTES as u64;
         if *size > max {
             let rule = format!("must be at most {max}: no message has more bytes of content");
             return Err(Error::invalid(header_field("size"), size.to_string(), rule));
         }
         let max = (*size).min(limits::MESSAGE_CHUNKS as u64);
-        let min = size.div_ceil(largest);
+        let min = size.div_ceil(max_chunk_bytes);
         if !(min..=max).contains(&u64::from(*chunks)) {
-            let rule = format!("must be from {min} to {max} for {size} bytes in chunks of 1 to {largest} bytes");
+            let rule =
+                format!("must be from {min} to {max} for {size} bytes in chunks of 1 to {max_chunk_bytes} bytes");
             return Err(Error::invalid(header_field("chunks"), chunks.to_string(), rule));
         }
         let buffer = (*size <= limits::VALUE_BYTES as u64).then(|| vec![Bytes::new(); *chunks as usize]);

@@ -1,7 +1,7 @@
 //! Messages that are too large for one record. Their content is a multipart *upload*, stored in chunks.
 //!
 //! An upload has a random id and is written once. Readers find its chunks by that id, so everything that they read belongs to the
-//! same version of the message. Its life:
+//! same version of the message. Its lifecycle:
 //!
 //! 1. [`begin`] creates its record and an *open* record, which expires. So nobody has to clean up after a node or client that
 //!    died.
@@ -155,7 +155,7 @@ pub(super) fn reference(upload: &ExternalContent) -> Entry {
     index::plain_entry(INDEX_MESSAGE_UPLOAD, upload.id.into())
 }
 
-/// Gives up an upload.
+/// Aborts an upload.
 pub fn abandon(upload: UploadId) -> Write {
     Write::always(vec![Operation::Delete { key: upload.open_key() }])
 }

@@ -18,7 +18,7 @@ use super::{CHUNKS, OPEN, UPLOADS, UploadId};
 
 const REFERENCED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_UPLOAD);
 
-/// Pause between two looks at the counts, in milliseconds.
+/// Pause between two checks of the counts, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
 /// How many uploads a step examines.
 const UPLOADS_PER_STEP: usize = 100;
@@ -51,7 +51,7 @@ impl Sweep for Reclaim {
 }
 
 impl Reclaim {
-    /// Examines the next uploads, whatever the counts say. It rests once it has seen all.
+    /// Examines the next uploads, regardless of the counts. Returns `Step::Rest` after the last one.
     pub(crate) fn examine(&mut self, view: &View) -> Result<Step> {
         let page = view.records(UPLOADS, &self.from, None, UPLOADS_PER_STEP)?;
         let ended = page.len() < UPLOADS_PER_STEP;

@@ -24,7 +24,7 @@ use crate::{
 const SCOPE: ScopeId = ScopeId::new(keyspace::QUEUE_BACKFILL, keyspace::NO_SCOPE);
 const NEXT: &[u8] = b"next";
 const DONE: &[u8] = b"done";
-/// The most messages that a step looks at.
+/// Max messages that a step examines.
 const STEP_MESSAGES: usize = 1_024;
 /// How many messages are read at once.
 const READ_BATCH: usize = 32;

@@ -85,7 +85,7 @@ pub(super) fn add_trace(envelope: &mut Envelope, trace: &TraceContext) {
     }
 }
 
-/// Why a message must not be delivered although it has arrived, if it has made too many hops.
+/// The reason for not delivering a message, if it has exceeded its hop limit.
 pub(super) fn exceeded_hop_limit(envelope: &Envelope) -> Option<String> {
     let Envelope { hop_limit, hops, .. } = *envelope;
     (hop_limit > 0 && hops > hop_limit).then(|| format!("it exceeded its limit of {hop_limit} hops"))

@@ -108,6 +108,6 @@ impl Sweep for Expire {
         Ok(if expired.is_empty() { Step::Next } else { Step::Propose(write.guards, write.transaction) })
     }
 
-    /// A step fails if a consumer has met one of its messages. The next pass finds the others.
+    /// A step fails if a consumer has changed one of its messages. The next pass finds the others.
     fn begin_anew(&mut self) {}
 }

@@ -1,8 +1,8 @@
 //! Carries out the [moves](crate::topology::mail_moves) that changes of the topology have left: mail and durable subscriptions
 //! follow a renamed node, and the mail of a removed one becomes dead letters, unless it is only in transit there.
 //!
-//! Moves are carried out one after the other. A consumer does not receive while a move concerns its mailbox, and helps instead. A
-//! message keeps its position, so it stays ahead of those that were sent to the new name.
+//! Moves are carried out one after the other. While a move affects a mailbox, its consumers help to finish the move instead of
+//! receiving. A message keeps its position, so it stays ahead of those that were sent to the new name.
 
 use meshstore_api::{
     Result, limits,

@@ -132,7 +132,7 @@ pub(super) fn reply(view: &View, write: &mut Write, id: u128, reply: MessageReco
     Ok(())
 }
 
-/// The record of a request, if that is pending. Guards the write by what it has found.
+/// The record of a request, if that is pending. Adds a guard that the record has not changed.
 fn pending(view: &View, write: &mut Write, id: u128) -> Result<Option<Record>> {
     let record = view.record(&key(id))?;
     write.guards.push(Compare::written_at(key(id), record.as_ref().map_or(0, |record| record.mod_revision)));

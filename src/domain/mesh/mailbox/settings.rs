@@ -90,7 +90,7 @@ pub(super) fn capacity(view: &View, mailbox: &str) -> Result<Option<u64>> {
     Ok(settings.max_messages.filter(|_| settings.when_full == WhenFull::Refuse))
 }
 
-/// How long a claim lasts for which a consumer has asked `requested_ms`; 0: as the settings say. Errors: `InvalidArgument`.
+/// The duration of a claim: `requested_ms`, or the mailbox's setting if that is 0. Errors: `InvalidArgument`.
 pub(super) fn claim_ms(settings: &MailboxSettings, requested_ms: u64) -> Result<u64> {
     if requested_ms == 0 {
         return Ok(settings.claim_ms.unwrap_or(limits::CLAIM_DEFAULT_MS));

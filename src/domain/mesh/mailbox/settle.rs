@@ -1,7 +1,7 @@
 //! What a consumer does with its claims: acknowledge, give back, extend. Each call takes effect for all of its claims or for none,
 //! except those of a consumer that prefetches, which skip the claims that are lost.
 //!
-//! The leader refuses a claim that has run out by its log time. What keeps a message from being settled twice is the guard on its
+//! The leader refuses a claim that has expired in its log time. What keeps a message from being settled twice is the guard on its
 //! queue entry, which has the token.
 
 use std::collections::{BTreeSet, HashSet};
@@ -70,7 +70,7 @@ impl Claims {
         self.claims.len()
     }
 
-    /// Sorts the claims into those that last and those that are lost. Guards the write by their leases. `now_ms`: log time.
+    /// Sorts the claims into held and lost ones. Guards the write by their leases. `now_ms`: log time.
     ///
     /// Errors: `Refused` if the messages are too large together.
     fn examine(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Examined> {
@@ -83,8 +83,10 @@ impl Claims {
                 continue;
             };
             let Deliveries { lease, token: current_token, .. } = message.entry.deliveries;
-            let is_running = matches!(message.entry.state, State::Claimed { until_ms } if until_ms > now_ms);
-            if !is_running || current_token != *token || !(live_leases.contains(&lease) || lease::exists(view, lease)?)
+            let is_claim_active = matches!(message.entry.state, State::Claimed { until_ms } if until_ms > now_ms);
+            if !is_claim_active
+                || current_token != *token
+                || !(live_leases.contains(&lease) || lease::exists(view, lease)?)
             {
                 examined.lost.push(LostClaim { id: id.clone(), is_in_mailbox: true });
                 continue;
@@ -102,7 +104,7 @@ impl Claims {
         Ok(examined)
     }
 
-    /// The messages whose claims last. Errors: those of [`examine`](Self::examine).
+    /// The messages whose claims are still held. Errors: those of [`examine`](Self::examine).
     pub(super) fn held(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Vec<QueuedMessage>> {
         Ok(self.examine(view, now_ms, write)?.held)
     }
@@ -128,7 +130,7 @@ struct LostClaim {
     is_in_mailbox: bool,
 }
 
-/// An acknowledgement of the claims that still last.
+/// An acknowledgement of the claims that are still held.
 #[derive(Debug, Default)]
 pub struct Acknowledged {
     /// The write; it does nothing if all claims are lost.
@@ -172,7 +174,7 @@ pub fn commit(
     Ok((write, receipts))
 }
 
-/// Deletes the messages whose claims still last. `now_ms`: log time. Errors: `Refused` if they are too large together.
+/// Deletes the messages whose claims are still held. `now_ms`: log time. Errors: `Refused` if they are too large together.
 pub fn ack_held(view: &View, claims: &Claims, now_ms: u64) -> Result<Acknowledged> {
     let mut write = Write::default();
     let Examined { held, lost } = claims.examine(view, now_ms, &mut write)?;
@@ -188,7 +190,7 @@ fn delete(view: &View, write: &mut Write, acknowledged: &[QueuedMessage]) -> Res
     }
     let written: BTreeSet<Key> = write.written_keys().cloned().collect();
     for message in acknowledged {
-        // A message that is passed on under its id is overwritten instead.
+        // A message that is forwarded under its id is overwritten instead.
         match written.contains(&message.key) {
             true => message.guard(write),
             false => message.delete(write),
@@ -197,7 +199,7 @@ fn delete(view: &View, write: &mut Write, acknowledged: &[QueuedMessage]) -> Res
     ordering::unblock_successors(view, write, acknowledged)
 }
 
-/// Makes messages ready as if they had not been delivered: those of the claims that still last, and all that one call has taken.
+/// Makes messages ready as if they had not been delivered: those whose claims are still held, and all that one call has taken.
 /// `now_ms`: log time. Errors: `Refused` if they are too large together.
 pub fn release(view: &View, claims: &Claims, taken_by: Option<Claimant>, now_ms: u64) -> Result<Write> {
     let mut write = Write::default();
@@ -267,7 +269,7 @@ pub(super) fn release_claimed(
     ordering::unblock_successors(view, write, &dead_letters)
 }
 
-/// Lets claims last for `claim_ms` from `now_ms` (log time) on; 0: as the mailbox says. Errors: `InvalidArgument`; `NotFound` if a
+/// Extends claims to `claim_ms` after `now_ms` (log time); 0: the mailbox's setting. Errors: `InvalidArgument`; `NotFound` if a
 /// claim is lost.
 pub fn extend(view: &View, claims: &Claims, claim_ms: u64, now_ms: u64) -> Result<Write> {
     let claim_ms = settings::claim_ms(&settings::effective(view, &claims.mailbox)?, claim_ms)?;

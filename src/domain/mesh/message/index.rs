@@ -95,7 +95,7 @@ pub(in crate::mesh) fn relist(entries_before: &[Entry], from: &str, to: &str, ti
     entries(from, to, timestamp).into_iter().chain(others).collect()
 }
 
-/// The positions of the entries of a receiver, in any index whose keys begin with that.
+/// The positions of the entries of a receiver, in any index whose keys begin with the receiver.
 pub(in crate::mesh) fn mailbox(to: &str) -> Range {
     with_prefix(&names_key(&[to]))
 }
@@ -207,7 +207,7 @@ pub(in crate::mesh) fn range(filter: &MessageFilter) -> Range {
 }
 
 pub(in crate::mesh) fn names_key(names: &[&str]) -> Vec<u8> {
-    /// Room for the end markers, and for the numbers that callers append.
+    /// Capacity for the terminators, and for the numbers that callers append.
     const SPARE_BYTES: usize = 16;
     let mut key = Vec::with_capacity(names.iter().map(|name| name.len()).sum::<usize>() + SPARE_BYTES);
     for name in names {

@@ -48,7 +48,7 @@ pub fn store(message: Message) -> Result<Write> {
     Ok(Write::always(vec![Operation::Put { key, put: Put { entries, ..Put::value(value) } }]))
 }
 
-/// Checks that a message has its content with it, and that this fits into a record. Errors: `InvalidArgument`.
+/// Checks that a message has its content inline, and that it fits into a record. Errors: `InvalidArgument`.
 pub(super) fn check_inline(message: &Message) -> Result<()> {
     check_not_large(message)?;
     let content = &message.content;
@@ -163,8 +163,8 @@ pub(super) fn decode_with_envelope(view: &View, key: &Key, record: &Record) -> R
     Ok((stored(record, message), envelope))
 }
 
-/// Calls `check` with the parties of each existing message that a write overwrites or deletes, and guards the write by these
-/// messages not being overwritten. Errors: those of `check`.
+/// Calls `check` with the parties of each existing message that a write overwrites or deletes, and adds guards that these
+/// messages are not overwritten in the meantime. Errors: those of `check`.
 pub fn check_replaced(view: &View, write: &mut Write, check: impl Fn(&Parties) -> Result<()>) -> Result<()> {
     for operation in &write.transaction.then {
         let (Operation::Put { key, .. } | Operation::Delete { key }) = operation else { continue };

@@ -3,8 +3,8 @@
 //! A *pass* goes through the mailboxes that have a rule, in order of their names. For each it reads the index by receiver, to
 //! count the messages and find those that are too old. If too many are left, it deletes [the oldest](super::oldest).
 //! Each step reads a limited part, and each transaction deletes a limited number of messages. Its guards make sure that the
-//! messages and the rule have not changed since they were read. A mailbox is read from a single view, so what is deleted was too
-//! much at one revision, even if the receiver deletes others in the meantime.
+//! messages and the rule have not changed since they were read. A mailbox is read from a single view, so the deleted messages
+//! were over the limit at one revision, even if the receiver deletes others in the meantime.
 //!
 //! A pass begins only if messages or rules have changed since the previous one, or if a message has become too old. After a pass
 //! there is a pause, which is longer the more entries were read. So idle stores cause no work, and large ones use a small part of
@@ -50,7 +50,7 @@ use crate::{
 
 /// The shortest pause after a pass, and between checks whether a pass is needed, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
-/// The pause is a millisecond longer for each so many entries that were read.
+/// The pause grows by one millisecond per this many entries that were read.
 const ENTRIES_PER_PAUSE_MS: u64 = 20;
 /// Finding and opening a mailbox costs about as much as reading this many entries.
 const ENTRIES_PER_MAILBOX: u64 = 4;
@@ -76,7 +76,7 @@ pub struct Trim {
     last_changes: Option<LastChanges>,
     /// When the next of the remaining messages becomes too old, by wall time.
     due_ms: Option<u64>,
-    /// Until when no message that the last pass has not seen needs to be deleted, by wall time.
+    /// The earliest wall time at which a message that the last pass has not seen can be due for deletion.
     unseen_due_ms: u64,
     /// The wall time of the last step.
     wall_ms: u64,
@@ -332,7 +332,7 @@ impl Pass {
 }
 
 impl Mailbox {
-    /// Begins with a mailbox. `common`: it has no rule of its own, and the common one applies.
+    /// Opens a mailbox for examination. `common`: it has no rule of its own, and the common one applies.
     fn open(name: String, rule: &Rule, common: bool, view: View, ages: Ages) -> Self {
         let own_key = TABLE.scope().key(name.as_bytes());
         let common_key = TABLE.scope().key(b"");

@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// A message behind so many others will not be consumed at once, so it is listed from the start.
+/// Beyond this queue depth a message will not be consumed at once, so it gets its list index entries from the start.
 const UNLISTED_DEPTH: u64 = 1_024;
 
 /// The messages that a write has stored so far.
@@ -112,13 +112,13 @@ impl<'v> Arrivals<'v> {
             return Ok(entry);
         }
         entry.ordering_key.clone_from(&envelope.ordering_key);
-        let follows_own =
+        let follows_in_same_write =
             !entry.ordering_key.is_empty() && !self.mailbox(to)?.ordering_keys.insert(entry.ordering_key.clone());
         // A publication must not race with the consumers of its subscribers, so they block its copies themselves.
         let may_guard = !matches!(body, Body::Published(_));
         if delay_ms > 0 {
             entry.state = State::Delayed { until_ms: self.now_ms + delay_ms };
-        } else if follows_own || (may_guard && ordering::arrives_blocked(self.view, write, key, &entry)?) {
+        } else if follows_in_same_write || (may_guard && ordering::arrives_blocked(self.view, write, key, &entry)?) {
             entry.state = State::Blocked;
         }
         Ok(entry)

@@ -47,7 +47,7 @@ impl Deduplication {
         Self { call_id, first_ids: BTreeMap::new() }
     }
 
-    /// The earlier message with the key of this mail to `to`. If there is none, adds to a write that the key is used.
+    /// The earlier message to `to` with the same deduplication key. If there is none, extends `write` to record the key.
     pub(super) fn check(
         &mut self,
         view: &View,
@@ -77,7 +77,7 @@ impl Deduplication {
     }
 }
 
-/// The receiver of a publication is empty, and its subject follows that.
+/// The record key of a deduplication key. A publication has an empty receiver in it, followed by its subject.
 fn key(mail: &Mail, to: &str) -> Key {
     let names = match mail.envelope.subject.as_str() {
         "" => index::names_key(&[to, &mail.message.from]),

@@ -45,7 +45,7 @@ use crate::{
     topology::{address, mail_moves},
 };
 
-/// The circumstances of a call that sends.
+/// The context of a call that sends mail.
 #[derive(Clone, Debug, Default)]
 pub struct SendContext {
     /// The same in all attempts of the call, and different for every other call; see [`call_id`].
@@ -54,7 +54,7 @@ pub struct SendContext {
     pub wall_ms: u64,
     /// The mesh in which receivers are names of nodes. Empty: they are addresses.
     pub mesh: String,
-    /// The span in which the sender is.
+    /// The sender's tracing span.
     pub trace: Option<TraceContext>,
     /// Whether the cluster has reached the feature level `MAIL`. Until then, plain messages are stored as every release does.
     pub has_mail_level: bool,
@@ -179,7 +179,7 @@ impl Outbox {
         self.mail.iter().any(Prepared::is_publication)
     }
 
-    /// The write that stores the plain messages that are no duplicates, and what becomes of each message.
+    /// The write that stores the plain messages that are not duplicates, and the outcome for each message.
     pub fn write(&self, view: &View) -> Result<(Write, Vec<SentMessage>)> {
         let (write, receipts) = self.decide(view, &[], 0)?;
         Ok((write, receipts.into_iter().map(Into::into).collect()))
@@ -197,7 +197,7 @@ impl Outbox {
         self.mail.iter().map(receipt).collect()
     }
 
-    /// The write that stores the mail, and what becomes of each item. `acknowledged`: the messages that the same transaction
+    /// The write that stores the mail, and a receipt for each item. `acknowledged`: the messages that the same transaction
     /// deletes. `now_ms`: log time.
     ///
     /// Errors: `InvalidArgument`; `AlreadyExists` for the id of a message between other parties; `Refused` for too many subscribers.
@@ -292,7 +292,7 @@ fn check(mail: &Mail) -> Result<()> {
     envelope::check_for_forwarding(envelope)
 }
 
-/// A write that is being made of an outbox.
+/// The state while a write is built from an outbox.
 struct Sending<'a> {
     view: &'a View,
     context: &'a SendContext,
@@ -303,7 +303,7 @@ struct Sending<'a> {
     arrivals: Arrivals<'a>,
     deduplication: Deduplication,
     discards: Discards,
-    /// The messages whose content was passed on.
+    /// The messages whose content was forwarded.
     forwarded: BTreeSet<&'a Key>,
     /// The number of copies of publications so far.
     copies: usize,
@@ -372,7 +372,7 @@ impl Sending<'_> {
         Ok(())
     }
 
-    /// Checks that a message with this id, if there is one, is the sender's own business. Errors: `AlreadyExists`.
+    /// Checks that a message with this id, if there is one, is from or to the sender. Errors: `AlreadyExists`.
     fn check_may_overwrite(&mut self, key: &Key, id: &str, sender: &str) -> Result<()> {
         if self.acknowledged.iter().any(|message| message.key == *key) {
             return Ok(());

@@ -4,8 +4,8 @@
 //! *copy*. The transaction is guarded by the subscriptions being unchanged, so nobody is missed or served twice. From then on a copy
 //! is a message like any other, and the subscribers do not affect each other.
 //!
-//! Copies may be deleted in many ways, so nothing counts them. Their ids begin with that of the publication instead, by which
-//! [`ReclaimPublications`] sees that none is left.
+//! Copies may be deleted in many ways, so nothing counts them. Instead their ids begin with the publication's id, so
+//! [`ReclaimPublications`] can check with a prefix scan that none is left.
 
 mod reclaim;
 pub(super) mod subject;

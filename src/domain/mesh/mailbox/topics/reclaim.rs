@@ -26,7 +26,7 @@ use crate::{
 
 /// The shortest pause between two passes, in milliseconds. A publication stays for at least this long, so that watchers see it.
 const PAUSE_MS: u64 = 2_000;
-/// The pause is a millisecond longer for each so many publications that are still in use.
+/// The pause grows by one millisecond per this many publications that are still in use.
 const PUBLICATIONS_PER_PAUSE_MS: u64 = 10;
 /// How many publications a step examines.
 const STEP_PUBLICATIONS: usize = 512;
@@ -75,7 +75,7 @@ impl Sweep for ReclaimPublications {
 }
 
 impl ReclaimPublications {
-    /// Examines the next publications, and deletes the unused ones up to a revision. It rests once it has seen all.
+    /// Examines the next publications, and deletes the unused ones up to a revision. Returns `Step::Rest` after the last one.
     pub(crate) fn examine(&mut self, view: &View, until_revision: u64) -> Result<Step> {
         let first = self.from.clone();
         let mut deletions = Vec::new();
@@ -106,7 +106,7 @@ impl ReclaimPublications {
         if deletions.is_empty() {
             return Ok(Step::Next);
         }
-        // The same range is examined again, since an erasure must not pass a deletion that has failed.
+        // The same range is examined again, since an erasure must not skip a deletion that has failed.
         self.from = first;
         Ok(Step::Propose(Vec::new(), Transaction::blind(deletions)))
     }
@@ -116,7 +116,7 @@ fn has_copies(view: &View, publication: &Key) -> Result<bool> {
     let Ok(id) = publication.user_bytes().as_ref().try_into() else { return Ok(false) };
     let mut start = super::id_text(u128::from_be_bytes(id)).into_bytes();
     let end = prefix_end(&start);
-    // The id of a copy may have gone to a message with content of its own, as it does when the copy is forwarded.
+    // The id of a copy may have been reused by a message with content of its own, as it does when the copy is forwarded.
     while let Some((key, record)) = view.records(message::TABLE.scope(), &start, end.as_deref(), 1)?.pop() {
         if matches!(MessageRecord::decode(view, &key, &record)?.body, Body::Published(_)) {
             return Ok(true);

@@ -203,7 +203,7 @@ pub(in crate::mesh::mailbox) fn subscribers(view: &View, subject: &str) -> Resul
     Ok(subscribers)
 }
 
-/// The patterns that match a subject, without those whose beginning no subscription has.
+/// The patterns that match a subject, except those with a prefix that no subscription has.
 fn candidate_patterns(view: &View, subject: &str) -> Result<Vec<String>> {
     let mut patterns = Vec::new();
     let mut prefixes = vec![String::new()];

@@ -156,7 +156,7 @@ impl<B: Backend> Transport for Store<B> {
 
     async fn open_transaction(&self, request: v1::BeginTransactionRequest) -> Result<v1::BeginTransactionResponse> {
         let response = self.call(None, request).await?;
-        // Ends transactions that were left open when their time is over, even if no further call is made.
+        // Ends open transactions when they time out, even if no further call is made.
         if let Some(sweeper) = self.transactions.sweeping(self.core().leads()) {
             tokio::spawn(sweeper);
         }

@@ -72,7 +72,7 @@ pub struct BackupFile {
 impl Contents {
     /// The contents of the backup that begins with these bytes; `None` if more are needed.
     ///
-    /// Errors: no backup begins like this, or a newer binary made it.
+    /// Errors: the bytes are not the start of a backup, or a newer binary made it.
     pub fn front(bytes: &[u8]) -> std::result::Result<Option<Self>, Fault> {
         let header = meshstore_store::Backup::front(bytes);
         let header = header.map_err(|error| Fault::new(format!("the received data is not a backup: {error}")))?;
@@ -139,7 +139,7 @@ impl Node {
 impl BackupFile {
     /// Reads all of it, and returns its contents, the number of its key-value pairs, and its size in bytes.
     ///
-    /// Errors: it is no backup, or damaged, with file and offset.
+    /// Errors: it is not a backup, or damaged, with file and offset.
     pub fn inspect(self) -> std::result::Result<(Contents, u64, u64), Fault> {
         let found = meshstore_store::Backup::inspect(self.file, &self.path, &Accounts)?;
         Ok((Contents::from_checkpoint(found.cluster, &found.checkpoint)?, found.pairs, found.bytes))
@@ -177,7 +177,7 @@ impl io::Write for TemporaryBackup {
     }
 }
 
-/// What may follow a backup of `bytes` bytes, so that its length leaves `remainder` when it is divided by `unit`.
+/// Padding for a backup of `bytes` bytes, so that the total length modulo `unit` is `remainder`.
 pub fn padding(bytes: usize, unit: usize, remainder: usize) -> Bytes {
     let zeros = (unit + remainder - (bytes + codec::HEADER_BYTES) % unit) % unit;
     codec::seal(Kind::Padding, 1, 0, &vec![0; zeros])

@@ -1,8 +1,8 @@
 //! A running node: writes, reads, background jobs, start and stop.
 //!
-//! [`Node`] is one cheap handle. The path of a write: [`Node::propose`] → the proposer packs what queued into one log entry →
-//! Raft → the state machine applies it → the outcome comes back. The path of a read: freshness (a read index, a revision to
-//! wait for, or an age), then a view of one revision.
+//! [`Node`] is one cheap handle. The path of a write: [`Node::propose`] → the proposer packs the queued proposals into one log
+//! entry → Raft → the state machine applies it → the outcome comes back. The path of a read: freshness (a read index, a
+//! revision to wait for, or an age), then a view of one revision.
 //!
 //! The first fault stops the node, and so does a worker that ends unexpectedly (fail-stop). A broken node serves nobody,
 //! and does not transfer leadership.

@@ -27,7 +27,8 @@ impl Local {
         self.capacity.get_or_init(|| Capacity { max_values, turn: Mutex::default() });
     }
 
-    /// Checks the capacity for a transaction. The result must be kept until that is applied. Errors: `ResourceExhausted`.
+    /// Checks the capacity for a transaction. Hold the returned guard until the transaction is applied. Errors:
+    /// `ResourceExhausted`.
     pub(super) async fn check_capacity(
         &self,
         transaction: &Transaction,

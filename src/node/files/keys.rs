@@ -1,4 +1,4 @@
-//! The master keys of a running node: how much is under which of them, and their rotation.
+//! The master keys of a running node: how much data each of them encrypts, and their rotation.
 //!
 //! A node takes new keys at its start and when it is told to rotate, never by itself. Each file names its key, so a rotation has no
 //! state: after a crash the node needs the old and the new key, as it did a moment before.
@@ -35,7 +35,7 @@ pub(crate) struct Keys {
     guards_backups: bool,
     inventory: ArcSwap<Inventory>,
     source: ArcSwap<SourceState>,
-    /// Held while the source is asked, so that callers cannot start any number of commands.
+    /// Held while the key source is read, so that callers cannot start any number of commands.
     reading: Mutex<()>,
     counting: Mutex<()>,
     is_rotating: AtomicBool,
@@ -104,7 +104,7 @@ pub(crate) async fn rotate_on_request(node: Node) {
 }
 
 impl Node {
-    /// How much is under which key; `None` without `[encryption]`.
+    /// How much data each key encrypts; `None` without `[encryption]`.
     pub fn encryption_status(&self) -> Option<EncryptionStatus> {
         let Shared { environment, keys, .. } = &*self.shared;
         let current = environment.disk.keyring()?.current();
@@ -129,7 +129,7 @@ impl Node {
         }
     }
 
-    /// Says that the node could not start with what the source of its keys had when it was last read; `None` if it could. It
+    /// An alarm if the node could not restart with the keys last read from its key source; `None` if it could. It
     /// names no path and no command, since every caller may ask for the status.
     pub fn key_alarm(&self) -> Option<String> {
         let Shared { environment, keys, .. } = &*self.shared;
@@ -214,7 +214,7 @@ impl Node {
     }
 
     pub(super) async fn take_inventory(&self) -> Result<Arc<Inventory>> {
-        // In turns, or an older inventory could replace a newer one.
+        // One at a time, or an older inventory could replace a newer one.
         let _one_at_a_time = self.shared.keys.counting.lock().await;
         let shared = Arc::clone(&self.shared);
         let take = move || Inventory::take(&*shared.environment.disk, shared.directory.path());

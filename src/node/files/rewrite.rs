@@ -1,10 +1,10 @@
-//! Replaces all files of a running node by new ones. Afterwards none is under an old key, and none has anything that was gone from
-//! the state before.
+//! Replaces all files of a running node by new ones. Afterwards none is under an old key, and none contains data that was
+//! deleted before the rewrite.
 //!
 //! It only asks for what a node does anyway: a new segment, a flush, a purge of the log, a compaction. So a crash at any point
 //! is an ordinary crash. A member that is down meanwhile needs a snapshot when it is back.
 //!
-//! Readers keep old files. A rotation waits for them as long as they last, but no caller may hold up an erasure: cursors are then no
+//! Readers pin old files. A rotation waits for them as long as they last, but no caller may hold up an erasure: cursors are then no
 //! longer renewed, and the remaining views are ended after [`VIEW_GRACE`].
 
 use std::{

@@ -1,9 +1,9 @@
 //! How a new node joins an existing cluster (`--join`): the side of the node that asks.
 //!
-//! It asks any member, is sent to the leader, and asks the leader until that says yes or no. A yes names the cluster, which
-//! is then written into the identity. Until then nothing here has changed. So after a crash at any point the node asks again
-//! with the same directory, and gets the same response. Its `Peer` service must be served meanwhile: the leader checks that it
-//! is reached at the address that it gives.
+//! It asks any member, is sent to the leader, and asks the leader until it accepts or refuses. An acceptance names the cluster,
+//! which is then written into the identity. Until then nothing here has changed. So after a crash at any point the node asks
+//! again with the same directory, and gets the same response. Its `Peer` service must be served meanwhile: the leader checks
+//! that it is reached at the address that it gives.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What wakes a job that most log entries do not concern. Waking it for each would cost every write a switch of threads.
+//! Wakeups for jobs that ignore most log entries. Waking them for each entry would cost every write a context switch.
 
 use meshstore_raft::consensus::LeadershipWatch;
 use tokio::sync::watch;
@@ -20,7 +20,7 @@ impl<'s> Wakeups<'s> {
         Self { shared, leadership: shared.consensus.watch_leadership(), milestones: shared.machine.milestones() }
     }
 
-    /// Waits for one that has happened since the last call.
+    /// Waits for a leadership change or milestone since the last call.
     pub(crate) async fn next(&mut self) -> Result<(), Stopped> {
         tokio::select! {
             changed = self.milestones.changed() => changed.map_err(|_| Stopped),

@@ -403,7 +403,7 @@ impl Running {
             for task in &tasks {
                 task.abort();
             }
-            // Each ends with its current step. None may still run when Raft stops, since it would take that for a fault.
+            // An aborted task runs until its next await. None may still run when Raft stops, since it would take that for a fault.
             for task in tasks {
                 let _ = task.await;
             }

@@ -4,8 +4,8 @@
 //! while nodes are upgraded one after the other, nobody may write what only the new ones can read. Each level has a record in
 //! the state, which the leader writes when every member has reported that it supports that level. Before anything is proposed that
 //! needs a level, this record must exist ([`Node::require`]). A level never decreases, so one check is enough, and transactions
-//! need no guard for it. A binary that knows less can neither join nor start on such data, and one that lags behind stops
-//! when its log or a snapshot tells it of the level.
+//! need no guard for it. A binary that supports only a lower level can neither join nor start on such data, and one that lags
+//! behind stops when its log or a snapshot tells it of the level.
 //!
 //! While a member is down, its last response counts, so that the first use of a feature needs only a majority, as any write.
 //! Nodes learn these responses when the cluster is formed and by [polling](super::poll), pass them on, and keep them on disk. If
@@ -41,7 +41,7 @@ use tokio::time::Instant;
 use super::{Node, Target, record};
 use crate::{INTERNAL_TIMEOUT, NODE_PRINCIPAL};
 
-/// How often it is checked whether a level that is waited for can be reached.
+/// How often to check whether an awaited level can be reached.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The record of a level that was reached. Frozen (kind `FeatureLevel`, version 1).
@@ -69,7 +69,7 @@ pub(crate) fn supported_level(response: &IdentifyResponse) -> u32 {
     response.feature_level.max(1)
 }
 
-/// Which members keep a level from being reached, by their responses; `None`: nobody does. Errors: some did not respond.
+/// Describes the members that do not support a level, by their responses; `None` if all do. Errors: some did not respond.
 fn outdated_members<'a>(
     level: u32,
     responses: impl Iterator<Item = (&'a NodeId, &'a Result<IdentifyResponse, String>)>,
@@ -157,7 +157,7 @@ impl Node {
 
     /// Makes sure that a level is reached, before anything is proposed that needs it.
     ///
-    /// Errors: `Refused` with the members that do not know it; `Unavailable` while that is not known of all of them.
+    /// Errors: `Refused` with the members that do not support it; `Unavailable` while a member's level is unknown.
     pub async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
         let cached_level = &self.shared.membership.level;
         if cached_level.load(Ordering::Relaxed) >= level {

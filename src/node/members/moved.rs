@@ -95,18 +95,18 @@ impl Node {
 
     /// Records another address of a member. If the others can commit that without the node, it is dialled there only after
     /// the commit.
-    pub(super) async fn replace_address(&self, node: NodeId, members: &Members, now: Member) -> Result<()> {
+    pub(super) async fn replace_address(&self, node: NodeId, members: &Members, moved: Member) -> Result<()> {
         let before = members.all.get(&node).cloned().ok_or_else(|| rules::not_found(node))?;
         let network = &self.shared.network;
-        let dials_old_address = before.peer_address != now.peer_address
+        let dials_old_address = before.peer_address != moved.peer_address
             && members.voters.contains(&node)
             && members.voters.len() % 2 == 1
             && self.count_other_reachable_voters(node, members).await >= required_witnesses(members);
         if dials_old_address {
-            let keep_old_address = Moved { from: now.peer_address.clone(), to: before };
+            let keep_old_address = Moved { from: moved.peer_address.clone(), to: before };
             network.set_moved(BTreeMap::from([(node, keep_old_address)]));
         }
-        let replaced = self.shared.consensus.replace_addresses(BTreeMap::from([(node, now)])).await;
+        let replaced = self.shared.consensus.replace_addresses(BTreeMap::from([(node, moved)])).await;
         if dials_old_address {
             network.forget_moved(node);
             network.set_members(self.shared.consensus.members());
@@ -144,21 +144,21 @@ impl Node {
     }
 
     /// Checks that no other process is left at a member's old address. Errors: `Refused`.
-    pub(super) async fn check_old_address_vacated(&self, node: NodeId, before: &Member, now: &Member) -> Result<()> {
+    pub(super) async fn check_old_address_vacated(&self, node: NodeId, before: &Member, moved: &Member) -> Result<()> {
         let net = &self.shared.environment.net;
         let process_of = |member: &Member| {
             let address = member.peer_address.clone();
             let directory = member.directory;
             async move { process_at(net, &address, node, directory).await }
         };
-        let (Some(old), Some(new)) = join(process_of(before), process_of(now)).await else { return Ok(()) };
+        let (Some(old), Some(new)) = join(process_of(before), process_of(moved)).await else { return Ok(()) };
         if old == new {
             return Ok(());
         }
         Err(Error::Refused(format!(
             "two processes run with node {node}'s data directory, at {} and at {}: stop the one that is the copy first; nothing \
              was changed",
-            before.peer_address, now.peer_address
+            before.peer_address, moved.peer_address
         )))
     }
 
@@ -180,7 +180,7 @@ fn required_witnesses(members: &Members) -> usize {
     members.voters.len().div_ceil(2)
 }
 
-/// The command that records a member's addresses, as it is typed.
+/// The command line that records a member's addresses.
 pub(crate) fn update_command(node: NodeId, peer: &str, client: &str) -> String {
     format!("meshstore member update {node} --peer {peer} --client {client}")
 }

@@ -44,7 +44,7 @@ pub(super) struct Record {
     /// The role that the node is to have.
     #[serde(rename = "wish")]
     pub(super) target: Target,
-    /// The request that asked for it; 0 if it had no number.
+    /// The request that asked for it; 0 if it had no id.
     pub(super) request: u128,
     /// The principal of that request.
     pub(super) by: String,

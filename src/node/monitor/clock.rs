@@ -107,7 +107,7 @@ pub(crate) struct Poll {
 /// How far this node's clock is from the time that it uses.
 struct Skew {
     ahead_ms: i64,
-    /// What it is compared with, and what follows.
+    /// The reference time and the consequence, for the alarm.
     reference: &'static str,
 }
 
@@ -184,7 +184,7 @@ impl ClusterClock {
         u64::try_from(signed(now.as_millis()).saturating_add(bound(bounds))).unwrap_or(0)
     }
 
-    /// A time that has certainly come; 0 until a majority has responded.
+    /// A lower bound of the true time; 0 until a majority has responded.
     pub(crate) fn earliest_ms(&self) -> u64 {
         let is_checked = self.state().is_checked;
         if is_checked { self.read(|bounds| bounds.earliest) } else { 0 }
@@ -259,7 +259,8 @@ fn follow(own: Offset, trusted: Offset, step: Option<Step>, now: Duration) -> Wi
     }
 }
 
-/// The time that the log shows to have come, for a node whose clock now reads `wall_ms`. Damage is left for Raft to report.
+/// A lower bound of the time, from the log's timestamps, for a node whose clock now reads `wall_ms`. Damage is left for Raft to
+/// report.
 pub(crate) fn logged_time_ms(log: &Log, wall_ms: u64) -> Option<u64> {
     let batch_at = |index| {
         let entry = log.entries(index..index + 1, 0).ok()?.pop()?.opened().ok()?;

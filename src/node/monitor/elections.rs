@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::Shared;
 
-/// How often it is checked whether the other nodes are too far away.
+/// How often to check whether the other nodes are too far away.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `election_min_ms` and `election_max_ms`. A follower asks for votes when it has heard nothing for `max` plus a random time

@@ -1,8 +1,8 @@
 //! Readiness: whether a node makes progress, and if not, what has stalled. For `/readyz` and gRPC's health service.
 //!
-//! That a process responds proves little. So a node is judged by signs of progress: whether it hears its leader,
-//! or as the leader its quorum; the index that it applies; the syncs of its log. [`Vitals::check`] is the rule, a pure
-//! function of what was measured. A leader must also commit ([`super::stalls`]). Each reason says what to look for.
+//! That a process responds proves little. So a node is judged by signs of progress: contact with its leader, or as the leader
+//! with its quorum; the index that it applies; the syncs of its log. [`Vitals::check`] is the rule, a pure function of what was
+//! measured. A leader must also commit ([`super::stalls`]). Each reason says what to look for.
 
 use std::{sync::PoisonError, time::Duration};
 
@@ -27,8 +27,8 @@ pub struct Vitals {
     pub diverged: bool,
     /// The leader, as far as this node knows.
     pub leader: Leader,
-    /// How old what is applied here may be, in milliseconds: of a leader, since a quorum last responded; `u64::MAX` if
-    /// there was no contact.
+    /// The maximum staleness of the local state, in milliseconds: on a leader, the time since a quorum last responded;
+    /// `u64::MAX` if there was no contact.
     pub age_ms: u64,
     /// Committed entries that are not applied.
     pub behind: u64,
@@ -38,7 +38,7 @@ pub struct Vitals {
     pub lagging: Duration,
     /// How long the log has been writing and syncing, if it is.
     pub syncing: Option<Duration>,
-    /// Why this leader refuses what grows the data.
+    /// Why this leader refuses writes that grow the data.
     pub writes_refused: Option<String>,
     /// The disk, if it is short or full.
     pub disk: Option<String>,

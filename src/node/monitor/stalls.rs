@@ -62,7 +62,7 @@ struct Sample {
     /// The other members that are not down.
     running: Vec<NodeId>,
     full_disks: Vec<NodeId>,
-    /// The members to which entries are on their way. A large entry on a thin link moves no position for a long time.
+    /// The members to which entries are on their way. A large entry on a slow link moves no position for a long time.
     receiving: Vec<NodeId>,
 }
 

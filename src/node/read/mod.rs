@@ -86,7 +86,7 @@ impl Node {
                 Err(error) => return Err(view_error(error, &shared.faults)),
             },
         };
-        // That the state is wrong may have become known while this read waited.
+        // A divergence may have been detected while this read waited.
         shared.check_state()?;
         let stamp = ReadStamp { revision: view.revision(), age_ms };
         Ok((view, stamp))
@@ -118,7 +118,7 @@ impl Node {
         Ok(())
     }
 
-    /// A view of a revision before `present`. It can read what keeps a history, and what has not changed since.
+    /// A view of a revision before `present`. It can read scopes that keep a history, and those that have not changed since.
     pub fn past_view(&self, present: View, revision: u64) -> Result<View> {
         let node = Arc::downgrade(&self.shared);
         Past::view(present, revision, move |id| {
@@ -161,7 +161,7 @@ impl Node {
             .with_state(|_, meta| (meta.last_scope, ids.iter().map(|scope| meta.scopes.get(scope).copied()).collect()))
     }
 
-    /// The lock by which calls that create or drop scopes take turns. It saves races; safety rests on their guards.
+    /// The lock by which calls that create or drop scopes take turns. It only avoids conflicts; their guards ensure safety.
     pub fn scope_turn(&self) -> &tokio::sync::Mutex<()> {
         &self.shared.scope_turn
     }

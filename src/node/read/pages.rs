@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// How long a revision is kept after its last page: long enough for a person who reads it.
 const RETENTION: Duration = Duration::from_secs(60);
-/// Most revisions that are kept by default.
+/// The default limit on retained revisions.
 const MAX_REVISIONS: usize = 64;
 
 /// The views that are kept for pages.
@@ -27,7 +27,7 @@ struct Retained<V> {
     /// By the time at which they expire, and their revision.
     views: BTreeMap<(Instant, u64), V>,
     expiry_by_revision: BTreeMap<u64, Instant>,
-    /// A page of an earlier revision does not make it last longer.
+    /// Views of revisions before this one are not renewed.
     renewed_from: u64,
 }
 

@@ -52,7 +52,7 @@ pub(crate) struct ReadIndex {
 #[derive(Default)]
 struct Queue {
     reads: Vec<oneshot::Sender<Result<u64>>>,
-    /// When so many reads wait, the next round begins at once.
+    /// When this many reads wait, the next round begins at once.
     batch_target: usize,
     /// Whether a round is in flight.
     in_flight: bool,
@@ -91,7 +91,7 @@ impl ReadIndex {
             if let Some(index) = rounds.lease.index(&rounds.consensus) {
                 return Ok(index);
             }
-            if let Some(_under_way) = self.begin_alone() {
+            if let Some(_round) = self.begin_alone() {
                 // Boxed, since futures of callers that contain it would nest too deeply for the compiler.
                 return rounds.run_round().boxed().await;
             }
@@ -133,8 +133,8 @@ impl ReadIndex {
     }
 
     /// Waits for reads, and until no round is in flight. Returns the reads that the next round serves, and begins it. If the last
-    /// round served several reads (`last_size`), this waits a moment until three of four expected ones are there. Expected are as
-    /// many as that round served, and those that have come since.
+    /// round served several reads (`last_size`), this waits a moment until three quarters of the expected reads have arrived.
+    /// It expects as many as that round served, plus those that have arrived since.
     async fn gather(&self, last_size: usize) -> (Vec<oneshot::Sender<Result<u64>>>, RoundGuard<'_>) {
         if last_size > 1 {
             let until = Instant::now() + MAX_BATCH_DELAY;
@@ -162,7 +162,7 @@ impl ReadIndex {
         }
     }
 
-    /// Makes rounds for as long as the node lives.
+    /// Runs rounds for as long as the node lives.
     pub(crate) async fn run(self, rounds: Rounds) {
         let rounds = self.rounds.get_or_init(|| rounds);
         let mut last_size = 0;

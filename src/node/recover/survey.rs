@@ -65,16 +65,17 @@ pub struct Survey {
 
 /// Examines these directories, which are locked meanwhile. Reads everything in them.
 ///
-/// Errors: one is no data directory, in use, or encrypted with a missing key; they are of several clusters; two are copies of one.
+/// Errors: one is not a data directory, is in use, or encrypted with a missing key; they are of several clusters; two are
+/// copies of one.
 pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fault> {
     let mut survivors = Vec::<Survivor>::new();
     let mut paths_by_directory = BTreeMap::new();
     let mut locked = Vec::new();
     for path in paths {
-        let hold = LockedDirectory::hold(environment, path)?;
+        let locked_directory = LockedDirectory::hold(environment, path)?;
         check_keys(&*environment.disk, path)?;
-        let survivor = examine(environment, &hold);
-        if let Some((_, directory, _)) = hold.identity()
+        let survivor = examine(environment, &locked_directory);
+        if let Some((_, directory, _)) = locked_directory.identity()
             && let Some(copy) = paths_by_directory.insert(directory, path)
         {
             let path = path.display();
@@ -90,7 +91,7 @@ pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fa
             return Err(Fault::new(text));
         }
         survivors.push(survivor);
-        locked.push(hold);
+        locked.push(locked_directory);
     }
     Ok(choose(survivors))
 }

@@ -58,7 +58,7 @@ struct Topic {
 #[derive(Debug)]
 struct Message {
     single: Piece,
-    /// The message with those that follow it, as it was given out last. The next watcher is likely to need the same piece.
+    /// The message with those that follow it, as it was last returned. The next watcher is likely to need the same piece.
     joined: Option<Piece>,
 }
 

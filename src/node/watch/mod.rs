@@ -1,9 +1,10 @@
 //! Watches (change streams): the changes that this node has applied recently, and their fan-out to watchers.
 //!
 //! The [`Hub`] is the observer of the state machine, which calls it under the apply lock. There it only puts the commits into a
-//! [`ring`], and looks up which of the watched keys and prefixes they touch ([`key_index`]). A task of its own wakes those who
-//! watch them, once for all that has come meanwhile ([`throttle`]). So applying costs the same however many watch, and a write that
-//! nobody watches wakes nothing. Readers can see a revision before it is in the ring, so a watcher can read what it is told of.
+//! [`ring`], and looks up which of the watched keys and prefixes they touch ([`key_index`]). A task of its own wakes their
+//! watchers, once for all changes since the last wakeup ([`throttle`]). So applying costs the same however many watch, and a
+//! write that nobody watches wakes nothing. Readers can see a revision before it is in the ring, so a watcher can read what it
+//! is told of.
 //!
 //! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. There is no backpressure: one
 //! that has not read a change of its own when the ring drops it goes on from the [`history`] on disk, or without one gets

@@ -79,7 +79,7 @@ struct EncodedProposal {
     bytes: Vec<u8>,
     /// The checksum of the request, from its [`Call`](meshstore_api::model::proposal::Call).
     request: Option<u64>,
-    /// What the session of the call is to keep.
+    /// The result that the call's session stores for retries.
     result: Option<CallResult>,
     /// The only term in which it may be appended; `None`: any.
     term: Option<u64>,

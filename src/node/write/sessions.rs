@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::{INTERNAL_TIMEOUT, Node};
 
-/// How many sessions are made to forget at once.
+/// How many sessions `forget_outcomes` handles in one batch.
 const FORGET_BATCH: usize = 256;
 
 impl Node {

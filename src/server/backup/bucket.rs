@@ -37,7 +37,7 @@ pub(super) fn open(bucket: &str, options: &str) -> Result<Bucket, String> {
     };
     let environment: Vec<_> = std::env::vars_os().filter_map(text).collect();
     let settings = settings(bucket, options, &environment)?;
-    // The implementation of TLS is chosen once for the whole process; an error says that this was done.
+    // The implementation of TLS is chosen once for the whole process; an error means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let proxy = proxy(&settings);
     Ok(Bucket { store: settings.build().map_err(|error| error.to_string())?, proxy })

@@ -11,7 +11,7 @@ use super::{Description, Location, Name, Recipients, Sealing, location::Upload};
 /// Writes a backup that comes in pieces, of about `estimated_bytes` in all, encrypted for `recipients`. When this returns the
 /// backup is in the location. If this fails, or is dropped, it is not.
 ///
-/// Errors: the pieces are no complete backup; the location cannot be written to.
+/// Errors: the pieces are not a complete backup; the location cannot be written to.
 pub async fn upload<E: std::fmt::Display>(
     location: &Location,
     recipients: &Recipients,

@@ -117,7 +117,7 @@ struct Shared {
     batch_full: Notify,
     /// How many entries have been written since the start.
     written_count: watch::Sender<u64>,
-    /// When the members were last asked whether they know the feature level of the trail.
+    /// When the members were last asked whether they support the feature level of the trail.
     last_level_check: Mutex<Option<Instant>>,
     /// The number of this node's next batch. Locked while batches are proposed.
     numbering: tokio::sync::Mutex<Option<BatchNumber>>,
@@ -152,7 +152,7 @@ struct RefusalWindow {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these locks, and none leaves half a change.
+    // No code panics while it holds one of these locks, and none leaves a partial update.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -359,7 +359,7 @@ impl Trail {
         }
     }
 
-    /// Waits until so many entries are queued, which `signal` announces, but no longer than `max_wait`.
+    /// Waits until `count` entries are queued, which `signal` announces, but no longer than `max_wait`.
     async fn wait_for_entries(&self, count: usize, signal: &Notify, max_wait: Duration) {
         let until = Instant::now() + max_wait;
         while self.queued() < count && timeout_at(until, signal.notified()).await.is_ok() {}

@@ -18,7 +18,7 @@ use tokio::{
 pub struct FairQueue(Arc<Shared>);
 
 struct Shared {
-    /// Most turns that one principal may have at once.
+    /// The maximum number of turns that one principal may have at once.
     per_principal: usize,
     state: Mutex<State>,
 }

@@ -117,7 +117,7 @@ impl CallerRules {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these locks, and none leaves half a change.
+    // No code panics while it holds one of these locks, and none leaves a partial update.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -26,7 +26,7 @@ use super::{Caller, Core, Decision, DependsOn, Done, decide_and_propose, result_
 /// What the response of a change is made of, in addition to its revision and branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
-    /// Nothing that a session would lack without help: the outcome is always small, or every attempt finds the same.
+    /// Nothing extra needs storing: the outcome is always small, or every attempt finds the same result.
     Nothing,
     /// What the layer found.
     Found,

@@ -149,7 +149,7 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// A view that can be read only while its search holds a CPU, except during the first [`SHORT`] moment.
+/// A view that can be read only while its search holds a CPU, except during an initial period of [`SHORT`].
 struct TimeSlicedView {
     view: View,
     cpus: FairQueue,
@@ -161,7 +161,7 @@ struct TimeSlicedView {
 }
 
 struct Slice {
-    /// The CPU that the search holds; `None` during the first moment.
+    /// The CPU that the search holds; `None` during the initial period.
     turn: Option<Turn>,
     since: Instant,
 }

@@ -31,7 +31,7 @@ use super::{
     request::{Head, Origin},
 };
 
-/// How often a long call's credentials are checked at least, since passwords change and clocks jump.
+/// The longest interval between checks of a long call's credentials, since passwords change and clocks jump.
 const EXPIRY_CHECK: Duration = Duration::from_secs(10);
 /// A unary call that has taken this long is authenticated again before it returns.
 pub(crate) const RECHECK_AFTER: Duration = Duration::from_millis(100);

@@ -75,7 +75,7 @@ impl Recorded {
         if hour != self.hour || self.hashes.len() >= MAX_RECORDED {
             *self = Self { hour, ..Self::default() };
         }
-        // The hasher has a random key, so no caller can choose a name that hides behind another's.
+        // The hasher has a random key, so no caller can choose a name whose hash collides with another's.
         self.hashes.insert(self.hashes.hasher().hash_one((&identity.principal, Origin::of(identity))))
     }
 }

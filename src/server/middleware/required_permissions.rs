@@ -193,7 +193,7 @@ fn mail_rules(mail: &v1::Mail) -> impl Iterator<Item = Rule> {
 needs! {
     |request, _access| {
         let v1::CommitMailRequest { mailbox, claims, mail, preconditions, changes, unchanged, .. } = request;
-        // A request without mail must need something, too.
+        // A request without mail must require a permission, too.
         let consuming = (!claims.is_empty() || mail.is_empty()).then(|| rule(Permission::Write, Surface::Messages, mailbox));
         let unchanged = unchanged.iter().filter_map(|one| extent(one.extent.as_ref()?));
         let transaction = transaction_rules(preconditions, changes).chain(unchanged);
@@ -352,7 +352,7 @@ needs! {
 needs!(|request, _access| history_rules(Permission::Read, &request.target, None); ShowHistoryRequest);
 needs!(|request, _access| history_rules(Permission::Read, &request.target, Some(&request.key)); ListChangesRequest);
 
-// It gives up the past of everything.
+// An erasure discards the history of all data.
 needs!(|_request, _access| vec![Rule { permission: Permission::Admin, resource: Resource::everything() }]; EraseRequest);
 
 // Whoever can change a role can gain any permission.

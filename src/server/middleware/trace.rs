@@ -73,7 +73,7 @@ fn start_otel_span(head: &mut Head) -> Option<opentelemetry::Context> {
     Some(span)
 }
 
-/// The header `tracestate`, which may come in several fields. Empty if one of them is no text.
+/// The header `tracestate`, which may come in several fields. Empty if one of them is not text.
 fn state(headers: &HeaderMap) -> String {
     let fields: Result<Vec<_>, _> = headers.get_all(TRACESTATE).iter().map(HeaderValue::to_str).collect();
     fields.unwrap_or_default().join(",")

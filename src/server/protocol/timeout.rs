@@ -1,7 +1,8 @@
 //! Deadlines of calls: gRPC's timeout header, into which the edges translate their own.
 //!
-//! It counts from the head of the request. A node that forwards a call subtracts the elapsed time from the header, so the call
-//! is still answered before the caller gives up. The listener has no timer of its own: it could not respond in the caller's protocol.
+//! The timeout starts when the request's headers arrive. A node that forwards a call subtracts the elapsed time from the
+//! header, so the call is still answered before the caller gives up. The listener has no timer of its own: it could not respond
+//! in the caller's protocol.
 
 use std::time::Duration;
 

@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// How often a node looks whether an erasure needs it.
+/// How often a node checks whether an erasure needs it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// An erasure that takes longer raises an alarm, in milliseconds.
@@ -61,8 +61,8 @@ impl handlers::Erasure for Erasure {
         let (call, v1::ShowErasureRequest { with_backups }) = Call::open(request).await?;
         let node = &self.node;
         let (view, _) = node.read(ReadMode::Linearizable, None, call.deadline).await?;
-        let none = v1::ShowErasureResponse { node_id: node.id(), ..Default::default() };
-        let Some(last) = erasure::Erasure::last(&view)? else { return Ok(Response::new(none)) };
+        let empty = v1::ShowErasureResponse { node_id: node.id(), ..Default::default() };
+        let Some(last) = erasure::Erasure::last(&view)? else { return Ok(Response::new(empty)) };
         let Order { by, keep, audit } = last.order().clone();
         let mut pending_nodes = Vec::new();
         for member in node.member_ids().await? {
@@ -82,7 +82,7 @@ impl handlers::Erasure for Erasure {
             clean_revision: last.clean_revision(),
             pending_nodes,
             node_stage: self.node_stage().await?,
-            ..none
+            ..empty
         };
         if let Some(archives) = self.archives.as_ref().filter(|_| with_backups) {
             let status = node.status(false);

@@ -45,7 +45,7 @@ impl handlers::Session for Session {
             );
             return Err(Error::Refused(reason).into());
         }
-        // Raising the feature level rules out a downgrade, so it is done only if the cluster has none to keep open.
+        // Raising the feature level rules out a downgrade, so it is done only if the cluster cannot be downgraded anyway.
         if !self.node.has_reached(features::REQUESTS) && !self.node.may_go_back() {
             self.node.reach_if_known(features::REQUESTS, call.deadline).await;
         }

@@ -13,7 +13,7 @@ use crate::protocol::timeout;
 
 const MAX_CONCURRENT: usize = 2;
 
-/// Clones share their turns.
+/// Clones share the same limit.
 #[derive(Clone, Debug)]
 pub(super) struct SlowHashes {
     turns: Arc<Semaphore>,
@@ -33,8 +33,9 @@ impl SlowHashes {
         deadline: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
-        let time = deadline.saturating_duration_since(Instant::now());
-        let timed_out = |_| timeout::exceeded(time, "this node to finish checking other passwords or join keys", false);
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        let timed_out =
+            |_| timeout::exceeded(time_left, "this node to finish checking other passwords or join keys", false);
         let turn = timeout_at(deadline, Arc::clone(&self.turns).acquire_owned()).await.map_err(timed_out)?;
         let turn = turn.map_err(|closed| Error::Unexpected(closed.to_string()))?;
         // The turn is held until the thread ends, even if nobody waits for the result any more, because it limits the number of

@@ -1,4 +1,4 @@
-//! Tells systemd how the node is: when it is ready, why it is not, and that it does not hang (watchdog).
+//! Reports the node's state to systemd: when it is ready, why it is not, and that it does not hang (watchdog).
 //!
 //! *Ready* is what `/readyz` says. *Hanging* is narrower, because systemd reacts to it with a restart, and that must not hit
 //! nodes which only lack a quorum or disk space: a node hangs if one of its runtimes runs no task, or its log or apply stalls.
@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::edges::http::Readiness;
 
-/// How often the node is looked at until it is ready, and after that. A timer, because a hang is the absence of events.
+/// How often the node is checked until it is ready, and after that. A timer, because a hang is the absence of events.
 const STARTUP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A write to the log that takes this long counts as hanging.

@@ -27,7 +27,7 @@ use crate::{
     protocol::{etcd::descriptors, timeout::Timeout, unary::Framed},
 };
 
-/// A longer response to a range is converted key by key, while it is sent.
+/// A range response longer than this is converted key by key, while it is sent.
 const WHOLE_RANGE_BYTES: usize = 256 << 10;
 
 fn strip_version(path: &str) -> Option<&str> {

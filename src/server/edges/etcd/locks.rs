@@ -30,7 +30,7 @@ use tonic::Status;
 use super::caller::{CallResponse, Caller, decode, to_etcd_status};
 use crate::{middleware::load_limits::Part, protocol::unary::Framed};
 
-/// The life of the lease that a candidate without one gets, in seconds.
+/// The TTL of the lease that a candidate without one gets, in seconds.
 const DEFAULT_LEASE_S: i64 = 60;
 
 fn encoded(message: &impl Message) -> Bytes {
@@ -39,23 +39,24 @@ fn encoded(message: &impl Message) -> Bytes {
 
 /// Makes a call of these services.
 pub(super) async fn call(caller: &Caller, path: &str, request: Bytes) -> Result<CallResponse, Status> {
-    let own = caller.clone();
+    let owned_caller = caller.clone();
     let streamed = |response: BoxStream<'static, _>| Ok(CallResponse::Many(caller.with_stream_end(response)));
     let response = match path {
         path::LOCK => {
             let wire::LockRequest { name, lease } = decode(request)?;
-            let acquired = stream::once(campaign(own, wire::CampaignRequest { name, lease, value: Bytes::new() }));
+            let acquired =
+                stream::once(campaign(owned_caller, wire::CampaignRequest { name, lease, value: Bytes::new() }));
             return streamed(
                 acquired.map_ok(|(header, LeaderKey { key, .. })| encoded(&wire::LockResponse { header, key })).boxed(),
             );
         }
         path::CAMPAIGN => {
-            let won = stream::once(campaign(own, decode(request)?));
+            let won = stream::once(campaign(owned_caller, decode(request)?));
             return streamed(
                 won.map_ok(|(header, key)| encoded(&wire::CampaignResponse { header, leader: Some(key) })).boxed(),
             );
         }
-        path::OBSERVE => return streamed(observe(own, decode::<wire::LeaderRequest>(request)?.name).await?),
+        path::OBSERVE => return streamed(observe(owned_caller, decode::<wire::LeaderRequest>(request)?.name).await?),
         path::UNLOCK => {
             let delete = DeleteRangeRequest { key: decode::<wire::UnlockRequest>(request)?.key, ..Default::default() };
             let deleted: wire::DeleteRangeResponse = caller.subcall(path::DELETE_RANGE, delete).await?;

@@ -1,9 +1,10 @@
 //! The outermost layer of the client listener, for clients of etcd. All other requests pass as they are.
 //!
-//! gRPC, gRPC-Web and the JSON [`gateway`] are ways to write a call. All give it to a [`Caller`] as a stream of encoded messages. That
-//! calls the handlers through the node's checks, with the credentials of the client, and so can do nothing that the client may not.
+//! gRPC, gRPC-Web and the JSON [`gateway`] are encodings of the same calls. All pass a call to a [`Caller`] as a stream of
+//! encoded messages. That calls the handlers through the node's checks, with the credentials of the client, and so can do
+//! nothing that the client may not.
 //!
-//! A request from a web page is not taken: the gateway accepts any content type, so every page could send one.
+//! Requests from web pages are not served here: the gateway accepts any content type, so every page could send one.
 
 mod caller;
 mod gateway;
@@ -61,7 +62,7 @@ use crate::{
     services::etcd::EtcdState,
 };
 
-/// The most that gzip can compress.
+/// The maximum compression ratio of gzip.
 const GZIP_RATIO_MAX: usize = 1_032;
 
 /// Encoded messages.

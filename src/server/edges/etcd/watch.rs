@@ -70,7 +70,7 @@ impl Reader {
             if is_in_message && let Some(length) = self.next_length() {
                 let fields = self.buffer.split_to(length).freeze();
                 if length > limits::PIECE_BYTES {
-                    // What follows would keep the large buffer alive.
+                    // The remaining bytes would keep the large buffer alive.
                     self.buffer = BytesMut::from(&*self.buffer);
                 }
                 self.left -= length;

@@ -2,8 +2,8 @@
 //!
 //! The task of each response wakes the task of the connection, and tokio runs a task that was just woken before all others. So the
 //! responses to one log entry or one read index would leave one by one. While other calls are in flight, the connection therefore
-//! goes to the back of the queue once. It waits for no timer, and not at all for a single caller. Turning tokio's rule off would do
-//! the same, but needs `--cfg tokio_unstable`, which `cargo install` does not pass.
+//! goes to the back of the queue once. It waits for no timer, and not at all for a single caller. Disabling tokio's LIFO slot
+//! would do the same, but needs `--cfg tokio_unstable`, which `cargo install` does not pass.
 
 use std::{
     pin::Pin,

@@ -1,5 +1,5 @@
-//! Lets calls that read and write one key take turns. Their guards keep them right without that, but of a hundred that are in flight
-//! together only one could succeed, and the others would fill the log with their attempts.
+//! Serializes calls that read and write the same key. Their guards keep them correct without that, but of a hundred that are in
+//! flight together only one could succeed, and the others would fill the log with their attempts.
 
 use meshstore_api::Result;
 use tokio::{
@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::execution::wait_for_turn;
 
-/// Keys share so many locks.
+/// The number of locks that all keys share (lock striping).
 const STRIPES: usize = 1_024;
 
 pub(crate) struct KeyTurns(Vec<Mutex<()>>);

@@ -56,7 +56,7 @@ use self::key_turns::KeyTurns;
 pub use self::{call::TransactionCall, target::Target};
 use super::{Core, audit::PendingEntry, permissions::Permit};
 
-/// When a caller should try again who found too many transactions open, in milliseconds.
+/// The retry delay for a caller that found too many transactions open, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 
 /// The store that hosts open transactions: what they need of it beyond [`Core`].
@@ -209,7 +209,7 @@ enum Phase {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these locks, and none leaves half a change.
+    // No code panics while it holds one of these locks, and none leaves a partial update.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -233,7 +233,7 @@ enum Lookup {
 }
 
 impl Transactions {
-    /// The turns of calls that are each a transaction on one key.
+    /// The locks that serialize read-modify-write calls on one key.
     pub(crate) fn key_turns(&self) -> &KeyTurns {
         &self.shared.key_turns
     }
@@ -283,10 +283,10 @@ impl Transactions {
         let mut table = lock(&self.shared.table);
         let principal_count = table.open.values().filter(|slot| slot.principal == principal).count();
         if table.open.len() >= limits::OPEN_TRANSACTIONS || principal_count >= limits::OPEN_TRANSACTIONS_PER_PRINCIPAL {
-            let all = limits::OPEN_TRANSACTIONS;
-            let one = limits::OPEN_TRANSACTIONS_PER_PRINCIPAL;
+            let max_total = limits::OPEN_TRANSACTIONS;
+            let max_each = limits::OPEN_TRANSACTIONS_PER_PRINCIPAL;
             return Err(exhausted(format!(
-                "too many transactions are open: at most {one} transactions for each principal, and {all} in total"
+                "too many transactions are open: at most {max_each} transactions for each principal, and {max_total} in total"
             )));
         }
         table.open.insert(id, Arc::new(slot));

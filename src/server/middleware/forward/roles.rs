@@ -1,7 +1,7 @@
 //! The roles of a caller's groups, in a header of a forwarded call.
 //!
-//! Nodes of every release remove such headers of clients. It has a checksum of its own, since an older leader would refuse a call
-//! whose checksum of headers covered it. Such a leader ignores the roles, and allows less.
+//! Nodes of every release strip such headers from client requests. This one has a checksum of its own, since an older leader
+//! would refuse a call whose checksum of headers covered it. Such a leader ignores the roles, and allows less.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use meshstore_api::model::{Principal, identity::Roles};

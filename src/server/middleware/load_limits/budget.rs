@@ -290,7 +290,7 @@ enum Need {
 impl Memory {
     /// Sets what a part holds, before it is allocated.
     ///
-    /// Errors: `ResourceExhausted`; `Refused` if no call can have so much.
+    /// Errors: `ResourceExhausted`; `Refused` if it exceeds the limit for one call.
     pub(crate) fn reserve(&self, part: Part, bytes: usize) -> Result<()> {
         self.0.as_ref().map_or(Ok(()), |reservation| reservation.change(part, bytes, Need::Planned))
     }
@@ -307,7 +307,7 @@ impl Memory {
     /// Like [`Memory::reserve`], but waits for capacity. The request must have been read: unread bytes would hold up the other
     /// calls of an HTTP/2 connection, which may be the ones that are waited for.
     ///
-    /// Errors: `ResourceExhausted` at the deadline; `Refused` if no call can have so much.
+    /// Errors: `ResourceExhausted` at the deadline; `Refused` if it exceeds the limit for one call.
     pub(crate) async fn reserve_by(&self, part: Part, bytes: usize, deadline: Instant) -> Result<()> {
         match self.reserve(part, bytes) {
             Err(exhausted @ Error::ResourceExhausted { .. }) => {

@@ -97,7 +97,7 @@ impl Frames {
         self.read_until(FRAME_BYTES + length).await?;
         let frame = self.buffer.split_to(FRAME_BYTES + length).freeze();
         if length > limits::PIECE_BYTES {
-            // What follows would keep the large buffer alive.
+            // The remaining bytes would keep the large buffer alive.
             self.buffer = BytesMut::from(&*self.buffer);
         }
         Ok(Some(frame))

@@ -82,7 +82,7 @@ impl LoadLimits {
         self.budget.admit(owner(principal, link), Stage::Edge)
     }
 
-    /// Counts a call as in flight, and gives it its memory, unless it goes on with that of its edge.
+    /// Counts a call as in flight, and gives it its memory, unless it already has a reservation from its edge.
     ///
     /// Errors: `ResourceExhausted`.
     pub(crate) fn admit(&self, head: &mut Head) -> Result<()> {
@@ -168,8 +168,8 @@ fn revoked(head: &Head) -> BoxFuture<'static, Status> {
     }
 }
 
-/// Resolves when the credentials are revoked, or when a watch has lasted as long as its caller has allowed. For the other streams,
-/// which end by themselves, our clients send the timeout of the opening.
+/// Resolves when the credentials are revoked, or when a watch has lasted as long as its caller has allowed. For the other
+/// streams, which end by themselves, the timeout that our clients send covers only opening the stream.
 fn end_of_stream(head: &Head) -> BoxFuture<'static, Status> {
     let revoked = revoked(head);
     let timeout = head.timeout;

@@ -52,13 +52,13 @@ impl handlers::ConsensusLog for ConsensusLog {
         let fence = call.own_fence();
         let (request, meaning) = call.request(attempt, application(entry_json)?)?;
         let session = request.attempt.map(|attempt| attempt.session);
-        let (outcome, placed) = self.node.propose_placed(request, deadline).await?;
+        let (outcome, location) = self.node.propose_placed(request, deadline).await?;
         check_fence(&self.node, fence, &outcome, deadline).await?;
         let revision = meaning.translate(outcome, session)?.revision;
-        let term = placed.position.term;
-        let index = placed.position.index;
+        let term = location.position.term;
+        let index = location.position.index;
         let leader_id = self.node.id();
-        let ordinal = placed.ordinal;
+        let ordinal = location.ordinal;
         Ok(Response::new(v1::AppendToRaftResponse { revision, leader_id, term, index, ordinal }))
     }
 

@@ -381,7 +381,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
     }
 }
 
-/// Holds only the transaction while that is replicated, and [`DECISION_BYTES`] again if the decision is repeated.
+/// Reserves memory only for the transaction while it is replicated, and [`DECISION_BYTES`] again if the decision is repeated.
 struct DecisionMemory(Memory);
 
 impl Interceptor for DecisionMemory {

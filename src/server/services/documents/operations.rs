@@ -44,7 +44,7 @@ use crate::execution::{
     transactions::TransactionHost,
 };
 
-/// How long a declaration waits to find out which feature level all members know.
+/// How long a declaration waits to find out which feature level all members support.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Gives the actor of a write the time and the randomness for generated defaults.
@@ -64,7 +64,7 @@ fn required_level(declaration: &Declaration) -> u32 {
     }
 }
 
-/// Whether the declaration would profit from datetime indexes, which need a higher feature level.
+/// Whether the declaration would benefit from datetime indexes, which need a higher feature level.
 fn needs_datetime_indexes<C: Core>(core: &C, name: &str, declaration: &Declaration) -> bool {
     let declares_datetime = declaration.schema.as_ref().is_some_and(|schema| schema.contains("datetime"));
     let is_partial = declaration.indexes.iter().flatten().any(|index| !index.filter.is_empty());
@@ -73,14 +73,14 @@ fn needs_datetime_indexes<C: Core>(core: &C, name: &str, declaration: &Declarati
     declares_datetime || is_partial || declaration.indexes.is_some() && has_datetime_fields()
 }
 
-/// Tries to raise the cluster to the feature level of datetime indexes, and returns whether all members know it. If that takes
+/// Tries to raise the cluster to the feature level of datetime indexes, and returns whether all members support it. If that takes
 /// long, indexes are made in the older form, and rebuilt when their collection is declared again. So no declaration is refused
 /// or held up because a member is old or down.
 pub(crate) async fn enable_datetime_indexes<C: Core>(core: &C, caller: &Caller) -> bool {
     try_level(core, caller, features::MOMENTS).await
 }
 
-/// Tries briefly to raise the cluster to a feature level, and returns whether all members know it.
+/// Tries briefly to raise the cluster to a feature level, and returns whether all members support it.
 pub(crate) async fn try_level<C: Core>(core: &C, caller: &Caller, level: u32) -> bool {
     match timeout(LEVEL_TIMEOUT, core.require(level, caller.deadline)).await {
         Ok(Ok(())) => return true,

@@ -32,9 +32,9 @@ use crate::{
     middleware::{call_metrics::SlowQuery, request::Request, trace},
 };
 
-/// Most shapes that are remembered, which take about half a megabyte.
+/// The maximum number of tracked shapes, which take about half a megabyte.
 const MAX_SHAPES: usize = 256;
-/// Most indexes whose use is counted.
+/// The maximum number of indexes whose use is counted.
 const MAX_INDEXES: usize = 4_096;
 
 /// The statistics of a node. Cheap to clone; clones share them.

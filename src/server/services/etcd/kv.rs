@@ -70,7 +70,7 @@ impl Etcd {
         let done = self.change(call.caller(None)?, DependsOn::View, decide).await?;
         let is_unfinished =
             || history::stores_changes_before(&self.node.local_view_until(deadline)?, revision.cast_unsigned());
-        // The compaction is made, so an error must not look as if the call could be repeated.
+        // The compaction is already applied, so an error must not look as if the call could be repeated.
         while physical && blocking(is_unfinished).map_err(|_| Error::from(TIMED_OUT))? {
             tokio::time::sleep(TRIM_POLL).await;
         }

@@ -59,7 +59,7 @@ impl Etcd {
         Ok(Response::new(wire::Done { header: self.header(done.revision) }))
     }
 
-    /// A lease that does not exist has the time 0.
+    /// A lease that does not exist has a TTL of 0.
     pub(super) async fn keep_alive(
         self: Arc<Self>,
         request: Request<wire::LeaseKeepAliveRequest>,
@@ -74,7 +74,7 @@ impl Etcd {
         Ok(Response::new(wire::LeaseKeepAliveResponse { header: self.header(revision), id, ttl }))
     }
 
-    /// A lease that does not exist has the time -1.
+    /// A lease that does not exist has a TTL of -1.
     pub(super) async fn time_to_live(
         self: Arc<Self>,
         request: Request<wire::LeaseTimeToLiveRequest>,

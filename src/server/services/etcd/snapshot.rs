@@ -21,7 +21,7 @@ use crate::{
     services::handlers::RpcResult,
 };
 
-/// etcdctl takes a file for complete if it has the length of whole sectors and a SHA-256.
+/// etcdctl treats a file as complete if its length is a whole number of sectors plus a SHA-256 digest.
 const SECTOR_BYTES: usize = 512;
 const DIGEST_BYTES: usize = 32;
 

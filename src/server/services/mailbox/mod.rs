@@ -97,7 +97,7 @@ impl Mailbox {
     }
 }
 
-/// The time by which claims run out and messages age.
+/// The current time, for the expiry of claims and the age of messages.
 pub(crate) fn now(node: &Node) -> Now {
     Now { log_time_ms: node.log_time_ms(), wall_ms: node.wall_ms() }
 }

@@ -150,7 +150,7 @@ where
         let found = receipts.into_iter().map(R::from).collect();
         Ok(if is_needed { Decision { write: Some(write), found } } else { unless_empty(write, found) })
     };
-    // The counters of leases are not guarded against all that they were decided on.
+    // The guards do not cover everything that the lease counters were computed from.
     let depends_on = if changes.attached.is_empty() { DependsOn::Guards } else { DependsOn::View };
     let keep = if outbox.deduplicates() || outbox.publishes() { Keep::Found } else { Keep::Nothing };
     let Executed { done, .. } = change_with_result(target, caller, depends_on, keep, decide).await?;
@@ -161,7 +161,7 @@ where
     if let Some(claims) = &claims {
         let queue = node.watches().queues().open(claims.mailbox().as_bytes());
         queue.consumers().activity().acknowledgements.add(claims.count());
-        // Unblocking a message is no event, so apply wakes nobody.
+        // Unblocking a message emits no event, so apply wakes no consumer.
         if matches!(&done.outcome, Some(Outcome::Applied { results, .. }) if results.contains(&OperationResult::Changed(true)))
         {
             queue.wake_one();
@@ -202,7 +202,7 @@ pub(super) async fn subscribe(node: &Node, caller: Caller, subscription: &Subscr
 pub(super) async fn nack(node: &Node, caller: Caller, claims: &Claims, nack: &Nack) -> Result<u64> {
     let done =
         change_guarded(node, caller, |view| Ok((settle::nack(view, claims, nack, node.log_time_ms())?, ()))).await?;
-    // A change of state is no event, so apply wakes nobody.
+    // A change of state emits no event, so apply wakes no consumer.
     node.watches().queues().wake_one(claims.mailbox().as_bytes());
     Ok(done.revision)
 }

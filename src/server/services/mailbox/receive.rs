@@ -38,7 +38,7 @@ use crate::{
     services::lock::operations::wait_deadline_within,
 };
 
-/// How often a waiting call looks whether a lease with claims has ended, and whether this node still leads.
+/// How often a waiting call checks whether a lease with claims has ended, and whether this node still leads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a call polls while it waits for the proposal of another: a claim that it repeats or releases, or the return of overdue
 /// messages.
@@ -55,7 +55,7 @@ pub(super) struct Received {
     pub(super) lost: Vec<String>,
 }
 
-/// Acknowledges the claims that still last, then claims up to `max_messages` messages, and waits for them if necessary.
+/// Acknowledges the claims that have not expired, then claims up to `max_messages` messages, and waits for them if necessary.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the lease; `PermissionDenied`, also for another principal's lease; those of a write.
 pub(super) async fn receive(
@@ -169,13 +169,13 @@ struct Plan<'a> {
 
 /// What a call does about receiving.
 enum Step<'a> {
-    /// Puts messages back whose claim is over.
+    /// Requeues messages whose claim has ended.
     Requeue { _reservation: Reservation<'a> },
     /// Unblocks the queue: blocks messages, deletes expired ones, or moves the mail of a renamed node.
     CleanUp { _reservation: Option<Reservation<'a>> },
     /// Returns these messages. Those that an earlier attempt has claimed need no reservation.
     Deliver { mail: Vec<ClaimedMail>, _reservation: Option<Reservation<'a>> },
-    /// An earlier attempt of this call is about to claim messages. This one must return those, not with later ones.
+    /// An earlier attempt of this call is about to claim messages. This one must return those, not later ones.
     AwaitEarlierAttempt,
     /// There is nothing to claim.
     Wait,
@@ -340,7 +340,7 @@ impl ClaimInFlight {
     async fn abandon(self, node: Arc<Node>, mailbox: String, token: u64) {
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         let release = async {
-            // Proposals are applied in order, so after this one the fate of the claim is known.
+            // Proposals are applied in order, so after this one the outcome of the claim is known.
             node.propose(Request::own(Vec::new(), Transaction::default()), deadline).await?;
             let view = node.local_view_until(deadline)?;
             let write = settle::release(&view, &Claims::new(mailbox, Vec::new())?, Some(Claimant::Token(token)), 0)?;

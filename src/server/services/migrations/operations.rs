@@ -31,7 +31,7 @@ pub enum Begin {
     Undo(u64),
 }
 
-/// The semantics of the updates in a migration. MongoDB's, as in ordinary calls, need a feature level that all members know;
+/// The semantics of the updates in a migration. MongoDB's, as in ordinary calls, need a feature level that all members support;
 /// without it the earlier ones apply.
 async fn rules_of<C: Core>(core: &C, caller: &Caller, text: &str) -> Rules {
     let may_have_updates = ["update", "value", "default"].iter().any(|word| text.contains(word));

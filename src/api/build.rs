@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Where the protos are, from this crate.
+/// The directory of the protos, relative to this crate.
 const PROTO: &str = "../../proto";
 /// The file that prost writes.
 const GENERATED: &str = "meshstore.v1.rs";
@@ -26,7 +26,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut compiler = protox::Compiler::new([PROTO])?;
     compiler.include_imports(true).include_source_info(true).open_files(protos)?;
     let directory = PathBuf::from(env::var_os("OUT_DIR").ok_or("cargo sets no OUT_DIR")?);
-    // For the build scripts of the crates that include the rest.
+    // For the build scripts of the crates that include the other generated files.
     println!("cargo::metadata=generated={}", directory.display());
     // For gRPC's reflection service.
     fs::write(directory.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
@@ -34,7 +34,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         fs::write(directory.join(file), code)?;
     }
     let mut files = compiler.file_descriptor_set();
-    // Released programs set `last_index` to a number, so its Rust field is no `Option`. Absent is the largest index there.
+    // Released programs set `last_index` to a number, so its Rust field is no `Option`. An absent value decodes as the largest
+    // index.
     let mut messages = files.file.iter_mut().flat_map(|file| &mut file.message_type);
     let delete = messages.find(|message| message.name() == "DeleteEntriesRequest").ok_or("no DeleteEntriesRequest")?;
     let last = delete.field.iter_mut().find(|field| field.name() == "last_index").ok_or("no last_index")?;

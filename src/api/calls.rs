@@ -20,7 +20,7 @@ use protox::prost_reflect::{
 };
 
 pub(crate) const PACKAGE: &str = "meshstore.v1";
-/// Services without generated handlers: `Calls` multiplexes the calls of the others, and `Peer` is for nodes among themselves.
+/// Services without generated handlers: `Calls` multiplexes the calls of the others, and `Peer` is for node-to-node traffic.
 /// They consist mostly of streams, and tonic's own code serves them.
 const SERVED_BY_TONIC: [&str; 2] = ["Calls", "Peer"];
 

@@ -49,8 +49,8 @@ pub enum Error {
     /// A condition set by the caller is false. Nothing changed; reread and decide again.
     #[error("the condition does not hold: {0}")]
     ConditionFailed(String),
-    /// The write had the fencing token of a lock that is not, or no longer, held with it. Nothing changed. The previous holder of
-    /// the lock must stop.
+    /// The write's fencing token is stale or invalid: the lock is not held with that token. Nothing changed. The previous holder
+    /// of the lock must stop.
     #[error("{}", describe_fence(lock, token, newest))]
     Fenced {
         /// The lock.
@@ -160,7 +160,7 @@ fn describe_value(value: &str) -> String {
     }
 }
 
-/// Tells when to retry, unless that is later than any call can wait.
+/// The advice on when to retry, unless that is later than any call can wait.
 fn retry_advice(retry_after_ms: u64) -> String {
     if retry_after_ms >= limits::DEADLINE_MAX_MS {
         return String::new();
@@ -230,11 +230,11 @@ pub struct Fault {
 enum FaultKind {
     /// It needs an operator.
     Broken,
-    /// The files are damaged and must be replaced by copies of other nodes.
+    /// The files are damaged and must be replaced by copies from other nodes.
     Damage,
     /// Like `Damage`, but the process repairs this itself, immediately.
     Rebuild,
-    /// Nothing: a component was used after it was closed, because the node stops.
+    /// No action: a component was used after it was closed, because the node is shutting down.
     Closed,
     /// The disk needs more free space.
     Full,
@@ -253,7 +253,7 @@ impl Fault {
         Self { kind: FaultKind::Damage, ..Self::new(reason) }
     }
 
-    /// Whether files are damaged. Then copies of other nodes may help.
+    /// Whether files are damaged. Then copies from other nodes may help.
     pub fn is_damage(&self) -> bool {
         matches!(self.kind, FaultKind::Damage | FaultKind::Rebuild)
     }
@@ -268,12 +268,12 @@ impl Fault {
         self.kind == FaultKind::Rebuild
     }
 
-    /// A component was used after it was closed. This is a consequence of a stop, and no reason for one.
+    /// A component was used after it was closed. This is a consequence of a shutdown, not a cause of one.
     pub fn closed(what: impl fmt::Display) -> Self {
         Self { kind: FaultKind::Closed, ..Self::new(format!("{what} is closed")) }
     }
 
-    /// Whether this is only the consequence of a stop.
+    /// Whether this is only the consequence of a shutdown.
     pub fn is_closed(&self) -> bool {
         self.kind == FaultKind::Closed
     }

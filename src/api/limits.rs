@@ -9,11 +9,12 @@ pub const LARGE_MESSAGE_BYTES: usize = 64 << 20;
 pub const MESSAGE_CHUNKS: usize = 4_096;
 /// Largest chunk of a message, in bytes.
 pub const MESSAGE_CHUNK_BYTES: usize = VALUE_BYTES;
-/// Most large messages that a leader receives at once from clients. It receives as many again through other nodes.
+/// Most large messages that a leader receives at once from clients. The same limit applies separately to those that other nodes
+/// forward.
 pub const UPLOADS: usize = 4;
 /// Most chunks of one message that are being stored at once.
 pub const UPLOAD_CHUNKS: usize = 4;
-/// Most open uploads in the whole cluster, including those that were broken off and have not expired yet.
+/// Most open uploads in the whole cluster, including those that were interrupted and have not expired yet.
 pub const OPEN_UPLOADS: u64 = 64;
 /// Time after which an upload expires, in milliseconds of log time. This removes uploads whose node was killed.
 pub const UPLOAD_TTL_MS: u64 = 600_000;
@@ -83,7 +84,7 @@ pub const SORT_FIELDS: usize = 8;
 pub const SORT_BYTES: usize = 16 << 20;
 /// Most bytes that the groups and sorts of an aggregation pipeline keep in memory.
 pub const AGGREGATION_BYTES: usize = 48 << 20;
-/// Most bytes in which a node caches decoded settings, and the matches of text searches for frequent words.
+/// Most bytes that a node uses to cache decoded settings, and the matches of text searches for frequent words.
 pub const SEARCH_CACHE_BYTES: usize = 32 << 20;
 /// Most indexes of a namespace.
 pub const INDEXES: usize = 16;
@@ -99,7 +100,7 @@ pub const TRANSACTION_BYTES: usize = 4 << 20;
 pub const CHANGES: usize = 1_024;
 /// Most operations in one branch of a transaction that a layer makes.
 pub const LAYER_OPERATIONS: usize = 20_000;
-/// Most records that the deletion of a range of etcd's keys or of a group's log removes, or the end of a lease.
+/// Most records that one large deletion removes: of a range of etcd's keys or of a group's log, or at the end of a lease.
 pub const LARGE_DELETION_RECORDS: u32 = 500_000;
 /// Most bytes of these records.
 pub const LARGE_DELETION_BYTES: u32 = 256 << 20;
@@ -111,8 +112,8 @@ pub const ENTRY_PROPOSALS: usize = 512;
 pub const ENTRY_BYTES: usize = 1 << 20;
 /// Most bytes of entries in one AppendEntries call.
 pub const APPEND_BYTES: usize = 2 << 20;
-/// Most bytes of entries in one AppendEntries call to a node so far behind that they must be read from disk. The smaller it is,
-/// the shorter other writes wait for each such call.
+/// Most bytes of entries in one AppendEntries call to a node so far behind that they must be read from disk. A smaller limit
+/// shortens the time that other writes wait behind each such call.
 pub const CATCH_UP_BYTES: usize = 256 << 10;
 /// Most records that an interactive transaction can write.
 pub const TRANSACTION_RECORDS: usize = 4 * CHANGES;
@@ -162,15 +163,16 @@ pub const UNREAD_BYTES: usize = MEMORY_BYTES / 4;
 pub const STRANGER_BYTES: usize = 128 << 10;
 /// Most unauthenticated connections of a listener. Beyond this, the oldest is closed.
 pub const STRANGERS: usize = 1_024;
-/// Longest time in which a caller may send nothing in the middle of a request, in milliseconds.
+/// Longest time that a caller may stay idle in the middle of a request, in milliseconds.
 pub const SILENCE_MS: u64 = 30_000;
 /// Most proposals that wait to be put into a log entry. Beyond this, new ones are refused (backpressure).
 pub const QUEUED_PROPOSALS: usize = 16_384;
 /// Most bytes of proposals that wait to be put into a log entry. Beyond this, new ones are refused.
 pub const QUEUED_BYTES: usize = 64 << 20;
-/// Bytes of results kept for retries above which a session must confirm its large results before it makes further writes.
+/// Soft limit on the bytes of results retained for retries. Above it, a session must confirm its large results before it makes
+/// further writes.
 pub const RESULTS_SOFT_BYTES: u64 = 256 << 20;
-/// Bytes of results kept for retries above which all writes with a result wait.
+/// Hard limit on the bytes of results retained for retries. Above it, all writes with a result wait.
 pub const RESULTS_BYTES: u64 = 1 << 30;
 /// Number of records on a page if none is requested.
 pub const PAGE_DEFAULT: usize = 100;
@@ -234,7 +236,8 @@ pub const ETCD_REQUEST_BYTES: usize = 1_536 << 10;
 pub const ETCD_REQUEST_MAX_BYTES: usize = 3 << 20;
 /// Most operations or compares of an etcd transaction, as in etcd.
 pub const ETCD_OPERATIONS: usize = 128;
-/// Most bytes of the keys and values in a response of etcd's API that is built whole: of a transaction, or a sorted range.
+/// Most bytes of the keys and values in a response of etcd's API that is built entirely in memory: that of a transaction or a
+/// sorted range.
 pub const ETCD_RANGE_BYTES: usize = 128 << 20;
 /// Most keys that etcd's API attaches to one lease.
 pub const ETCD_LEASE_KEYS: usize = 60_000;
@@ -265,7 +268,7 @@ const _: () = assert!(WATCHES_PER_CONNECTION < STREAMS_PER_CONNECTION as usize);
 // with attributes.
 const _: () = assert!(PAGE_BYTES + 2 * (VALUE_BYTES + ATTRIBUTES_BYTES + 4 * KEY_BYTES) <= CLIENT_DECODE_BYTES);
 const _: () = assert!(PAGE_DEFAULT <= PAGE_MAX);
-// Each item is surrounded by times, revisions, tags and its owner.
+// Each item also carries timestamps, revisions, tags and its owner.
 const _: () = assert!(LIST_BYTES + PAGE_MAX * 512 + CURSOR_BYTES < ANSWER_BYTES);
 // Everything that can be stored must fit on a page.
 const _: () = assert!(VALUE_BYTES + ATTRIBUTES_BYTES + 4 * KEY_BYTES <= LIST_BYTES);

@@ -1,4 +1,4 @@
-//! What a node's log may say about data. An erasure does not reach logs, so they get no key, id or value of a user.
+//! Redacts data for a node's log. Erasure does not cover logs, so they must contain no user keys, ids or values.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ pub fn key(key: &[u8]) -> String {
     scope_of(key).map_or_else(|| "(a key without a scope)".into(), |scope| format!("{scope}:({bytes} bytes)"))
 }
 
-/// The message of an error that is about the cluster. Of the others, which may quote data, only the kind.
+/// The full message of an error about the cluster. For other errors, which may quote data, only the variant name.
 pub fn error(error: &Error) -> String {
     match error {
         Error::Unavailable { .. } | Error::Unknown(_) | Error::DeadlineExceeded { .. } | Error::ViewTooOld { .. } => {

@@ -97,7 +97,8 @@ impl Successors {
         let mut found = Self { pool, names: extended.map(|name| format!("{PACKAGE}.{name}")).collect() };
         loop {
             let container = found.pool.all_messages().find(|message| {
-                !found.names.contains(message.full_name()) && message.fields().any(|field| found.is_held_by(&field))
+                !found.names.contains(message.full_name())
+                    && message.fields().any(|field| found.has_successor_type(&field))
             });
             let Some(container) = container else { return found };
             found.names.insert(container.full_name().into());
@@ -124,7 +125,8 @@ impl Successors {
         Ok(builder.compile_fds(files)?)
     }
 
-    /// `From` in both directions for each message. Additions start with their defaults, and are dropped on the way back.
+    /// `From` in both directions for each message. Additions start with their defaults, and are dropped when converting back to
+    /// `v1`.
     pub(crate) fn conversions(&self) -> Result<String, Box<dyn Error>> {
         let mut code = String::new();
         let messages = self.names.iter().filter_map(|name| self.pool.get_message_by_name(name));
@@ -160,7 +162,7 @@ impl Successors {
     }
 
     fn field_conversion(&self, field: &FieldDescriptor) -> &'static str {
-        if !self.is_held_by(field) {
+        if !self.has_successor_type(field) {
             ""
         } else if field.is_map() {
             ".into_iter().map(|(key, value)| (key, value.into())).collect()"
@@ -172,7 +174,7 @@ impl Successors {
     }
 
     /// Whether the type of the field is a message with a successor.
-    fn is_held_by(&self, field: &FieldDescriptor) -> bool {
+    fn has_successor_type(&self, field: &FieldDescriptor) -> bool {
         field.kind().as_message().is_some_and(|message| self.names.contains(message.full_name()))
     }
 }

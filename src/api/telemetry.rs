@@ -13,8 +13,8 @@ use opentelemetry::{
 
 use crate::model::trace::TraceParent;
 
-/// The longest header `tracestate` that is sent, and the length from which an entry is the first to be left out of a longer one. Both
-/// are those of W3C Trace Context.
+/// The maximum length of a `tracestate` header, and the length from which entries are dropped first when it is truncated. Both
+/// come from W3C Trace Context.
 const STATE_BYTES: usize = 512;
 const LONG_ENTRY_BYTES: usize = 129;
 
@@ -40,12 +40,12 @@ pub fn start(span: SpanBuilder, parent: &Context) -> Context {
     parent.with_span(global::tracer("meshstore").build_with_context(span, parent))
 }
 
-/// The context in which the span of a header is the parent.
+/// A context whose parent is the remote span that the header names.
 pub fn context_of(header: TraceParent) -> Context {
     context_with_state(header, "")
 }
 
-/// Like [`context_of`], with the header `tracestate`. If that is invalid, the span is the parent all the same.
+/// Like [`context_of`], with the header `tracestate`. If that is invalid, the span is still the parent.
 pub fn context_with_state(header: TraceParent, tracestate: &str) -> Context {
     let state = parse_state(tracestate).unwrap_or_default();
     let trace = header.trace_id().number().into();

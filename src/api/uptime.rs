@@ -8,8 +8,8 @@ use std::time::Duration;
 /// The time since a fixed moment, which is the same until the machine restarts. Never goes back.
 ///
 /// It includes the time in which the machine was suspended on Linux, macOS and Windows. On other systems that time may be
-/// missing. There, a client that was suspended may believe in an expired lease until its next keep-alive. The store still refuses
-/// writes with the fence of a lost lock.
+/// missing. There, a client that was suspended may consider an expired lease valid until its next keep-alive. The store still
+/// refuses writes with the fence of a lost lock.
 #[cfg(unix)]
 pub fn uptime() -> Duration {
     use rustix::time::{ClockId, clock_gettime};

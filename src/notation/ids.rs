@@ -1,4 +1,4 @@
-//! IDs are text, so a number becomes one. The user is told, since it then sorts in another way.
+//! IDs are strings, so a numeric ID is converted to one. The user gets a note, since this changes the sort order.
 
 use crate::syntax::{members, pattern};
 

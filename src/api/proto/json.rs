@@ -1,8 +1,8 @@
 //! Converts messages between protobuf and JSON, by the descriptors of the protos. So a new call or field needs no code here.
 //!
-//! The mapping is protobuf's own: names are in camel case (those of the protos are read, too), 64-bit numbers are strings, and
-//! bytes are Base64. Two choices are for people who type and read it: an unknown field is refused, since it is most likely a
-//! misspelled option, and fields are written even if they are 0, false or empty.
+//! The mapping is protobuf's own: names are in camel case (the original proto names are also accepted), 64-bit numbers are
+//! strings, and bytes are Base64. Two choices favour human users: an unknown field is refused, since it is most
+//! likely a misspelled option, and fields are written even if they are 0, false or empty.
 
 use std::sync::LazyLock;
 
@@ -14,7 +14,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDes
 use super::FILE_DESCRIPTORS;
 use crate::{Error, Result};
 
-/// Empty if the descriptors cannot be read; then no call is known, which a test would show.
+/// Empty if the descriptors cannot be read; then no call is known, which the tests would detect.
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTORS).unwrap_or_default());
 
 /// The descriptors of all services and messages.
@@ -28,18 +28,20 @@ pub fn method(path: &str) -> Option<MethodDescriptor> {
     POOL.get_service_by_name(service)?.methods().find(|method| method.name() == name)
 }
 
-/// Encodes a message that is given as JSON. No text at all is the empty message.
+/// Encodes a message that is given as JSON. Blank input is the empty message.
 ///
 /// Errors: `InvalidArgument` that names the field.
 pub fn to_protobuf(descriptor: MessageDescriptor, json: &[u8]) -> Result<Bytes> {
     if json.trim_ascii().is_empty() {
         return Ok(Bytes::new());
     }
-    let mut text = serde_json::Deserializer::from_slice(json);
+    let mut deserializer = serde_json::Deserializer::from_slice(json);
     let mut track = serde_path_to_error::Track::new();
-    let read =
-        DynamicMessage::deserialize(descriptor.clone(), serde_path_to_error::Deserializer::new(&mut text, &mut track));
-    match read.and_then(|message| text.end().map(|()| message)) {
+    let parsed = DynamicMessage::deserialize(
+        descriptor.clone(),
+        serde_path_to_error::Deserializer::new(&mut deserializer, &mut track),
+    );
+    match parsed.and_then(|message| deserializer.end().map(|()| message)) {
         Ok(message) => Ok(message.encode_to_vec().into()),
         Err(error) => {
             let path = track.path().to_string();

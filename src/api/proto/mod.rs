@@ -10,8 +10,8 @@
 //! * [`status`] converts an [`Error`](crate::Error) to a gRPC status with rich details, and back. The round trip is the identity,
 //!   and no other code maps errors to statuses.
 //!
-//! Conversions check the shape of messages: required fields, and numbers that stand for something. The rules of the domain, such
-//! as lengths and valid JSON, are checked by the layers.
+//! Conversions check the shape of messages: required fields, and numbers with a fixed meaning, such as enum values. The rules of
+//! the domain, such as lengths and valid JSON, are checked by the layers.
 
 pub mod convert;
 #[cfg(feature = "json")]

@@ -24,9 +24,9 @@ pub const DOMAIN: &str = "meshstore";
 pub const CA: &str = "ca";
 /// The field of the `InvalidArgument` for an address that cannot be called the given way. Another address may work.
 pub const ENDPOINT: &str = "endpoint";
-/// The advice for a client at the wrong one of a node's ports.
+/// The advice for a client that has connected to the wrong port of a node.
 const CALL_CLIENT_ADDRESS: &str = "call the node's client address (by default port 7401 of node 1)";
-/// The reason with which a call is unavailable at a node that does not implement it.
+/// The `Unavailable` reason for a call that the node does not implement.
 pub const UNKNOWN_CALL: &str =
     "the node does not know this call: it runs an older meshstore, or is not a meshstore node";
 /// The retry delay if an overloaded server names none, in milliseconds.
@@ -104,8 +104,8 @@ fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static s
             (Code::AlreadyExists, reason::ALREADY_EXISTS, error.duplicate().map(duplicate_fields).unwrap_or_default())
         }
         Error::Refused(message) => (Code::FailedPrecondition, reason::REFUSED, vec![("text", message.clone())]),
-        Error::Conflict(on) => (Code::Aborted, reason::CONFLICT, vec![("text", on.clone())]),
-        Error::ConditionFailed(what) => (Code::Aborted, reason::CONDITION_FAILED, vec![("text", what.clone())]),
+        Error::Conflict(subject) => (Code::Aborted, reason::CONFLICT, vec![("text", subject.clone())]),
+        Error::ConditionFailed(message) => (Code::Aborted, reason::CONDITION_FAILED, vec![("text", message.clone())]),
         Error::Fenced { lock, token, newest } => {
             let numbers = [("token", token), ("newest", newest)].map(|(name, number)| (name, number.to_string()));
             (Code::FailedPrecondition, reason::FENCED, [("lock", lock.clone())].into_iter().chain(numbers).collect())
@@ -152,7 +152,7 @@ fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static s
         Error::TransactionAborted(message) => {
             (Code::Aborted, reason::TRANSACTION_ABORTED, vec![("text", message.clone())])
         }
-        Error::Unexpected(what) => (Code::Internal, reason::UNEXPECTED, vec![("text", what.clone())]),
+        Error::Unexpected(message) => (Code::Internal, reason::UNEXPECTED, vec![("text", message.clone())]),
     }
 }
 
@@ -236,7 +236,7 @@ fn from_details(info: &ErrorInfo, details: &ErrorDetails) -> Option<Error> {
         reason::DEADLINE_EXCEEDED => Error::DeadlineExceeded {
             deadline_ms: number("deadline_ms")?,
             waiting_for: text("waiting_for")?,
-            // Only a clear "no" is certain.
+            // Anything but an explicit "false" leaves the outcome unknown.
             may_have_applied: text("may_have_applied")? != "false",
         },
         reason::TOO_BUSY => {
@@ -304,7 +304,7 @@ fn from_handshake(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
             );
             Some(Error::invalid(ENDPOINT, "", rule))
         }
-        // Of a node's listeners, only that for HTTP does not offer HTTP/2.
+        // Of a node's listeners, only the HTTP listener does not offer HTTP/2.
         Some(Tls::AlertReceived(rustls::AlertDescription::NoApplicationProtocol)) => Some(at_http_address()),
         _ => None,
     }
@@ -349,7 +349,7 @@ fn from_lost_connection(error: &(dyn std::error::Error + 'static)) -> Option<Err
     }
     let (_, alert) = text.split_once("received fatal alert: ")?;
     let alert = alert.split(|char: char| !char.is_alphanumeric()).next()?;
-    // The client address never insists on a certificate.
+    // The client address never requires a certificate.
     if alert == "CertificateRequired" {
         let rule = format!("this address demands a certificate, as a node's peer address does: {CALL_CLIENT_ADDRESS}");
         return Some(Error::invalid(ENDPOINT, "", rule));

@@ -36,8 +36,8 @@ macro_rules! is_write {
 
 macro_rules! define_service {
     ($($kind:ident $name:ident($request:ident) -> $response:ident, $path:literal;)*) => {
-        /// Handles one call of the service `Storage`. The calls are documented in `storage.proto`. Those that an
-        /// implementation does not have are refused.
+        /// Handles one call of the service `Storage`. The calls are documented in `storage.proto`. Calls that an implementation
+        /// does not override are refused.
         pub trait StorageService: Send + Sized {$(
             #[doc = concat!("`", $path, "`.")]
             fn $name(self, _request: v1::$request) -> impl Future<Output = Result<v1::$response>> + Send {

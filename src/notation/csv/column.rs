@@ -1,7 +1,7 @@
 //! The type of a column, and the values of its cells.
 //!
 //! A column without a declared type is text unless all its cells are numbers, booleans or JSON. So one `01234` keeps all
-//! postal codes text, and one `13/02/2026` tells how to read the other dates.
+//! postal codes text, and one `13/02/2026` determines how the other dates are read.
 
 use std::{
     borrow::Cow,
@@ -23,7 +23,7 @@ use crate::syntax::quote;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "they are the types of schemas")]
 pub enum Type {
-    /// Each cell is what it looks like.
+    /// The type of each cell is inferred.
     Any,
     String,
     Integer,
@@ -84,7 +84,7 @@ struct Example {
     text: String,
 }
 
-/// What the cells of a column tell about a convention, such as the decimal mark.
+/// The evidence in the cells of a column for a convention, such as the decimal mark.
 struct Evidence<T> {
     /// The convention of the first cell that can be read in only one way.
     proven: Option<T>,
@@ -97,7 +97,7 @@ impl<T: Copy + PartialEq> Evidence<T> {
         Self { proven: None, ambiguous: None }
     }
 
-    /// Reads a cell by both conventions. Returns whether it can be read like the cells before it.
+    /// Parses a cell with both conventions. Returns whether it is consistent with the earlier cells.
     fn weigh<V: PartialEq>(&mut self, line: u64, text: &str, choices: [T; 2], parse: fn(&str, T) -> Option<V>) -> bool {
         if let Some(proven) = self.proven {
             return parse(text, proven).is_some();
@@ -225,7 +225,8 @@ impl Column {
         Ok(())
     }
 
-    /// Returns a note if the column may be meant as another type than it gets. `text_lists` have text among their elements.
+    /// Infers the type, and returns a note if another may be intended. `text_lists` names the lists that have text among their
+    /// elements.
     fn decide_type(&mut self, text_lists: &HashSet<String>) -> Option<String> {
         if self.kind != Type::Any {
             return None;
@@ -263,7 +264,7 @@ impl Column {
         self.decimal = Evidence::new();
     }
 
-    /// The first cell with a comma, if all numbers of the column may as well be lists.
+    /// The first cell with a comma, if all numbers of the column could also be lists.
     fn possible_list(&self) -> Option<&Example> {
         self.first_with_comma.as_ref().filter(|_| self.kind == Type::Any && self.fits_lists)
     }
@@ -309,7 +310,7 @@ impl Column {
         Ok(common)
     }
 
-    /// A note for `80,443` as 80443. Between semicolons, [`Self::adopt_decimal_mark`] has made one.
+    /// A note if `80,443` is read as 80443. With `;` as the separator, [`Self::adopt_decimal_mark`] has already added one.
     fn note_list_as_thousands(&self, separator: char) -> Option<String> {
         let example = self.possible_list().filter(|_| separator != ';' && !self.has_decimal_commas())?;
         let number = numbers::parse(&example.text, DecimalMark::Point)?;
@@ -320,8 +321,9 @@ impl Column {
         self.describe(*line, text, &format!("{reason}; a schema or {} sets the type", self.names.types))
     }
 
-    /// Takes the mark of the other columns, unless this one has its own. Returns a note if that decides a cell against the custom
-    /// of the separator: their `1.2` may be the number of a section. Between commas the whole table gets a note instead.
+    /// Takes the mark of the other columns, unless this one has its own. Returns a note if this resolves an ambiguous cell with a
+    /// mark that is unusual for the separator, since a `1.2` in another column may be a section number. With `,` as the
+    /// separator, the whole table gets a note instead.
     fn adopt_decimal_mark(&mut self, mark: DecimalMark, separator: char) -> Option<String> {
         if self.decimal.proven.is_some() {
             return None;
@@ -335,7 +337,7 @@ impl Column {
         (is_unusual && separator != ',').then(|| self.describe(*line, text, &reason))
     }
 
-    /// If no cell is decisive, `1,234` is a fraction between semicolons, and `1.234` is one elsewhere.
+    /// If no cell is decisive, `1,234` is a fraction if the separator is `;`, and `1.234` is one with any other separator.
     fn assume_decimal_mark(&mut self, separator: char) -> Result<Option<String>, String> {
         let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &self.decimal else { return Ok(None) };
         let option = self.names.decimal;

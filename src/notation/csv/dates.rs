@@ -6,7 +6,7 @@ use time::{Date, Month};
 
 use crate::syntax::{group, pattern};
 
-/// How a date is read that has its year at the end.
+/// The order of day and month in a date that ends with the year.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DateOrder {
     /// `31/01/2026`
@@ -37,12 +37,13 @@ pub(super) struct Moment {
 
 pub(super) const MIDNIGHT: &str = "00:00:00";
 
-/// Whether a text begins like a date that filters do not take for one: its year is at the end, or a space precedes its time.
+/// Whether a text begins like a date that filters do not recognise as one: its year is at the end, or a space precedes its time.
 pub(super) fn looks_local(text: &str) -> bool {
     pattern!(r"^([0-9]{1,2}[-./][0-9]{1,2}[-./][0-9]{4}( |$)|[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:)").is_match(text)
 }
 
-/// Like [`parse`], for an order that the user has not chosen: a date with points has the day first, whatever the others have.
+/// Like [`parse`], for an order that the user has not chosen: a date with dots always has the day first, regardless of the other
+/// cells.
 pub(super) fn parse_detected(text: &str, order: DateOrder) -> Option<Moment> {
     let has_points = pattern!(r"^[-/0-9]+\.").is_match(text);
     parse(text, if has_points { DateOrder::DayFirst } else { order })

@@ -1,4 +1,4 @@
-//! From the bytes of a table to its text.
+//! Detects the character encoding of a table, and decodes it.
 
 use encoding_rs::WINDOWS_1252;
 use meshstore_api::model::text_file;

@@ -1,6 +1,6 @@
-//! The marks that keep text text, each with its inverse.
+//! Escapes and unescapes text cells, so that they are not read as numbers, formulas or other values.
 //!
-//! An apostrophe goes before a text that a spreadsheet or our reader would take for something else. The reader removes it only
+//! An apostrophe goes before a text that a spreadsheet or our reader would misinterpret. The reader removes it only
 //! where the writer would have put it, so `'t Hooft` keeps its own.
 
 use std::borrow::Cow;
@@ -42,7 +42,7 @@ pub(super) fn unmark(cell: &str) -> &str {
     cell.strip_prefix('\'').filter(|text| needs_mark(text)).unwrap_or(cell)
 }
 
-/// Marks formulas within a cell. A spreadsheet that expects semicolons starts a cell after each, and after each line break.
+/// Marks formulas within a cell. A spreadsheet that expects semicolons starts a new cell after each semicolon and line break.
 pub(super) fn mark_inside(cell: &str) -> Cow<'_, str> {
     pattern!(r#"([;\r\n])('*[ \t"]*[-=+@－＝＋＠])"#).replace_all(cell, "$1'$2")
 }

@@ -11,11 +11,11 @@ use super::{
 };
 use crate::syntax::{group, pattern};
 
-/// Of two that fit equally well the later one is taken, since it is rarer within cells.
+/// The candidate separators. If two fit equally well, the later one wins, since it is rarer within cells.
 pub(super) const SEPARATORS: [char; 4] = ['|', ',', ';', '\t'];
 const SAMPLE_ROWS: usize = 50;
 
-/// Tells a table from JSON, by the name and the beginning of a file. Errors: it is something else.
+/// Distinguishes a table from JSON, by the name and the beginning of a file. Errors: it is something else.
 pub fn is_table(path: &str, head: &[u8], has_table_options: bool) -> Result<bool, String> {
     encoding::refuse_workbook(head)?;
     let text = text_file::beginning(head);
@@ -58,7 +58,7 @@ fn sample(text: &str, separator: char, limits: Limits) -> Vec<Record<'_>> {
     Records::new(text, separator, Position::START, limits).map_while(Result::ok).take(SAMPLE_ROWS).collect()
 }
 
-/// The largest number of rows that have equally many cells, and more than one.
+/// The largest number of rows with the same number of cells, ignoring rows with a single cell.
 fn regular_rows(rows: &[Record]) -> usize {
     rows.iter().filter(|row| row.cells.len() > 1).map(|row| count_similar(rows, row)).max().unwrap_or(0)
 }
@@ -79,8 +79,8 @@ pub(super) fn header<'t>(
         let found = records.find(|record| record.as_ref().map_or(true, |record| record.line == line));
         return found.ok_or_else(|| format!("no row begins in line {line}, where the header should be"))?;
     }
-    let announcements = usize::from(announced_separator(text).is_some());
-    let rows: Vec<Record> = records.skip(announcements).take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
+    let separator_lines = usize::from(announced_separator(text).is_some());
+    let rows: Vec<Record> = records.skip(separator_lines).take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
     let titles = if is_series(&rows) { 0 } else { count_titles(&rows) };
     let header = rows.into_iter().nth(titles).ok_or("is empty")?;
     let line = header.line;
@@ -105,7 +105,7 @@ fn is_series(rows: &[Record]) -> bool {
         && first.filled().any(numbers::looks_numeric)
 }
 
-/// How many rows stand above the header: those that are much narrower than the table, or narrower and set apart from it.
+/// The number of title rows above the header: those that are much narrower than the table, or narrower and set apart from it.
 fn count_titles(rows: &[Record]) -> usize {
     let width = |row: &Record| row.filled().count();
     let widest = rows.iter().filter(|row| count_similar(rows, row) > 1).map(width).max().unwrap_or(0);

@@ -1,9 +1,9 @@
 //! CSV and TSV, as spreadsheets save and open them, and as pandas, Compass and mongoexport write them.
 //!
-//! On the way in, `encoding` makes text of a file, `records` cuts it into cells, `layout` finds the separator and the header,
-//! `column` decides the type of each column from all its cells, `paths` its field, and `read` makes the documents. What had to be
-//! assumed becomes a note; what cannot be decided is refused with the option that decides it. `write` is the way out, and `escape`
-//! has the marks by which the documents that it writes are read back with the same values.
+//! On import, `encoding` decodes a file, `records` splits it into cells, `layout` finds the separator and the header,
+//! `column` decides the type of each column from all its cells, `paths` its field, and `read` makes the documents. Each
+//! assumption is reported as a note; an ambiguity that cannot be resolved is an error that names the option to set. `write`
+//! exports documents, and `escape` ensures that they are read back with the same values.
 
 mod column;
 mod dates;

@@ -26,7 +26,7 @@ impl FromStr for DecimalMark {
     }
 }
 
-/// Whether a spreadsheet may take a text for a number. True of all that [`parse`] accepts.
+/// Whether a spreadsheet may interpret a text as a number. True for everything that [`parse`] accepts.
 pub(super) fn looks_numeric(text: &str) -> bool {
     pattern!(r"^[-+−]?[.,]?[0-9][0-9.,'’ \u{a0}\u{202f}]*([eE][-+]?[0-9]+)?$").is_match(text)
 }
@@ -75,7 +75,7 @@ pub(super) fn parse(text: &str, mark: DecimalMark) -> Option<String> {
     Some([sign, if digits.is_empty() { "0" } else { &digits }, &fraction, exponent].concat())
 }
 
-/// Whether a JSON number is whole. One with an exponent is not taken as that: spreadsheets write it when they drop digits.
+/// Whether a JSON number is whole. One with an exponent does not count: spreadsheets write it when they drop digits.
 pub(super) fn is_whole(json: &str) -> bool {
     pattern!(r"^-?[0-9]+(\.0+)?$").is_match(json)
 }

@@ -8,7 +8,7 @@ use super::{
     numbers::DecimalMark,
 };
 
-/// How to read a table. What is `None` is detected.
+/// How to read a table. Options that are `None` are detected automatically.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReadOptions {
     /// The character between cells.
@@ -23,9 +23,9 @@ pub struct ReadOptions {
     pub dates: Option<DateOrder>,
     /// The offset of times that have none.
     pub utc_offset: Option<UtcOffset>,
-    /// They override the schema. Of two for one column the later one counts.
+    /// Column types, which override the schema. If a column has several, the last one wins.
     pub types: Vec<ColumnType>,
-    /// What notes and errors call these options.
+    /// The names of these options in notes and errors.
     pub names: OptionNames,
     /// How large the table may be.
     pub limits: Limits,
@@ -93,7 +93,7 @@ impl FromStr for Separator {
     }
 }
 
-/// An encoding that browsers know.
+/// An encoding of the WHATWG Encoding Standard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Encoding(pub(super) &'static encoding_rs::Encoding);
 

@@ -38,7 +38,7 @@ pub(super) fn parse_all<'c>(columns: &[&'c String], max_depth: usize) -> Result<
     Ok(paths.iter().zip(columns).map(resolve).collect())
 }
 
-/// What a path has in common with those of the other elements of its lists, as in `items[].price`; `None` if it leads into no list.
+/// The path without its list indexes, as in `items[].price`; `None` if it has none.
 pub(super) fn element_name(path: &[Step]) -> Option<String> {
     elements(path).next()?;
     let part = |step: &Step| match step {

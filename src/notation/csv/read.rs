@@ -113,7 +113,7 @@ impl<'o> Sheet<'o> {
         notes.extend(note_totals(&last.ok_or("has no rows below its header")?));
         notes.extend(id_note);
         Column::decide_all(&mut columns, rows.separator, &mut notes)?;
-        // Between commas, "1,2" may as well be a list.
+        // With `,` as the separator, "1,2" could also be a list.
         if rows.separator == ',' && options.decimal.is_none() && columns.iter().any(Column::has_decimal_commas) {
             let option = options.names.decimal;
             notes.push(format!("numbers are read with decimal commas; if that is wrong, set {option} to point"));
@@ -219,7 +219,7 @@ fn check_width(row: &Record, header: &Header) -> Result<(), String> {
     }
 }
 
-/// IDs with leading zeros are written so that they sort as text.
+/// A note if the ID is a number. IDs with leading zeros get none, since they are padded to sort as text.
 fn note_numeric_id(row: &Record, index: usize) -> Option<String> {
     let id = row.cells.get(index).filter(|id| pattern!("^-?(0|[1-9][0-9]{0,18})$").is_match(id))?;
     Some(format!("line {}: {}", row.line, ids::note(id)))
@@ -251,8 +251,8 @@ fn document(row: &Record, columns: &[Column]) -> Result<String, String> {
     })
 }
 
-/// The JSON of fields whose paths are equal up to `depth`. Errors: a column that makes a value, an object or a list of
-/// what others make another of them.
+/// The JSON of fields whose paths are equal up to `depth`. Errors: a column that conflicts with others on whether a path holds a
+/// value, an object or a list.
 fn nest(mut fields: Vec<Field<'_>>, depth: usize) -> Result<String, &Column> {
     if fields.len() == 1
         && let Some(field) = fields.pop_if(|field| field.column.path.len() == depth)

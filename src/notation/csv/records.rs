@@ -1,7 +1,7 @@
-//! Cuts a text into records and cells, by RFC 4180 with any kind of line end.
+//! Splits a text into records and cells, by RFC 4180 with any kind of line end.
 //!
 //! The crate `csv` accepts a quote that is never closed, which swallows the rest of a file, and does not tell which cells were
-//! quoted. Here the first is an error, and spaces around a cell are dropped unless they are within its quotes.
+//! quoted. Here an unclosed quote is an error, and spaces around a cell are dropped unless they are within its quotes.
 
 use std::borrow::Cow;
 

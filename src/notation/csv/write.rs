@@ -42,7 +42,7 @@ impl Writer {
         Self { dialect, fields: Vec::new(), positions: HashMap::new(), memory_bytes: 0, marks_empty_texts: true }
     }
 
-    /// For lists in which an empty text means that there is nothing to say.
+    /// For lists in which an empty text means that there is no value.
     pub fn with_empty_texts_unmarked(self) -> Self {
         Self { marks_empty_texts: false, ..self }
     }
@@ -81,7 +81,7 @@ impl Writer {
             cells.iter_mut().filter(|cell| *cell == "'").for_each(String::clear);
         }
         match cells.as_slice() {
-            // In a single column a decimal comma would pass for the separator.
+            // In a single column a decimal comma would be mistaken for the separator.
             [only] if only.contains(',') && !only.starts_with('"') => format!("\"{only}\""),
             _ => cells.join(&self.dialect.separator.to_string()),
         }
@@ -128,7 +128,7 @@ impl Field {
     fn cell(&self, json: &str, decimal: DecimalMark) -> String {
         match json.chars().next() {
             Some('"') => {
-                // Half a surrogate pair has no UTF-8, so such a string keeps its escapes.
+                // A lone surrogate cannot be encoded in UTF-8, so such a string keeps its escapes.
                 let text: String = serde_json::from_str(json).unwrap_or_else(|_| json.into());
                 text_cell(&if self.has_literals { format!("'{text}") } else { escape::mark(&text) })
             }

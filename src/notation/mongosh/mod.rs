@@ -2,7 +2,7 @@
 //!
 //! Only literals are read; nothing is evaluated. JSON passes byte for byte, and numbers keep their digits.
 //!
-//! The lists and dicts that Python prints differ only in their words, so the same parser reads them for the cells of tables.
+//! The lists and dicts that Python prints differ only in their keywords, so the same parser reads them for the cells of tables.
 
 use meshstore_api::{limits, model::lookalike};
 use meshstore_platform::{Clock, clock::RealClock};
@@ -121,7 +121,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// Reads what stands between two brackets, separated by commas.
+    /// Parses the comma-separated items between two brackets.
     fn items(
         &mut self,
         open: char,
@@ -323,25 +323,25 @@ fn number(word: &str) -> Option<String> {
 fn call(name: &str, arguments: &[String]) -> Result<String, String> {
     let texts: Vec<String> =
         arguments.iter().map(|json| serde_json::from_str(json).unwrap_or_else(|_| json.clone())).collect();
-    let only = if let [text] = texts.as_slice() { text.as_str() } else { "" };
+    let argument = if let [text] = texts.as_slice() { text.as_str() } else { "" };
     let usage_error = |description: &str| format!("{name} takes {description}");
     match name {
-        "ObjectId" if pattern!("^[0-9a-fA-F]{24}$").is_match(only) => Ok(quote(&only.to_lowercase())),
+        "ObjectId" if pattern!("^[0-9a-fA-F]{24}$").is_match(argument) => Ok(quote(&argument.to_lowercase())),
         "ObjectId" => Err(usage_error("24 hexadecimal digits in quotes")),
-        "UUID" => uuid(only).ok_or_else(|| usage_error("32 hexadecimal digits in quotes")),
+        "UUID" => uuid(argument).ok_or_else(|| usage_error("32 hexadecimal digits in quotes")),
         "ISODate" | "Date" => {
             let instant = match arguments {
                 [] => Some(RealClock.wall_ms().to_string()),
                 [ms] if pattern!("^-?[0-9]+$").is_match(ms) => Some(ms.clone()),
-                _ => instant(name, only),
+                _ => instant(name, argument),
             };
             let instant = instant.ok_or_else(|| usage_error("a date like '2026-01-31' or '2026-01-31T12:00:00Z'"))?;
             Ok(format!(r#"{{"$date":{instant}}}"#))
         }
         "NumberInt" | "NumberLong" | "Int32" | "Long" => {
-            number(only).filter(|json| !json.contains(['.', 'e', 'E'])).ok_or_else(|| usage_error("a whole number"))
+            number(argument).filter(|json| !json.contains(['.', 'e', 'E'])).ok_or_else(|| usage_error("a whole number"))
         }
-        "NumberDecimal" | "Decimal128" | "Double" => number(only).ok_or_else(|| usage_error("a number")),
+        "NumberDecimal" | "Decimal128" | "Double" => number(argument).ok_or_else(|| usage_error("a number")),
         "RegExp" => match texts.as_slice() {
             _ if arguments.iter().any(|json| !json.starts_with('"')) => {
                 Err(usage_error("a pattern and flags in quotes"))

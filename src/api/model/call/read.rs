@@ -5,7 +5,7 @@ use std::time::Duration;
 /// The consistency of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadMode {
-    /// The read sees every write that was acknowledged before it began, and all that another read had shown by then.
+    /// The read sees every write that was acknowledged before it began, and everything that another read had returned by then.
     #[default]
     Linearizable,
     /// The read sees at least this revision. The node waits until it has applied it.

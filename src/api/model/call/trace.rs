@@ -27,8 +27,8 @@ impl TraceParent {
         Self { trace: trace.max(1), parent: parent.max(1), flags: 0 }
     }
 
-    /// The header of a caller that records no spans, from a random number. It only names the call. Its span id is the lower half
-    /// of the trace id, by which a node knows that there is no such span, and that it decides on sampling itself.
+    /// The header of a caller that records no spans, from a random number. It only identifies the call. Its span id is the lower
+    /// half of the trace id, which tells a node that there is no parent span, and that it must make the sampling decision itself.
     pub fn without_span(trace: u128) -> Self {
         let trace = trace | u128::from(lower_half(trace) == 0);
         Self::new(trace, lower_half(trace))

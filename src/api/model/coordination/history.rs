@@ -106,7 +106,7 @@ pub struct PastChange {
     pub revision: u64,
     /// When, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Who made it. Empty if the key has expired, or its lease.
+    /// The principal that made it. Empty if the key or its lease expired.
     pub principal: String,
     /// The key before and after.
     pub change: Change,

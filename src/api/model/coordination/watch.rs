@@ -138,11 +138,11 @@ pub enum Change {
     Route(Changed<String>),
     /// A configuration value, JSON.
     Config(Changed<String>),
-    /// An entry of the topology's history. A change of very many items has several.
+    /// An entry of the topology's history. A very large change is split into several entries.
     Topology(HistoryEntry),
     /// An item of the graph of a mesh.
     Graph(GraphChange),
-    /// A document was inserted, changed or deleted, or has started or stopped to match the filter.
+    /// A document was inserted, changed or deleted, or has started or stopped matching the filter.
     Document {
         /// The id.
         id: String,
@@ -263,7 +263,7 @@ pub struct WatchRequest {
     pub target: Target,
     /// Where to start.
     pub start: Start,
-    /// How fresh the state must be from which the watch starts, if `start` names no revision.
+    /// The read consistency of the state from which the watch starts, if `start` names no revision.
     pub mode: crate::model::ReadMode,
     /// How often to report progress, in milliseconds.
     pub progress_ms: u64,

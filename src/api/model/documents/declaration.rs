@@ -72,7 +72,7 @@ impl CollectionSettings {
         [self.ttl_ms, self.max_documents, self.max_bytes].contains(&UNSET)
     }
 
-    /// These limits, with those of `current` for the ones that are to stay as they are.
+    /// Fills in the limits that are left unchanged from `current`.
     #[must_use]
     pub fn or(self, current: Self) -> Self {
         let or_current = |declared, current| if declared == UNSET { current } else { declared };
@@ -84,7 +84,7 @@ impl CollectionSettings {
     }
 }
 
-/// A limit that the caller has given, which must not be taken for [`UNSET`].
+/// A limit that the caller has given, which must not be mistaken for [`UNSET`].
 fn explicit_limit(limit: u64) -> u64 {
     if limit == UNSET { u64::MAX } else { limit }
 }

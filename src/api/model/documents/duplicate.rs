@@ -21,7 +21,7 @@ use crate::{
 const ID: &str = "_id";
 /// Longest name that reaches the caller whole, in bytes.
 pub(crate) const MAX_NAME_BYTES: usize = 1_536;
-/// Longer values are left out, so that the name is not cut on its way to the caller.
+/// Longer values are left out, so that the name is not truncated on its way to the caller.
 const MAX_VALUE_BYTES: usize = 512;
 
 /// An id, or the values of a unique index, that another document has.
@@ -52,7 +52,7 @@ impl Duplicate {
             _ => Value::from(fields.as_slice()).to_string(),
         };
         let rest = format!(", which has the same in the unique index {index} of {collection}: {details}");
-        // The details are last, and would be lost if the name were cut on its way to the caller.
+        // The details are last, and would be lost if the name were truncated on its way to the caller.
         let name = shortened(holder, MAX_NAME_BYTES.saturating_sub(rest.len())) + &rest;
         Error::AlreadyExists { kind: kind::DOCUMENT, name }
     }
@@ -91,7 +91,7 @@ fn is_collection(name: &str) -> bool {
 /// The names and the values of an object, in their order.
 fn members(object: &str) -> Option<(Vec<String>, Vec<String>)> {
     let mut members = Vec::from_iter(serde_json::from_str::<BTreeMap<String, &RawValue>>(object).ok()?);
-    // The values are parts of the text.
+    // The raw values borrow from the text, so their addresses give the original order.
     members.sort_by_key(|(_, value)| value.get().as_ptr());
     Some(members.into_iter().map(|(name, value)| (name, value.get().to_owned())).unzip())
 }

@@ -57,7 +57,7 @@ pub struct Queries {
     pub shapes: Vec<ShapeUse>,
     /// The indexes that were used.
     pub indexes: Vec<IndexUse>,
-    /// How many shapes were dropped from the statistics to make room for others.
+    /// How many shapes were evicted from the statistics by other shapes.
     pub forgotten: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The released shapes of migration files, which lack `renameCollection`. Only programs of users use them: a migration reaches
+//! The released shapes of migration files, which lack `renameCollection`. Only user programs use them: a migration reaches
 //! the store as text, and is parsed into the successors of the same names in [`migration`](super::migration).
 
 use serde::{Deserialize, Serialize};

@@ -77,20 +77,20 @@ pub enum FieldType {
 /// A field whose type JSON does not have: a date, a datetime, a decimal or a UUID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypedField {
-    /// The names that lead to the field. A list on the way, or at the end, stands for each of its elements.
+    /// The path of the field. Where the path reaches a list, it applies to each element.
     pub path: Vec<String>,
     /// Its type.
     pub kind: FieldType,
 }
 
 impl TypedField {
-    /// The field as seen from inside a member; `None` if it is elsewhere.
+    /// The field with its path relative to `member`; `None` if it is not inside that member.
     pub fn within(&self, member: &str) -> Option<Self> {
         let (_, rest) = self.path.split_first().filter(|(first, _)| *first == member)?;
         Some(Self { path: rest.to_vec(), kind: self.kind })
     }
 
-    /// The field as seen from an object that has its document as a member.
+    /// The field with `member` prepended to its path, for a document that is nested in another object.
     #[must_use]
     pub fn under(mut self, member: &str) -> Self {
         self.path.insert(0, member.into());
@@ -98,7 +98,7 @@ impl TypedField {
     }
 }
 
-/// A default that the store makes for each document.
+/// A default that the store generates for each document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GeneratedDefault {
     /// `now`, for a date or a datetime: when the document is inserted, in UTC.
@@ -174,7 +174,7 @@ pub struct FieldRules {
 }
 
 impl FieldRules {
-    /// What the default stands for, unless it is a constant. No constant of these types has that spelling.
+    /// The generator that the default names; `None` for a constant. `now` and `random` are not valid constants of these types.
     pub fn generated_default(&self) -> Option<GeneratedDefault> {
         match (self.kind, self.default.as_ref()?.as_str()?) {
             (FieldType::Date | FieldType::Datetime, "now") => Some(GeneratedDefault::Now),

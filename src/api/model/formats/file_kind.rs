@@ -1,7 +1,7 @@
 //! Recognises a file that was handed to the wrong reader: an empty one, one for another command, or one of a neighbouring tool.
 //!
-//! Readers ask only after they have refused a file, so a wrong guess never refuses a good one. A file is recognised by its
-//! syntax and the members at its top, so its beginning is enough.
+//! Readers use this only after they have refused a file, so a wrong guess never rejects a valid one. A file is recognised by its
+//! syntax and its top-level members, so its beginning is enough.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -146,7 +146,7 @@ struct ForeignFormat {
     advice: &'static str,
 }
 
-/// The members at the top of a file, or of the first object in its array, with the text of their values.
+/// The top-level members of a file, or of the first object in its array, with the text of their values.
 #[derive(Default)]
 struct TopLevel<'t>(BTreeMap<&'t str, &'t str>);
 
@@ -195,7 +195,7 @@ impl<'t> TopLevel<'t> {
 
     fn foreign(&self) -> Option<ForeignFormat> {
         const IMPORT_CONTRACT: &str = "`datacontract import` of the Data Contract CLI can make a data contract of it";
-        // Kinds of the API group without a name. All others have one, as in `apps/v1`.
+        // Kinds of Kubernetes' core API group, which has no name. All other groups have one, as in `apps/v1`.
         const CORE_KINDS: [&str; 7] = ["ConfigMap", "List", "Namespace", "Pod", "Secret", "Service", "ServiceAccount"];
         let kind = self.word("kind");
         let is_kubernetes = self.word("apiVersion").contains('/') || CORE_KINDS.contains(&kind);

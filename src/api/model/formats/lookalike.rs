@@ -1,9 +1,9 @@
-//! Characters that come with text copied from a web page, a chat or a word processor, and that look like syntax but are none:
+//! Characters that come with text copied from a web page, a chat or a word processor, and that look like syntax but are not:
 //! no-break spaces, zero-width spaces and typographic quotes.
 //!
-//! Within a string they are data. Elsewhere nobody sees what is wrong, so errors name them.
+//! Within a string they are data. Elsewhere they are mistakes that are hard to see, so error messages name them.
 
-/// Whether a character is a space other than those of ASCII, or has no width.
+/// Whether a character is a non-ASCII space, or has zero width.
 pub fn is_odd_space(char: char) -> bool {
     (char.is_whitespace() && !char.is_ascii()) || has_no_width(char)
 }

@@ -1,4 +1,4 @@
-//! Makes texts fit to be shown: truncates long ones, and escapes control characters.
+//! Prepares texts for display: truncates long ones, and escapes control characters.
 
 use std::borrow::Cow;
 

@@ -306,7 +306,7 @@ impl<R: BufRead> Values<R> {
     fn read_value(&mut self) -> Result<(), Unreadable> {
         self.text.clear();
         let mut scanner = Scanner::default();
-        let begin = self.line;
+        let first_line = self.line;
         loop {
             let buffer = self.from.fill_buf()?;
             if buffer.is_empty() {
@@ -323,7 +323,7 @@ impl<R: BufRead> Values<R> {
             self.from.consume(read);
             if self.text.len() > self.max_bytes {
                 let problem = format!("has more than {} bytes, the limit for a value", self.max_bytes);
-                return Err(Unreadable::Wrong { line: begin, what: problem });
+                return Err(Unreadable::Wrong { line: first_line, what: problem });
             }
             if end.is_some() {
                 break;

@@ -80,7 +80,7 @@ impl IndexRange {
         self == Self::EMPTY
     }
 
-    /// The smallest [`Indexes`] that cover the range. They cannot end at 0, so for `0..=0` they have index 1, too.
+    /// The smallest [`Indexes`] that cover the range. `Indexes` cannot end at 0, so for `0..=0` the result also includes index 1.
     pub fn covering(self) -> Indexes {
         Indexes { first: self.first, last: self.last.map_or(0, |last| last.max(1)) }
     }

@@ -76,11 +76,11 @@ pub struct Mail {
     pub message: Message,
     /// As in [`OutgoingMessage`].
     pub dedup_key: String,
-    /// The envelope. That of forwarded mail may only have headers, which replace those with the same names.
+    /// The envelope. For forwarded mail it may only contain headers, which replace those with the same names.
     pub envelope: Envelope,
     /// The message is not delivered for this long, in milliseconds.
     pub delay_ms: u64,
-    /// The message expires this long after it is sent, in milliseconds; 0: as the envelope says.
+    /// The message expires this long after it is sent, in milliseconds; 0: the envelope's expiry applies.
     pub ttl_ms: u64,
     /// The id of the message that this one forwards, and that the same transaction acknowledges. Empty: none.
     pub forwards: String,
@@ -207,7 +207,7 @@ impl From<OutgoingMessage> for Mail {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MailReceipt {
-    /// The id of the message; of a duplicate, the id of the first. The copies of a publication have ids that begin with it.
+    /// The id of the message; for a duplicate, the id of the original. The copies of a publication have ids that begin with it.
     pub id: String,
     /// Whether it was dropped, because its deduplication key was used before.
     pub duplicate: bool,
@@ -384,8 +384,8 @@ pub struct MailboxActivity {
     pub redeliveries_per_second: f64,
 }
 
-/// The address of a node whose name was taken by a node of another mesh. That of every other node is its name. The address names
-/// the node's mailbox, state, presence and grants.
+/// The address of a node whose name is already used in another mesh. For all other nodes the address is the name. The address
+/// names the node's mailbox, state, presence and grants.
 pub fn qualified_address(mesh: &str, node: &str) -> String {
     format!("{mesh}/{node}")
 }

@@ -44,7 +44,7 @@ impl From<Message> for OutgoingMessage {
 /// The outcome of sending a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentMessage {
-    /// The id of the message; of a duplicate, the id of the first.
+    /// The id of the message; for a duplicate, the id of the original.
     pub id: String,
     /// Whether it was dropped, because its deduplication key was used before.
     pub duplicate: bool,
@@ -81,13 +81,13 @@ pub struct ClaimedMessage {
 }
 
 impl ClaimedMessage {
-    /// The claim, to acknowledge it or give it back.
+    /// The claim, to acknowledge (ack) or release (nack) the message.
     pub fn claim(&self) -> Claim {
         Claim { id: self.stored.value.id.clone(), token: self.token }
     }
 }
 
-/// Names a claim. It is lost when it runs out, when its lease ends, and when its message is deleted or overwritten.
+/// Identifies a claim. It is lost when it expires, when its lease ends, and when its message is deleted or overwritten.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The id of the message.
@@ -107,14 +107,14 @@ pub struct Ack {
     pub transaction: Transaction,
 }
 
-/// How claimed messages are given back.
+/// A negative acknowledgement: how claimed messages are released.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Nack {
     /// They are not delivered for this long, in milliseconds.
     pub delay_ms: u64,
     /// Whether they become dead letters immediately.
     pub dead_letter: bool,
-    /// Why. It is shown with those that become dead letters.
+    /// The reason. It is shown with those that become dead letters.
     pub reason: String,
 }
 
@@ -132,7 +132,7 @@ pub struct DeadLetter {
 /// What a full mailbox does with another message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenFull {
-    /// It accepts the message, and deletes the earliest arrival about a second later.
+    /// It accepts the message, and deletes the oldest one about a second later.
     #[default]
     DropOldest,
     /// It refuses the sender.
@@ -161,9 +161,9 @@ pub struct MailboxSettings {
 pub struct MailboxStatus {
     /// The name.
     pub mailbox: String,
-    /// Messages that a consumer may get now, including those whose claim or delay has run out.
+    /// Messages that a consumer may get now, including those whose claim or delay has expired.
     pub ready: u64,
-    /// Messages that consumers have.
+    /// Messages that consumers have claimed.
     pub claimed: u64,
     /// Messages that wait for the end of a delay, or for an earlier one with their ordering key.
     pub delayed: u64,
@@ -187,7 +187,7 @@ pub struct MailboxTotals {
     pub mailboxes: u64,
     /// Messages that a consumer may get now.
     pub ready: u64,
-    /// Messages that consumers have.
+    /// Messages that consumers have claimed.
     pub claimed: u64,
     /// Messages that wait for the end of a delay, or for an earlier one with their ordering key.
     pub delayed: u64,

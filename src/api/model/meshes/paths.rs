@@ -1,7 +1,7 @@
 //! Shortest paths in the graph of a mesh, with all next hops of equal cost (ECMP).
 //!
 //! Nodes and clients call the same function, and clients in other languages follow the rules at `Paths` in `presence.proto`. Those
-//! rules leave nothing to chance: weights are whole numbers, so that equal costs are exactly equal, and ties go by name. Each weight
+//! rules are deterministic: weights are integers, so that equal costs are exactly equal, and ties are broken by name. Each weight
 //! is at least 1. So every next hop is strictly nearer to the destination, and engines that forward by the same revision form no
 //! loop.
 
@@ -81,7 +81,7 @@ pub struct FoundPaths {
 /// The shortest paths from one node to all others. It keeps only the last hop of each, so its size is linear in that of the mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PathTree {
-    /// The names of all nodes, sorted. A node is known by its position here.
+    /// The names of all nodes, sorted. A node is identified by its position here.
     names: Vec<String>,
     /// The nodes that a path reaches.
     reached: BTreeMap<NodeIndex, Reached>,
@@ -96,7 +96,7 @@ struct Reached {
     previous: Option<NodeIndex>,
 }
 
-/// The hops that count, with their weights.
+/// The usable hops, with their weights.
 type Hops = DiGraph<(), u64>;
 
 impl Graph {
@@ -186,7 +186,7 @@ pub struct HopTable {
     /// Only for the positions of the nodes.
     nodes: PathTree,
     hops: Hops,
-    /// The nodes at which paths may begin or end, but through which none leads.
+    /// The nodes at which paths may begin or end, but which carry no transit traffic.
     stubs: BTreeSet<NodeIndex>,
 }
 
@@ -198,7 +198,7 @@ impl HopTable {
     /// Prepares the hops that are up. No path leads through a node that is drained, or that does not `forward`.
     pub fn new(graph: &Graph, forwards: impl Fn(&Node) -> bool) -> Self {
         let nodes = PathTree::without_paths(graph);
-        // Only options can name what is not in the graph.
+        // Cannot fail: only options can name a node or route that is not in the graph.
         let hops = graph.hops(&nodes, &PathOptions::default(), |_| true).unwrap_or_default();
         let stubs = graph.nodes.values().filter(|node| node.status == DRAINED || !forwards(node));
         let stubs = stubs.filter_map(|node| nodes.position(&node.name).ok()).collect();
@@ -210,7 +210,8 @@ impl HopTable {
         let Ok(origin) = self.nodes.position(from) else { return RoutingTable::default() };
         let usable =
             EdgeFiltered::from_fn(&self.hops, |hop| hop.source() == origin || !self.stubs.contains(&hop.source()));
-        // The low bits of a distance hold the position of its first hop, so the least one has the first next hop by name.
+        // The low bits of a distance hold the position of its first hop, so ties between equal costs are broken by the name of
+        // that hop.
         let distances = dijkstra(&usable, origin, None, |hop| {
             let first_hop = if hop.source() == origin { hop.target().index() } else { 0 };
             u128::from(*hop.weight()) << u64::BITS | first_hop as u128
@@ -241,7 +242,7 @@ impl PathTree {
         Self { names, reached: BTreeMap::new() }
     }
 
-    /// The first by name of the neighbours over which a shortest path leads to a node; `None` if no path reaches it, and for the
+    /// The next hop on a shortest path to a node, with ties broken by name; `None` if no path reaches it, and for the
     /// origin.
     pub fn next_hop(&self, to: &str) -> Option<&str> {
         let reached = self.reached.get(&self.position(to).ok()?)?;
@@ -280,7 +281,8 @@ impl PathTree {
         shortest.map(|hop| hop.target()).collect()
     }
 
-    /// Passes the next hops of each node on to its successors. Nearer nodes come first, so a node has all of its own by then.
+    /// Passes the next hops of each node on to its successors. Nodes are visited nearest first, so a node's own set is complete
+    /// by then.
     fn find_next_hops(&mut self, hops: &Hops, origin: NodeIndex) {
         let mut nearest_first: Vec<NodeIndex> = self.reached.keys().copied().collect();
         nearest_first.sort_by_cached_key(|node| self.reached.get(node).map(|reached| reached.cost));

@@ -31,7 +31,7 @@ pub fn fenced_node(lock: &str) -> Option<&str> {
     lock.strip_prefix(FENCE_PREFIX).filter(|id| id.starts_with("node_") && id.len() == NODE_ID_BYTES)
 }
 
-/// Whether the call with this path keeps leases, sessions, presences or links current, and so goes ahead of bulk traffic.
+/// Whether the call with this path keeps leases, sessions, presences or links current, and so has priority over bulk traffic.
 pub fn is_urgent_call(path: &str) -> bool {
     matches!(
         path,
@@ -255,8 +255,8 @@ impl Graph {
     }
 
     /// The link from one node to another, by the reports of both; `None` if one is not present, or neither has reported it. It is
-    /// down if one of them says so, since the end that cannot receive may be the only one to notice. The latency is that of
-    /// `from` if it has measured one, and the loss is the higher of the two.
+    /// down if one of them says so, since the end that cannot receive may be the only one to notice. The latency is the one that
+    /// `from` measured, if any, and the loss is the higher of the two.
     pub fn link(&self, from: &Node, to: &Node) -> Option<Link> {
         if !self.presences.contains_key(&from.id) || !self.presences.contains_key(&to.id) {
             return None;

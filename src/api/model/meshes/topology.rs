@@ -203,7 +203,7 @@ pub enum Cause {
     Unconfirmed(u64),
 }
 
-/// An entry of the history. A change of very many items consists of several entries with the same revision.
+/// An entry of the history. A very large change consists of several entries with the same revision.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Change {
     /// Who made the change.

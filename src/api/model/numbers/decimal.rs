@@ -192,8 +192,8 @@ impl Decimal {
     pub fn truncated(&self) -> Option<i64> {
         let places = usize::try_from(self.exponent.max(0)).ok().filter(|places| *places < 20)?;
         let digits = self.digits.iter().copied().chain(std::iter::repeat(0)).take(places);
-        let size = digits.fold(0i128, |number, digit| number * 10 + i128::from(digit));
-        i64::try_from(if self.negative { -size } else { size }).ok()
+        let magnitude = digits.fold(0i128, |number, digit| number * 10 + i128::from(digit));
+        i64::try_from(if self.negative { -magnitude } else { magnitude }).ok()
     }
 
     /// The number as JSON: whole numbers without a point, very large and very small ones with an exponent.
@@ -282,11 +282,11 @@ impl Ord for Decimal {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         // If one sequence of digits is the beginning of the other, the shorter one is less, since the last digit is never 0.
-        let by_size = || self.exponent.cmp(&other.exponent).then_with(|| self.digits.cmp(&other.digits));
+        let by_magnitude = || self.exponent.cmp(&other.exponent).then_with(|| self.digits.cmp(&other.digits));
         self.sign().cmp(&other.sign()).then_with(|| match self.sign() {
             0 => Ordering::Equal,
-            1 => by_size(),
-            _ => by_size().reverse(),
+            1 => by_magnitude(),
+            _ => by_magnitude().reverse(),
         })
     }
 }

@@ -3,7 +3,7 @@
 //! * [`decimal`] parses, compares, adds and multiplies numbers of arbitrary precision.
 //! * [`tokens`] finds the numbers in a JSON text.
 //! * [`placeholder`] carries numbers that `serde_json` would change through a `serde_json::Value`.
-//! * [`digits`] tells which those are. It also carries them through schemas, whose released fields, such as `minimum`, take only a
+//! * [`digits`] detects such numbers. It also carries them through schemas, whose released fields, such as `minimum`, take only a
 //!   `serde_json::Number`, and so no placeholder.
 //! * [`finite`] refuses infinities and NaN, which `serde_json` would write as `null`.
 //!

@@ -1,8 +1,8 @@
 //! Carries numbers of any length through a [`Value`], whose own numbers have 64 bits.
 //!
 //! A number that would change is replaced by an object with one member before the text is parsed, and restored when the value has
-//! been written. The member's value is the number as it was written. Its name is random and different in each process, so no data
-//! has it, and placeholders must never be stored or sent.
+//! been written. The member's value is the number as it was written. Its name is random and different in each process, so it
+//! cannot collide with user data, and placeholders must never be stored or sent.
 //!
 //! The feature `arbitrary_precision` of `serde_json` would do the same, but change the behaviour of every program that links this
 //! crate.

@@ -1,9 +1,9 @@
 //! Splits JSON text into tokens, so that numbers can be found without parsing them, and digits in strings are left alone.
 //!
-//! Nothing is validated: the tokens of any text add up to that text, and its parser reports the mistakes.
+//! Nothing is validated: the tokens of any text concatenate to that text, and syntax errors are left to its parser.
 
 /// Splits `text` into its first token and the rest. A token is a string with its quotes, a number, or any other single character.
-/// A string that is not closed reaches to the end.
+/// A string that is not closed extends to the end.
 #[inline]
 pub fn split_token(text: &str) -> (&str, &str) {
     let length = match text.chars().next() {

@@ -27,12 +27,12 @@ pub struct Identity {
     pub groups: Vec<String>,
     /// Whether its JWT has a reference in place of its groups, as issuers send if there are too many.
     pub groups_omitted: bool,
-    /// The roles of these groups.
+    /// The roles that these groups map to.
     pub roles: Roles,
 }
 
 impl Identity {
-    /// A caller of whom nothing else is known.
+    /// Creates an identity without issuer, subject, groups or roles.
     pub fn new(principal: Principal, method: Method, expires_at_ms: Option<u64>) -> Self {
         Self {
             principal,
@@ -69,7 +69,7 @@ pub enum Method {
     Jwt,
     /// The password of a user of etcd's API.
     Password,
-    /// One that only a later release knows.
+    /// A method that was added in a later release.
     Unknown,
 }
 

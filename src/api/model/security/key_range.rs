@@ -10,12 +10,12 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'*').add(b'[').add
 /// The smallest key; as `range_end`, no end.
 const ZERO: &[u8] = &[0];
 
-/// Keys, as etcd's requests name them.
+/// A range of keys, in the form that etcd's requests use.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyRange {
     /// The first key.
     pub key: Vec<u8>,
-    /// The first key after them. Empty: only `key`. A zero byte: all keys from `key` on.
+    /// The exclusive end of the range. Empty: only `key`. A zero byte: all keys from `key` on.
     pub range_end: Vec<u8>,
 }
 

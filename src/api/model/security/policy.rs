@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The requirements of a call are rules, too, so a refusal can name the rule that would have to be granted. Rules refer to
-//! names and not to contents: otherwise the results of a list would depend on who asks, and no guard could express what a write
+//! names and not to contents: otherwise the results of a list would depend on the caller, and no guard could express what a write
 //! relied on. The text of a rule is its only form: it is stored, sent, displayed and typed.
 
 use std::{fmt, str::FromStr};
@@ -100,7 +100,7 @@ pub struct Resource {
     is_prefix: bool,
     /// A part of the namespace [`ETCD_NAMESPACE`].
     key_range: Option<KeyRange>,
-    /// Whether the values of these keys are left out.
+    /// Whether these keys may only be written, not read.
     is_write_only: bool,
 }
 
@@ -146,7 +146,7 @@ impl Resource {
         self.is_write_only
     }
 
-    /// Its range of keys, if that counts towards `other`.
+    /// Its range of keys, if that can help to cover `other`: a write-only range covers only write-only resources.
     fn key_range_for(&self, other: &Self) -> Option<&KeyRange> {
         self.key_range().filter(|_| !self.is_write_only || other.is_write_only)
     }
@@ -238,7 +238,7 @@ impl Rule {
         self.permission >= needed.permission && self.resource.covers(&needed.resource)
     }
 
-    /// Whether these rules permit everything that this one requires. Ranges of keys can do so together.
+    /// Whether these rules permit everything that this one requires. Several ranges of keys may cover it jointly.
     pub fn is_covered_by(&self, held: &[Self]) -> bool {
         let strong_enough = held.iter().filter(|rule| rule.permission >= self.permission);
         let ranges = strong_enough.filter_map(|rule| rule.resource.key_range_for(&self.resource));
@@ -246,7 +246,7 @@ impl Rule {
             || self.resource.key_range().is_some_and(|keys| keys.is_covered_by(ranges.collect()))
     }
 
-    /// Whether a call that needs this rule can show or change etcd's keys, or who may use them.
+    /// Whether a call that needs this rule can read or change etcd's keys, or the permissions on them.
     pub fn reaches_etcd_keys(&self) -> bool {
         let Resource { surface, name, is_prefix, .. } = &self.resource;
         match surface {

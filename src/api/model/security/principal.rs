@@ -4,7 +4,7 @@
 //! in a certificate after `meshstore://`. So names contain only characters that are valid in all of these places.
 //!
 //! Services, persons and nodes are separate kinds, since they have different rights: a service owns collections, a person
-//! approves requests, and neither may pass for a node.
+//! approves requests, and neither may impersonate a node.
 
 use std::{fmt, str::FromStr};
 
@@ -69,8 +69,8 @@ impl FromStr for Principal {
 }
 
 fn parse_name(name: &str) -> Result<String, String> {
-    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b'@');
-    if name.is_empty() || name.len() > NAME_BYTES || !name.bytes().all(is_part) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b'@');
+    if name.is_empty() || name.len() > NAME_BYTES || !name.bytes().all(is_allowed) {
         return Err(format!(
             "the name \"{}\" must be 1 to {NAME_BYTES} letters, digits, and . _ - @",
             name.chars().take(80).collect::<String>().escape_debug()

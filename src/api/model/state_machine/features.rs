@@ -81,7 +81,7 @@ pub const HISTORY: u32 = 19;
 pub const APPLICATIONS: u32 = 20;
 /// Erasures, which every member must take part in, and the dropping of older versions.
 pub const ERASURE: u32 = 21;
-/// Log entries that carry the results of their calls, which sessions keep for retries.
+/// Log entries that carry the results of their calls, which sessions retain for retries.
 pub const RESULTS: u32 = 22;
 /// Migration steps that keep a null when they rename its field.
 pub const NULL_RENAMES: u32 = RESULTS;

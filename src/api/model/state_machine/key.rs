@@ -74,7 +74,7 @@ impl Key {
         &self.0
     }
 
-    /// A copy of the key with memory of its own. The original may be a part of a larger buffer, which it keeps in memory.
+    /// A copy of the key that owns its memory. The original may be a slice of a larger buffer, which it keeps alive.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self(Bytes::copy_from_slice(&self.0))
@@ -125,7 +125,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
 /// 0x00 0x01 marks the end of the part.
 pub fn escape(into: &mut Vec<u8>, part: &[u8]) {
     const CHUNK_BYTES: usize = 32;
-    // Without a branch for each byte: the numbers in a key have zeros at positions that cannot be predicted.
+    // Branchless: the numbers in a key have zero bytes at unpredictable positions.
     for chunk in part.chunks(CHUNK_BYTES) {
         let mut escaped = [0xFF; 2 * CHUNK_BYTES];
         let mut length = 0;

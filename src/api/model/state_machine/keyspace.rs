@@ -67,9 +67,9 @@ pub const FEATURES: Keyspace = 0x31;
 /// Scheduled backups: `ledger` with their results, and `claim` with the node that is making one, which expires.
 pub const CLUSTER_BACKUPS: Keyspace = 0x32;
 
-/// `last`: how far the last erasure is. `floor/` and the prefix of a scope: the revision (u64 BE) before which its past is erased.
-/// `node/` and an id (u64 BE): the revision (u64 BE) from before which that node has no file. `mesh/` and an id: the revision
-/// (u64 BE) of its last change in the erased past.
+/// `last`: the progress of the last erasure. `floor/` and the prefix of a scope: the revision (u64 BE) before which its history
+/// is erased. `node/` and an id (u64 BE): a revision (u64 BE) such that the node has no file from before it. `mesh/` and an id:
+/// the revision (u64 BE) of its last change in the erased history.
 pub const ERASURE: Keyspace = 0x33;
 /// An empty record for each restore or recovery, by the last revision that it has kept (u64 BE). The record was written at the
 /// first revision of the new cluster.
@@ -84,8 +84,8 @@ pub const ATTRIBUTES: Keyspace = 0x42;
 /// The progress of building the indexes of namespaces, by the scope number of the index (u32 BE).
 pub const NAMESPACE_INDEXES: Keyspace = 0x44;
 
-/// `compacted`: the revision (u64 BE) before which clients of etcd's API may not read. `history` (empty): their keys have had
-/// a history. These keys are in [`VALUES`].
+/// `compacted`: the revision (u64 BE) before which clients of etcd's API may not read. `history` (empty): a history has been
+/// enabled for their keys. etcd's keys themselves are in [`VALUES`].
 pub const ETCD: Keyspace = 0x45;
 /// Collections of documents, by `service.collection`.
 pub const COLLECTIONS: Keyspace = 0x60;
@@ -120,7 +120,7 @@ pub const AUDIT_MARKS: Keyspace = 0x72;
 
 /// Leases, by id (u64 BE). They expire. Attached keys reference their lease, and are deleted with it.
 pub const LEASES: Keyspace = 0x50;
-/// Locks. `escaped name` exists while the lock is held. After it come those who wait, in their order: `escaped name | revision
+/// Locks. `escaped name` exists while the lock is held. The waiters follow it, in queue order: `escaped name | revision
 /// u64 BE | ordinal u32 BE`. Both reference the lease of the holder or waiter.
 pub const LOCKS: Keyspace = 0x51;
 /// An upper bound for the number of keys that are attached to a lease, by its id (i64).
@@ -136,8 +136,8 @@ pub const SUBSCRIPTIONS: Keyspace = 0x55;
 pub const PUBLICATIONS: Keyspace = 0x56;
 /// Counters of the messages that no consumer will get (i64): `cause u8 | mailbox`. The empty name counts all mailboxes.
 pub const DISCARDED_MAIL: Keyspace = 0x57;
-/// Pending work on the mail of renamed and removed nodes: `revision u64 BE | ordinal u32 BE`. Also the addresses
-/// that they have left: `FF | address`.
+/// Pending work on the mail of renamed and removed nodes: `revision u64 BE | ordinal u32 BE`. Also their former addresses:
+/// `FF | address`.
 pub const MAIL_MOVES: Keyspace = 0x58;
 /// The services and settings of a running engine, by the id of its node. They reference its presence.
 pub const ENGINES: Keyspace = 0x59;
@@ -223,7 +223,7 @@ pub const INDEX_MESSAGE_ORDER: u32 = 256;
 pub const QUEUE_INDEXES: std::ops::Range<u32> = 512..FIRST_DYNAMIC_SCOPE;
 /// Queue index: messages that wait for a consumer: `escaped to | ordinal`.
 pub const INDEX_MESSAGE_READY: u32 = 512;
-/// Queue index: messages that a consumer has: `escaped to | log time u64 BE at which the claim runs out | ordinal`.
+/// Queue index: messages that a consumer has claimed: `escaped to | log time u64 BE at which the claim expires | ordinal`.
 pub const INDEX_MESSAGE_CLAIMED: u32 = 513;
 /// Queue index: messages that wait for the end of a delay: `escaped to | log time u64 BE at which it ends | ordinal`.
 pub const INDEX_MESSAGE_DELAYED: u32 = 514;

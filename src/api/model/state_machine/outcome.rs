@@ -62,7 +62,7 @@ pub enum OperationResult {
 }
 
 impl OperationResult {
-    /// A copy with memory of its own. The original may be a part of a larger buffer, which it keeps in memory.
+    /// A copy that owns its memory. The original may be a slice of a larger buffer, which it keeps alive.
     #[must_use]
     pub fn detached(&self) -> Self {
         match self {
@@ -77,8 +77,8 @@ impl OperationResult {
     }
 }
 
-/// Why the state does not permit a transaction. It is displayed with internal keys, for logs; `domain/refusal.rs` has the words
-/// for callers.
+/// Why the state does not permit a transaction. It is displayed with internal keys, for logs; `domain/refusal.rs` has the
+/// messages for callers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// Two operations write the same key.

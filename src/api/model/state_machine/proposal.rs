@@ -14,7 +14,7 @@ use crate::model::{
 pub struct Batch {
     /// Log time at the leader, in milliseconds. Apply uses it unless its own log time is already later.
     pub log_time_ms: u64,
-    /// Wall time at the leader, in milliseconds since 1970. It is only stored in records, and decides nothing.
+    /// Wall time at the leader, in milliseconds since 1970. It is only stored in records, and affects no decision.
     pub wall_ms: u64,
     /// The proposals, which are applied in order.
     pub proposals: Vec<Proposal>,
@@ -23,9 +23,9 @@ pub struct Batch {
 /// A change requested by a caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// The principal who asked for it, as verified by the leader.
+    /// The principal that requested it, as verified by the leader.
     pub principal: String,
-    /// The number of the call in its session, by which it is executed only once. `None` without a session.
+    /// The sequence number of the call in its session, which deduplicates retries. `None` without a session.
     pub call: Option<Call>,
     /// What was read to build this proposal, and must be unchanged when it is applied.
     pub guards: Guards,

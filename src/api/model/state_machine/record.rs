@@ -30,7 +30,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// A copy with memory of its own. The original may be a part of a larger buffer, which it keeps in memory.
+    /// A copy that owns its memory. The original may be a slice of a larger buffer, which it keeps alive.
     #[must_use]
     pub fn detached(&self) -> Self {
         let reference = |reference: &Reference| Reference { key: reference.key.detached(), ..*reference };
@@ -59,7 +59,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// A copy with memory of its own.
+    /// A copy that owns its memory.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self { key: Bytes::copy_from_slice(&self.key), payload: Bytes::copy_from_slice(&self.payload), ..*self }

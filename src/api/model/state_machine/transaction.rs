@@ -47,7 +47,7 @@ pub enum Compare {
         /// Whether it must exist.
         exists: bool,
     },
-    /// Compares a number of the key's record. All numbers are 0 if the record does not exist.
+    /// Compares a numeric field of the key's record. All fields are 0 if the record does not exist.
     Number {
         /// The key.
         key: Key,
@@ -80,7 +80,7 @@ pub enum Compare {
         /// The revision that was read.
         since: u64,
     },
-    /// Compares a number of a whole scope. All numbers are 0 if the scope does not exist.
+    /// Compares a numeric field of a whole scope. All fields are 0 if the scope does not exist.
     Scope {
         /// The scope.
         scope: ScopeId,
@@ -91,7 +91,8 @@ pub enum Compare {
         /// The right side of the comparison.
         to: u64,
     },
-    /// Whether the key has a record with exactly this index entry. It notices `Reindex`, which leaves the record's numbers alone.
+    /// Whether the key has a record with exactly this index entry. It detects `Reindex`, which changes neither the record's
+    /// revisions nor its version.
     HasEntry {
         /// The key.
         key: Key,
@@ -132,7 +133,7 @@ impl Compare {
     }
 }
 
-/// A number of a record.
+/// A numeric field of a record: its version or one of its revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NumberField {
     /// The number of writes, including the creation.
@@ -143,7 +144,7 @@ pub enum NumberField {
     ModRevision,
 }
 
-/// A number of a scope.
+/// A numeric field of a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScopeField {
     /// The number of keys.
@@ -271,14 +272,14 @@ pub enum Operation {
         /// The maximum number of keys.
         limit: u32,
     },
-    /// Makes a scope record its changes, beginning with those of this transaction, or stop that.
+    /// Starts or stops recording the changes of a scope. Recording begins with those of this transaction.
     KeepChanges {
         /// The scope of the records.
         scope: ScopeId,
         /// Whether it records them.
         keep: bool,
     },
-    /// Drops the first recorded changes of a span of revisions, as many as one transaction may.
+    /// Drops the oldest recorded changes in a range of revisions, up to the limit for one transaction.
     DropChanges {
         /// The scope of the records.
         scope: ScopeId,
@@ -299,14 +300,14 @@ pub enum Operation {
         /// The revision.
         to: u64,
     },
-    /// Like `Put`, for a record that keeps the numbers that it had in another store. The same transaction must restart the history
-    /// of its scope, which knows nothing of these revisions.
+    /// Like `Put`, for a record that keeps the revisions and version that it had in another store. The same transaction must
+    /// restart the history of its scope, which does not contain these revisions.
     Import {
         /// The key.
         key: Key,
         /// The new contents of the record.
         put: Put,
-        /// Its numbers.
+        /// Its revisions and version.
         origin: Origin,
     },
     /// Gives a created scope an index of its keys, for as long as it exists. Skipped if it had records before this transaction.
@@ -350,7 +351,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Whether a record can have got these numbers before a revision.
+    /// Whether these revisions and this version are consistent, and precede `revision`.
     pub fn is_before(&self, revision: u64) -> bool {
         let possible = 1..=self.mod_revision;
         self.mod_revision < revision && possible.contains(&self.create_revision) && possible.contains(&self.version)
@@ -377,14 +378,14 @@ impl Operation {
         match self {
             // Consumers must be able to claim messages, or they could not free space.
             Self::Reindex { key, .. } if key.scope().keyspace == keyspace::MESSAGES => false,
-            // A hop replaces its message, and a notice stands for one that has expired. Neither may block a mailbox.
+            // A hop replaces its message, and a notice replaces one that has expired. Neither may block a mailbox.
             Self::Put { key, put }
                 if key.scope().keyspace == keyspace::MESSAGES
                     && put.entries.iter().any(|entry| entry.scope == keyspace::INDEX_MESSAGE_ROUTED) =>
             {
                 false
             }
-            // The deletion of old mail must be able to count it.
+            // Deleting old mail must be able to update its counters.
             Self::Add { key, .. } if key.scope().keyspace == keyspace::DISCARDED_MAIL => false,
             // Compacting a history, or erasing, frees space.
             Self::Put { key, .. }

@@ -25,8 +25,8 @@ pub fn within<T>(source: &Bytes, decode: impl FnOnce() -> T) -> T {
     decode()
 }
 
-/// For `#[serde(deserialize_with)]` on fields of the type [`Bytes`]. Saves the copy if the format lends its input while it
-/// decodes. The encoding is the same as that of [`Bytes`].
+/// For `#[serde(deserialize_with)]` on fields of the type [`Bytes`]. Avoids the copy if the deserializer borrows from its input.
+/// The encoding is the same as that of [`Bytes`].
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
     deserializer.deserialize_bytes(BytesVisitor)
 }

@@ -111,12 +111,12 @@ pub struct Set {
 pub struct Expiring<W> {
     /// The write.
     pub write: W,
-    /// The value is deleted this long after the write, at most ten years. `None`: it stays.
+    /// The value is deleted this long after the write, at most ten years. `None`: it never expires.
     pub ttl: Option<Duration>,
 }
 
 impl<W> Expiring<W> {
-    /// The write of a value that stays.
+    /// The write of a value that never expires.
     pub fn never(write: W) -> Self {
         Self { write, ttl: None }
     }

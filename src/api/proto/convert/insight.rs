@@ -1,4 +1,4 @@
-//! Conversions for the use, growth and retention of collections.
+//! Conversions for the query statistics, growth and retention of collections.
 
 use super::{ReadResponse, expected, list, optional, present, required, v1};
 use crate::{
@@ -24,7 +24,7 @@ impl From<v1::QueryShape> for ShapeUse {
     fn from(wire: v1::QueryShape) -> Self {
         let v1::QueryShape { collection, operation, filter, sort, total_us, max_us, times, .. } = wire;
         let v1::QueryShape { examined, returned, scans, index, wanted, .. } = wire;
-        // A number out of range, perhaps from a newer version, counts as the longest time.
+        // A bucket number out of range, perhaps from a newer version, counts as the last bucket.
         let about = times.into_iter().map(|(number, count)| (u8::try_from(number).unwrap_or(u8::MAX), count));
         let shape = Shape { collection, operation, filter, sort };
         let about = about.collect();

@@ -8,7 +8,7 @@
 //! });
 //! ```
 //!
-//! Both structs are taken apart without `..`, so a field that is missing from the list does not compile.
+//! Both structs are destructured without `..`, so a field that is missing from the list does not compile.
 
 /// `From` in both directions. For a field with `via module`, both call `module::convert`.
 macro_rules! convert_struct {

@@ -26,7 +26,7 @@ impl From<Filter> for v1::Filter {
             Filter::Not(filter) => filter::Filter::Not(Box::new((*filter).into())),
             Filter::Field(Comparison { field, operator, operand: value_json }) => {
                 let operator = FilterOperator::from(operator).into();
-                // The field keeps its mark: an older node refuses that, but would ignore the flag.
+                // The field keeps its `$mongodb.` prefix: an older node refuses the prefix, but would ignore the flag.
                 filter::Filter::Field(v1::FieldCondition { field, operator, value_json, like_mongodb: false })
             }
         };

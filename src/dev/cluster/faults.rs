@@ -289,7 +289,7 @@ fn cut_groups(links: &mut Links, mut groups: Vec<Vec<Party>>, all: &[Party], one
                 "nobody is on the other side of this partition; name two groups, like `1 2,3` or `all clients`",
             );
         }
-        [from, to] if one_way => format!("cut the way from {} to {}", format_parties(from), format_parties(to)),
+        [from, to] if one_way => format!("cut the link from {} to {}", format_parties(from), format_parties(to)),
         _ if one_way => {
             return refuse("a one-way partition has at most two groups: who sends, and who does not hear it");
         }

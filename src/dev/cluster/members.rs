@@ -53,7 +53,7 @@ impl Supervisor {
         };
         self.wait_for(NODE_TIMEOUT, outcome).await.unwrap_or_else(|| {
             let log = self.layout.log(id);
-            Err(Error::Failed(format!("node {id} is no voter yet, and keeps trying; see {}", log.display())))
+            Err(Error::Failed(format!("node {id} is not a voter yet, and keeps trying; see {}", log.display())))
         })
     }
 

@@ -258,7 +258,7 @@ impl State {
     /// Kills a node that is not a member, and never starts it again.
     pub(super) fn forget(&mut self, id: u64, layout: &Layout) {
         if self.members.remove(&id).is_some() {
-            self.record(Some(format!("remove {id}")), format!("node {id} is no member any more"));
+            self.record(Some(format!("remove {id}")), format!("node {id} is no longer a member"));
             if let Err(error) = layout.mark_removed(id) {
                 self.record_problem(error.to_string());
             }

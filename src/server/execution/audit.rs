@@ -72,7 +72,7 @@ struct EntryState {
 
 impl fmt::Debug for PendingEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Slip").field(&self.0.entry).finish()
+        f.debug_tuple("PendingEntry").field(&self.0.entry).finish()
     }
 }
 

@@ -68,10 +68,7 @@ fn positive(variable: &str) -> Option<u64> {
     let value = env::var_os(variable).filter(|value| !value.is_empty())?;
     let number = value.to_str().and_then(|text| text.parse().ok()).filter(|number| *number > 0);
     if number.is_none() {
-        tracing::warn!(
-            "systemd's watchdog gets no signs of life: {variable}={} must be a number above 0",
-            value.display()
-        );
+        tracing::warn!("systemd's watchdog is not notified: {variable}={} must be a number above 0", value.display());
     }
     number
 }

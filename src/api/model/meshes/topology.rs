@@ -56,7 +56,7 @@ pub struct Node {
     pub id: String,
     /// The id of its mesh.
     pub mesh_id: String,
-    /// The name, which is unique among the nodes of all meshes.
+    /// The name, which is unique within its mesh.
     pub name: String,
     /// The purpose of the node.
     pub description: String,

@@ -42,7 +42,7 @@ pub(in crate::documents) fn checked_entries<'i>(
         for entry in entries.iter().skip(first_new).filter(|entry| entry.unique) {
             if let Some(owner) = view.owner(entry.scope, &entry.key)?.filter(|owner| owner != key) {
                 let owner = String::from_utf8_lossy(&owner.user_bytes()).into_owned();
-                return violation(format!("the documents {owner} and {id} have the same in its fields"));
+                return violation(format!("the documents {owner} and {id} have the same values in its fields"));
             }
         }
     }

@@ -338,7 +338,7 @@ impl Pass<'_> {
                     }
                     DeleteOutcome::Refused(reason) => deletion.held_by = reason,
                     DeleteOutcome::Raced => {
-                        let problem = "others write to the collections whose documents would go along, without a pause";
+                        let problem = "the collections that the deletion cascades to are written continuously";
                         return Err(PassError::Problem(problem.into()));
                     }
                 }

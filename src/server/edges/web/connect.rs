@@ -206,7 +206,7 @@ impl Connect {
         // The status follows the message.
         match (message, frames.next().await?) {
             (Some(message), None) => Ok(message),
-            _ => Err(Error::Unexpected("a unary call was not answered with one message".into()).into()),
+            _ => Err(Error::Unexpected("a unary call did not return one message".into()).into()),
         }
     }
 

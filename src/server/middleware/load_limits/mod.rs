@@ -114,7 +114,7 @@ impl LoadLimits {
         let payload = read_request(&head, body).await?;
         // Handlers respond by the deadline themselves, with a more specific error. This timeout is for one that hangs.
         let reply = timeout_at(timeout.deadline(), execute(head, payload)).await;
-        let reply = reply.map_err(|_| timeout.exceeded("the answer", rpc.needs_leader()))??;
+        let reply = reply.map_err(|_| timeout.exceeded("the response", rpc.needs_leader()))??;
         if rpc.is_endless {
             // Watches and streams of calls have limits of their own.
             memory.stop_counting_call();

@@ -54,7 +54,7 @@ impl Etcd {
             (header, Some(response_op::Response::ResponseDeleteRange(deleted))) => {
                 Ok(Response::new(wire::DeleteRangeResponse { header, ..deleted }))
             }
-            _ => Err(Error::Unexpected("a deletion was not answered as one".into()).into()),
+            _ => Err(Error::Unexpected("a deletion returned another kind of response".into()).into()),
         }
     }
 

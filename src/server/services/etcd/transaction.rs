@@ -107,7 +107,7 @@ impl Etcd {
             }
             return match Box::pin(self.transact_one(call, put.into())).await? {
                 (header, Some(response_op::Response::ResponsePut(put))) => Ok(wire::PutResponse { header, ..put }),
-                _ => Err(Error::Unexpected("a put was not answered as one".into())),
+                _ => Err(Error::Unexpected("a put returned another kind of response".into())),
             };
         }
         let principal = call.principal.clone();

@@ -171,7 +171,7 @@ async fn an_invalid_migration_is_refused_and_changes_nothing(client: &Client) {
     let up = json!([{"addField": {"collection": "users", "field": "n", "rules": {"unique": true}}}]);
     users.update(&json!({}), &json!({"$set": {"n": "same"}})).await.unwrap();
     let failed = migrated(&migrations, 1, &up, &json!("irreversible")).await;
-    assert!(failed.failed.contains("have the same in its fields"), "{failed:?}");
+    assert!(failed.failed.contains("have the same values in its fields"), "{failed:?}");
     users.update(&json!({"_id": "u0000"}), &json!({"$set": {"n": "other"}})).await.unwrap();
     assert_eq!(migrated(&migrations, 1, &up, &json!("irreversible")).await.state, MigrationState::Applied);
     let never = migrations.undo(1, false).await.unwrap_err().to_string();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use meshstore_api::error::Fault;
 use meshstore_store::Spill;
 
-/// An ordered map of bytes that shows every write at once.
+/// An ordered map of bytes in which every write is visible immediately.
 pub trait Base {
     /// The stored value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault>;

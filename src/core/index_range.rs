@@ -7,7 +7,7 @@
 //! `Reindex` adds pairs without writing their owner. Only the build of an index does that in these scopes, and no query uses an
 //! index before it is built. The indexes of mail are permanent scopes, and are guarded as a whole.
 //!
-//! Members below the feature level [`INDEX_RANGES`](meshstore_api::model::features::INDEX_RANGES) take such a guard for false, so
+//! Members below the feature level [`INDEX_RANGES`](meshstore_api::model::features::INDEX_RANGES) treat such a guard as false, so
 //! until it is reached the guards are [widened](widen) before they are proposed.
 
 use bytes::Bytes;

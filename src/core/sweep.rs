@@ -39,6 +39,6 @@ pub enum Step {
 pub trait Sweep: Send {
     /// Takes the next step. After an error the sweep is started again.
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step>;
-    /// Starts again from the beginning, because a proposal failed or another node has led meanwhile.
+    /// Starts again from the beginning, because a proposal failed or another node was leader in between.
     fn begin_anew(&mut self);
 }

@@ -41,7 +41,7 @@ use crate::{
     },
 };
 
-/// An empty memtable is frozen this many times later than one that holds data. Nothing is saved by that flush; it only moves the
+/// An empty memtable is frozen this many times later than one that holds data. That flush writes no data; it only moves the
 /// checkpoint forward so that the log can be purged.
 const EMPTY_AGE_FACTOR: u32 = 10;
 /// The writer pauses when this many frozen tables wait to be flushed, whatever their size.
@@ -230,9 +230,8 @@ impl Store {
         }
     }
 
-    /// Stops the workers and closes the index. Memtables are not
-    /// flushed, since the log has their content. Later reads fail. Returns when the workers have ended, or were torn down with
-    /// their runtime.
+    /// Stops the workers and closes the index. Memtables are not flushed, since the log has their content. Later reads fail.
+    /// Returns when the workers have ended, or were torn down with their runtime.
     pub async fn close(&self) {
         self.0.closing.store(true, Ordering::Release);
         self.0.wake_workers();
@@ -334,8 +333,8 @@ impl Store {
         }
     }
 
-    /// Freezes the memtable, whose content with all before it is the state at `checkpoint`, and has it flushed. Does not wait for
-    /// that.
+    /// Freezes the memtable, whose content with all before it is the state at `checkpoint`, and schedules its flush. Does not
+    /// wait for that.
     pub fn freeze(&self, checkpoint: Checkpoint) {
         self.0.flush_requested.store(false, Ordering::Release);
         let active_since = self.0.environment.clock.monotonic();
@@ -370,8 +369,8 @@ impl Store {
     #[deprecated = "the store needs no notice of a dropped scope; remove the call"]
     pub fn forget_scope(&self, _prefix: [u8; PREFIX_BYTES], _dropped_at: u64) {}
 
-    /// Makes a received snapshot the newest data on disk. Syncs files: do not
-    /// call this from an async task. Reads continue as before. Nothing may be written between this call and [`Store::install`].
+    /// Makes a received snapshot the newest data on disk. Syncs files: do not call this from an async task. Reads continue as
+    /// before. Nothing may be written between this call and [`Store::install`].
     pub fn build(&self, received: Received) -> Result<Built, Fault> {
         received.build(&self.0)
     }
@@ -417,7 +416,7 @@ impl Store {
         rewrite
     }
 
-    /// How far a rewrite is. Uses the disk: do not call this from an async task.
+    /// The progress of a rewrite. Uses the disk: do not call this from an async task.
     pub fn rewrite_progress(&self, rewrite: Rewrite) -> Result<RewriteProgress, Fault> {
         if self.0.views().any_within(0, rewrite.revision) {
             return Ok(RewriteProgress::OldViews);
@@ -425,12 +424,12 @@ impl Store {
         rewrite.progress(&self.0.files)
     }
 
-    /// Open views before this revision hold a rewrite up; 0 if none does.
+    /// Open views before this revision block a rewrite; 0 if none does.
     pub fn views_holding_up(&self, rewrite: Rewrite) -> u64 {
         self.0.views().pinned_before(|tables| rewrite.is_blocked_by(&tables.files))
     }
 
-    /// Ends the views that hold a rewrite up. Their readers get [`ViewError::TooOld`].
+    /// Ends the views that block a rewrite. Their readers get [`ViewError::TooOld`].
     pub fn end_views_holding_up(&self, rewrite: Rewrite) {
         let ended: Vec<_> = {
             let mut views = self.0.views();

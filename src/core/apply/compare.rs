@@ -101,13 +101,13 @@ impl<B: Base> Overlay<'_, B> {
             return Ok(scope.account.last_revision <= since);
         }
         self.has_exactly(start, end, count, |key, value| {
-            // A referrer may outlive its record. Then it is unknown when that was written.
+            // A referrer may outlive its record. The record's last write is then unknown.
             let owner = index_range::owner(key, value).map_or(Ok(None), |owner| self.record(&owner))?;
             Ok(owner.is_some_and(|owner| owner.mod_revision <= since))
         })
     }
 
-    /// Whether a range has `count` pairs, all of which are old.
+    /// Whether a range has `count` pairs, all of which satisfy `is_old`.
     fn has_exactly(
         &self,
         start: &Key,

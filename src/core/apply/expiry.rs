@@ -1,7 +1,7 @@
 //! Expiry of records with a time to live (TTL). Leases end here, too: a lease is such a record, and what is attached to it
 //! references it with `cascade`.
 //!
-//! A transaction of its own deletes the records that are due, before the proposal that let log time advance. It takes effect
+//! A transaction of its own deletes the records that are due, before the proposal that advanced log time. It takes effect
 //! even if that proposal is refused.
 //!
 //! An expiry has no proposer, so it cannot be refused:
@@ -113,7 +113,7 @@ impl<B: Base> Overlay<'_, B> {
         Ok(ExpiryResult::Deleted)
     }
 
-    /// Raises the limits of this transaction, once, if the cluster has reached the feature level at which every replica does.
+    /// Raises the limits of this transaction, once, if the cluster's feature level guarantees that every replica does the same.
     fn raise_limits_for_expiry(&mut self) -> Result<bool, Fault> {
         let levels = self.pairs_in(features::key(features::HISTORY).as_bytes(), features::end().as_deref(), 1)?;
         if levels.is_empty() || self.max_replaced_bytes > REPLACED_BYTES {

@@ -41,7 +41,7 @@ impl<B: Base> Overlay<'_, B> {
 
     /// Whether a compare is certain to have the result that it had at a revision.
     fn is_same_since(&self, compare: &Compare, revision: u64) -> bool {
-        // `last_revision` moves with every change that readers can see, and these compares look at nothing else.
+        // `last_revision` advances with every change that readers can see, and these compares look at nothing else.
         let (Compare::Exists { key, .. } | Compare::Number { key, .. } | Compare::Value { key, .. }) = compare else {
             return false;
         };

@@ -24,8 +24,8 @@ impl<B: Base> Overlay<'_, B> {
         let created = [old, new].map(|record| record.map(|record| record.create_revision));
         if created[0] != created[1] && self.has_key_index(record_key.scope()) {
             let [before, after] = created.map(|revision| revision.map(key_index::value));
-            let position = key_index::scope(record_key.scope()).key(&record_key.user_bytes());
-            self.set_derived(position.as_bytes().clone(), before.as_deref(), after);
+            let pair_key = key_index::scope(record_key.scope()).key(&record_key.user_bytes());
+            self.set_derived(pair_key.as_bytes().clone(), before.as_deref(), after);
         }
     }
 

@@ -54,7 +54,7 @@ pub struct CommittedState<'a> {
     pub source: &'a dyn Source,
     /// Returns the highest scope number assigned so far, and the requested scopes, as far as they exist.
     pub scopes: &'a Scopes<'a>,
-    /// The time of day, in milliseconds since 1970.
+    /// The wall time, in milliseconds since 1970.
     pub wall_ms: u64,
 }
 

@@ -84,7 +84,7 @@ pub enum Leadership {
     Other {
         /// Its id.
         id: NodeId,
-        /// Where it is reached.
+        /// Its addresses.
         member: Member,
     },
     /// There is no leader, or this node does not know it.
@@ -266,7 +266,7 @@ impl Consensus {
         })
     }
 
-    /// The ReadIndex: an index that covers all that any node had applied before the call. Only a leader can provide it, after a
+    /// The ReadIndex: an index that covers everything any node had applied before the call. Only a leader can provide it, after a
     /// round to a quorum.
     pub async fn read_index(&self) -> Result<u64, Error> {
         let unavailable = |reason: String| Error::Unavailable { reason, leader: None };
@@ -428,7 +428,7 @@ impl Consensus {
     /// is the index that is applied here, which may be less: apply waits when storage cannot keep up.
     ///
     /// Followers apply only up to the commit index that they are sent, so this is taken from the appends as they leave. The commit
-    /// index in openraft's metrics and the one in the log will not do: both are written after it is sent to the followers.
+    /// index in openraft's metrics and the one in the log are unsuitable: both are written after it is sent to the followers.
     pub fn commit_index(&self, applied: u64) -> u64 {
         if Bug::AppliedReadIndex.is_on() {
             return applied;
@@ -457,7 +457,7 @@ impl Consensus {
         query(&self.followers, self.node_id, metrics.membership_config.membership().get_joint_config())
     }
 
-    /// The data directory of each member, as the newest membership here has it.
+    /// The data directory of each member, according to the newest local membership.
     pub fn directories(&self) -> BTreeMap<NodeId, u128> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -473,7 +473,7 @@ impl Consensus {
 
     /// Stops Raft.
     pub async fn shutdown(&self) {
-        // An error says that it had already stopped.
+        // An error means that it had already stopped.
         let _ = self.raft.shutdown().await;
     }
 }

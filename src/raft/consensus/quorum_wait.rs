@@ -38,7 +38,7 @@ impl Consensus {
         let lacks_quorum = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.state == ServerState::Leader && silence(metrics).is_none_or(|since| since >= timeout)
         };
-        let ended = async {
+        let quorum_wait = async {
             while lacks_quorum(&metrics.borrow_watched()) {
                 if metrics.changed().await.is_err() {
                     return false;
@@ -46,7 +46,7 @@ impl Consensus {
             }
             true
         };
-        timeout_at(until.min(Instant::now() + remaining), ended).await.unwrap_or(false)
+        timeout_at(until.min(Instant::now() + remaining), quorum_wait).await.unwrap_or(false)
     }
 }
 

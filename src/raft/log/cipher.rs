@@ -1,8 +1,8 @@
 //! How a segment stores its entries: as they are, or encrypted with the segment's key.
 //!
-//! An encrypted entry is the payload of another envelope, whose checksum needs no key. So recovery tells a torn end from damage as
-//! in a plain segment. All other records hold only positions and node ids, and stay plain. Nonces are random, since each start goes
-//! on in the last segment, and so would a copy of it.
+//! An encrypted entry is the payload of another envelope, whose checksum needs no key. So recovery tells a torn write from damage
+//! as in a plain segment. All other records hold only positions and node ids, and stay plain. Nonces are random, since each start
+//! continues in the last segment, and so would a copy of it.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ impl Cipher {
         self.0.as_ref().map(|key| key.master)
     }
 
-    /// Where the segment header stands.
+    /// The offset of the segment header.
     pub(super) fn header_offset(&self) -> u64 {
         if self.0.is_some() { KEY_HEADER_BYTES as u64 } else { 0 }
     }

@@ -12,7 +12,7 @@
 //!   or damage, which is a fault that names file and offset ([`recovery`]).
 //! * Nothing is purged beyond the *purge floor*, whatever Raft asks. Storage raises the floor when a run of its own is
 //!   durable, so the log and the runs together always hold everything.
-//! * The first write or sync that fails ends the log. On a full disk it waits instead.
+//! * The first write or sync that fails stops the log permanently. On a full disk it waits instead.
 //!
 //! The caller has to make sure that no other process uses the directory.
 
@@ -74,15 +74,15 @@ impl Default for Options {
 /// What a log has done since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
-    /// Batches written, markers too. Each was one sync.
+    /// Batches written, including markers. Each took one sync.
     pub batches: u64,
     /// Bytes written in them.
     pub bytes: u64,
     /// Entries written.
     pub entries: u64,
-    /// Segments that there are now.
+    /// The current number of segments.
     pub segments: u64,
-    /// Bytes that the tail takes in memory now, about.
+    /// Approximate memory that the tail uses now, in bytes.
     pub tail_bytes: u64,
 }
 
@@ -93,7 +93,7 @@ pub enum Retirement {
     Rolling,
     /// The log has to be purged up to this index. It may be beyond the last entry, if they hold truncated ones.
     AwaitsPurge(u64),
-    /// Nothing: they are gone for good.
+    /// Nothing: they are durably removed.
     Done,
 }
 
@@ -197,18 +197,18 @@ impl Log {
         self.0.state().checkpoint.vote
     }
 
-    /// Up to where entries are known to be committed; after a crash possibly an older position.
+    /// The last position known to be committed; after a crash possibly an older one.
     pub fn committed(&self) -> Option<Position> {
         let Checkpoint { committed, last, .. } = self.0.state().checkpoint;
         if index_of(committed) > index_of(last) { last } else { committed }
     }
 
-    /// Up to where entries are purged.
+    /// The last purged position.
     pub fn purged(&self) -> Option<Position> {
         self.0.state().checkpoint.purged
     }
 
-    /// The last entry; if there is none, up to where entries are purged.
+    /// The last entry; if there is none, the last purged position.
     pub fn last(&self) -> Option<Position> {
         self.0.state().checkpoint.last
     }
@@ -292,7 +292,7 @@ impl Log {
         saved.await.unwrap_or_else(|_| Err(Fault::bug("the log forgot a vote")))
     }
 
-    /// Notes up to where entries are committed. It becomes durable with the next batch, or when the log is idle or
+    /// Records the committed position. It becomes durable with the next batch, or when the log is idle or
     /// closed: a crash may lose it, which costs no more than applying some entries again.
     pub fn save_committed(&self, committed: Option<Position>) -> Result<(), Fault> {
         let mut state = self.0.state();
@@ -309,8 +309,8 @@ impl Log {
         self.change(|state| {
             state.truncate(after);
             self.0.durable.send_if_modified(|durable| {
-                let kept = index_of(state.checkpoint.last).unwrap_or(0);
-                std::mem::replace(durable, kept.min(*durable)) > kept
+                let last_index = index_of(state.checkpoint.last).unwrap_or(0);
+                std::mem::replace(durable, last_index.min(*durable)) > last_index
             });
             Ok(())
         })
@@ -376,13 +376,13 @@ impl Log {
         self.0.options.segment_bytes
     }
 
-    /// Up to which index the log must be purged to keep about `bytes` of full segments; `None` if it has no more than that.
+    /// The index up to which to purge in order to keep about `bytes` of full segments; `None` if it has no more than that.
     pub fn excess(&self, bytes: u64) -> Option<u64> {
         let full = usize::try_from(bytes.div_ceil(self.segment_bytes())).ok()?;
         self.0.state().index.last_before(full.saturating_add(1))
     }
 
-    /// Says up to which index the log must be purged for lack of space; 0 if it need not. openraft postpones a purge for as long as
+    /// Sets the index up to which the log must be purged for lack of space; 0 for none. openraft postpones a purge for as long as
     /// a stream of appends reads those entries, so such a stream has to [end](Self::is_overdue).
     pub fn set_overdue(&self, index: u64) {
         self.0.overdue_index.send_if_modified(|overdue| std::mem::replace(overdue, index) != index);
@@ -398,14 +398,14 @@ impl Log {
         while !self.is_overdue(index) && changes.changed().await.is_ok() {}
     }
 
-    /// Has the writer go on in a new segment, so that all present ones can be removed once their entries are purged.
+    /// Makes the writer roll to a new segment, so that all existing ones can be removed once their entries are purged.
     pub fn retire_segments(&self) {
         let newest = self.0.state().index.newest_sequence().unwrap_or(0);
         self.0.first_retained_segment.store(newest + 1, Relaxed);
         self.0.signal.raise();
     }
 
-    /// What keeps those segments.
+    /// What keeps the retired segments on disk.
     pub fn retirement(&self) -> Retirement {
         let first_retained = self.0.first_retained_segment.load(Relaxed);
         let index = &self.0.state().index;

@@ -17,7 +17,7 @@ impl Terms {
         self.runs.front().map(|(index, _)| *index)
     }
 
-    /// The term of the entry with this index, which must be there.
+    /// The term of the entry with this index, which must exist.
     pub(super) fn at(&self, index: u64) -> Option<u64> {
         self.runs.iter().rev().find(|(first, _)| *first <= index).map(|(_, term)| *term)
     }
@@ -36,7 +36,7 @@ impl Terms {
         }
     }
 
-    /// Forgets the entries up to `up_to`; `last` is the last of all.
+    /// Forgets the entries up to `up_to`; `last` is the last index of the log.
     pub(super) fn purge(&mut self, up_to: u64, last: Option<u64>) {
         let next = up_to.saturating_add(1);
         let mut term = None;

@@ -90,7 +90,7 @@ impl Space {
     }
 
     fn reports(&self) -> MutexGuard<'_, Reports> {
-        // A panic cannot leave this half changed: what it guards is replaced whole.
+        // A panic cannot leave this half changed: each report is replaced as a whole.
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -40,8 +40,8 @@ const READERS_POLL: Duration = Duration::from_millis(50);
 const THROTTLED_STEP_BYTES: u64 = STEP_BYTES as u64 / 8;
 /// The same on a disk that has no space for that rate. Less would hold up a large write for seconds.
 const LOW_SPACE_STEP_BYTES: u64 = THROTTLED_STEP_BYTES / 2;
-/// Readers may hold up this many times the spare bytes. Writes are not throttled while a compaction waits for readers, so a margin
-/// of a few memtables may be gone before the readers have ended.
+/// Readers may pin this many times the spare bytes. Writes are not throttled while a compaction waits for readers, so a margin
+/// of a few memtables may be used up before the readers finish.
 const READERS_SHARE: u64 = 3;
 
 /// How many of the newest runs to join, given the sizes of all (oldest first).
@@ -61,12 +61,12 @@ fn runs_to_join(runs: &[u64], max_runs: usize) -> usize {
     runs.len()
 }
 
-/// The worker that compacts data files. It also runs the [`Scrub`] of a store that serves already.
+/// The worker that compacts data files. It also runs the [`Scrub`] of a store that is already serving.
 pub(crate) struct Compactor {
     shared: Arc<Shared>,
     scrub: Option<BackgroundScrub>,
     base: Option<(BaseCompaction, Backlog)>,
-    /// It interrupts `base`.
+    /// A join of runs, which takes priority over `base`.
     join: Option<Join>,
     usage: Usage,
     /// The files that `usage` describes.
@@ -134,7 +134,7 @@ impl Compactor {
         Ok(compactor)
     }
 
-    /// Has all files scrubbed in the background.
+    /// Starts a background scrub of all files.
     pub(crate) fn begin_scrub(&mut self) -> Result<(), Fault> {
         let Shared { files, auditor, scrubbed_percent, .. } = &*self.shared;
         let set = files.set();
@@ -187,7 +187,7 @@ impl Compactor {
             || set.parts.iter().any(|part| needs_reshaping(part, part_bytes))
     }
 
-    /// Begins a compaction if one is due. Returns when to look again if none has begun.
+    /// Begins a compaction if one is due. Returns when to check again if none has begun.
     fn begin_if_due(&mut self) -> Result<Step, Fault> {
         let set = self.measure()?;
         self.base.take_if(|(base, _)| base.generation != set.generation);
@@ -208,7 +208,7 @@ impl Compactor {
         Ok(next_check)
     }
 
-    /// False if it is due, but has to wait for space.
+    /// Begins a compaction of the base if one is due. Returns false if it has to wait for disk space.
     fn begin_base_if_due(&mut self, set: &FileSet) -> Result<bool, Fault> {
         let spare_bytes = self.shared.spare_bytes()?;
         if !self.base_is_due(set, spare_bytes) {

@@ -3,7 +3,7 @@
 //! * If the index has caught up with the base, the runs that it lacks are *merged* into it, all at once: a key that is
 //!   overwritten or deleted in a later one of them is written once or not at all.
 //! * Otherwise it is *compared* with all files, side by side, and each difference is written. That builds an empty index. It also
-//!   verifies one that a start has found: no checksum would reveal a key that it has lost.
+//!   verifies one that was found at startup: no checksum would reveal a key that it has lost.
 //!
 //! A pass can *follow* the files when they change, so that it does not keep replaced ones on the disk. Later keys are then ahead of
 //! the revision that the pass began with, which is harmless: the next pass writes whatever has changed since that revision.
@@ -89,7 +89,7 @@ impl Pass {
         Ok(Self { pairs, files, revision, integrity_check, merged_up_to, next_key, scanned: 0, written: 0 })
     }
 
-    /// Goes on with newer files, unless that would turn the merge into an encrypted index into a comparison.
+    /// Continues with newer files, unless the index is encrypted and the merge would become a comparison.
     pub(super) fn follow(self, index: &Index, files: Arc<FileSet>, auditor: &dyn Auditor) -> Result<Self, Fault> {
         let can_follow = index.is_ordered || self.merged_up_to.is_none_or(|merged| can_merge(merged, &files));
         if !can_follow || Arc::ptr_eq(&self.files, &files) {
@@ -139,7 +139,7 @@ impl Pass {
         }
     }
 
-    /// The next pairs of the files up to a key, as many as belong into a step. Pairs of dropped scopes count as deleted.
+    /// The next pairs of the files up to a key, as many as fit into a step. Pairs of dropped scopes count as deleted.
     fn next_pairs(&mut self, last_key: Option<&Bytes>, limit: usize) -> Result<Vec<Pair>, Fault> {
         let mut pairs = Vec::new();
         let mut bytes = 0;

@@ -58,7 +58,7 @@ struct Slot {
     versions: Versions,
 }
 
-/// Has the hash, so that a table can grow without reading its keys.
+/// Stores the hash, so that a table can grow without reading its keys.
 struct HashedSlot {
     hash: SlotHash,
     id: SlotId,

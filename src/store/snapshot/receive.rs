@@ -1,4 +1,4 @@
-//! Receives a snapshot and installs it in place of everything.
+//! Receives a snapshot and installs it, replacing the entire state.
 //!
 //! The snapshot is [unpacked](super::unpack) into a new base, verified completely and synced. Then the manifest switches to it, atomically. A crash
 //! before the switch leaves the old state; one after it leaves the received state.
@@ -28,7 +28,7 @@ const SPACE_CHECK_BYTES: u64 = 8 << 20;
 /// Why a snapshot was not received.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReceiveError {
-    /// The received bytes are no complete, undamaged base of this cluster. This node is unchanged.
+    /// The received bytes are not a complete, undamaged base of this cluster. This node is unchanged.
     #[error("the snapshot is refused: {0}")]
     Refused(String),
     /// The disk of this node failed.
@@ -90,7 +90,7 @@ impl Incoming {
     fn write(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         let written = self.unpacker.written();
         if written + bytes.len() as u64 >= self.checked_bytes + SPACE_CHECK_BYTES {
-            // The workers give up the index and the garbage if space gets tight.
+            // The workers drop the index and reclaim garbage if space gets tight.
             self.shared.wake_workers();
             self.check_disk_space(SPACE_CHECK_BYTES)?;
             self.checked_bytes = written;
@@ -162,7 +162,7 @@ impl Built {
         let replaced = Replaced(shared.tables.load_full());
         shared.last_writes.note_all(checkpoint.revision);
         shared.update(|tables| {
-            // Ended before the tables change, so that a view that is still read notices.
+            // Ended before the tables change, so that a view that is still being read notices.
             shared.views().end_all(checkpoint.revision);
             shared.index_pending.store(true, Ordering::Release);
             *tables = Tables::new(shared.files.set());

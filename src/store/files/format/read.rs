@@ -89,13 +89,13 @@ impl Reader {
         self.length
     }
 
-    /// Also makes the map of the file. To be called before the first pair is read.
+    /// Also builds the map of the file. To be called before the first pair is read.
     pub(crate) fn mapping(mut self) -> Self {
         self.content.map = Some(MapBuilder::default());
         self
     }
 
-    /// The map that a [mapping](Reader::mapping) reader has made, once it has ended without an error.
+    /// The map that a [mapping](Reader::mapping) reader has built, once it has ended without an error.
     pub(crate) fn into_map(self) -> Result<Map, Fault> {
         let complete = self.content.map.filter(|_| self.content.offset == self.length);
         complete.map(MapBuilder::finish).ok_or_else(|| Fault::bug("the map of a file that was not read to its end"))
@@ -204,7 +204,7 @@ struct Content {
     header: Header,
     /// The rest of the current block.
     block: Bytes,
-    /// Makes the map of the file on the way, if that is wanted.
+    /// Builds the map of the file while reading, if requested.
     map: Option<MapBuilder>,
     last_key: Option<Bytes>,
     hash: Xxh3,

@@ -52,7 +52,7 @@ impl Encoder {
         })
     }
 
-    /// Encodes small blocks instead, and makes their map.
+    /// Encodes small blocks instead, and builds their map.
     fn for_random_reads(mut self) -> Result<Self, Fault> {
         self.compressor.set_compression_level(BLOCK_ZSTD_LEVEL).map_err(zstd_failed)?;
         Ok(Self { block_bytes: BLOCK_BYTES, map: Some(MapBuilder::default()), ..self })

@@ -80,7 +80,7 @@ pub(crate) struct Sled {
     writing: Mutex<WriterState>,
     /// Whether sled itself found no space for a write, which breaks it.
     ran_out: AtomicBool,
-    /// Whether sled has read something that it did not write.
+    /// Whether sled has detected corruption.
     corrupt: AtomicBool,
 }
 
@@ -179,7 +179,7 @@ impl Sled {
         }
     }
 
-    /// The value of a stored key, given its entry in sled. Reads the entry again for as long as it changes meanwhile.
+    /// The value of a stored key, given its entry in sled. Retries if the entry changes concurrently.
     fn resolve(&self, key: &[u8], mut stored: IVec, read_ahead: &mut ReadAhead) -> Result<Option<Bytes>, Fault> {
         loop {
             if let Some(value) = self.load(key, &stored, read_ahead)? {
@@ -187,8 +187,8 @@ impl Sled {
             }
             match self.pairs.get(key).map_err(|error| self.fault(error))? {
                 None => return Ok(None),
-                Some(now) if now == stored => return Err(self.damaged(key, "its value is missing")),
-                Some(now) => stored = now,
+                Some(current) if current == stored => return Err(self.damaged(key, "its value is missing")),
+                Some(current) => stored = current,
             }
         }
     }
@@ -219,10 +219,10 @@ impl Sled {
     }
 
     /// Stores an entry in sled. Returns the previous one.
-    fn put(&self, key: &[u8], kind: u8, rest: &[u8], scratch: &mut Vec<u8>) -> Result<Option<IVec>, Fault> {
+    fn put(&self, key: &[u8], tag: u8, payload: &[u8], scratch: &mut Vec<u8>) -> Result<Option<IVec>, Fault> {
         scratch.clear();
-        scratch.push(kind);
-        scratch.extend_from_slice(rest);
+        scratch.push(tag);
+        scratch.extend_from_slice(payload);
         self.pairs.insert(key, scratch.as_slice()).map_err(|error| self.fault(error))
     }
 
@@ -376,9 +376,9 @@ fn sync_index(directory: &Path) -> Result<(), Fault> {
 
 /// Syncs all files in a directory and its subdirectories, and the directories themselves.
 fn sync_files(directory: &Path) -> Result<(), Fault> {
-    let listed = |error: std::io::Error| Fault::io("listing", directory, &error);
-    for entry in fs::read_dir(directory).map_err(listed)? {
-        let path = entry.map_err(listed)?.path();
+    let listing_failed = |error: std::io::Error| Fault::io("listing", directory, &error);
+    for entry in fs::read_dir(directory).map_err(listing_failed)? {
+        let path = entry.map_err(listing_failed)?.path();
         if path.is_dir() { sync_files(&path)? } else { sync_path(&path)? }
     }
     sync_path(directory)

@@ -286,7 +286,7 @@ impl Values {
         pointers.iter().map(|pointer| u64::from(pointer.bytes)).sum()
     }
 
-    /// The file with the largest share of dead bytes, if that is half of it or there are too many in all. Nothing is appended to it
+    /// The file with the largest share of dead bytes, if half of it is dead or the total is too high. Nothing is appended to it
     /// from then on.
     pub(super) fn next_to_collect(&self) -> Option<u32> {
         let mut files = self.files_mut();
@@ -304,7 +304,7 @@ impl Values {
         Some(number)
     }
 
-    /// The next entries of a file from an offset on; none at the end of the file. Bytes that are no valid entry are skipped: a
+    /// The next entries of a file from an offset on; none at the end of the file. Bytes that are not a valid entry are skipped: a
     /// killed process may leave half an entry and a power cut a hole, and entries in use may follow.
     pub(super) fn read(&self, number: u32, mut offset: u32) -> Result<Vec<Entry>, Fault> {
         let Some((file, bytes)) = self.file(number) else { return Ok(Vec::new()) };
@@ -328,8 +328,8 @@ impl Values {
             read.map(|()| Bytes::from(piece)).map_err(|error| Fault::io("reading", &self.path(number), &error))
         };
         let piece = read(PIECE_BYTES)?;
-        match codec::sealed_len(&piece).filter(|first| (piece.len() + 1..=rest).contains(first)) {
-            Some(first) => read(first),
+        match codec::sealed_len(&piece).filter(|entry_bytes| (piece.len() + 1..=rest).contains(entry_bytes)) {
+            Some(entry_bytes) => read(entry_bytes),
             None => Ok(piece),
         }
     }
@@ -403,15 +403,15 @@ fn entries(mut piece: Bytes, mut pointer: ValuePointer) -> Vec<Entry> {
 fn next_envelope_offset(piece: &[u8]) -> usize {
     let is_envelope_start = |at: &usize| piece.get(*at..).and_then(codec::sealed_len).is_some();
     // A header may be cut off at the end of the piece, so its last bytes are not skipped.
-    let all = if piece.len() > codec::HEADER_BYTES { piece.len() - codec::HEADER_BYTES } else { piece.len() };
-    (1..all).find(is_envelope_start).unwrap_or(all)
+    let search_end = if piece.len() > codec::HEADER_BYTES { piece.len() - codec::HEADER_BYTES } else { piece.len() };
+    (1..search_end).find(is_envelope_start).unwrap_or(search_end)
 }
 
 /// Key and value of an entry; `None` if it is damaged.
 fn parse(entry: &[u8]) -> Option<(&[u8], &[u8])> {
     let payload = codec::open(entry, Kind::IndexValue, FORMAT).ok()?.payload;
-    let (key, rest) = payload.split_first_chunk()?;
-    rest.split_at_checked(u32::from_le_bytes(*key).try_into().ok()?)
+    let (key_len, rest) = payload.split_first_chunk()?;
+    rest.split_at_checked(u32::from_le_bytes(*key_len).try_into().ok()?)
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //! decide whether one correct store could have given those responses. [`liveness`] checks that the cluster also makes progress.
 //!
 //! `meshstore dev check`, the simulation and the chaos tests all use this crate. It knows nothing of faults or processes. [`run`]
-//! drives the workloads against real nodes, [`report`] makes a page of the result, and [`export`] writes histories for the
-//! checkers of others.
+//! drives the workloads against real nodes, [`report`] renders the result as a page, and [`export`] writes histories for
+//! third-party checkers.
 
 #![allow(
     clippy::unwrap_used,

@@ -54,7 +54,7 @@ pub(crate) fn exit_code(status: ExitStatus) -> u8 {
     u8::try_from(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default())).unwrap_or(1)
 }
 
-/// Whether a child has got this signal, too: a terminal sends SIGINT and SIGQUIT to the whole process group.
+/// Whether a child has also received this signal: a terminal sends SIGINT and SIGQUIT to the whole process group.
 pub(crate) fn reaches_child(signal: Signal, is_at_terminal: bool) -> bool {
     matches!(signal, Signal::INT | Signal::QUIT) && is_at_terminal
 }

@@ -1,8 +1,8 @@
 //! The directory of a cluster, and how other commands find it.
 //!
 //! The supervisor locks `dev.json` in it, which only its user can read, and which says how to reach it. Each cluster has an entry
-//! `meshstore-dev-*` among the temporary files: its directory, or a link to it. What a killed supervisor leaves there, the next
-//! start or search removes.
+//! `meshstore-dev-*` in the system's temporary directory: its own directory, or a link to it. The next start or search
+//! removes the entries that a killed supervisor left behind.
 
 use std::{
     collections::BTreeSet,
@@ -27,11 +27,11 @@ const CONTACT: &str = "dev.json";
 pub(crate) struct Contact {
     pub(crate) url: String,
     pub(crate) key: String,
-    /// Its directory, if that is to be deleted when it has ended. A copy elsewhere is not.
+    /// Its directory, if that is to be deleted after the supervisor exits. A copy at another path is never deleted.
     temporary: Option<PathBuf>,
 }
 
-/// The directory of a running cluster. Dropping it removes what is temporary, and then the lock.
+/// The directory of a running cluster. Dropping it removes the temporary files, and then releases the lock.
 pub(crate) struct Directory {
     pub(crate) path: PathBuf,
     _link: Option<TempPath>,
@@ -133,7 +133,7 @@ impl Announcement {
     }
 }
 
-/// Removes what this user's killed supervisors have left. Returns the directories of those that run.
+/// Removes the leftovers of this user's killed supervisors. Returns the directories of the running ones.
 fn sweep() -> BTreeSet<PathBuf> {
     let user = rustix::process::geteuid().as_raw();
     let mut running = BTreeSet::new();
@@ -144,7 +144,7 @@ fn sweep() -> BTreeSet<PathBuf> {
         }
         let path = entry.path();
         let directory = path.canonicalize().unwrap_or_else(|_| path.clone());
-        // Another command may be removing the same, so errors are ignored.
+        // Another command may be removing the same entry, so errors are ignored.
         match Announcement::read(&directory) {
             Some(found) if found.is_live() => drop(running.insert(directory)),
             found if path.is_symlink() && (found.is_some() || !path.exists()) => drop(fs::remove_file(&path)),

@@ -1,9 +1,9 @@
-//! The files of a cluster, from which it starts again.
+//! The files of a cluster, from which it can be restarted.
 //!
 //! | in its directory | what |
 //! |---|---|
 //! | `dev.toml` | the configuration, unless the user provided one |
-//! | `tls/` | what `meshstore security init` makes |
+//! | `tls/` | the files that `meshstore security init` creates |
 //! | `node-N/`, `node-N.log` | the data and the log of a node |
 //! | `node-N.added` | the addresses of a node that is not in the configuration. If empty, the default ports of its id |
 //! | `node-N.removed` | marks the node as no longer a member |

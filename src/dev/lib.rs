@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The supervisor ([`Cluster`]) owns the processes, and kills and pauses them by signals. All other faults happen inside a [`node`],
-//! in wrappers around its disk, clock and network. A node has these only if its standard input is the channel from a supervisor, a
-//! socket without a name. It ends when that closes, so no node outlives its supervisor.
+//! in wrappers around its disk, clock and network. A node has these only if its standard input is the channel from a supervisor, an
+//! unnamed socket. It exits when that closes, so no node outlives its supervisor.
 
 pub mod control;
 pub mod node;
@@ -36,7 +36,7 @@ pub use self::{
     request::{Event, Fault, NodeStatus, Reply, Request, Status},
 };
 
-/// Why something was not done.
+/// Why a request failed.
 #[derive(Debug, Deserialize, Serialize, thiserror::Error)]
 #[serde(tag = "kind", content = "message", rename_all = "snake_case")]
 pub enum Error {

@@ -1,5 +1,5 @@
 //! Checks a counter that only grows: each value read lies between the sum acknowledged before the read and the sum attempted
-//! until its end, and no later read shows less.
+//! until its end, and reads never go backwards.
 
 use serde::Serialize;
 
@@ -23,7 +23,7 @@ type Op = Operation<Call, Reply>;
 pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
     let mut reads = Vec::<(&Op, u64)>::new();
-    let mut sums = Vec::<(&Op, u64)>::new();
+    let mut additions = Vec::<(&Op, u64)>::new();
     for operation in history {
         match (&operation.call, operation.reply()) {
             (_, Some(Reply::Read(value) | Reply::Added(Some(value)))) => reads.push((operation, *value)),
@@ -32,14 +32,14 @@ pub fn check(history: &[Op]) -> Verdict {
         if let Call::Add(amount) = operation.call
             && operation.may_have_applied()
         {
-            sums.push((operation, amount));
+            additions.push((operation, amount));
         }
     }
     for (read, value) in &reads {
         let sum = |holds: &dyn Fn(&Op) -> bool| -> u64 {
-            sums.iter().filter(|(add, _)| holds(add)).map(|(_, amount)| amount).sum()
+            additions.iter().filter(|(add, _)| holds(add)).map(|(_, amount)| amount).sum()
         };
-        // The value that an addition returns includes the addition itself, which its times alone would not show.
+        // The value that an addition returns includes the addition itself, which its timestamps alone would not imply.
         let own = |add: &Op| std::ptr::eq(add, *read);
         let min = sum(&|add| own(add) || (add.is_ok() && add.latest() < read.earliest()));
         let max = sum(&|add| add.earliest() < read.latest());
@@ -52,11 +52,11 @@ pub fn check(history: &[Op]) -> Verdict {
         }
     }
     reads.sort_by_key(|(read, _)| read.earliest());
-    check_direction(&reads, &mut problems);
+    check_monotonic(&reads, &mut problems);
     problems.verdict()
 }
 
-fn check_direction(by_start: &[(&Op, u64)], problems: &mut Problems) {
+fn check_monotonic(by_start: &[(&Op, u64)], problems: &mut Problems) {
     let mut by_end = by_start.to_vec();
     by_end.sort_by_key(|(read, _)| read.latest());
     let mut ended = by_end.into_iter().peekable();

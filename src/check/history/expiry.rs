@@ -1,4 +1,4 @@
-//! Checks sessions that are kept alive or left alone: none expires before its lifetime is over, and none comes back to life.
+//! Checks sessions that are kept alive or abandoned: none expires before its TTL has elapsed, and none comes back to life.
 
 use std::collections::BTreeMap;
 
@@ -28,35 +28,35 @@ pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
     let mut ttl_ms = BTreeMap::new();
     // The calls that kept each session alive, and those that found it expired.
-    let mut proofs_of_life: BTreeMap<u64, Vec<&Op>> = BTreeMap::new();
+    let mut keep_alives: BTreeMap<u64, Vec<&Op>> = BTreeMap::new();
     let mut ends: BTreeMap<u64, Vec<&Op>> = BTreeMap::new();
     for operation in history {
         match (operation.call, operation.reply().copied()) {
-            (_, Some(Reply::Opened { session, ttl_ms: lives })) => {
-                ttl_ms.insert(session, lives);
-                proofs_of_life.entry(session).or_default().push(operation);
+            (_, Some(Reply::Opened { session, ttl_ms: lifetime_ms })) => {
+                ttl_ms.insert(session, lifetime_ms);
+                keep_alives.entry(session).or_default().push(operation);
             }
-            (Call::Keep { session }, Some(Reply::Kept)) => proofs_of_life.entry(session).or_default().push(operation),
+            (Call::Keep { session }, Some(Reply::Kept)) => keep_alives.entry(session).or_default().push(operation),
             (Call::Keep { session }, Some(Reply::Expired)) => ends.entry(session).or_default().push(operation),
             _ => {}
         }
     }
     for (session, ends) in &ends {
-        let Some(lives_ms) = ttl_ms.get(session) else {
+        let Some(lifetime_ms) = ttl_ms.get(session) else {
             problems.add(|| format!("session {session} ended, and was never opened, {}", describe_timing(ends[0])));
             continue;
         };
-        for proof in &proofs_of_life[session] {
+        for keep_alive in &keep_alives[session] {
             for end in ends {
-                let needed_ns = (lives_ms * 1_000_000).saturating_sub(RESOLUTION_NS);
-                if proof.end.order < end.start.order && end.end.ns - proof.start.ns < needed_ns {
+                let needed_ns = (lifetime_ms * 1_000_000).saturating_sub(RESOLUTION_NS);
+                if keep_alive.end.order < end.start.order && end.end.ns - keep_alive.start.ns < needed_ns {
                     problems.add(|| {
-                        let callers = format!("kept {}, ended {}", describe_timing(proof), describe_timing(end));
-                        format!("session {session} ended before its {lives_ms} ms were over: {callers}")
+                        let callers = format!("kept {}, ended {}", describe_timing(keep_alive), describe_timing(end));
+                        format!("session {session} ended before its {lifetime_ms} ms were over: {callers}")
                     });
                 }
-                if end.end.order < proof.start.order {
-                    let callers = format!("ended {}, kept {}", describe_timing(end), describe_timing(proof));
+                if end.end.order < keep_alive.start.order {
+                    let callers = format!("ended {}, kept {}", describe_timing(end), describe_timing(keep_alive));
                     problems.add(|| format!("session {session} lived again after its end: {callers}"));
                 }
             }

@@ -46,7 +46,7 @@ pub fn check(history: &[Op]) -> Verdict {
         }
     }
     check_adds(&adds, &mut problems);
-    // The taker of each job, as far as replies tell.
+    // The taker of each job, as far as the replies show.
     let mut takers: BTreeMap<u64, u64> = BTreeMap::new();
     for (taker, take) in &takes {
         if let Some(Reply::Taken(Some(number))) = take.reply() {
@@ -74,14 +74,14 @@ pub fn check(history: &[Op]) -> Verdict {
 }
 
 fn check_adds(adds: &BTreeMap<u64, Vec<&Op>>, problems: &mut Problems) {
-    for (number, tried) in adds {
-        let added = tried.iter().filter(|add| add.reply() == Some(&Reply::Added)).count();
+    for (number, attempts) in adds {
+        let added = attempts.iter().filter(|add| add.reply() == Some(&Reply::Added)).count();
         if added > 1 {
             problems.add(|| format!("not unique: {added} calls have added {number}"));
         }
-        for add in tried.iter().filter(|add| add.reply() == Some(&Reply::Exists)) {
+        for add in attempts.iter().filter(|add| add.reply() == Some(&Reply::Exists)) {
             let other = |other: &&&Op| other.reply() != Some(&Reply::Exists) && other.start < add.end;
-            if tried.iter().find(other).is_none() {
+            if attempts.iter().find(other).is_none() {
                 problems.add(|| format!("refused: nobody had added {number}, {}", describe_timing(*add)));
             }
         }
@@ -120,9 +120,9 @@ fn check_read(
                 .add(|| format!("doubled: job {number} was {other}'s, and is {taker}'s, {}", describe_timing(read)));
         }
     }
-    for (number, tried) in adds {
+    for (number, attempts) in adds {
         let before = |add: &&Op| add.reply() == Some(&Reply::Added) && add.end < read.start;
-        if tried.iter().any(before) && !listed.contains_key(number) {
+        if attempts.iter().any(before) && !listed.contains_key(number) {
             problems.add(|| format!("lost: job {number} is not there, {}", describe_timing(read)));
         }
     }
@@ -145,8 +145,8 @@ fn check_empty_take(
     problems: &mut Problems,
 ) {
     let unknown = takes.values().any(|take| take.reply().is_none() && take.start < empty_take.end);
-    for (number, tried) in adds {
-        if !tried.iter().any(|add| add.reply() == Some(&Reply::Added) && add.end < empty_take.start) {
+    for (number, attempts) in adds {
+        if !attempts.iter().any(|add| add.reply() == Some(&Reply::Added) && add.end < empty_take.start) {
             continue;
         }
         let may_be_taken = match takers.get(number).and_then(|taker| takes.get(taker)) {

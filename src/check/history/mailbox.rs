@@ -1,10 +1,10 @@
 //! Mailboxes. Numbered packets are sent to a first mailbox, forwarded from there to a last one, and acknowledged.
 //!
-//! * *None lost*: a packet that was sent is acknowledged at the end of its way, or still in one of the mailboxes.
+//! * *None lost*: a packet that was sent is acknowledged in the last mailbox, or is still in one of the mailboxes.
 //! * *Exactly one hop*: the last mailbox gets at most one message for a packet, and then the first no longer has it.
 //! * *None held by two*: each delivery of a message has a count of its own, and only the last one can be acknowledged.
-//! * *Order*: a message's position is the revision that sent it. A response is in that order, and no first delivery passes a
-//!   message that waits, unless another consumer was about to take that.
+//! * *Order*: a message's position is the revision that sent it. A response is in that order, and no first delivery overtakes a
+//!   waiting message, unless another consumer was about to claim it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -107,7 +107,7 @@ fn check_claims(history: &[Op], problems: &mut Problems) {
 /// What is known of the message of a packet in one mailbox.
 #[derive(Default)]
 struct PacketState {
-    /// The calls that put it there: whether one may have, and the revision if one certainly did.
+    /// Whether a call may have put it there. `arrived_at` is the revision if one certainly did.
     may_have_arrived: bool,
     arrived_at: Option<u64>,
     /// The positions at which it was seen.

@@ -28,7 +28,7 @@ pub enum Call {
         node: u64,
         token: u64,
     },
-    /// Looks at a node in a graph, which was read or is a local copy.
+    /// Observes a node in a graph, either freshly read or a local copy.
     Observe {
         node: u64,
     },

@@ -54,7 +54,7 @@ pub fn check(history: &[Op]) -> Verdict {
             _ => {}
         }
     }
-    // Reads of equal size may be in any order; the order of their starts is always possible.
+    // Reads of equal size may be in any order; ordering them by start time is always valid.
     reads.sort_by_key(|read| (read.elements.len(), read.operation.start.order));
     check_no_phantoms(&reads, &adds, &mut problems);
     check_no_losses(&reads, &adds, &mut problems);
@@ -62,7 +62,7 @@ pub fn check(history: &[Op]) -> Verdict {
 }
 
 fn check_no_phantoms(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &mut Problems) {
-    // A read, and the adds that it shows, must start before the first end among this read and all larger ones.
+    // A read, and the adds that it shows, must start before this read or any larger one has ended.
     let mut first_end = u64::MAX;
     for read in reads.iter().rev() {
         if read.operation.earliest() > first_end {

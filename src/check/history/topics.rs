@@ -39,7 +39,7 @@ pub enum Call {
         mailbox: u64,
         packets: Vec<u64>,
     },
-    /// Counts the messages in a mailbox, after consumers have taken all that they could get.
+    /// Counts the messages in a mailbox, after consumers have drained it as far as they can.
     Count {
         mailbox: u64,
     },
@@ -104,11 +104,11 @@ impl Effect {
         }
     }
 
-    /// Whether that was before a revision, if it is known.
+    /// Whether the call took effect at or before `revision`; `None` if that is unknown.
     fn is_before(self, revision: u64) -> Option<bool> {
         match self {
             Self::Never => Some(false),
-            Self::At(own) => Some(own <= revision),
+            Self::At(applied_at) => Some(applied_at <= revision),
             Self::Unknown => None,
         }
     }
@@ -155,8 +155,8 @@ fn check_fan_out(history: &[Op], mailbox: u64, problems: &mut Problems) {
 fn check_order(history: &[Op], mailbox: u64, problems: &mut Problems) {
     let mut first_acks = BTreeMap::new();
     for operation in history.iter().filter(|operation| operation.may_have_applied()) {
-        if let Call::Ack { mailbox: own, packets } = &operation.call
-            && *own == mailbox
+        if let Call::Ack { mailbox: acked_mailbox, packets } = &operation.call
+            && *acked_mailbox == mailbox
         {
             for packet in packets {
                 first_acks.entry(*packet).or_insert(operation.start);

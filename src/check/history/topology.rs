@@ -1,5 +1,5 @@
 //! Checks the history that the store keeps of topology changes. Each change has a unique reason. Every acknowledged change is in
-//! the history once, at its revision; no refused change is; and the changes of each item follow from each other.
+//! the history once, at its revision; no refused change is; and each change of an item follows from the previous one.
 
 use std::collections::BTreeMap;
 

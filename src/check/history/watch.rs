@@ -69,7 +69,7 @@ struct Watcher {
     /// Ranges of revisions, from (exclusive) to (inclusive), of which it knows only the total difference, because of a reset.
     gaps: Vec<(u64, u64)>,
     /// Set between a reset and the end of the difference that follows: the revision that it knew before.
-    lost: Option<u64>,
+    reset_from: Option<u64>,
     seen: BTreeMap<u64, Vec<Change>>,
 }
 
@@ -84,7 +84,7 @@ impl Watcher {
         match event {
             Event::Content(values) => self.mirror.extend(values),
             Event::Current(revision) => {
-                match self.lost.take() {
+                match self.reset_from.take() {
                     Some(from) if self.initial_revision.is_some() => self.gaps.push((from, *revision)),
                     _ => self.initial_revision = Some(*revision),
                 }
@@ -94,11 +94,11 @@ impl Watcher {
                 if *after < self.at {
                     problems.add(|| format!("a reset to {after}, behind {}, {}", self.at, describe_timing(operation)));
                 }
-                self.lost = Some(self.at);
+                self.reset_from = Some(self.at);
             }
             Event::Until(revision) => self.at = self.at.max(*revision),
             Event::Changes { changes, resynced: true, .. } => {
-                if self.lost.is_none() && self.initial_revision.is_some() {
+                if self.reset_from.is_none() && self.initial_revision.is_some() {
                     problems.add(|| format!("a difference without a reset, {}", describe_timing(operation)));
                 }
                 changes.iter().for_each(|change| self.apply(change));

@@ -16,7 +16,7 @@ use tonic_prost::ProstCodec;
 
 use super::{LOAD_TIME, Phase, retry};
 
-/// Close to the limit of a value.
+/// Close to the maximum size of a value.
 pub(super) const LARGE_VALUE_BYTES: usize = 900 << 10;
 const VALUE_BYTES: usize = 128 << 10;
 /// The size of each value that the large deletion removes.
@@ -27,7 +27,7 @@ const NAMESPACE: &str = "liveness-load";
 /// The keys of the large deletion begin with this, and sort before [`DELETED_RANGE_END`].
 const DELETED_PREFIX: &str = "liveness/";
 const DELETED_RANGE_END: &str = "liveness0";
-/// Timeout of one attempt through etcd's API. No client here fails over to another node for it.
+/// Timeout of one attempt through etcd's API. These calls bypass the client, so they have no automatic failover.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How much is written.
@@ -44,7 +44,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Whether this many bytes are enough to tell growth from the rise and fall of a few rounds.
+    /// Whether this many bytes are enough to distinguish growth from the fluctuation of a few rounds.
     pub(super) fn shows_growth(&self, written: u64) -> bool {
         let round = LARGE_VALUE_BYTES as u64 + self.overwritten_bytes + self.deleted_keys * SMALL_VALUE_BYTES as u64;
         written >= self.total_bytes.max(8 * round)

@@ -19,10 +19,10 @@ const MIN_DECADE: f64 = -1.0;
 /// The top of the latency axis: 10 s.
 const MAX_DECADE: f64 = 4.0;
 
-/// The calls that ended in one stretch of [`SLOT_NS`].
+/// The calls that ended in one interval of [`SLOT_NS`].
 #[derive(Clone, Default)]
 struct Slot {
-    /// Of the calls that succeeded, sorted.
+    /// The latencies of the successful calls, sorted.
     latencies_ns: Vec<u64>,
     failed: usize,
 }
@@ -74,13 +74,13 @@ fn slots(calls: &[Timing], begin_ns: u64, end_ns: u64) -> Vec<Slot> {
 
 fn bands(svg: &mut String, faults: &[Fault], x: &impl Fn(u64) -> f64) {
     let bottom = TOP + 2.0 * PANEL + GAP;
-    let mut free = 0.0;
+    let mut next_label_x = 0.0;
     for fault in faults {
         let from = x(fault.from_ns);
         let until = x(fault.until_ns);
         // Names of concurrent faults are drawn side by side.
-        let name = f64::max(from + 4.0, free);
-        free = name + 13.0;
+        let name = f64::max(from + 4.0, next_label_x);
+        next_label_x = name + 13.0;
         let width = (until - from).max(1.5);
         let _ = writeln!(
             svg,
@@ -147,13 +147,13 @@ fn count_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
     let top = TOP + PANEL + GAP;
     frame(svg, top, "requests per second: succeeded (green), failed or unknown (red)");
     let max = slots.iter().map(|slot| slot.latencies_ns.len() + slot.failed).max().unwrap_or(1).max(1);
-    let each_second = 1_000_000_000 / SLOT_NS;
+    let slots_per_second = 1_000_000_000 / SLOT_NS;
     let _ = writeln!(
         svg,
         "<text x=\"{}\" y=\"{}\" text-anchor=\"end\" fill=\"#555\">{}</text>",
         LEFT - 5.0,
         top + 10.0,
-        max as u64 * each_second
+        max as u64 * slots_per_second
     );
     let scale = (PANEL - 20.0) / max as f64;
     for (number, slot) in slots.iter().enumerate() {

@@ -96,8 +96,8 @@ impl Workload for Bank {
     }
 
     fn verdict(&self) -> Verdict {
-        let begin = (0..ACCOUNTS).map(|account| (account, INITIAL_BALANCE)).collect();
-        bank::check(&self.recorder.history(), &begin)
+        let initial_balances = (0..ACCOUNTS).map(|account| (account, INITIAL_BALANCE)).collect();
+        bank::check(&self.recorder.history(), &initial_balances)
     }
 
     fn histories(&self) -> Vec<&dyn Recorded> {

@@ -57,7 +57,7 @@ fn person(document: &Document) -> Result<(Person, BTreeSet<u64>)> {
     Ok((Person { person: number("person"), team, guest_of, seat: number("seat") }, missing))
 }
 
-/// A violated constraint is an expected reply; the write was certainly not done.
+/// A violated constraint is an expected reply; the write was certainly not applied.
 fn write_reply<T>(result: Result<T>) -> Result<Option<Reply>> {
     match result {
         Ok(_) => Ok(Some(Reply::Done)),
@@ -72,8 +72,8 @@ impl Constraints {
         let team = worker.rng.random_range(0..TEAMS);
         let (call, result): (Call, BoxFuture<'_, Result<Option<Reply>>>) = match worker.rng.random_range(0..100) {
             0..20 => {
-                let found = async move { write_reply(teams(&client).insert(&json!({"_id": id(team)})).await) };
-                (Call::Found(team), Box::pin(found))
+                let create = async move { write_reply(teams(&client).insert(&json!({"_id": id(team)})).await) };
+                (Call::Found(team), Box::pin(create))
             }
             20..30 => {
                 let remove = async move { write_reply(teams(&client).delete(&json!({"_id": id(team)})).await) };
@@ -100,9 +100,9 @@ impl Constraints {
             let mut people = Vec::new();
             let mut missing = BTreeSet::new();
             for document in &page.items {
-                let (person, without) = person(document)?;
+                let (person, missing_teams) = person(document)?;
                 people.push(person);
-                missing.extend(without);
+                missing.extend(missing_teams);
             }
             Ok(Some(Reply::People { people, missing }))
         };

@@ -1,4 +1,4 @@
-//! Sessions that are kept alive, late or not at all.
+//! Sessions whose keep-alives are sent in time, late, or not at all.
 
 use std::{sync::Arc, time::Duration};
 
@@ -75,7 +75,7 @@ impl Workload for Expiry {
         })
     }
 
-    /// Waits until every session has expired, which it must once it is left alone for long enough.
+    /// Waits until every session has expired, which must happen once its keep-alives stop for long enough.
     fn conclude(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let opened = self.recorder.history().into_iter().filter_map(|operation| match operation.reply() {

@@ -1,4 +1,4 @@
-//! Reads of all consistency modes, from one node after the other without a pause: none may be older than its mode allows.
+//! Reads of all consistency modes, from one node after the other without a pause: none may be staler than its mode allows.
 
 use std::{
     sync::{

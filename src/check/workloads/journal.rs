@@ -29,9 +29,9 @@ fn id(index: u64) -> String {
 }
 
 /// Reads the last number and the log.
-async fn log(open: &OpenTransaction) -> Result<(u64, Items)> {
-    let last = open.get_state(NAME).await?.map_or(0, |last| number(&last));
-    let entries = open.list_entries(NAME, ALL).await?;
+async fn log(transaction: &OpenTransaction) -> Result<(u64, Items)> {
+    let last = transaction.get_state(NAME).await?.map_or(0, |last| number(&last));
+    let entries = transaction.list_entries(NAME, ALL).await?;
     Ok((
         last,
         entries.iter().map(|LogEntry { index, entry_json, .. }| (*index, number(entry_json.as_bytes()))).collect(),
@@ -39,35 +39,35 @@ async fn log(open: &OpenTransaction) -> Result<(u64, Items)> {
 }
 
 async fn append(client: &Client, value: u64) -> Result<Option<Reply>> {
-    let open = client.begin();
-    let (last, log) = log(&open).await?;
+    let transaction = client.begin();
+    let (last, log) = log(&transaction).await?;
     let next = last + 1;
-    open.append_entry(NAME, TERM, next, &value.to_string()).await?;
+    transaction.append_entry(NAME, TERM, next, &value.to_string()).await?;
     let from = NAME.into();
     let content = value.to_string().into();
     let to = NAME.into();
     let timestamp = i64::try_from(next).unwrap();
-    open.store_message(Message { id: id(next), from, to, content, timestamp, large: None })?;
-    open.put_state(NAME, next.to_string())?;
+    transaction.store_message(Message { id: id(next), from, to, content, timestamp, large: None })?;
+    transaction.put_state(NAME, next.to_string())?;
     if log.len() >= MAX_ITEMS {
         let until = log[MAX_ITEMS / 2].0;
-        open.delete_entries(NAME, Indexes { first: 0, last: until }).await?;
+        transaction.delete_entries(NAME, Indexes { first: 0, last: until }).await?;
         for (old, _) in log.iter().take_while(|(old, _)| *old <= until) {
-            open.delete_message(&id(*old)).await?;
+            transaction.delete_message(&id(*old)).await?;
         }
     }
-    let revision = open.commit().await?;
+    let revision = transaction.commit().await?;
     Ok(Some(Reply::Appended { number: next, revision }))
 }
 
 async fn read(client: &Client) -> Result<Option<Reply>> {
-    let open = client.begin();
-    let (last, log) = log(&open).await?;
+    let transaction = client.begin();
+    let (last, log) = log(&transaction).await?;
     let filter = MessageFilter { from: Some(NAME.into()), ..MessageFilter::default() };
-    let messages = open.list_messages(&filter).await?;
+    let messages = transaction.list_messages(&filter).await?;
     let messages =
         messages.iter().map(|message| (message.timestamp.cast_unsigned(), number(&message.content))).collect();
-    let revision = open.commit().await?;
+    let revision = transaction.commit().await?;
     Ok(Some(Reply::Read { revision, last, log, messages }))
 }
 

@@ -1,4 +1,4 @@
-//! Leases with keys attached. They are kept alive, left alone or revoked, while all clients look at their keys.
+//! Leases with keys attached. They are kept alive, abandoned or revoked, while all clients read their keys.
 
 use std::{
     sync::{Arc, Mutex},
@@ -108,7 +108,7 @@ impl Workload for Leases {
         })
     }
 
-    /// Waits until the keys of every lease are gone, which must happen once the leases are left alone for long enough.
+    /// Waits until the keys of every lease are gone, which must happen once the leases are not renewed for long enough.
     fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let mut left = self.granted.lock().unwrap().clone();

@@ -70,7 +70,7 @@ pub struct Stage {
 const TURN: Duration = Duration::from_millis(250);
 
 /// Time limit of a read that only one node may serve. It is short, since that node may be down.
-const AT_ONE_NODE: Duration = Duration::from_millis(500);
+const PINNED_READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Stage {
     pub fn new(
@@ -133,12 +133,12 @@ impl Worker {
         self.stage.endpoints[at].clone()
     }
 
-    /// A client for one read at each node, in a random order. Otherwise linearizable reads go to the leader, and a node that shows
-    /// less than another has just shown is never noticed.
+    /// A client for one read at each node, in a random order. Otherwise linearizable reads go to the leader, and a node that
+    /// returns older data than another has just returned would go unnoticed.
     fn each_node(&mut self) -> Vec<Client> {
         let mut endpoints = self.stage.endpoints.clone();
         endpoints.shuffle(&mut self.rng);
-        let pinned = |endpoint: &String| self.client.clone().with_deadline(AT_ONE_NODE).pin(endpoint).unwrap();
+        let pinned = |endpoint: &String| self.client.clone().with_deadline(PINNED_READ_TIMEOUT).pin(endpoint).unwrap();
         endpoints.iter().map(pinned).collect()
     }
 
@@ -179,7 +179,7 @@ pub trait Workload: Send + Sync + 'static {
     fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>>;
     /// Checks the history.
     fn verdict(&self) -> Verdict;
-    /// What it has recorded.
+    /// The histories that it has recorded.
     fn histories(&self) -> Vec<&dyn Recorded>;
     /// The history in the formats of other checkers, if they have a model for it.
     fn exports(&self) -> Vec<Export> {

@@ -39,7 +39,7 @@ fn name(key: u64) -> String {
     format!("register/{key}")
 }
 
-fn connected(worker: &mut Worker) -> tonic::transport::Channel {
+fn random_channel(worker: &mut Worker) -> tonic::transport::Channel {
     (worker.stage.channel)(&worker.random_endpoint())
 }
 
@@ -66,13 +66,13 @@ impl Register {
             2..4 => self.read_at_each_node(worker, key).await,
             choice @ 4..8 if self.through_etcd => {
                 let to = (choice < 7).then_some(to);
-                let write = etcd::write(connected(worker), name(key), to).map_ok(|()| Some(Reply::Written));
+                let write = etcd::write(random_channel(worker), name(key), to).map_ok(|()| Some(Reply::Written));
                 worker.record(&self.recorder, Call { key, action: Action::Write(to) }, write).await;
             }
             _ if self.through_etcd => {
-                let Ok(from) = etcd::read(connected(worker), name(key)).await else { return };
-                let swap =
-                    etcd::swap(connected(worker), name(key), from, to).map_ok(|swapped| Some(Reply::Swapped(swapped)));
+                let Ok(from) = etcd::read(random_channel(worker), name(key)).await else { return };
+                let swap = etcd::swap(random_channel(worker), name(key), from, to)
+                    .map_ok(|swapped| Some(Reply::Swapped(swapped)));
                 worker.record(&self.recorder, Call { key, action: Action::Swap { from, to: Some(to) } }, swap).await;
             }
             4..7 => {
@@ -98,7 +98,7 @@ impl Register {
         }
     }
 
-    /// Reads as often as there are nodes, without a pause, until one does not respond.
+    /// Reads once per node, without a pause, until one does not respond.
     async fn read_at_each_node(&self, worker: &mut Worker, key: u64) {
         for client in worker.each_node() {
             if self.read(worker, &client, key).await.is_none() {
@@ -110,7 +110,7 @@ impl Register {
     /// Through etcd's API each read goes to a random node, and `client` is not used.
     async fn read(&self, worker: &mut Worker, client: &Client, key: u64) -> Option<Reply> {
         let read = match self.through_etcd {
-            true => etcd::read(connected(worker), name(key)).left_future(),
+            true => etcd::read(random_channel(worker), name(key)).left_future(),
             false => read(client, key).map_ok(|(value, _)| value).right_future(),
         };
         worker
@@ -138,7 +138,7 @@ impl Workload for Register {
             let client = worker.client.clone();
             for key in 0..keys {
                 while self.read(&mut worker, &client, key).await.is_none() {
-                    // A call at a removed node fails at once, and simulated time passes only while somebody waits.
+                    // A call to a removed node fails immediately, and simulated time advances only while a task waits.
                     tokio::time::sleep(std::time::Duration::from_millis(10)).await;
                 }
             }

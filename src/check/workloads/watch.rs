@@ -114,15 +114,15 @@ impl WatchedKeys {
         while worker.next().await {
             let Ok(mut watch) = self.watch_builder(worker).current().start().await else { continue };
             let mut until = 0;
-            let mut whole = false;
+            let mut is_resumable = false;
             while !worker.stage.closed.load(std::sync::atomic::Ordering::SeqCst) {
                 match tokio::time::timeout(STOP_POLL_INTERVAL, watch.next()).await {
                     // There are many progress events; recording the last is enough.
                     Ok(Ok(client::Event::Progress { revision })) => until = revision,
                     Ok(Ok(received)) => {
                         let received = event(received);
-                        whole =
-                            !matches!(received, Event::Reset(_)) && (whole || matches!(received, Event::Current(_)));
+                        is_resumable = !matches!(received, Event::Reset(_))
+                            && (is_resumable || matches!(received, Event::Current(_)));
                         self.record_event(worker, worker.process, received);
                     }
                     Ok(Err(error)) => panic!("a watch ended: {error}"),
@@ -131,19 +131,19 @@ impl WatchedKeys {
             }
             self.record_event(worker, worker.process, Event::Until(until));
             // A watch can only be resumed once its initial content, or the difference after a reset, is complete.
-            if whole {
+            if is_resumable {
                 self.stopped.lock().unwrap().insert(worker.process, watch.revision());
             }
             return;
         }
     }
 
-    async fn write(&self, worker: &mut Worker, fresh: &mut u64) {
+    async fn write(&self, worker: &mut Worker, last_value: &mut u64) {
         let first = worker.rng.random_range(0..KEYS);
         let mut write = BTreeMap::new();
         for key in 0..worker.rng.random_range(1..4) {
-            *fresh += 1;
-            write.insert((first + key) % KEYS, (key == 0 || worker.rng.random_bool(0.7)).then_some(*fresh));
+            *last_value += 1;
+            write.insert((first + key) % KEYS, (key == 0 || worker.rng.random_bool(0.7)).then_some(*last_value));
         }
         let written = async {
             let revision = match self.key_store {
@@ -161,7 +161,7 @@ impl WatchedKeys {
             let (revision, values): (u64, Values) = match self.key_store {
                 KeyStore::State => read_state(&worker.client).await?,
                 KeyStore::Namespace => match worker.client.kv(NAME).query(Filter::default()).page().await {
-                    // The faults left no write alone, so there is no namespace yet. Nobody writes any more.
+                    // No write succeeded under the faults, so the namespace does not exist. All writers have stopped.
                     Err(Error::NotFound { .. }) => (read_state(&worker.client).await?.0, Values::new()),
                     page => {
                         let page = page?;
@@ -237,15 +237,15 @@ async fn write_state(client: &client::Client, write: &Write) -> Result<u64> {
 }
 
 async fn write_values(client: &client::Client, write: &Write) -> Result<u64> {
-    let open = client.begin_interactive(Isolation::Serializable).await?;
-    let values = open.kv(NAME);
+    let transaction = client.begin_interactive(Isolation::Serializable).await?;
+    let values = transaction.kv(NAME);
     for (key, value) in write {
         match value {
             Some(value) => drop(values.set(Set::new(name(*key), Value::json(value)?)).await?),
             None => drop(values.delete(&name(*key)).await?),
         }
     }
-    Ok(open.commit().await?.revision)
+    Ok(transaction.commit().await?.revision)
 }
 
 impl Workload for Watch {
@@ -263,10 +263,10 @@ impl Workload for Watch {
                 join(state.watch(&mut worker), namespace.watch(&mut other)).await;
                 return;
             }
-            let mut fresh = worker.process << 32;
+            let mut last_value = worker.process << 32;
             while worker.next().await {
                 let target = if worker.rng.random_bool(0.5) { state } else { namespace };
-                target.write(&mut worker, &mut fresh).await;
+                target.write(&mut worker, &mut last_value).await;
             }
         })
     }

@@ -38,7 +38,7 @@ impl Follow {
         };
         os::die_with_parent()
             .map_err(|error| Failure::Failed(format!("cannot follow process {}: {error}", self.parent)))?;
-        // The parent may have exited before that.
+        // The parent may have exited before `die_with_parent` took effect.
         let parent = rustix::process::getppid().map(|parent| parent.as_raw_nonzero().get());
         if parent.and_then(|parent| u32::try_from(parent).ok()) != Some(self.parent) {
             return Err(Failure::Failed("meshstore has ended before the command began".into()));

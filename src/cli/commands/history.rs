@@ -124,7 +124,7 @@ fn show(session: &Session, status: HistoryStatus) -> Result<(), Failure> {
     })
 }
 
-/// The object of `meshstore watch`, with time and principal.
+/// The JSON object that `meshstore watch` prints, with time and principal.
 fn object(PastChange { revision, at_ms, principal, change }: &PastChange) -> Value {
     let mut object = watch::object(*revision, watch::kind(change, false).0, change, false);
     if let Some(fields) = object.as_object_mut() {

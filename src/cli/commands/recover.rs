@@ -209,7 +209,7 @@ fn apply(
         return Err(Failure::usage("--confirm must be the ID of the old cluster, which you give up: 32 hex digits"));
     };
     let owner = Owner::of(&data)?;
-    // The directory says which node it is.
+    // The node id is read from the data directory.
     let node = {
         let directory = LockedDirectory::hold(environment, &data)?;
         let Some((node, ..)) = directory.identity() else {

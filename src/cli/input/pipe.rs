@@ -1,7 +1,7 @@
 //! `-` in place of a file: standard input or standard output, and never a file or directory of that name.
 //!
-//! Values and the files that hold them are read by `mod.rs`. This has the rest: keys, certificates, `cluster.toml`, and the
-//! check that refuses `-` where it cannot be a pipe.
+//! Values and the files that hold them are read by `mod.rs`. This module handles the rest: keys, certificates,
+//! `cluster.toml`, and the check that refuses `-` where it cannot be a pipe.
 
 use std::{path::Path, sync::OnceLock};
 

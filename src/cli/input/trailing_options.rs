@@ -1,7 +1,7 @@
 //! Recognises options after words that may begin with a minus.
 //!
 //! In a list like the words of a search (`orders -archive`) or the fields of an index (`-age`), clap takes everything after the first
-//! word for further words, options too. So this module moves the options in front of the list before clap parses the command line.
+//! word as more words, even options. So this module moves the options in front of the list before clap parses the command line.
 //! Everything after `--` is a word.
 
 use std::ffi::OsString;

@@ -49,7 +49,7 @@ fn list_pointer(command: &str) -> Option<&'static str> {
     })
 }
 
-/// The members that the items of a command have gained since its release. They are the last columns, so that no other moves.
+/// The members that the items of a command have gained since its release. They are the last columns, so that no other column moves.
 fn last_columns(command: &str) -> &'static [&'static str] {
     match command {
         "meshstore mailbox dead-letters" => &["envelope"],
@@ -148,7 +148,7 @@ impl TableFormat {
     }
 }
 
-/// An item as a row, with times that people can read.
+/// An item as a row, with human-readable timestamps.
 fn row(members: &Map<String, Value>, last_columns: &[&str]) -> String {
     let mut members: Vec<_> = members.iter().collect();
     members.sort_by_key(|(name, _)| FIRST_COLUMNS.iter().position(|first| first == name).unwrap_or(usize::MAX));

@@ -1,4 +1,4 @@
-//! The tracer provider as the variables describe it: resource, sampler, batches and limits.
+//! The tracer provider as configured by the `OTEL_*` environment variables: resource, sampler, batches and limits.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const SAMPLERS: [&str; 6] = [
     "parentbased_always_off",
     "parentbased_traceidratio",
 ];
-/// The longest queue of spans. Its memory is allocated up front.
+/// Maximum length of the span queue. Its memory is allocated up front.
 const QUEUE_MAX: usize = 1 << 20;
 
 pub(super) fn build(variables: &mut Variables, exporter: SpanExporter, resource: Resource) -> SdkTracerProvider {
@@ -38,7 +38,7 @@ pub(super) fn build(variables: &mut Variables, exporter: SpanExporter, resource:
     provider.with_span_processor(processor).with_resource(resource).build()
 }
 
-/// The binary's own attributes, replaced by those of `OTEL_RESOURCE_ATTRIBUTES`, and those by `OTEL_SERVICE_NAME`.
+/// The binary's own attributes, overridden by `OTEL_RESOURCE_ATTRIBUTES`, and then by `OTEL_SERVICE_NAME`.
 pub(super) fn resource(variables: &mut Variables, service: &'static str, attributes: Vec<KeyValue>) -> Resource {
     let attributes_from_env: Option<Vec<_>> = variables.pairs("OTEL_RESOURCE_ATTRIBUTES").into_iter().collect();
     if attributes_from_env.is_none() {
@@ -82,7 +82,7 @@ fn batches(variables: &mut Variables) -> BatchConfig {
         .build()
 }
 
-/// Random ids. But a trace that begins at a node takes the id that the call has already, and that the logs show.
+/// Random ids, except that a trace that begins at a node reuses the call's existing id, which the logs show.
 #[derive(Debug, Default)]
 struct Ids(RandomIdGenerator);
 

@@ -1,6 +1,6 @@
 //! A disk that is slow, hung, small or full.
 //!
-//! A full one reports no free space, but takes writes. That is how a node sees a disk that something else has filled, as long as
+//! A full one reports no free space, but accepts writes. That is how a node sees a disk that something else has filled, as long as
 //! its reserve lasts. A small one limits the size of the data directory, and fails writes beyond it. sled's files count towards that
 //! size, but sled writes them itself, so they neither hang nor fail.
 
@@ -75,7 +75,7 @@ impl Device {
     }
 }
 
-/// The length of all files below a directory. Those that are removed meanwhile do not count.
+/// The total size of all files below a directory. Those that are removed meanwhile do not count.
 pub fn used_bytes(directory: &Path) -> u64 {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let bytes_of = |entry: fs::DirEntry| {

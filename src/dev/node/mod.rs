@@ -1,4 +1,4 @@
-//! The inside of a node that a supervisor has started: its end of the channel, and the wrappers that carry out its faults.
+//! The node side of a supervised process: its end of the channel, and the wrappers that inject its faults.
 
 mod apply;
 mod clock;
@@ -24,10 +24,10 @@ use crate::{
     channel::{self, Order, Report},
 };
 
-/// How often the node's state is looked at.
+/// How often the node's state is polled.
 const REPORT_INTERVAL: Duration = Duration::from_millis(25);
 
-/// The order that is in force.
+/// The supervisor's current order.
 type Orders = watch::Receiver<Order>;
 
 /// What to run a supervised node with.
@@ -84,7 +84,7 @@ fn open_channel(node: Arc<OnceLock<Node>>, election_timeout: Duration) -> io::Re
             sender.send_replace(order);
             reporter.thread().unpark();
         }
-        // The supervisor is gone. To the data this is a kill, which loses nothing.
+        // The supervisor is gone. For the data this is the same as being killed, which loses nothing.
         std::process::exit(1);
     })?;
     Ok(orders)

@@ -1,8 +1,8 @@
 //! A network with cut, slow and throttled links, below TLS.
 //!
 //! A cut link is silent, and what was sent meanwhile arrives when it is healed, as with TCP. Between two nodes the one that dials
-//! carries out both directions, since only it knows who the other is. The HTTP listener has no faults, so that the console and
-//! metrics show what happens.
+//! injects the faults of both directions, since only it knows who the other is. The HTTP listener has no faults,
+//! so that the console and metrics show what happens.
 //!
 //! The connections that a node has dialled to one peer share the bandwidth of that link, and take turns as TCP flows do. A link that
 //! loses large packets stalls a connection at its first large write, because TCP would retransmit that packet for ever.
@@ -30,11 +30,11 @@ use super::Orders;
 use crate::channel::{Link, NodeFaults, Order};
 
 const PACKET_BYTES: usize = 32 << 10;
-/// What may be in flight in one direction of a connection.
+/// How many bytes may be in flight in one direction of a connection.
 const WINDOW_BYTES: usize = 4 << 20;
-/// The smallest window, which a link has that carries next to nothing.
+/// The smallest window, used for a link that carries almost nothing.
 const MIN_WINDOW_BYTES: usize = 2 * PACKET_BYTES;
-/// How long bytes queue at most in front of a throttled link.
+/// The maximum queueing delay of a throttled link.
 const QUEUE_TIME: Duration = Duration::from_millis(250);
 /// How long a connection has a throttled link to itself, but at least for one [`SEGMENT_BYTES`].
 const TIME_SLICE: Duration = Duration::from_millis(5);
@@ -125,7 +125,7 @@ struct Packet {
     _window: OwnedSemaphorePermit,
 }
 
-/// The link of a connection, as it changes.
+/// The link that a connection uses; its faults may change at any time.
 #[derive(Clone)]
 struct Route {
     orders: Orders,
@@ -135,7 +135,7 @@ struct Route {
     busy_until: Arc<Mutex<BusyUntil>>,
 }
 
-/// When each direction of a throttled link has carried all that it was given.
+/// When each direction of a throttled link has transmitted all queued bytes.
 struct BusyUntil {
     outgoing: Instant,
     incoming: Instant,
@@ -158,7 +158,7 @@ impl Route {
             let mut outgoing = std::pin::pin!(self.forward(Direction::Out, from_node, to_other));
             tokio::select! {
                 _ = &mut incoming => drop(outgoing.await),
-                // The node has closed the connection, or the other end has. What that sent before is still delivered.
+                // The node has closed the connection, or the other end has. Bytes that it sent before are still delivered.
                 sent = &mut outgoing => if sent.is_err() { drop(incoming.await) },
             }
         });
@@ -199,7 +199,7 @@ impl Route {
         let mut buffer = Vec::with_capacity(PACKET_BYTES);
         loop {
             buffer.clear();
-            // A reset has to cross the link like any other end.
+            // A reset has to cross the link like any other end of stream.
             let length = from.read_buf(&mut buffer).await.unwrap_or(0);
             // The window changes with the link, so the permits stand for shares of it.
             let share = length * (WINDOW_BYTES / window_bytes(self.link()));
@@ -211,7 +211,7 @@ impl Route {
         }
     }
 
-    /// Waits for the connection's turn on a throttled link. Returns how many of these bytes have passed in it.
+    /// Waits for the connection's turn on a throttled link. Returns how many of these bytes were transmitted in that turn.
     async fn transmit(&mut self, direction: Direction, bytes: usize) -> usize {
         let Some(bits_per_second) = self.link().bits_per_second else { return bytes };
         let bytes = bytes.min(bytes_in(TIME_SLICE, bits_per_second).max(SEGMENT_BYTES));
@@ -245,7 +245,7 @@ impl Route {
         }
     }
 
-    /// The present delay of a packet of this size; `None` if it is lost.
+    /// The current delay of a packet of this size; `None` if it is lost.
     fn delay(&mut self, direction: Direction, bytes: usize) -> Option<Duration> {
         let link = self.link();
         let is_cut = match direction {
@@ -262,7 +262,8 @@ impl Route {
     }
 }
 
-/// What may be in flight on this link. TCP adapts its window, so a sender cannot queue minutes of data for a throttled link.
+/// How many bytes may be in flight on this link. TCP adapts its window, so a sender cannot queue minutes of data for a
+/// throttled link.
 fn window_bytes(link: Link) -> usize {
     match (link.max_packet_bytes, link.bits_per_second) {
         (Some(_), _) => MIN_WINDOW_BYTES,

@@ -163,7 +163,7 @@ fn schema_during_copy(text: &str, schema: &CollectionSchema) -> Result<String, F
     Ok(written(&CollectionSchema { level: Level::Off, ..schema.clone() })?)
 }
 
-/// Copies all documents, and returns their number. `field` is the one that names the owner of each.
+/// Copies all documents, and returns their number. `field` is the schema's owner field.
 async fn copy_documents(
     live: &Documents,
     source: &Documents,
@@ -177,8 +177,8 @@ async fn copy_documents(
         let ids_by_person = if field.is_empty() || field == OWNER { BTreeMap::new() } else { ids_by_person(&page) };
         live.insert_texts(page.into_iter().map(|document| document.json).collect(), false).await?;
         for (person, ids) in ids_by_person {
-            let own = json!({ "_id": { "$in": ids }, field: person.trim_start_matches(PERSON) });
-            live.update(&own, &json!({ "$set": { field: person } })).await?;
+            let filter = json!({ "_id": { "$in": ids }, field: person.trim_start_matches(PERSON) });
+            live.update(&filter, &json!({ "$set": { field: person } })).await?;
         }
         progress(written);
     }

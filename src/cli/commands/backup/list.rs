@@ -34,7 +34,7 @@ pub(super) async fn list(out: &Output, location: &str) -> Result<(), Failure> {
         });
         table(&["backup", "cluster", "made at", "revision", "records", "bytes", "encrypted"], rows)
     })?;
-    // The others are listed even if one is damaged, or was made by a newer binary.
+    // The readable backups are listed even if another one is damaged, or was made by a newer binary.
     if unreadable.is_empty() { Ok(()) } else { Err(Failure::Failed(visible(&unreadable.join("; ")).into_owned())) }
 }
 

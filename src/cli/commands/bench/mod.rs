@@ -330,7 +330,7 @@ async fn closed_loop(client: Client, workload: Arc<Workload>, mut rng: StdRng) -
     }
 }
 
-/// The kind of an error: its message without what differs from call to call.
+/// The kind of an error: its message without the details that vary between calls.
 fn kind(error: &Error) -> String {
     match error {
         Error::DeadlineExceeded { deadline_ms, .. } => format!("deadline of {deadline_ms} ms passed"),

@@ -47,7 +47,7 @@ pub(crate) struct ArchiveArgs {
 }
 
 impl ArchiveArgs {
-    /// Finds the archives. Nodes that do not respond are reported, since some archives may be only there.
+    /// Finds the archives. Nodes that do not respond are reported, since some archives may exist only on them.
     async fn find(self, session: &Session, service: &str) -> Result<(Documents, Vec<ArchiveLocation>), Failure> {
         let documents = session.reader()?.broker(service).collection(self.collection);
         let ClusterWide { found, silent, .. } = documents.archives(&self.cluster).await?;

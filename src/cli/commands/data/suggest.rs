@@ -13,7 +13,7 @@ const SLOW_EXAMINED_PER_CALL: u64 = 100;
 const WASTEFUL_EXAMINED_PER_RESULT: u64 = 10;
 /// How long an index must be unused before it is suggested to drop it: some reports run only once a week.
 const UNUSED_MS: u64 = 8 * 86_400_000;
-/// Growth by fewer documents a day needs no retention.
+/// A collection that grows by fewer documents per day needs no retention policy.
 const FAST_GROWTH_PER_DAY: i64 = 10_000;
 const DAY_MS: u64 = 86_400_000;
 /// The service that owns the collections of the contract registry.

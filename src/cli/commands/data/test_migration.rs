@@ -22,7 +22,7 @@ use crate::{
     session::Session,
 };
 
-/// How many documents that differ after undoing are named.
+/// Maximum number of documents to list that differ after a rollback.
 const MAX_LISTED: usize = 3;
 
 /// The data of a service: its collections, and each document by its ID.

@@ -152,7 +152,7 @@ impl Check {
         Ok(report)
     }
 
-    /// The command that makes the same choices again.
+    /// The command line that repeats this run with the same seed and options.
     fn command_line(&self, seed: u64, read: ReadMode) -> String {
         let seconds = self.duration.as_secs_f64().ceil();
         let mut words = vec![format!(
@@ -190,7 +190,7 @@ fn faults_of(timeline: &[Event]) -> Vec<Fault> {
             Some("heal") => healed.extend(active.drain(..).map(|fault| Fault { until_ns: ns, ..fault })),
             Some(name) => {
                 active.push(Fault { name: name.into(), what: what.clone(), from_ns: ns, ..Fault::default() });
-                // Faults add up, so the latest one decides for all that are in force.
+                // Faults accumulate, so the latest one determines this for all active faults.
                 active.iter_mut().for_each(|fault| fault.spares_majority = *has_healthy_majority);
             }
         }

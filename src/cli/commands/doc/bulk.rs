@@ -100,7 +100,7 @@ impl From<BatchError> for Failure {
     }
 }
 
-/// How to continue without changing a document twice, or skipping one.
+/// Advice on how to resume without changing a document twice, or skipping one.
 fn resume_hint(unfinished: &BatchError) -> String {
     let BatchError { done: BatchProgress { behind: after, .. }, until, error } = unfinished;
     let continue_after = |id: &str| match id {

@@ -2,7 +2,7 @@
 //!
 //! JSON is one object with a list, to which each part is added as it comes. In text, the ids are shown only if there is a single
 //! part: nobody reads more of them. With several parts, the count is shown, and after it the refused documents. Since the count
-//! is known last, the lines of these documents wait in a temporary file.
+//! is known last, the lines of these documents are spooled to a temporary file.
 
 use std::io::{self, Seek, SeekFrom, Write};
 
@@ -12,7 +12,7 @@ use tempfile::SpooledTempFile;
 
 use crate::{failure::Failure, output::visible};
 
-/// How many bytes of lines wait in memory, before they go into a file.
+/// How many bytes of lines are buffered in memory before they spill to a file.
 const IN_MEMORY: usize = 256 << 10;
 
 /// The report of an insertion, which is written to `out`.
@@ -126,7 +126,7 @@ impl<W: Write> Report<W> {
     }
 
     /// Ends the report of an insertion that failed, and returns the failure with the number of documents before it. JSON that
-    /// was begun is completed, so that it can be parsed; text is shown only of a complete insertion.
+    /// was begun is completed, so that it can be parsed; text is printed only for a complete insertion.
     pub(super) fn abort(mut self, failure: Failure) -> Failure {
         let all = self.count();
         if all == 0 {

@@ -7,12 +7,12 @@ use meshstore_client::Member;
 
 use super::{Finding, Level, rules};
 
-/// Which members run, as far as the doctor can tell.
+/// Which members are running, as far as the doctor can tell.
 pub(super) struct Quorum {
     pub(super) voters: BTreeSet<u64>,
     /// The members that respond to the doctor or another node.
     pub(super) running: BTreeSet<u64>,
-    /// Whether a node is ready, which it is only with a leader that a majority follows.
+    /// Whether any node is ready, which requires a leader that a majority follows.
     pub(super) has_ready_node: bool,
 }
 
@@ -40,25 +40,25 @@ impl Quorum {
         let voters = self.voters.len();
         let down = self.down().join(", ");
         if self.is_lost() {
-            let seen =
+            let observation =
                 format!("the quorum is lost: {running} of {voters} voters can be reached, and writes need {needed}");
-            return Finding::ok("members", seen).problem(format!(
+            return Finding::ok("members", observation).problem(format!(
                 "start node {down}, or repair the network. Only if these are gone for good: stop the other nodes, and run \
                  `meshstore recover plan`"
             ));
         }
         if !self.has_ready_node {
-            let seen =
+            let observation =
                 format!("no node is ready, although {running} of {voters} voters run: they may not form a quorum");
-            return Finding::ok("members", seen)
+            return Finding::ok("members", observation)
                 .problem("fix the problems below; during an election, run doctor again");
         }
-        let more = match running - needed {
+        let margin = match running - needed {
             _ if running == voters => return rules::voters(voters),
             0 => "one more failure loses the quorum".to_owned(),
             spare => format!("{spare} more may fail"),
         };
-        Finding::ok("members", format!("voters: {voters}, of which {running} can be reached: {more}"))
+        Finding::ok("members", format!("voters: {voters}, of which {running} can be reached: {margin}"))
             .problem(format!("bring back node {down} before you stop another"))
     }
 
@@ -73,9 +73,9 @@ impl Quorum {
             )
             .problem("copy the current ca.crt and tokens.toml to all nodes, which need no restart");
         }
-        let seen =
+        let finding =
             Finding::ok("ports", format!("node {node_id} does not respond to clients at {client_address}{cause}"));
-        seen.problem(if error.is_some_and(is_endpoint_error) {
+        finding.problem(if error.is_some_and(is_endpoint_error) {
             "check its certificate and its addresses with `meshstore doctor machine` on its machine".into()
         } else if self.running.contains(node_id) {
             "other nodes reach it, so it runs: open this port for clients, or renew its certificate if that has expired"

@@ -1,4 +1,4 @@
-//! Key files: adds a key to one, and reads one for the commands that look into the directory of a stopped node.
+//! Key files: adds a key to one, and reads one for the commands that inspect the directory of a stopped node.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! `meshstore etcd`: migrates keys and leases between an etcd cluster and this one. Both are called by etcd's API.
+//! `meshstore etcd`: migrates keys and leases between an etcd cluster and this one. Both are accessed through etcd's API.
 
 mod copy;
 mod remote;
@@ -134,7 +134,7 @@ async fn connect_meshstore(session: &Session) -> Result<Remote, Failure> {
     let mut failure = None;
     for (address, response) in session.reader()?.cluster().status_of_all(false).await {
         match response {
-            // A node that refuses the caller is where it logs in.
+            // A node that rejects the caller as unauthenticated is still usable: the caller logs in there.
             Ok(_) | Err(Error::Unauthenticated(_)) => addresses.push(address),
             Err(error) => failure = Some(error),
         }

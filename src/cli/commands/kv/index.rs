@@ -64,7 +64,7 @@ impl Command {
     }
 }
 
-/// An index, for programs.
+/// An index as JSON.
 pub(super) fn object(index: &Index) -> Json {
     let Index { name, fields, ready, built } = index;
     let fields: Vec<_> = fields

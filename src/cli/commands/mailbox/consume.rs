@@ -106,7 +106,7 @@ impl Receive {
             mailbox = mailbox.with_claim_time(claim_time);
         }
         let mut signals = Signals::listen()?;
-        // An interrupted call releases what it may have claimed, and the end of the session waits for that.
+        // An interrupted call releases any messages it may have claimed; closing the session waits for that.
         let deliveries = signals.interrupt(mailbox.receive(self.max, self.wait.unwrap_or_default())).await??;
         if deliveries.is_empty() {
             return Err(
@@ -156,7 +156,7 @@ fn text(delivery: &Delivery) -> String {
         ("delivery", delivery.delivery_count().to_string()),
     ];
     fields.extend(envelope::fields(delivery.envelope()));
-    // Further lines are indented, so that they cannot pass for another message.
+    // Further lines are indented, so that they cannot be mistaken for another message.
     let indent = fields.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 2;
     let line_break = format!("\n{:indent$}", "");
     fields.push(("content", message::content::display(delivery.message()).replace('\n', &line_break)));

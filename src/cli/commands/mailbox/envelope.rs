@@ -124,7 +124,7 @@ pub(super) fn fields(envelope: &Envelope) -> Vec<(&'static str, String)> {
     fields
 }
 
-/// The same in one line, for a table.
+/// Like [`fields`], but on one line, for a table cell.
 pub(super) fn cell(envelope: &Envelope) -> String {
     let fields: Vec<String> = fields(envelope).iter().map(|(name, value)| format!("{name} {value}")).collect();
     output::cell(&fields.join(", "))

@@ -65,7 +65,7 @@ pub(super) async fn save(mut message: LargeMessage, path: &Path) -> Result<Store
     Ok(stored)
 }
 
-/// The content as a person sees it.
+/// The content in human-readable form.
 pub(crate) fn display(message: &Message) -> String {
     match message.large {
         None => output::display_bytes(&message.content),

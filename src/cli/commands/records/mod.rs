@@ -34,7 +34,7 @@ pub(crate) trait Keyspace: Debug {
     async fn delete(client: &Client, arguments: Self::DeleteArgs, out: &Output) -> Result<(), Failure>;
 }
 
-/// What help and output call the parts of a keyspace.
+/// The terms that help and output use for the parts of a keyspace.
 pub(crate) struct Names {
     /// The subcommand that writes a record.
     pub(crate) save: &'static str,

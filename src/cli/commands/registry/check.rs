@@ -1,4 +1,4 @@
-//! `meshstore registry check`: checks a file without a cluster. It uses a registry in memory, so the results are the same.
+//! `meshstore registry check`: checks a file without a cluster. It uses an in-memory registry, so the results match a cluster's.
 
 use clap::Args;
 use meshstore_api::Error;

@@ -1,7 +1,7 @@
-//! Which node this is: the options that `serve` shares with the commands that check or prepare a node, and the configuration
-//! made of them.
+//! Node setup: the options that `serve` shares with the commands that check or prepare a node, and the configuration
+//! built from them.
 //!
-//! Without a file the configuration is built in: node 1 alone, or a node that joins others, at the usual ports of its id.
+//! Without a file the configuration is built in: node 1 alone, or a node that joins others, at the default ports of its id.
 
 use std::{
     fmt::Write as _,

@@ -1,6 +1,6 @@
 //! `watch ... -- COMMAND`: runs a command for each change, one after the other.
 //!
-//! Keys and values reach it in variables and on standard input, never in its arguments, so no shell reads them as code.
+//! Keys and values reach it in environment variables and on standard input, never in its arguments, so no shell reads them as code.
 
 use std::{
     io::{self, Write},
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::{commands::follow, failure::Failure, output::Output};
 
-/// The longest text in a variable, in bytes. Linux refuses to start a program with one of 128 KiB.
+/// Maximum length of an environment variable, in bytes. Linux refuses to start a program with one of 128 KiB.
 const VARIABLE_BYTES: usize = 64 << 10;
 
 pub(super) const HELP: &str = "\
@@ -49,9 +49,9 @@ pub(super) async fn run(out: &Output, command: &[String], change: &Value) -> Res
     if code == 0 {
         return Ok(());
     }
-    let again = replay_option(change, revision);
+    let replay = replay_option(change, revision);
     out.note(&format!(
-        "{program} has failed with exit code {code} at revision {revision}; to repeat that, pass {again}"
+        "{program} has failed with exit code {code} at revision {revision}; to repeat that, pass {replay}"
     ));
     Err(Failure::Exit(u8::try_from(code).unwrap_or(1)))
 }

@@ -23,7 +23,7 @@ pub(super) struct Changes {
     pub(super) down: Vec<Change>,
 }
 
-/// What a comparison cannot show, by `collection.field`.
+/// What a schema diff cannot infer, by `collection.field`.
 #[derive(Debug, Default)]
 pub(super) struct Hints {
     /// Preserves the digits of the numbers in schemas, filters and fill values.
@@ -152,7 +152,7 @@ impl Changes {
 
     fn add(&mut self, up: Change, down: Change) {
         self.up.push(up);
-        // What was done last is undone first.
+        // Changes are undone in reverse order.
         self.down.insert(0, down);
     }
 
@@ -330,7 +330,7 @@ impl<'c> CollectionDiff<'c> {
         let after = self.declared.fields.clone();
         for (field, rules) in before.iter().filter(|(field, _)| !after.contains_key(*field)) {
             let up = Change::DropField { collection: self.collection(), field: field.clone() };
-            // Its values are gone, so that it can only be required again if it has a default.
+            // Its values are lost, so a rollback can make it required again only if it has a default.
             let rules = FieldRules { required: rules.required && rules.default.is_some(), ..rules.clone() };
             self.changes.add(up, self.add_field(field, rules));
         }
@@ -358,7 +358,7 @@ impl<'c> CollectionDiff<'c> {
         let numbers = || Using::Values([("false".into(), 0.into()), ("true".into(), 1.into())].into());
         let up = change(after, None);
         let down = change(before, (was_number && after.kind == FieldType::Boolean).then(numbers));
-        // What was not required may be missing in some documents.
+        // A field that was optional may be missing in some documents.
         let backfill = |old: &FieldRules, new: &FieldRules, value: Option<&Value>| {
             let value = value.or(constant_default(new)).filter(|_| new.required && !old.required)?;
             Some(fill(&self.name, field, old, value))

@@ -1,7 +1,7 @@
 //! `meshstore data generate`: writes a migration file.
 //!
-//! [`source`] reads the declared collections, [`diff`] compares them, [`renames`] and [`hints`] find out what that
-//! cannot show.
+//! [`source`] reads the declared collections, [`diff`] compares them, [`renames`] and [`hints`] determine what the
+//! diff cannot infer.
 
 mod diff;
 mod hints;
@@ -52,13 +52,13 @@ down:
   # - dropCollection: users
 ";
 
-/// A part of a file, in YAML.
+/// One section of a migration file, as YAML.
 fn yaml_section(name: &str, part: &impl Serialize, digits: &Digits) -> Result<String, Failure> {
     let part = parsed(&digits.written(part)?);
     placeholder::write_unquoted(&json!({ name: part }), yaml::to_string).map_err(Failure::Failed)
 }
 
-/// The collections of a service as they are, and as they are declared.
+/// The existing and the declared collections of a service.
 struct Comparison {
     existing: Vec<Collection>,
     declared: Vec<Collection>,
@@ -133,7 +133,7 @@ async fn generate(
     let Comparison { existing, declared, mut hints } = Comparison::read(&broker, service, source).await?;
     let mut finder = RenameFinder::new(request, !session.out.json);
     finder.collections(&existing, &declared, &mut hints)?;
-    // The options for fields can only be checked once it is known which collections belong together.
+    // The options for fields can only be checked once the renames of collections are resolved.
     if finder.undecided.errors.is_empty() {
         let renamed = hints.renamed(&existing);
         finder.fields(&broker, &renamed, &declared, &mut hints).await?;

@@ -83,7 +83,7 @@ impl Shop {
     }
 }
 
-/// What becomes of one field.
+/// How one field changes.
 #[derive(Clone, Debug)]
 struct Field {
     /// `None`: it is not declared, although documents may have it.
@@ -134,7 +134,7 @@ fn field() -> impl Strategy<Value = Field> {
 #[derive(Clone, Debug)]
 struct Case {
     fields: [Field; 2],
-    /// Members that no schema declares, but which a rename may run into.
+    /// Members that no schema declares, but which a rename may collide with.
     stray: Value,
     /// The declared name of the collection, which was `things`.
     name: &'static str,

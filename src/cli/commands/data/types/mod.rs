@@ -1,7 +1,7 @@
 //! `meshstore data rust`, `typescript` and `python`: code generation, from the schemas of collections to types.
 //!
-//! This module reads the schemas, and a module for each language writes them. Names and descriptions are the text of users, so
-//! they get into the code only as identifiers that were made here, as quoted strings, or as comments that they cannot end.
+//! This module reads the schemas, and a module for each language writes them. Names and descriptions are user input, so
+//! they appear in the code only as sanitised identifiers, as quoted strings, or in comments that they cannot terminate.
 
 mod python;
 mod rust;
@@ -59,7 +59,7 @@ impl Print {
                 false => session.out.raw(text.as_bytes()),
             };
         };
-        // Compared by lines, since git may check the file out with the line ends of Windows.
+        // Compared by lines, since git may check the file out with Windows line endings.
         let name = input::name(&path);
         if !input::file_text(&path, FILE_BYTES)?.lines().eq(text.lines()) {
             return Err(Failure::Unmet(format!(
@@ -119,7 +119,7 @@ impl DocumentType {
     }
 }
 
-/// The type of the elements of a list.
+/// The type of the elements of an array.
 fn element(rules: &FieldRules) -> FieldRules {
     let part = |name: &str| rules.items.as_ref().and_then(|items| items.get(name));
     FieldRules {
@@ -131,7 +131,7 @@ fn element(rules: &FieldRules) -> FieldRules {
     }
 }
 
-/// The values that a field allows, if they are texts, integers, booleans or null. `null` is left out of a field that is not
+/// The values that a field allows, if they are strings, integers, booleans or null. `null` is left out of a field that is not
 /// required, whose type allows it anyway.
 fn literals(rules: &FieldRules) -> Option<Vec<&Value>> {
     let values: Vec<&Value> =
@@ -188,9 +188,9 @@ impl Code {
     /// Reserves a name for a type: this one, with a number appended if it is in use.
     fn unique_name(&mut self, name: &str) -> String {
         let numbered = (2..).map(|number| format!("{name}{number}"));
-        let free = std::iter::once(name.to_owned()).chain(numbered).find(|name| !self.names.contains(name));
-        self.names.extend(free.clone());
-        free.unwrap_or_default()
+        let available = std::iter::once(name.to_owned()).chain(numbered).find(|name| !self.names.contains(name));
+        self.names.extend(available.clone());
+        available.unwrap_or_default()
     }
 }
 

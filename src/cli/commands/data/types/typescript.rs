@@ -101,7 +101,7 @@ fn member(name: &str) -> String {
     if is_plain { name.into() } else { json!(name).to_string() }
 }
 
-/// A description as a comment with its line end; empty if there is none.
+/// A description as a comment with a trailing newline; empty if there is none.
 fn comment(description: &str, indent: &str) -> String {
     let text = comment_lines(description).collect::<Vec<_>>().join(&format!("\n{indent} * "));
     if text.is_empty() { text } else { format!("{indent}/** {} */\n", text.replace("*/", "*\\/")) }

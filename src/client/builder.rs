@@ -84,7 +84,7 @@ impl Default for Builder {
 
 impl Builder {
     /// The addresses on which nodes listen for clients: `host:port`, optionally with `http://` in front, or `https://` with
-    /// TLS. One is enough to find the others; name several so that the client can also start while one of them is down.
+    /// TLS. One is enough to discover the others; list several so that the client can start while one of them is down.
     pub fn endpoints(mut self, endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.endpoints = endpoints.into_iter().map(Into::into).collect();
         self
@@ -122,7 +122,7 @@ impl Builder {
         self
     }
 
-    /// Whether small calls share one stream on each connection, which costs both sides a fraction of separate calls. Default:
+    /// Whether small calls share one stream on each connection, which is much cheaper for both sides than separate calls. Default:
     /// `true`. Use `false` if a proxy in between only understands ordinary gRPC calls.
     pub fn streaming(mut self, streaming: bool) -> Self {
         self.streaming = streaming;
@@ -160,7 +160,7 @@ impl Builder {
         self
     }
 
-    /// Opens connections in another way than over TCP, for simulations: usually `|endpoint|
+    /// Replaces TCP with a custom connector, for simulations: usually `|endpoint|
     /// endpoint.connect_with_connector_lazy(connector.clone())`.
     #[doc(hidden)]
     pub fn connector(mut self, connect: impl Fn(transport::Endpoint) -> Channel + Send + Sync + 'static) -> Self {

@@ -26,7 +26,7 @@ use crate::{
 /// How often the client asks a node for the list of members, in milliseconds.
 const REFRESH_INTERVAL_MS: u64 = 5_000;
 /// The refresh interval while fewer than [`FEW_ENDPOINTS`] endpoints are known: a new cluster grows quickly, and the client
-/// would lose it if these few went away.
+/// would lose contact with it if these few nodes went away.
 pub(crate) const FAST_REFRESH_INTERVAL_MS: u64 = 1_000;
 const FEW_ENDPOINTS: usize = 3;
 
@@ -36,7 +36,7 @@ pub(crate) struct Shared {
     pub(crate) credentials: Arc<CredentialProvider>,
     pub(crate) session: Session,
     pub(crate) jitter: backoff::Jitter,
-    /// Generates the trace ids of calls. Separate from `jitter`, so that ids do not change the waits that follow from a seed.
+    /// Generates the trace ids of calls. Separate from `jitter`, so that generating ids does not alter seeded backoffs.
     pub(crate) trace_ids: backoff::Jitter,
     pub(crate) failed_writes: crate::transaction::FailedWrites,
     pub(crate) cleanups: Cleanups,

@@ -1,6 +1,6 @@
 //! The option `strict_namespaces`: a missing namespace is `NotFound` instead of empty.
 //!
-//! Nodes do not know the option, so it works with those of every release. A call that has found nothing, and so has changed
+//! The option is client-side, so it works with nodes of every release. A call that has found nothing, and so has changed
 //! nothing, is followed by `ShowNamespace`, whose error replaces its result. Calls that find something cost no extra request.
 //! Only `CreateIndex` is checked in advance, since it would create the namespace.
 

@@ -1,7 +1,7 @@
-//! When the newest log entries went through a stage of their work, for traces.
+//! Records when the newest log entries passed through each processing stage, for tracing.
 //!
 //! The log and the state machine work on entries, each of which holds many calls, on threads that know nothing of these calls. So
-//! they note their times here, and each traced call looks up its entry afterwards. Nothing is noted unless traces are on.
+//! they record their timings here, and each traced call looks up its entry afterwards. Nothing is recorded unless tracing is on.
 
 use std::{
     collections::VecDeque,
@@ -15,8 +15,8 @@ use meshstore_api::telemetry;
 #[doc(hidden)] // Released name.
 pub use self::StageStart as Begun;
 
-/// How many notes are kept. A call looks for its entry at once, and only a few entries are in flight.
-const MAX_NOTES: usize = 256;
+/// How many records are kept. A call looks up its entry immediately, and only a few entries are in flight.
+const MAX_RECORDS: usize = 256;
 
 /// The start and the end of some work, in wall time.
 pub type Period = Range<SystemTime>;
@@ -37,17 +37,17 @@ impl StageStart {
 }
 
 impl Timeline {
-    /// Notes that the work on these entries ends now.
+    /// Records that the work on these entries ends now.
     pub fn note(&self, indexes: RangeInclusive<u64>, StageStart(start): StageStart) {
-        let mut notes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        notes.truncate(MAX_NOTES - 1);
-        notes.push_front((indexes, start..now()));
+        let mut records = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        records.truncate(MAX_RECORDS - 1);
+        records.push_front((indexes, start..now()));
     }
 
-    /// When the newest entry with this index was worked on; `None` if that has not ended, or is forgotten.
+    /// When the newest entry with this index was processed; `None` if that has not ended, or its record was evicted.
     pub fn of(&self, index: u64) -> Option<Period> {
-        let notes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        notes.iter().find(|(indexes, _)| indexes.contains(&index)).map(|(_, period)| period.clone())
+        let records = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        records.iter().find(|(indexes, _)| indexes.contains(&index)).map(|(_, period)| period.clone())
     }
 }
 

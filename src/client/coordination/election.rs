@@ -39,7 +39,7 @@ impl Election {
         Self { lock: self.lock.with_ttl(ttl) }
     }
 
-    /// Becomes a candidate, and waits until elected. All others see `value` (at most 56 KiB) with the leader. The leader
+    /// Becomes a candidate, and waits until elected. Once elected, it publishes `value` (at most 56 KiB). The leader
     /// resigns by releasing or dropping the returned guard.
     ///
     /// Errors: as for [`Lock::acquire`].
@@ -66,7 +66,7 @@ impl Election {
         self.lock.holder().await
     }
 
-    /// Watches who is the leader.
+    /// Watches for changes of the leader.
     pub fn observe(&self) -> Observer {
         self.lock.observe()
     }

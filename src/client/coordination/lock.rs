@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use super::lease::{self, LeaseHandle};
 use crate::{Client, ReadMode, Written, transport::endpoints::Preference};
 
-/// How many calls of a client may wait at the leader at once. They take seconds, and must leave capacity on the connection for
+/// How many calls of a client may wait at the leader at once. They are long polls, and must leave capacity on the connection for
 /// the calls that keep leases alive.
 pub(crate) const MAX_CONCURRENT_WAITS: usize = 50;
 const _: () = assert!(MAX_CONCURRENT_WAITS < limits::STREAMS_PER_CONNECTION as usize);

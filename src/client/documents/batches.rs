@@ -125,14 +125,14 @@ impl Documents {
     /// the reason. The insert is repeated in a transaction that is rolled back. `None` if that is inconclusive.
     pub async fn first_refused(&self, texts: &[String]) -> Option<(usize, String)> {
         if self.client().transaction.is_some() {
-            // The transaction's own writes may be the reason, and the trial would not see them.
+            // The transaction's own writes may be the reason, and the dry run would not see them.
             return None;
         }
-        let trial = self.client().begin_interactive(Isolation::Serializable).await.ok()?;
+        let dry_run = self.client().begin_interactive(Isolation::Serializable).await.ok()?;
         let CollectionName { service, collection } = self.name();
-        let inserted = trial.broker(service).collection(collection).insert_texts(texts.to_vec(), true).await;
+        let inserted = dry_run.broker(service).collection(collection).insert_texts(texts.to_vec(), true).await;
         // If this call is lost, the transaction ends by its timeout.
-        let _ = trial.rollback().await;
+        let _ = dry_run.rollback().await;
         let first_failure = inserted.ok()?.into_iter().enumerate().find(|(_, result)| !result.error.is_empty());
         first_failure.map(|(index, result)| (index, result.error))
     }

@@ -71,7 +71,7 @@ impl Drop for UpdateTask {
     }
 }
 
-/// Marks the copy as ended when the task ends, also by a panic in `T` or a shutdown of the runtime.
+/// Invalidates the cache when the task ends, including by a panic in `T` or a shutdown of the runtime.
 struct InvalidateOnDrop<T>(Arc<Shared<T>>);
 
 impl<T> Drop for InvalidateOnDrop<T> {

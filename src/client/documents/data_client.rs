@@ -28,9 +28,9 @@ use super::{
 };
 use crate::{BatchError, Broker, Client, json};
 
-/// The time for a call, including its retries.
+/// The timeout of a call, including its retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The time for a query, including its retries.
+/// The timeout of a query, including its retries.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The error of a [`DataClient`] call.
@@ -84,7 +84,7 @@ impl DataQuery {
         self
     }
 
-    /// Sorts by a field, in ascending order. Further fields decide between documents that are equal in the earlier ones.
+    /// Sorts by a field, in ascending order. Fields that are added later break ties.
     #[must_use]
     pub fn sort_asc(mut self, field: impl Into<String>) -> Self {
         self.sort.push(SortField::ascending(field));

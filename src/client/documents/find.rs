@@ -74,7 +74,7 @@ impl Find {
         self
     }
 
-    /// Sorts by a field, in ascending order. Further fields decide between documents that are equal in the earlier ones.
+    /// Sorts by a field, in ascending order. Fields that are added later break ties.
     pub fn sort_by(self, field: impl Into<String>) -> Self {
         self.sort([SortField::ascending(field)])
     }

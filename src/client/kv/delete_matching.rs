@@ -34,7 +34,7 @@ impl Kv {
         parse_pattern(pattern)?;
         let linearizable = self.clone().with_read(ReadMode::Linearizable);
         let keys = linearizable.list_all(pattern).await?;
-        // Only etcd's API writes keys that are not UTF-8. They are listed with replacement characters, and not found under these.
+        // Only etcd's API writes keys that are not UTF-8. They are listed with U+FFFD, so a lookup of the listed key fails.
         for key in keys.iter().filter(|key| key.contains(char::REPLACEMENT_CHARACTER)) {
             if !linearizable.has(key).await? {
                 let advice = "nothing was deleted; use etcd's API, such as `etcdctl del --prefix`";

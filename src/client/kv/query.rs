@@ -116,7 +116,7 @@ impl KvQuery {
         Self { filter_json: filter_json.into(), ..self }
     }
 
-    /// Sorts by a field, in ascending order. Further fields decide between values that are equal in the earlier ones.
+    /// Sorts by a field, in ascending order. Fields that are added later break ties.
     pub fn sort_by(self, field: impl Into<String>) -> Self {
         self.sort(vec![SortField::ascending(field)])
     }

@@ -1,6 +1,6 @@
 //! Paths that are served locally: a task keeps a copy of the mesh's graph current through one watch.
 //!
-//! The copy always shows one revision: a transaction is applied as a whole, and a resync is prepared aside. Paths are computed when
+//! The copy always shows one revision: a transaction is applied as a whole, and a resync builds a new copy. Paths are computed when
 //! they are first asked for after a change, so a burst of changes costs one computation, and none if nobody asks.
 
 use std::sync::{Arc, OnceLock};
@@ -41,7 +41,7 @@ struct LocalCopy {
 }
 
 impl LocalCopy {
-    /// Applies the changes of one transaction. Returns whether any concerned the graph.
+    /// Applies the changes of one transaction. Returns whether any affected the graph.
     fn advance(&mut self, revision: u64, changes: Vec<Change>) -> bool {
         let has_changed = advance(Arc::make_mut(&mut self.graph), revision, changes);
         if has_changed {
@@ -106,7 +106,7 @@ impl Paths {
     }
 
     /// The neighbour to which to forward messages for the node with this name; of several with equal cost, the first by name. `None`
-    /// if no path leads there, and for the own node.
+    /// if no path leads there, and for the source node.
     pub fn next_hop(&self, to: &str) -> Option<String> {
         self.tree().next_hop(to).map(Into::into)
     }
@@ -124,7 +124,7 @@ impl Paths {
             Metric::Latency => &copy.by_latency,
         };
         let options = PathOptions { metric: self.metric, ..PathOptions::default() };
-        // The only error is that the own node is no longer in the mesh. Then no path leads anywhere.
+        // The only error is that the source node is no longer in the mesh. Then no path leads anywhere.
         Arc::clone(cached.get_or_init(|| Arc::new(copy.graph.paths(&self.from, &options).unwrap_or_default())))
     }
 
@@ -138,7 +138,7 @@ impl Paths {
         self.copy.borrow().graph.revision
     }
 
-    /// Waits until the graph has changed since this last returned, or since the handle was made. The paths may be the same as
+    /// Waits until the graph has changed since this last returned, or since the handle was created. The paths may be the same as
     /// before. Cancel-safe.
     ///
     /// Errors: those of [`Watch::next`]. The watch has then ended, and the paths stay as they were.
@@ -154,7 +154,7 @@ impl Paths {
 /// Watches the graph of a mesh. Returns the watch, which continues after the graph's revision, and the graph.
 pub(super) async fn watch_graph(client: &Client, mesh_id: &str) -> Result<(Watch, Graph)> {
     let target = Target::Graph { mesh_id: mesh_id.into() };
-    // The watch must remember every key, or a resync could miss a node that has gone.
+    // The watch must remember every key, or a resync could miss a node that was deleted.
     let mut events = client.watch(target).current().without_previous().remember(usize::MAX).start().await?;
     let empty = Graph { mesh_id: mesh_id.into(), ..Graph::default() };
     let graph = tokio::time::timeout(client.deadline, catch_up(&mut events, empty)).await.map_err(|_| {
@@ -164,7 +164,7 @@ pub(super) async fn watch_graph(client: &Client, mesh_id: &str) -> Result<(Watch
     Ok((events, graph))
 }
 
-/// Applies the changes of one transaction. If any concerned the graph, gives it the transaction's revision and returns true.
+/// Applies the changes of one transaction. If any affected the graph, sets its revision to the transaction's and returns true.
 pub(super) fn advance(graph: &mut Graph, revision: u64, changes: Vec<Change>) -> bool {
     let has_changed = apply(graph, changes);
     if has_changed {
@@ -173,7 +173,7 @@ pub(super) fn advance(graph: &mut Graph, revision: u64, changes: Vec<Change>) ->
     has_changed
 }
 
-/// Applies changes to a graph. Returns whether any concerned it.
+/// Applies changes to a graph. Returns whether any affected it.
 fn apply(graph: &mut Graph, changes: Vec<Change>) -> bool {
     let mut has_changed = false;
     for change in changes {

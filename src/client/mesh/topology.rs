@@ -298,7 +298,7 @@ impl Topology {
 
     /// Confirms the change at `revision`; 0 means the only one that waits for its confirmation.
     ///
-    /// Errors: `Refused` if that change does not wait, if it is too late, or if a node has reported that it could not apply it.
+    /// Errors: `Refused` if that change is not pending, if it is too late, or if a node has reported that it could not apply it.
     pub async fn confirm(&self, revision: u64) -> Result<Written> {
         self.client
             .write(v1::ConfirmRequest { attempt: None, note: self.note(), revision, despite_failures: false })
@@ -307,16 +307,16 @@ impl Topology {
 
     /// Like [`confirm`](Self::confirm), even if nodes have reported that they could not apply the change.
     ///
-    /// Errors: `Refused` if that change does not wait, or if it is too late.
+    /// Errors: `Refused` if that change is not pending, or if it is too late.
     pub async fn confirm_despite_failures(&self, revision: u64) -> Result<Written> {
         self.client
             .write(v1::ConfirmRequest { attempt: None, note: self.note(), revision, despite_failures: true })
             .await
     }
 
-    /// Undoes the change at `revision`, which waits for its confirmation, and no other; 0 means the only one that waits.
+    /// Undoes only the change at `revision`, which must be pending confirmation; 0 means the only pending one.
     ///
-    /// Errors: `Refused` if that change does not wait.
+    /// Errors: `Refused` if that change is not pending.
     pub async fn reject(&self, revision: u64) -> Result<Changed> {
         self.client.execute(v1::RejectRequest { attempt: None, note: self.note(), revision }).await?.try_into()
     }
@@ -561,7 +561,7 @@ impl Topology {
         Ok(response.into())
     }
 
-    /// Waits until the nodes have applied a revision (0: the last change of their mesh), or the time is over. The result says
+    /// Waits until the nodes have applied a revision (0: the last change of their mesh), or the timeout expires. The result says
     /// which nodes have. Waits for at most 5 minutes.
     ///
     /// Errors: `InvalidArgument`; `NotFound`.

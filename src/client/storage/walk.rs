@@ -22,7 +22,7 @@ pub(super) struct Walk<'a> {
     keys: VecDeque<String>,
     is_last_page: bool,
     part_len: usize,
-    /// False once the nodes have turned out to be too old for a time to live.
+    /// False once the nodes have turned out to be too old to support TTLs.
     may_expire: bool,
 }
 
@@ -102,7 +102,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Like [`next`](Self::next), as the writes that make the same values elsewhere.
+    /// Like [`next`](Self::next), but returns the writes that recreate these values elsewhere.
     pub(super) async fn next_writes(&mut self) -> Result<Option<Vec<Expiring<SetEntry>>>> {
         let Some(entries) = self.next().await? else { return Ok(None) };
         let mut remaining = BTreeMap::new();

@@ -57,7 +57,7 @@ impl FailedWrites {
         self.records().get(transaction).is_some_and(|record| record.has_unmet_condition)
     }
 
-    /// Takes the response to a commit or a rollback, and forgets the transaction unless it may still be open.
+    /// Passes on the result of a commit or a rollback, and forgets the transaction unless it may still be open.
     pub fn end<T>(&self, transaction: &str, result: Result<T>) -> Result<T> {
         if matches!(result, Ok(_) | Err(Error::TransactionAborted(_))) {
             self.records().remove(transaction);

@@ -140,7 +140,7 @@ impl Client {
             self.rollback_interactive(transaction).await?;
             return Err(refusal);
         }
-        // The leader also knows the refusals of other clients in the transaction, but counts unmet conditions among them.
+        // The leader also tracks refused calls of other clients in the transaction, but counts unmet conditions as refusals.
         let despite_refusals = failed_writes.has_unmet_condition(transaction);
         self.send_commit(transaction, despite_refusals).await
     }

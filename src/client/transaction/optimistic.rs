@@ -629,8 +629,8 @@ impl OpenTransaction {
             Ok(response) => Ok((R::revision(&response).ok_or_else(no_revision)?, Some(response))),
             Err(Error::NotFound { .. }) => {
                 let page = Some(PageRequest { limit: 1, cursor: String::new() }.into());
-                let any = v1::ListConfigKeysRequest { read: None, prefix: String::new(), page };
-                let response = client.read_from(Preference::Leader, options, any).await?;
+                let probe = v1::ListConfigKeysRequest { read: None, prefix: String::new(), page };
+                let response = client.read_from(Preference::Leader, options, probe).await?;
                 Ok((v1::ListConfigKeysRequest::revision(&response).ok_or_else(no_revision)?, None))
             }
             Err(error) => Err(error),

@@ -1,4 +1,4 @@
-//! The wait before the next attempt: exponential backoff with jitter, so that clients that failed together do not return
+//! The wait before the next attempt: exponential backoff with jitter, so that clients that failed together do not retry
 //! together. The retry loop is in `call.rs`: [`Call::wait_to_retry`](super::call::Call::wait_to_retry) decides whether to retry.
 //!
 //! The jitter comes from a small generator (SplitMix64), which a simulation can seed to get the same waits for the same calls.
@@ -38,7 +38,7 @@ impl Jitter {
         inherited.unwrap_or_else(|| TraceParent::without_span(u128::from(self.next()) << 64 | u128::from(self.next())))
     }
 
-    /// The wait after `failures` failed attempts (at least 1): between half of a step and the whole, and the step doubles each
+    /// The wait after `failures` failed attempts (at least 1): between 50% and 100% of a step that doubles each
     /// time.
     pub(crate) fn backoff(&self, failures: u32) -> Duration {
         let step = INITIAL_BACKOFF.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(MAX_BACKOFF);
@@ -52,8 +52,8 @@ impl Jitter {
     }
 }
 
-/// A seed that no other process has. The keys of std's hash maps alone will not do: children of `fork` inherit them, and would
-/// all make the same trace ids.
+/// A seed that no other process has. The keys of std's hash maps are not enough: children of `fork` inherit them, and would
+/// all generate the same trace ids.
 fn fresh_seed() -> u64 {
     let mut bytes = [0; 8];
     match rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes) {

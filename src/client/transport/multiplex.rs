@@ -218,7 +218,7 @@ struct State {
     waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
     /// The number of callers that have been woken with their outcome, and have not run yet.
     resuming: usize,
-    /// Whether the stream has just let those callers go first.
+    /// Whether the stream has just yielded to those callers.
     has_yielded: bool,
     /// Wakes the stream when there is something to send.
     waker: Option<Waker>,

@@ -18,7 +18,7 @@ use crate::credentials::{CredentialProvider, Credentials, Tls};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Behind a large request, a ping has to wait for all that the sockets have buffered.
+/// Longer, since a ping that is queued behind a large request waits until the socket buffers have drained.
 const BULK_KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
 /// How many watches share a connection.
 const WATCHES_PER_CHANNEL: usize = 32;
@@ -55,7 +55,7 @@ struct Connections {
     are_refused: bool,
     for_calls: Vec<Connection>,
     next_index: usize,
-    /// Apart from the others, so that watches do not use up the flow-control window of calls.
+    /// Separate connections, so that watches do not use up the flow-control window of calls.
     for_watches: Vec<WatchChannel>,
 }
 
@@ -102,7 +102,7 @@ impl Pool {
     }
 
     /// Records the error of an attempt that began at `started_at`. A node verifies a certificate once for each connection, so
-    /// it would keep refusing these even after it has learned of their CA.
+    /// it would keep refusing these connections even after it has started to trust their CA.
     pub(crate) fn reconnect_if_refused(&self, error: &Error, started_at: Instant) {
         if matches!(error, Error::Unauthenticated(_)) {
             let mut connections = lock(&self.connections);

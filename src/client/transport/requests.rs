@@ -121,7 +121,7 @@ impl Client {
         }
     }
 
-    /// Reads at a revision that an earlier response has shown. The serving node keeps it readable for the next request.
+    /// Reads at a revision that an earlier response has reported. The serving node keeps it readable for the next request.
     pub(crate) async fn read_at<R: Read>(&self, revision: u64, request: R) -> Result<R::Response> {
         let options = v1::ReadOptions { revision: Some(revision), keep: true, ..ReadMode::AtLeast(revision).into() };
         self.read_from(Preference::Leader, options, request).await
@@ -148,7 +148,7 @@ impl Client {
         self.execute(request).await.map(|response| R::written(&response))
     }
 
-    /// Like [`write`](Self::write), and returns the whole reply.
+    /// Like [`write`](Self::write), and returns the whole response.
     pub(crate) async fn execute<R: Write>(&self, request: R) -> Result<R::Response> {
         let write = self.begin_write(R::METHOD.path.trim_start_matches("/meshstore.v1."));
         let response = request.encode().write(self).await.and_then(R::decode);

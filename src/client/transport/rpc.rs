@@ -1,4 +1,4 @@
-//! The gRPC calls that the client makes, as types: the method for each request, and what its response says.
+//! The gRPC calls that the client makes, as types: the method for each request, and the type of its response.
 //!
 //! One function makes all calls (`call.rs`), so deadlines, retries and the choice of an endpoint exist once. What it must know
 //! about each call is declared in `proto/` (`options.proto`), from which the build generates the implementations of the traits

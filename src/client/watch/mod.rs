@@ -1,6 +1,6 @@
 //! Watches: change streams that survive the failure of a node.
 //!
-//! A [`Watch`] receives changes from one node. When that node stops, is cut off or falls behind, the watch continues at another
+//! A [`Watch`] receives changes from one node. When that node stops, is partitioned or falls behind, the watch continues at another
 //! node, from the last revision that it has delivered completely. So its events are in order, none is missing, and none comes
 //! twice.
 //!

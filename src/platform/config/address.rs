@@ -57,14 +57,16 @@ impl FromStr for Address {
 
 /// Letters, digits, hyphens, dots; not all digits and dots, which would be a broken IP address.
 pub(super) fn is_host_name(host: &str) -> bool {
-    let label = |label: &str| {
+    let is_label = |label: &str| {
         !label.is_empty()
             && label.len() <= 63
             && !label.starts_with('-')
             && !label.ends_with('-')
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
     };
-    host.len() <= 253 && host.split('.').all(label) && host.bytes().any(|byte| !byte.is_ascii_digit() && byte != b'.')
+    host.len() <= 253
+        && host.split('.').all(is_label)
+        && host.bytes().any(|byte| !byte.is_ascii_digit() && byte != b'.')
 }
 
 impl fmt::Display for Address {

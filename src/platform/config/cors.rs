@@ -23,7 +23,7 @@ pub(super) fn read(source: &Source<'_>, table: &CorsTable) -> Result<Vec<String>
     table.origins.iter().map(read).collect()
 }
 
-/// An origin in lower case, without a last slash and without the scheme's own port; `None` if the text is no origin.
+/// An origin in lower case, without a trailing slash or the scheme's default port; `None` if the text is not an origin.
 fn normalize_origin(input: &str) -> Option<String> {
     let input = input.strip_suffix('/').unwrap_or(input).to_ascii_lowercase();
     let (scheme, host) = input.split_once("://")?;

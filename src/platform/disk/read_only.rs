@@ -1,4 +1,4 @@
-//! A read-only view of a disk: writes succeed but have no effect. It allows code that opens and repairs files to run for its
+//! A read-only view of a disk: writes succeed but have no effect. It lets code that opens and repairs files do a dry run, for its
 //! findings only.
 
 use std::{io, path::Path, sync::Arc};

@@ -4,9 +4,9 @@
 //! key. So a file needs no other file to be read, and no list of keys has to survive a crash. The master keys come from the
 //! operator (`source.rs`): the first one wraps new data keys, the others only open old files.
 //!
-//! Code that writes files finds the [`Keyring`] at its [`Disk`](crate::Disk::keyring). `store/encryption` has the formats.
+//! Code that writes files gets the [`Keyring`] from its [`Disk`](crate::Disk::keyring). `store/encryption` has the formats.
 //!
-//! Invariant: no type here can be printed or gives its secret away, and no error repeats what a source of keys holds.
+//! Invariant: no type here can be printed or exposes its secret, and no error includes the content of a key source.
 
 mod cipher;
 mod disk;
@@ -32,7 +32,7 @@ const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A key service may charge for each request, and audits it.
 const COMMAND_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The public name of a master key. It is derived from the key, and tells nothing about it.
+/// The public name of a master key. It is derived from the key, and reveals nothing about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyId(pub [u8; 8]);
 
@@ -72,7 +72,7 @@ impl Keyring {
         Self::read(self.source.clone(), self.encrypts)
     }
 
-    /// Uses the keys of another keyring from now on. The earlier keys still open the files that are under them.
+    /// Uses the keys of another keyring from now on. The earlier keys are retained, to open the files that use them.
     pub fn replace(&self, other: Self) {
         let new_ids = other.ids();
         let mut keys = Arc::unwrap_or_clone(other.keys.into_inner());
@@ -107,7 +107,7 @@ impl Keyring {
         self.keys.load().first().filter(|_| self.encrypts).map(|key| key.id())
     }
 
-    /// Makes the key for a new file; `None` if new files are not encrypted.
+    /// Generates the key for a new file; `None` if new files are not encrypted.
     pub fn new_data_key(&self) -> Result<Option<(DataKey, WrappedKey)>, Fault> {
         self.keys.load().first().filter(|_| self.encrypts).map(|key| key.new_data_key()).transpose()
     }

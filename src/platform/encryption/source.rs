@@ -1,6 +1,6 @@
 //! Reads master keys from a file or a command: 32 bytes on each line, in base64 or hex. `#` begins a comment.
 //!
-//! Errors are predicates whose subject is the source, such as "has no key".
+//! Error messages are written to follow the name of the source, such as "has no key".
 
 use std::{
     fs::File,
@@ -24,14 +24,14 @@ use super::{
 };
 use crate::{config::MasterKeySource, os};
 
-/// The most that a source may hold, in bytes.
+/// The maximum size of a source, in bytes.
 const MAX_BYTES: u64 = 64 << 10;
 /// How long a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often it is polled for its exit, since `Child` cannot wait with a timeout.
 const COMMAND_POLL: Duration = Duration::from_millis(5);
 
-/// Makes a master key. Returns its id, and its line for a key file.
+/// Generates a master key. Returns its id, and its line for a key file.
 pub fn new_key() -> Result<(KeyId, String), Fault> {
     let secret = random()?;
     Ok((MasterKey::new(&secret)?.id(), STANDARD.encode(secret)))
@@ -76,7 +76,7 @@ pub(super) fn run(program: &Path, arguments: &[String], timeout: Duration) -> Re
         Command::new(program).args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
     let mut child = child.map_err(|error| format!("cannot be started: {error}"))?;
     let output = output_within(&mut child, timeout);
-    // Both do nothing if it has ended.
+    // Both are no-ops if the process has exited.
     let _ = child.kill();
     let _ = child.wait();
     output

@@ -1,6 +1,6 @@
 //! Detects slow consumers: connections whose other end does not read its responses.
 //!
-//! Such responses stay in memory. TCP does not show this: an HTTP/2 client may read the connection and response pings, and still
+//! Such responses stay in memory. TCP does not show this: an HTTP/2 client may read the connection and respond to pings, and still
 //! never open the flow control window of a call. So whoever hands out pieces of responses records here when each was handed out
 //! and when it was taken. A connection is stuck if a piece waits for too long.
 

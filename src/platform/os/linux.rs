@@ -26,7 +26,7 @@ const SELF_EXE: &str = "/proc/self/exe";
 const DELETED_SUFFIX: &[u8] = b" (deleted)";
 
 pub(super) fn file_system(path: &Path) -> io::Result<FileSystem> {
-    // The numbers of statfs(2). Their type depends on the CPU and the C library.
+    // The magic numbers of statfs(2). Their type depends on the CPU and the C library.
     Ok(match i128::from(statfs(path)?.f_type) {
         0x0102_1994 => FileSystem::Tmpfs,
         0x8584_58f6 => FileSystem::Ramfs,
@@ -48,7 +48,7 @@ pub(super) fn highest_file_limit(hard_limit: Option<u64>) -> Option<u64> {
     hard_limit
 }
 
-/// The limit on the size of a core dump does not hold if it goes to a program, such as systemd-coredump.
+/// The limit on the size of a core dump does not apply if it is piped to a program, such as systemd-coredump.
 pub(super) fn hide_memory() -> io::Result<()> {
     Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
 }

@@ -16,7 +16,7 @@ pub enum Access {
     Of(Permission, Surface),
     /// This permission for each resource that the request names.
     Each(Permission),
-    /// Only for nodes among themselves.
+    /// Only for calls between nodes.
     Peer,
 }
 

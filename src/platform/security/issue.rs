@@ -2,7 +2,7 @@
 //!
 //! Keys are ECDSA on P-256. A certificate names one principal as a URI: `meshstore://node/1`, `meshstore://service/billing` or
 //! `meshstore://person/ada`. The kinds are separate because services own collections and persons approve requests, and neither
-//! may pass for a node. Certificates of nodes are valid for their hosts, too, and for both ends of a connection. Those of clients
+//! may impersonate a node. Certificates of nodes are valid for their hosts, too, and for both ends of a connection. Those of clients
 //! are valid for the client's end only, so no client can act as a node. The CA cannot sign other CAs.
 
 use std::{net::IpAddr, time::Duration};
@@ -50,7 +50,7 @@ fn failed(error: &rcgen::Error) -> String {
 
 impl Authority {
     /// Creates a CA that is valid from now on. `name` is only shown to people. Also returns its certificate and its key,
-    /// which must be kept safe: it can create access to everything.
+    /// which must be kept safe: it can grant access to everything.
     pub fn found(name: &str, now_ms: u64) -> Result<(Self, Issued), String> {
         let mut params = params(&format!("meshstore authority of {name}"), now_ms, CA_LIFETIME, u64::MAX)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

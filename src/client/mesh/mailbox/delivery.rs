@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{Message, ReadMode, Stored, Transaction, Written};
 
-/// A message that this consumer has claimed. If it is dropped, the message is delivered again when the claim runs out.
+/// A message that this consumer has claimed. If it is dropped, the message is delivered again when the claim expires.
 ///
 /// All of its calls fail with `NotFound` of the kind `claim` once the claim is lost, and then change nothing. They belong to the
 /// [message's trace](Self::trace_context), unless the caller is in a span of its own.

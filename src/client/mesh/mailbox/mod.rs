@@ -78,7 +78,7 @@ impl Mailbox {
         Self { lease, ..self }
     }
 
-    /// Returns this handle for an engine, whose receivers are nodes of its mesh even if another has nodes with the same names.
+    /// Returns this handle for an engine. Receivers are resolved in its mesh, even if another mesh has nodes with the same names.
     #[doc(hidden)] // For the Python package.
     #[must_use]
     pub fn of_engine(self, mesh: &str, lease: u64, claim_time: Option<Duration>) -> Self {

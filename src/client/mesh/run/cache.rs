@@ -1,6 +1,6 @@
 //! The cache file of an engine: `GraphCache` in `presence.proto`, after its checksum.
 //!
-//! It is replaced by a rename, and not synced: after a crash of the machine it is old or damaged, and both are handled.
+//! It is replaced by a rename, and not synced: after a crash of the machine it may be stale or corrupt, and both cases are handled.
 
 use std::{
     fs, io,

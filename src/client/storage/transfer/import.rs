@@ -65,9 +65,9 @@ pub async fn import<R: BufRead + Seek + Send>(
     if_exists: IfExists,
     progress: OnProgress<'_>,
 ) -> Result<Imported, Failure> {
-    let begin = source.stream_position()?;
+    let start = source.stream_position()?;
     let check_result = check(source);
-    source.seek(SeekFrom::Start(begin))?;
+    source.seek(SeekFrom::Start(start))?;
     // A file of another kind is reported as such, and not by its first syntax error.
     let total =
         check_result.map_err(|failure| match (failure, FileKind::Values.mistaken(&beginning(&mut *source))) {
@@ -114,7 +114,7 @@ fn json_values<R: BufRead>(source: &mut R) -> Values<BufReader<Utf8<&mut R>>> {
     Values::new(BufReader::new(Utf8::new(source)), MAX_LINE_BYTES)
 }
 
-/// Checks a whole file, and returns how many values it contains. Errors: the first mistake, with its line.
+/// Checks a whole file, and returns how many values it contains. Errors: the first error, with its line.
 fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
     let invalid = |number, problem: &str| Failure::Line { number, what: problem.into() };
     let mut reader = json_values(source);

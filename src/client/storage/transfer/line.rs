@@ -100,7 +100,7 @@ fn to_json(value: &(impl Serialize + ?Sized)) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
-/// A mistake in the text of a value.
+/// An error in the text of a value.
 #[derive(Debug)]
 pub(super) struct ParseError {
     /// The line within the text of the value, from 1.

@@ -1,8 +1,8 @@
 //! An issuer, and the task that keeps its keys current.
 //!
-//! Only that task fetches keys: regularly, and when a token fits none. Callers wait for a fetch that began after they arrived, so
+//! Only that task fetches keys: regularly, and when no key matches. Callers wait for a fetch that began after they arrived, so
 //! a new key fails no call, and any number of forged tokens causes one fetch per second. Keys stay in use until the issuer lists
-//! others. A copy in the data directory serves after a restart.
+//! others. A copy in the data directory is used after a restart.
 
 use std::{
     fs,
@@ -39,13 +39,13 @@ use crate::{
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// How soon a failed fetch is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The least time from one fetch to the next.
+/// The minimum time between two fetches.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// For the discovery document and the key set together.
 const FETCH_TIMEOUT: Duration = fetch::TIMEOUT.saturating_mul(2);
 /// Enough for a fetch that is in progress, and the next one.
 const WAIT_TIMEOUT: Duration = FETCH_TIMEOUT.saturating_mul(2).saturating_add(MIN_INTERVAL);
-/// The most calls that wait for a fetch. Their callers are not authenticated yet.
+/// The maximum number of calls that wait for a fetch. Their callers are not authenticated yet.
 const MAX_WAITING: usize = 256;
 
 /// An issuer of tokens.
@@ -126,7 +126,7 @@ impl Issuer {
             {
                 format!("the token's signature is wrong: it was changed, or {issuer} has not made it")
             }
-            // The cause may name files and internal hosts, which is nothing for an unknown caller.
+            // The cause may name files and internal hosts, which an unauthenticated caller must not see.
             Err(_) if is_queue_full || self.problem().is_some() => {
                 return Err(self.unavailable(
                     "the token's key is not known here yet; `meshstore doctor` and the node's log say more",
@@ -155,20 +155,20 @@ impl Issuer {
         self.fetch_requested.notify_one();
         let mut fetches = self.last_fetch.subscribe();
         let fetched = fetches.wait_for(|last| last.as_ref().is_some_and(|last| last.started_at >= arrived));
-        // After a timeout the token is judged by the keys at hand.
+        // After a timeout the token is verified with the current keys.
         let _ = timeout(WAIT_TIMEOUT, fetched).await;
     }
 
     /// Uses the keys that an earlier process has saved, if any.
     pub(super) fn restore_keys(&self, data_dir: &Path) {
-        if let Some(keys) = self.copy_in(data_dir).and_then(|copy| read_keys(&copy).ok()) {
+        if let Some(keys) = self.cache_path_in(data_dir).and_then(|copy| read_keys(&copy).ok()) {
             self.keys.store(Arc::new(keys));
         }
     }
 
     /// Keeps the keys current, and notifies `changes` of new ones. Never returns.
     pub(super) async fn follow(&self, data_dir: &Path, changes: &watch::Sender<()>) {
-        let copy = self.copy_in(data_dir);
+        let copy = self.cache_path_in(data_dir);
         loop {
             let started_at = Instant::now();
             if self.refresh(copy.as_deref()).await {
@@ -238,7 +238,7 @@ impl Issuer {
     }
 
     /// Where fetched keys are saved. The name depends on their source, so that a new source inherits none.
-    fn copy_in(&self, data_dir: &Path) -> Option<PathBuf> {
+    fn cache_path_in(&self, data_dir: &Path) -> Option<PathBuf> {
         let url = match &self.config.keys {
             KeySource::File(_) => return None,
             KeySource::Url(url) => url,

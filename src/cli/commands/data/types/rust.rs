@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 #[allow(unused_imports, reason = \"not every schema needs both\")]
 use serde_json::{Map, Value};
 ";
+/// Names that a generated type must not have, since the file uses them.
+const RESERVED_TYPES: &[&str] = &["Deserialize", "Map", "Option", "Self", "Serialize", "String", "Value", "Vec"];
 const KEYWORDS: &[&str] = &[
     "abstract", "as", "async", "await", "become", "box", "break", "const", "continue", "do", "dyn", "else", "enum",
     "extern", "false", "final", "fn", "for", "gen", "if", "impl", "in", "let", "loop", "macro", "match", "mod", "move",
@@ -21,7 +23,7 @@ const KEYWORDS: &[&str] = &[
 
 /// The file with the types of some collections. `header` is its first comment.
 pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
-    let mut code = Code::new(format!("//! {header}\n\n{IMPORTS}"), &["Map", "Value", "Serialize", "Deserialize"]);
+    let mut code = Code::new(format!("//! {header}\n\n{IMPORTS}"), RESERVED_TYPES);
     for collection in collections {
         write_struct(&mut code, &collection.type_name, &collection.fields, Some(collection));
     }
@@ -100,7 +102,7 @@ fn write_enum(code: &mut Code, preferred_name: &str, words: &[&str]) -> String {
     let mut seen = Vec::new();
     for (at, word) in words.iter().enumerate() {
         let mut variant = type_name(word);
-        while seen.contains(&variant) {
+        while variant == "Self" || seen.contains(&variant) {
             variant.push('_');
         }
         let default = if at == 0 { "    #[default]\n" } else { "" };
@@ -123,5 +125,17 @@ fn field_name(name: &str) -> String {
 fn write_doc_comment(description: &str, indent: &str, into: &mut String) {
     for line in comment_lines(description) {
         let _ = writeln!(into, "{indent}/// {line}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reserved_names_are_avoided() {
+        let mut code = Code::new(String::new(), RESERVED_TYPES);
+        assert_ne!(write_enum(&mut code, "Option", &["self"]), "Option");
+        assert!(code.text.contains("    Self_,"), "{}", code.text);
     }
 }

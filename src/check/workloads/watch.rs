@@ -205,10 +205,10 @@ impl WatchedKeys {
                 break revision;
             }
         };
-        let stopped = std::mem::take(&mut *self.stopped.lock().unwrap());
-        for (watcher, after) in stopped {
+        let mut stopped = std::mem::take(&mut *self.stopped.lock().unwrap()).into_iter();
+        while let Some((watcher, after)) = stopped.next() {
             if let Err(error) = self.resume(worker, watcher, after, until).await {
-                self.stopped.lock().unwrap().insert(watcher, after);
+                self.stopped.lock().unwrap().extend(stopped.chain([(watcher, after)]));
                 return Err(error);
             }
         }

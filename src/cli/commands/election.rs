@@ -27,14 +27,14 @@ pub(crate) enum Command {
     },
     /// Print the leader now and after each change, one line each
     #[command(
-        after_help = "Examples:\n  meshstore election observe scheduler\n  meshstore election observe scheduler --lines 1 --json"
+        after_help = "Examples:\n  meshstore election observe scheduler\n  meshstore election observe scheduler --count 1 --json"
     )]
     Observe {
         /// Name of the election or lock
         name: String,
         /// Exit after N lines
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-        lines: Option<u64>,
+        #[arg(long, alias = "lines", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        count: Option<u64>,
     },
     /// Remove the leader or a candidate, by ending its lease
     #[command(after_help = "Example:\n  meshstore election resign scheduler --of 7")]
@@ -64,9 +64,9 @@ impl Command {
                 out.print(&json, || lines(holder.as_ref(), waiting))?;
                 if holder.is_some() { Ok(()) } else { Err(Failure::Exit(crate::failure::NOT_FOUND)) }
             }
-            Self::Observe { name, lines } => {
+            Self::Observe { name, count } => {
                 let mut observer = session.reader()?.election(&name).observe();
-                let mut left = lines;
+                let mut left = count;
                 while left != Some(0) {
                     let holder = observer.next().await?;
                     out.print(&object(holder.as_ref()), || line(holder.as_ref()))?;

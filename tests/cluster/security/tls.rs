@@ -169,6 +169,9 @@ async fn only_authenticated_callers_are_served() {
         assert_eq!((found, stdout.as_str()), (code, ""), "{flags:?}: {stderr}");
         assert!(stderr.contains(expected), "{flags:?}: {stderr}");
     }
+    let (code, _, stderr) = run(&["--endpoints", &secured.cluster.nodes[0].client, "status"]);
+    assert_eq!(code, 4, "{stderr}");
+    assert!(stderr.contains("pass the cluster's CA certificate (--ca)"), "{stderr}");
     // The client must not retry after a wrong host name, since that cannot help. With retries, the command would end at the
     // deadline, with another exit code.
     let endpoint = secured.cluster.nodes[0].client.replace("127.0.0.1", "localhost");

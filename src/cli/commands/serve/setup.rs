@@ -22,6 +22,7 @@ use crate::{
     input::pipe::{
         STANDARD_INPUT, {self},
     },
+    output::shell_quote,
 };
 
 /// The configuration file, unless another is named.
@@ -103,11 +104,14 @@ impl Setup {
 
     /// The command that starts the node with this configuration.
     pub(crate) fn serve_command(&self, config: &Config) -> String {
-        let file = if self.is_built_in() { String::new() } else { format!(" --config FILE --node {}", config.node.id) };
+        let file = match self.is_built_in() {
+            true => String::new(),
+            false => format!(" --config {} --node {}", shell_quote(self.file()), config.node.id),
+        };
         let addresses = PORTS.into_iter().zip([&self.node_args.client, &self.node_args.peer, &self.node_args.http]);
         let addresses: String =
             addresses.filter_map(|((name, _), value)| Some(format!(" --{name} {}", value.as_ref()?))).collect();
-        format!("meshstore serve{file} --data {}{addresses}", config.data_dir.display())
+        format!("meshstore serve{file} --data {}{addresses}", shell_quote(&config.data_dir))
     }
 
     /// The configuration of the node, for commands that authenticate no callers. Errors: `Usage`.

@@ -5,7 +5,11 @@ mod compare;
 use std::time::Duration;
 
 use clap::Args;
-use meshstore_api::{Error, model::features, proto::latest::StatusResponse as NodeStatus};
+use meshstore_api::{
+    Error,
+    model::features,
+    proto::{latest::StatusResponse as NodeStatus, status::is_endpoint_error},
+};
 use meshstore_client::{Client, DiskSpace, ReadMode, ScheduledBackups, latest_status_of_all, mailbox::MailboxTotals};
 use meshstore_node::identity::WAITING;
 use serde_json::{Value, json};
@@ -54,6 +58,8 @@ fn no_status_reason(responses: &Responses) -> String {
         format!("no node serves yet: {}", output::visible(reason))
     } else if let Some(error) = errors().find(is_rejection) {
         format!("the cluster rejected the request; check your credentials: {}", output::visible(&error.to_string()))
+    } else if let Some(error) = errors().find(|error| is_endpoint_error(error)) {
+        output::visible(&error.to_string()).into_owned()
     } else {
         "no node responds".into()
     }

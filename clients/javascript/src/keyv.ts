@@ -1,7 +1,7 @@
 // A storage adapter for keyv 5, on any backend: `new Keyv({ store: new KeyvMeshstore(storage) })`.
 //
-// keyv puts its own namespace in front of each key, and the time of expiry into each value. It checks that time when it reads.
-// The store gets the time to live, too, and deletes what nobody reads again.
+// keyv prefixes each key with its namespace and stores the expiry time in each value, which it checks on read. The TTL
+// is also passed to the store, which deletes expired entries that are never read again.
 //
 // keyv's prefix is missing with `useKeyPrefix: false`, and is ambiguous if the namespace contains a colon. The adapter then adds a
 // prefix of its own. Earlier releases did not, so a key that is not found is also looked up as keyv gave it.
@@ -49,7 +49,7 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
     const ttlMs = ttl && ttl <= LONGEST_TTL_MS ? Math.max(1, Math.ceil(ttl)) : undefined;
     const stored = this.#storedKey(key);
     await this.#values.set(stored, value, { ttlMs });
-    // An entry of an earlier release would reappear when this one expires.
+    // Otherwise an entry written by an earlier release would reappear when this one expires.
     if (stored !== key) await this.#values.delete(key);
     return true;
   }
@@ -67,7 +67,7 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
    * prefix remain readable and are replaced on write, but this method skips those that have no prefix at all.
    */
   async clear(): Promise<void> {
-    // keyv does not tell the adapter which of its users calls.
+    // keyv does not tell the adapter which Keyv instance is calling.
     if ([...this.#earlierNamespaces].some((namespace) => namespace !== this.namespace)) {
       throw refused('clear() cannot tell which namespace is meant: give each Keyv its own KeyvMeshstore');
     }
@@ -82,18 +82,18 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
   async *iterator<Value>(namespace?: string): AsyncGenerator<[string, Awaited<Value>], void> {
     for (const prefix of prefixesOf(namespace)) {
       const filter = { field: '$key', operator: 'startsWith' as const, value: prefix };
-      const added = namespace && prefix === ownPrefix(namespace) ? prefix.length : 0;
+      const ownPrefixLength = namespace && prefix === ownPrefix(namespace) ? prefix.length : 0;
       let cursor: string | undefined;
       do {
         const page = await unlessMissing(this.#values.queryPage(filter, { cursor }));
         if (!page) return;
-        for (const { key, value } of page.items) yield [key.slice(added), value as Awaited<Value>];
+        for (const { key, value } of page.items) yield [key.slice(ownPrefixLength), value as Awaited<Value>];
         cursor = page.nextCursor;
       } while (cursor);
     }
   }
 
-  /** keyv listens here for errors of a connection. This adapter has none: a call that fails rejects its own promise. */
+  /** keyv listens here for connection errors. This adapter emits none: a failed call rejects its own promise. */
   on(): this {
     // Each Keyv calls this once, just before it overwrites `namespace`.
     if (this.#isInUse) this.#earlierNamespaces.add(this.namespace);
@@ -104,16 +104,16 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
   #storedKey(key: string): string {
     const isKnown = (namespace: string): boolean =>
       namespace === this.namespace || this.#earlierNamespaces.has(namespace);
-    const named = [...key.matchAll(/:/g)].map(({ index }) => key.slice(0, index)).findLast(isKnown);
-    if (named && !named.includes(':')) return key;
+    const keyNamespace = [...key.matchAll(/:/g)].map(({ index }) => key.slice(0, index)).findLast(isKnown);
+    if (keyNamespace && !keyNamespace.includes(':')) return key;
     // A key without a prefix does not say which Keyv it comes from. The first namespace is the one that never changes.
     const [first] = this.#earlierNamespaces.size > 0 ? this.#earlierNamespaces : [this.namespace];
-    const namespace = named ?? first;
+    const namespace = keyNamespace ?? first;
     return namespace ? ownPrefix(namespace) + key : key;
   }
 }
 
-/** The prefix that the adapter adds where that of keyv does not identify the namespace. */
+/** The prefix that the adapter adds when keyv's own prefix does not identify the namespace. */
 function ownPrefix(namespace: string): string {
   return `:${encodeURIComponent(namespace)}:`;
 }

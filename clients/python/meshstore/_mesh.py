@@ -200,7 +200,8 @@ class Messages(Handle[M]):
     ) -> Watch[M, Message]:
         """Watches changes from now on or `after` a revision. With `current`, the current state is delivered first.
 
-        Select messages by `id` or a `prefix` of it, or else by `sender`, `receiver` or both. A watch claims nothing.
+        Select messages by `id` or a `prefix` of it, or else by `sender`, `receiver` or both.
+        Watching does not claim messages.
         """
         if sender is None and receiver is None:
             target = {"messages": watch_keys(id, prefix)}

@@ -40,7 +40,7 @@ pub struct Topology {
 /// The outcome of a change of many items.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Changed {
-    /// The revision with the change; the current one if there was nothing to change, or it was only planned.
+    /// The revision of the change; the current revision if there was nothing to change, or for a dry run.
     pub revision: u64,
     /// The individual changes that were made or planned.
     pub edits: Vec<Edit>,
@@ -296,7 +296,7 @@ impl Topology {
         self.client.execute(request).await?.try_into()
     }
 
-    /// Confirms the change at `revision`; 0 means the only one that waits for its confirmation.
+    /// Confirms the change at `revision`; 0 means the only change that is pending confirmation.
     ///
     /// Errors: `Refused` if that change is not pending, if it is too late, or if a node has reported that it could not apply it.
     pub async fn confirm(&self, revision: u64) -> Result<Written> {
@@ -352,8 +352,8 @@ impl Topology {
         self.show_mesh("", name).await.map(|(mesh, _)| mesh)
     }
 
-    /// A mesh by name, and the change that waits for its confirmation, if any, with its revision. If the mesh has none, that
-    /// is the oldest one of another mesh.
+    /// A mesh by name, and its change that is pending confirmation, if any, with that change's revision. If this mesh
+    /// has none, returns the oldest pending change of another mesh instead.
     ///
     /// Errors: `NotFound`.
     pub async fn mesh_and_pending(&self, name: &str) -> Result<(Stored<Mesh>, Option<(u64, Pending)>)> {
@@ -489,7 +489,8 @@ impl Topology {
         self.client.write(v1::ReportAppliedRequest { attempt: None, node_id: node_id.into(), revision }).await
     }
 
-    /// Reports that the node with this address could not apply a revision, and why. The node need not be present.
+    /// Reports that the node with this address could not apply a revision, and why. The node need not have a
+    /// [presence](crate::Presence).
     ///
     /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn report_failure(&self, node: &str, revision: u64, reason: &str) -> Result<Written> {
@@ -507,7 +508,7 @@ impl Topology {
         Ok(response.nodes.into_iter().filter_map(v1::AppliedInfo::into_failure).collect())
     }
 
-    /// Reports links of the node with this address, whichever process keeps it present.
+    /// Reports links of the node with this address, regardless of which process holds its [presence](crate::Presence).
     ///
     /// Errors: `InvalidArgument`; `NotFound` if the node is not present, or none of the peers is in its mesh.
     pub async fn report_links(&self, node: &str, links: Links) -> Result<ReportedLinks> {
@@ -521,7 +522,7 @@ impl Topology {
         self.client.read(v1::ShowPresenceRequest { read: None, node: node.into() }).await?.try_into()
     }
 
-    /// The nodes and routes of the mesh with this name, who is present, and all link reports, at one revision.
+    /// The nodes and routes of the mesh with this name, which nodes are present, and all link reports, at one revision.
     ///
     /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn graph(&self, mesh: &str) -> Result<Graph> {
@@ -529,9 +530,10 @@ impl Topology {
         self.client.read(request).await?.try_into()
     }
 
-    /// The shortest paths from the node with this address to those named in `to`; to all others of its mesh if there are none.
+    /// The shortest paths from the node with this address to the nodes named in `to`, or to all other nodes of its mesh
+    /// if `to` is empty.
     ///
-    /// Errors: `NotFound` for a node or route; `InvalidArgument`, also if the paths have more than 4 MiB.
+    /// Errors: `NotFound` for a node or route; `InvalidArgument`, also if the paths exceed 4 MiB.
     pub async fn paths(&self, from: &str, to: &[&str], options: PathOptions) -> Result<FoundPaths> {
         let to = to.iter().map(|name| (*name).to_owned()).collect();
         self.client.read(v1::PathsRequest::new(from.into(), to, options)).await?.try_into()

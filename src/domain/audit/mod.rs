@@ -1,9 +1,9 @@
 //! The audit trail (audit log): who did what, with which data, and with what result.
 //!
-//! *The record of a change is written by the transaction of the change* ([`Write::audited`]). So neither can
-//! exist without the other, whatever fails, and a repeated attempt is recorded once. The core makes the record's key from the
-//! revision, so concurrent writers do not conflict. Calls that change nothing (reads, refusals) are gathered by the server, and
-//! many of them share one record ([`record_batch`]).
+//! *A change and its audit record are written in the same transaction* ([`Write::audited`]). So no failure can leave
+//! one without the other, and a retried request is recorded once. The state machine derives the record's key from the
+//! revision, so concurrent writers do not conflict. Calls that change nothing (reads, rejected requests) are buffered
+//! by the server, and stored many to a record ([`record_batch`]).
 //!
 //! [`seal`] protects the records against tampering and deletes old ones, [`verify`] checks the trail against its seals, and
 //! [`list`] shows it.
@@ -37,12 +37,12 @@ const MARKS: ScopeId = ScopeId::new(keyspace::AUDIT_MARKS, NO_SCOPE);
 
 /// Length of the position of a record: its revision and ordinal.
 const POSITION_BYTES: usize = 12;
-/// Longest text of an entry, in bytes. Longer ones are truncated.
+/// Maximum length of a text field of an entry, in bytes. Longer values are truncated.
 const TEXT_BYTES: usize = 512;
 /// Max entries in one record.
 const ENTRIES_PER_RECORD: usize = 128;
 
-/// A record of the trail. Frozen (kind `AuditRecord`, version 1).
+/// A record of the trail. Its stored format is frozen (kind `AuditRecord`, version 1).
 #[derive(Serialize, Deserialize)]
 struct StoredRecord {
     entries: Vec<Entry>,
@@ -95,8 +95,8 @@ fn entries_per_collection(entry: &Entry, first: &AffectedCollection, others: &[A
         allowed_by: (*allowed_by).into(),
         ..entry.clone()
     };
-    let own = Entry { count: first.count, ..entry.clone() };
-    std::iter::once(own).chain(others.iter().map(other)).collect()
+    let primary = Entry { count: first.count, ..entry.clone() };
+    std::iter::once(primary).chain(others.iter().map(other)).collect()
 }
 
 /// Removes the result of the audit record, which is the last one, from an outcome.
@@ -109,8 +109,8 @@ pub fn strip_result(mut outcome: Outcome) -> Outcome {
 
 /// The transaction that stores a batch of entries that a node has buffered. It is idempotent.
 ///
-/// `number` must be greater than in all earlier batches of this node. The transaction stores it in a mark of the node, and does
-/// nothing if the mark has reached it already.
+/// `number` must be greater than that of every earlier batch from this node. The transaction stores it as the node's
+/// high-water mark, and does nothing if the mark is already at least `number`.
 pub fn record_batch(node: u64, number: u128, entries: &[Entry]) -> Transaction {
     let key = MARKS.key(&node.to_be_bytes());
     let to = Bytes::copy_from_slice(&number.to_be_bytes());

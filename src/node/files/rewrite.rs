@@ -1,11 +1,11 @@
-//! Replaces all files of a running node by new ones. Afterwards none is under an old key, and none contains data that was
-//! deleted before the rewrite.
+//! Rewrites all files of a running node. Afterwards no file is encrypted with an old key, and none contains data that
+//! was deleted before the rewrite.
 //!
-//! It only asks for what a node does anyway: a new segment, a flush, a purge of the log, a compaction. So a crash at any point
-//! is an ordinary crash. A member that is down meanwhile needs a snapshot when it is back.
+//! A rewrite only triggers routine operations: a segment roll, a flush, a log purge and a compaction. So a crash at any
+//! point needs no special recovery. A member that is down during the rewrite needs a snapshot when it returns.
 //!
-//! Readers pin old files. A rotation waits for them as long as they last, but no caller may hold up an erasure: cursors are then no
-//! longer renewed, and the remaining views are ended after [`VIEW_GRACE`].
+//! Readers pin old files. A key rotation waits for them indefinitely, but no caller may block an erasure: while one is
+//! waiting, cursors are no longer renewed, and the remaining views are closed after [`VIEW_GRACE`].
 
 use std::{
     sync::{
@@ -53,7 +53,7 @@ impl Node {
         let _one_at_a_time = rewrites.running.lock().await;
         let rewritten = async {
             let applied = self.applied_index();
-            // What is flushed is durable in the log, so none of it is still on its way into a segment.
+            // Flushed entries are durable in the log, so none of them still has a segment write pending.
             self.flush(applied).await?;
             self.replace_segments().await?;
             self.replace_storage().await?;
@@ -74,7 +74,7 @@ impl Node {
         rewritten
     }
 
-    /// Open views before this revision hold up a rewrite; 0 if none does.
+    /// The revision before which open views block a rewrite; 0 if none does.
     pub fn rewrite_held_up_before(&self) -> u64 {
         self.shared.rewrites.blocking_views_before.load(Ordering::Relaxed)
     }
@@ -115,9 +115,9 @@ impl Node {
                 Retirement::Rolling => self.enter_stage("beginning a new segment of the log")?,
                 Retirement::AwaitsPurge(index) if self.applied_index() < index => {
                     self.enter_stage("waiting for the leader to commit the end of the log")?;
-                    // An idle cluster would never get beyond the indexes of truncated entries.
-                    let is_short = log.last().is_none_or(|last| last.index < index);
-                    if is_short
+                    // Propose a no-op, since an idle cluster would never advance past the indexes of truncated entries.
+                    let is_log_behind = log.last().is_none_or(|last| last.index < index);
+                    if is_log_behind
                         && self
                             .propose_at_leader(Transaction::default(), Instant::now() + INTERNAL_TIMEOUT)
                             .await
@@ -139,20 +139,20 @@ impl Node {
     async fn replace_storage(&self) -> Result<()> {
         let store = self.shared.machine.store();
         let rewrite = store.rewrite();
-        let mut grace_ends = None;
+        let mut grace_deadline = None;
         loop {
-            let examined = store.clone();
-            let progress = self.run_blocking("rewrite", move || examined.rewrite_progress(rewrite)).await?;
-            let readers = self.limit_readers(rewrite, &mut grace_ends);
+            let store_handle = store.clone();
+            let progress = self.run_blocking("rewrite", move || store_handle.rewrite_progress(rewrite)).await?;
+            let reason = self.limit_readers(rewrite, &mut grace_deadline);
             match progress.map_err(|fault| self.stop_for(fault))? {
                 RewriteProgress::Done => return Ok(()),
-                RewriteProgress::OldViews => self.enter_stage(readers.unwrap_or("waiting for earlier reads to end"))?,
+                RewriteProgress::OldViews => self.enter_stage(reason.unwrap_or("waiting for earlier reads to end"))?,
                 RewriteProgress::Compacting if self.shared.network.space().level() >= Level::Short => {
                     self.enter_stage("short of disk space for rewriting its data")?;
                 }
                 RewriteProgress::Compacting => self.enter_stage("writing a new copy of its data")?,
-                RewriteProgress::InUse(name) => match readers {
-                    Some(readers) => self.enter_stage(readers)?,
+                RewriteProgress::InUse(name) => match reason {
+                    Some(reason) => self.enter_stage(reason)?,
                     None => self.enter_stage(format!(
                         "waiting for the last reader of {name}, such as a backup or a snapshot"
                     ))?,
@@ -162,8 +162,9 @@ impl Node {
         }
     }
 
-    /// Limits the views that block a rewrite, if an erasure waits. Returns their description; `None` if there are none.
-    fn limit_readers(&self, rewrite: Rewrite, grace_ends: &mut Option<Instant>) -> Option<&'static str> {
+    /// If an erasure is waiting, puts a time limit on the views that block the rewrite. Returns a stage text that
+    /// describes the blocking views; `None` if there are none.
+    fn limit_readers(&self, rewrite: Rewrite, grace_deadline: &mut Option<Instant>) -> Option<&'static str> {
         let Shared { machine, pages, rewrites, .. } = &*self.shared;
         let before = machine.store().views_holding_up(rewrite);
         rewrites.blocking_views_before.store(before, Ordering::Relaxed);
@@ -174,7 +175,7 @@ impl Node {
             return Some("waiting for earlier transactions, cursors and watches to end");
         }
         pages.stop_renewing_before(before);
-        if Instant::now() >= *grace_ends.get_or_insert_with(|| Instant::now() + VIEW_GRACE) {
+        if Instant::now() >= *grace_deadline.get_or_insert_with(|| Instant::now() + VIEW_GRACE) {
             tracing::warn!("ending the reads that hold up an erasure");
             machine.store().end_views_holding_up(rewrite);
         }

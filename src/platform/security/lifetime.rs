@@ -1,8 +1,9 @@
-//! How long a connection lives on the certificate with which it was opened.
+//! Limits the lifetime of a connection to the validity of the certificate with which it was opened.
 //!
-//! TLS presents a certificate only once, in the handshake. So a client is asked to reconnect shortly before its certificate
-//! expires, and when its CA is removed. In the second case the connection is also cut, after a moment for calls in flight.
-//! Connections between nodes are not cut at expiry: an outage of whatever renews certificates should not end the quorum.
+//! TLS presents a certificate only once, in the handshake. So a client is asked to reconnect shortly before its
+//! certificate expires, and when its CA is removed. In the second case the connection is also closed, after a grace
+//! period for calls in flight. Connections between nodes are not closed at expiry: an outage of certificate renewal
+//! should not cost the cluster its quorum.
 
 use std::{sync::Arc, time::Duration};
 
@@ -49,7 +50,7 @@ impl PeerChain {
         }
     }
 
-    /// Verifies the chain as that of a node, which is named by its principal.
+    /// Verifies the chain as a node's certificate. A node is identified by its principal.
     pub(super) fn proof_of_node(&self) -> Proof {
         match self.proof() {
             Proof::Certified(certified) => Proof::Certified(Arc::new(
@@ -63,11 +64,11 @@ impl PeerChain {
     pub(super) fn limit(self, io: Io) -> Io {
         match io.proof() {
             Proof::Plain | Proof::Encrypted => io,
-            // A client that has a valid certificate by then would otherwise be refused for ever.
+            // Ask for a reconnect, or a client that has since obtained a valid certificate would be refused forever.
             Proof::Foreign(_) => io.retire_when(sleep(GRACE).boxed()),
             Proof::Certified(certified) => {
                 let remaining = Duration::from_millis(certified.until_ms.saturating_sub(self.presented_at_ms));
-                // One that comes back with the same certificate is asked again, but not in a busy loop.
+                // A client that reconnects with the same certificate is asked again; the minimum prevents a busy loop.
                 let lifetime = (remaining - RECONNECT_BEFORE.min(remaining / 4)).max(Duration::from_secs(1));
                 let retired = timeout(lifetime, self.clone().distrusted()).map(drop);
                 io.retire_when(retired.boxed()).cut_when(self.permanently_distrusted().boxed())
@@ -75,7 +76,8 @@ impl PeerChain {
         }
     }
 
-    /// Resolves when the chain's CA is still missing after [`GRACE`]. A file may have been read while it was written.
+    /// Resolves when the chain's CA is still missing after [`GRACE`]. The delay covers a reload that read a partly
+    /// written file.
     async fn permanently_distrusted(self) {
         loop {
             self.clone().distrusted().await;

@@ -1,9 +1,9 @@
 //! Tracks the other nodes: when each of them last acknowledged this node as leader, their round-trip times, and how far they may
 //! have applied the log.
 //!
-//! A node that accepts an append follows this leader at that moment, which is later than the time at which the append was
-//! created. openraft records the same times, but by a clock that stops while the machine is suspended: a leader that was replaced
-//! in the meantime would believe that it is fresh when it wakes.
+//! A node that accepts an append recognises this leader at that moment, so the append's creation time is a safe lower
+//! bound. openraft records the same times, but on a clock that stops while the machine is suspended: a leader that was
+//! deposed in the meantime would resume believing that its acknowledgements are recent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,8 +28,8 @@ pub struct Followers {
 
 #[derive(Default)]
 struct State {
-    /// The latest time (monotonic) at which each node is known to have followed this leader.
-    last_followed_at: BTreeMap<NodeId, Duration>,
+    /// The latest time (monotonic) at which each node is known to have acknowledged this leader.
+    last_acked_at: BTreeMap<NodeId, Duration>,
     round_trips: BTreeMap<NodeId, RoundTrip>,
     /// The nodes that have accepted no entries since an append to them failed.
     failing: BTreeSet<NodeId>,
@@ -44,7 +44,7 @@ struct RoundTrip {
     sampled_at: Duration,
 }
 
-/// A node that has followed within this time will probably respond.
+/// A node that has acknowledged an append within this time will probably respond.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(1);
 /// Older measurements are ignored. Only leaders and candidates send requests, so other nodes have no recent samples.
 const MAX_SAMPLE_AGE: Duration = Duration::from_secs(10);
@@ -56,7 +56,7 @@ impl Followers {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic cannot leave this half changed: what it guards is replaced whole.
+        // Poisoning is safe to ignore: values are replaced whole, so a panic cannot leave one partly updated.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -78,8 +78,8 @@ impl Followers {
     /// Records that a node has acknowledged an append that was made at `created_at`.
     pub fn followed(&self, node: NodeId, created_at: Duration) {
         let mut state = self.state();
-        let followed = state.last_followed_at.entry(node).or_default();
-        *followed = created_at.max(*followed);
+        let acked_at = state.last_acked_at.entry(node).or_default();
+        *acked_at = created_at.max(*acked_at);
     }
 
     /// Records that an append to a node has failed.
@@ -110,29 +110,29 @@ impl Followers {
         state.round_trips.insert(node, RoundTrip { estimate, sampled_at: now });
     }
 
-    /// How long ago a quorum of each of these sets of voters last followed `local_node`, as far as is known. `local_node` follows
-    /// itself.
+    /// The time since a quorum of every voter set last acknowledged `local_node` as leader, as far as is known.
+    /// `local_node` always counts as acknowledging itself.
     pub fn quorum_age(&self, local_node: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
         let now = self.now();
         let state = self.state();
         let age = |id: &NodeId| match *id == local_node {
             true => Some(Duration::ZERO),
-            false => state.last_followed_at.get(id).map(|followed| now.saturating_sub(*followed)),
+            false => state.last_acked_at.get(id).map(|acked_at| now.saturating_sub(*acked_at)),
         };
         slowest_quorum_time(voters, age)
     }
 
-    /// The nearest nodes that are a quorum of each of these sets of voters together with `local_node`; `None` if too few have
-    /// followed recently.
+    /// The nodes with the lowest round-trip times that, together with `local_node`, form a quorum of every voter set;
+    /// `None` if too few have acknowledged it recently.
     pub fn nearest_quorum(&self, local_node: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<BTreeSet<NodeId>> {
         let now = self.now();
         let state = self.state();
         let mut nearest = BTreeSet::new();
         for voters in voters {
-            let follows = |id: &&NodeId| {
-                state.last_followed_at.get(id).is_some_and(|followed| now.saturating_sub(*followed) <= ACTIVE_WITHIN)
+            let is_active = |id: &&NodeId| {
+                state.last_acked_at.get(id).is_some_and(|acked_at| now.saturating_sub(*acked_at) <= ACTIVE_WITHIN)
             };
-            let mut others: Vec<&NodeId> = voters.iter().filter(|id| **id != local_node).filter(follows).collect();
+            let mut others: Vec<&NodeId> = voters.iter().filter(|id| **id != local_node).filter(is_active).collect();
             others.sort_by_key(|id| {
                 state.round_trips.get(id).and_then(|round_trip| round_trip.estimate).unwrap_or(Duration::MAX)
             });
@@ -142,16 +142,16 @@ impl Followers {
         Some(nearest)
     }
 
-    /// How long a quorum of each of these sets of voters takes to respond to `local_node`, if that was measured recently.
+    /// The round-trip time from `local_node` to a quorum of every voter set, if it was measured recently.
     pub fn quorum_distance(&self, local_node: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
         let now = self.now();
         let state = self.state();
-        let distance = |id: &NodeId| match state.round_trips.get(id) {
+        let round_trip_time = |id: &NodeId| match state.round_trips.get(id) {
             _ if *id == local_node => Some(Duration::ZERO),
-            Some(distance) if now.saturating_sub(distance.sampled_at) <= MAX_SAMPLE_AGE => distance.estimate,
+            Some(round_trip) if now.saturating_sub(round_trip.sampled_at) <= MAX_SAMPLE_AGE => round_trip.estimate,
             _ => None,
         };
-        slowest_quorum_time(voters, distance)
+        slowest_quorum_time(voters, round_trip_time)
     }
 }
 
@@ -163,7 +163,7 @@ fn slowest_quorum_time(voters: &[BTreeSet<NodeId>], time: impl Fn(&NodeId) -> Op
         times.sort_unstable();
         times.get(voters.len() / 2).copied()
     };
-    voters.iter().map(quorum_time).try_fold(None, |farthest, time| Some(farthest.max(Some(time?)))).flatten()
+    voters.iter().map(quorum_time).try_fold(None, |slowest, time| Some(slowest.max(Some(time?)))).flatten()
 }
 
 #[cfg(test)]

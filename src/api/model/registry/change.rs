@@ -24,7 +24,7 @@ pub enum ChangeKind {
     ConstraintLoosened,
 }
 
-/// A difference between two versions in what a contract describes.
+/// A structural change between two versions of a contract: to its schemas, fields, types or constraints.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Change {
@@ -42,7 +42,7 @@ pub struct Change {
     pub hint: String,
 }
 
-/// A difference in something else, such as a classification, a description or a quality rule. It is never a breaking change.
+/// A non-structural change, such as to a classification, a description or a quality rule. It is never breaking.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Detail {
@@ -62,9 +62,9 @@ pub struct Difference {
     pub from: String,
     /// The second version.
     pub to: String,
-    /// The changes in what the contract describes.
+    /// The structural changes.
     pub changes: Vec<Change>,
-    /// The other changes in its schemas and fields.
+    /// The non-structural changes to schemas and fields.
     pub details: Vec<Detail>,
     /// The names of further sections that have changed. Contains `schema` if that has changed in a way that is not listed
     /// above.

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// How often progress is polled. Nodes do not stream it.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -75,8 +75,8 @@ struct Rotated {
 }
 
 impl Rotated {
-    /// Whether a node that had nothing to do seems to lack the new key. It may also have finished in an earlier run, which
-    /// only the id of that key tells for certain.
+    /// Whether a node that had nothing to do seems to lack the new key. This is a heuristic: the node may instead have
+    /// finished in an earlier run, and only the id of the new key can tell the two cases apart.
     fn lacks_new_key(&self, all: &[Self]) -> bool {
         let key = &self.status.key_id;
         if self.has_changed || key.is_empty() {
@@ -89,10 +89,10 @@ impl Rotated {
     }
 }
 
-async fn rotate(session: &Session, only: Option<u64>, new_keys: &[String]) -> Result<(), Failure> {
+async fn rotate(session: &Session, only_node: Option<u64>, new_key_ids: &[String]) -> Result<(), Failure> {
     let client = session.writer()?;
     let mut members = client.cluster().status(false).await?.members;
-    members.retain(|member| only.is_none_or(|only| member.node_id == only));
+    members.retain(|member| only_node.is_none_or(|id| member.node_id == id));
     if members.is_empty() {
         return Err(Failure::usage("there is no such member; `meshstore status` lists the members"));
     }
@@ -105,7 +105,7 @@ async fn rotate(session: &Session, only: Option<u64>, new_keys: &[String]) -> Re
         let node = client.clone().pin(response.map_or(&member.client_address, |(address, _)| address))?;
         let before = response.and_then(|(_, status)| status.as_ref().ok()?.encryption.as_ref());
         let node_id = member.node_id;
-        let status = rotate_node(session, &node, node_id, new_keys).await?;
+        let status = rotate_node(session, &node, node_id, new_key_ids).await?;
         let has_changed = before.is_some_and(|before| {
             before.key_id != status.key_id || outdated_bytes(before) > 0 || before.rotation.is_some()
         });
@@ -117,7 +117,7 @@ async fn rotate(session: &Session, only: Option<u64>, new_keys: &[String]) -> Re
             node.old_key_ids = status.old_key_ids;
         }
     }
-    if let Some(node) = rotated.iter().find(|node| new_keys.is_empty() && node.lacks_new_key(&rotated)) {
+    if let Some(node) = rotated.iter().find(|node| new_key_ids.is_empty() && node.lacks_new_key(&rotated)) {
         return Err(refused(format!(
             "node {} found no new key, and still needs the key {}: keep the old keys. Put the new key first in its key file \
              or key service, or restart it if you have changed [encryption], and try again. If that is the new key, say so \
@@ -140,43 +140,44 @@ fn refused(reason: String) -> Failure {
     Error::Refused(reason).into()
 }
 
-/// Asks a node to rotate until it reports that nothing is left, since it may restart meanwhile.
+/// Rotates a node and waits until it has nothing left to rewrite. Repeats the request if needed, since the node may
+/// restart in the meantime.
 async fn rotate_node(
     session: &Session,
     node: &Client,
     id: u64,
-    new_keys: &[String],
+    new_key_ids: &[String],
 ) -> Result<EncryptionStatus, Failure> {
     let mut waiting = Waiting::default();
-    let mut has_keys = false;
+    let mut has_reloaded_keys = false;
     loop {
         let next_status = async {
             let status = node.cluster().status(false).await?.encryption;
-            match status.filter(|status| has_keys && status.rotation.is_some()) {
+            match status.filter(|status| has_reloaded_keys && status.rotation.is_some()) {
                 Some(status) => Ok::<_, Error>(status),
                 None => node.cluster().rotate_key().await,
             }
         };
         match next_status.await {
-            Ok(status) if !new_keys.is_empty() && !new_keys.contains(&status.key_id) => {
+            Ok(status) if !new_key_ids.is_empty() && !new_key_ids.contains(&status.key_id) => {
                 return Err(refused(format!(
                     "{} is not the first key of node {id}, so it and the nodes after it were not rotated: keep the old keys. \
                      Put the new key first in its key file or key service, or restart it if you have changed [encryption]",
-                    new_keys.join(" or ")
+                    new_key_ids.join(" or ")
                 )));
             }
             Ok(status) if status.rotation.is_none() && outdated_bytes(&status) == 0 => return Ok(status),
             Ok(status) => {
-                has_keys = true;
+                has_reloaded_keys = true;
                 waiting.note(&session.out, vec![format!("node {id}: {}", status.rotation.unwrap_or_default())]);
             }
-            Err(error) if has_keys => waiting.note_outage(&session.out, error)?,
+            Err(error) if has_reloaded_keys => waiting.note_outage(&session.out, error)?,
             Err(error) => {
                 session.out.note(&format!("node {id} and those after it were not rotated: keep the old keys"));
                 return Err(error.into());
             }
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

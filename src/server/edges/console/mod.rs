@@ -1,9 +1,10 @@
 //! The console: the web page at a node's HTTP address, and the proxy from that page to the API.
 //!
-//! The page is built from `console/` at the root of the repository, and is part of the binary ([`files`]). It calls the API by
-//! the Connect protocol. Its calls pass the same checks as those of all clients, as the principal whose token is in the browser's
-//! cookie ([`login`]); so it can do nothing that its user may not. This module adds what a browser needs on top ([`sites`]): other
-//! sites can neither frame the page, nor call through it, nor reach it under a name of theirs.
+//! The page is built from `console/` at the root of the repository, and is embedded in the binary ([`files`]). It calls
+//! the API over the Connect protocol. Its calls pass the same checks as any client's, as the principal whose token is
+//! in the browser's cookie ([`login`]), so it has only its user's permissions. This module adds the protections that a
+//! browser needs ([`sites`]): other sites cannot frame the page (clickjacking), send calls through it (CSRF), or reach
+//! it under a host name of their own (DNS rebinding).
 //!
 //! The page has no parsers of its own for CSV and mongosh's notation: the node converts them ([`notation`]).
 //!
@@ -46,7 +47,8 @@ use crate::{middleware::load_limits::LoadLimits, protocol::methods};
 
 /// The header in which the page sends the CSRF token.
 const REQUEST_TOKEN: &str = "x-request-token";
-/// How often the list of consoles is compared with the members. This also asks a new member again if it has not responded.
+/// How often the list of consoles is synced with the membership. Each refresh also retries new members that have not
+/// responded.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The console of a node.
@@ -96,7 +98,7 @@ impl Console {
         })
     }
 
-    /// Learns the consoles of members that are not in the configuration, and forgets those of removed ones.
+    /// Keeps the list of consoles current: discovers members that are not in the configuration, and drops removed ones.
     pub(crate) async fn follow_members(self: Arc<Self>, node: Node) {
         while self.disabled_reason.is_none() {
             tokio::time::sleep(REFRESH_INTERVAL).await;
@@ -117,8 +119,8 @@ impl Console {
         let origin = request.headers().get(ORIGIN).cloned();
         let result = match self.sites.admit(request.headers()) {
             Ok(members) => self.route(request, connection, &members).await.map(|mut response| {
-                let callable = members.iter().map(|(_, url)| url).chain(&self.supervisor_url);
-                sites::add_security_headers(callable, response.headers_mut());
+                let allowed_urls = members.iter().map(|(_, url)| url).chain(&self.supervisor_url);
+                sites::add_security_headers(allowed_urls, response.headers_mut());
                 response
             }),
             Err(error) => Err(error),
@@ -157,7 +159,7 @@ impl Console {
             ("/console/mongosh", _) => self.convert(Conversion::Mongosh, request).await,
             ("/console/import", _) => self.convert(Conversion::Import, request).await,
             ("/console/export", _) => self.convert(Conversion::Export, request).await,
-            _ => self.call(request, connection).await,
+            _ => self.proxy_to_api(request, connection).await,
         }
     }
 
@@ -201,7 +203,7 @@ impl Console {
         .into_response()
     }
 
-    async fn call(&self, mut request: Request, connection: Connection) -> Result<Response> {
+    async fn proxy_to_api(&self, mut request: Request, connection: Connection) -> Result<Response> {
         if meshstore_etcd::wire::is_etcd(request.uri().path()) {
             return Err(browser_refusal());
         }
@@ -210,19 +212,20 @@ impl Console {
         }
         let headers = request.headers_mut();
         let authorization = self.login.as_ref().and_then(|login| login.authorization(headers));
-        for checked_here in [ORIGIN, COOKIE, AUTHORIZATION] {
-            headers.remove(checked_here);
+        for consumed_header in [ORIGIN, COOKIE, AUTHORIZATION] {
+            headers.remove(consumed_header);
         }
         headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
-        // Only the token counts: a browser sends a certificate without a login. Where there are tokens, the connection has TLS or
-        // does not leave the machine (`Config::console_is_off`).
+        // Authenticate by token only: a browser sends its client certificate even if the user has not logged in. If
+        // tokens are in use, the connection either has TLS or is local to the machine (`Config::console_is_off`).
         request.extensions_mut().insert(Connection { proof: Proof::Encrypted, ..connection });
         let Ok(response) = self.api.clone().oneshot(request.map(Body::new)).await;
         Ok(response.into_response())
     }
 }
 
-/// Every call that changes something goes to the leader. A multiplexed stream may carry any call.
+/// Whether a read-only console allows this method. Leader-only methods are treated as writes, since every write goes to
+/// the leader. A multiplexed stream is refused because it may carry any call.
 fn is_read_only(path: &str) -> bool {
     match path {
         "/meshstore.v1.Cluster/ListMembers" | "/meshstore.v1.Mailbox/ListActivity" => true,

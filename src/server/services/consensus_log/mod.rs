@@ -1,7 +1,7 @@
-//! The consensus log: application entries in the Raft log itself, and separate logs of groups.
+//! The consensus log: application entries in the Raft log itself, and a separate log for each group.
 //!
-//! `AppendToRaft` takes no term and index, because they are known only when Raft appends the entry, which may hold other
-//! proposals, too. The response says where the entry is.
+//! `AppendToRaft` takes no term or index, because they are known only when Raft appends the entry, which may batch
+//! several proposals. The response gives the entry's position.
 
 mod operations;
 

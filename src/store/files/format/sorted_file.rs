@@ -29,7 +29,7 @@ pub struct SortedFile {
     pub(crate) map: Map,
 }
 
-/// Whether the blocks that a read takes from disk are kept for the next one.
+/// Whether blocks read from disk are added to the cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Caching {
     Keep,
@@ -38,7 +38,7 @@ pub(crate) enum Caching {
 }
 
 impl SortedFile {
-    /// Opens a file, with a small cache of its own. If it has no saved map, it is read through once.
+    /// Opens a file with a small cache of its own. If it has no saved map, the file is scanned once to build one.
     pub fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, Fault> {
         let map = match Map::load(&**disk, path) {
             Some(map) => map,
@@ -47,7 +47,7 @@ impl SortedFile {
         Self::with_map(disk, path, map, 0, BlockCache::new(OWN_CACHE_BYTES)?)
     }
 
-    /// Opens the file of this map. No other file of the cache may have the same number.
+    /// Opens the file that `map` describes. `number` must be unique among the files that share `cache`.
     pub(crate) fn with_map(
         disk: &Arc<dyn Disk>,
         path: &Path,
@@ -59,7 +59,7 @@ impl SortedFile {
         Ok(Self { disk: Arc::clone(disk), file, path: path.into(), number, cache, map })
     }
 
-    /// The file's value of a key (`Some(None)`: deleted); `None` if the file does not have the key.
+    /// Looks up a key. Returns `Some(None)` for a tombstone, and `None` if the file does not contain the key.
     pub fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, Fault> {
         self.block_of(key, KeyHash::of(key)).map_or(Ok(None), |block| self.get_from(block, key))
     }
@@ -74,7 +74,7 @@ impl SortedFile {
         Ok(self.block(block, Caching::Keep)?.get(key))
     }
 
-    /// The value that a key has in this file or else in the older ones, from the cache or from `fetch`.
+    /// The value of a key as of this file (in it or else in an older one), from the cache or, on a miss, from `fetch`.
     pub(crate) fn cached_value(
         &self,
         key: &[u8],
@@ -129,7 +129,7 @@ impl SortedFile {
     fn read(&self, entry: Entry, first_key: &[u8]) -> Result<Block, Fault> {
         let mut sealed = vec![0; entry.bytes as usize];
         read_exactly(&*self.file, &self.path, &mut sealed, entry.offset, entry.offset)?;
-        // The file was intact when its map was made, so a version that is too new is damage, too.
+        // The file was intact when its map was built, so a version that is too new also means corruption.
         let block = Block::open(&sealed).map_err(|error| Fault::damaged(&self.path, entry.offset, error))?;
         if block.first_key() != Some(first_key) {
             return Err(Fault::damaged(&self.path, entry.offset, "another block was written here"));
@@ -149,17 +149,17 @@ pub struct Range {
     blocks: ops::Range<usize>,
     unread_blocks: ops::Range<usize>,
     block: Option<Arc<Block>>,
-    /// The pairs of `block` that are still to come.
+    /// The indexes of the pairs in `block` that have not been returned yet.
     pairs: ops::Range<usize>,
 }
 
 impl Range {
-    /// Whether the map alone shows that there is no pair to come.
+    /// Whether the map alone shows that no pairs remain.
     pub(crate) fn is_empty(&self) -> bool {
         self.unread_blocks.is_empty() && self.pairs.is_empty()
     }
 
-    fn enter(&mut self, number: usize) -> Result<(), Fault> {
+    fn load_block(&mut self, number: usize) -> Result<(), Fault> {
         let block = self.file.block(number, self.caching)?;
         // Only the first and the last block can reach beyond the range.
         let first = if number == self.blocks.start { block.pairs_before(&self.start) } else { 0 };
@@ -181,7 +181,7 @@ impl Iterator for Range {
                 return self.block.as_ref()?.pair(number).map(Ok);
             }
             let number = take(&mut self.unread_blocks)?;
-            if let Err(fault) = self.enter(number) {
+            if let Err(fault) = self.load_block(number) {
                 self.unread_blocks = 0..0;
                 return Some(Err(fault));
             }

@@ -14,6 +14,7 @@ use meshstore::{
         },
     },
 };
+use meshstore_test_support::processes::until;
 use tokio::task::JoinSet;
 use tonic::Request;
 
@@ -49,12 +50,8 @@ async fn lease(client: &Client) -> u64 {
 
 /// Waits until the queue of a lock has this length.
 async fn waiting(client: &Client, name: &str, count: u64) {
-    for _ in 0..10_000 {
-        if client.lock(name).show().await.unwrap().1 == count {
-            return;
-        }
-    }
-    panic!("{name} never has {count} that wait");
+    let has_length = async || (client.lock(name).show().await.unwrap().1 == count).then_some(());
+    until(&format!("{count} waiters for the lock {name}"), has_length).await;
 }
 
 fn fenced<T: std::fmt::Debug>(result: Result<T>, fence: &Fence, newest: u64) {

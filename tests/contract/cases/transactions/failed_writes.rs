@@ -52,7 +52,8 @@ async fn an_interactive_transaction_is_not_committed_after_a_failure(client: &Cl
     })
     .await;
     assert_not_committed(client, "cancelled", |open| async move {
-        assert!(open.state().put(&unique("dropped"), "unanswered").now_or_never().is_none());
+        // If this thread is preempted, a write can complete within its first poll.
+        while open.state().put(&unique("dropped"), "unanswered").now_or_never().is_some() {}
     })
     .await;
 }

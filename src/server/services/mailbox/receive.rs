@@ -175,7 +175,7 @@ enum Step<'a> {
     CleanUp { _reservation: Option<Reservation<'a>> },
     /// Returns these messages. Those that an earlier attempt has claimed need no reservation.
     Deliver { mail: Vec<ClaimedMail>, _reservation: Option<Reservation<'a>> },
-    /// An earlier attempt of this call is about to claim messages. This one must return those, not later ones.
+    /// An earlier attempt of this call may have claims that the view lacks. This one must return those, not later ones.
     AwaitEarlierAttempt,
     /// There is nothing to claim.
     Wait,
@@ -227,6 +227,10 @@ impl<'a> Consumer<'a> {
             if !mail.is_empty() {
                 return Ok((Write::default(), Step::Deliver { mail, _reservation: None }));
             }
+            // The claim of an earlier attempt may have been applied since the view was opened.
+            if self.is_stale(view) {
+                return Ok((Write::default(), Step::AwaitEarlierAttempt));
+            }
         }
         if may_requeue {
             let Selection { write, keys, .. } =
@@ -272,6 +276,11 @@ impl<'a> Consumer<'a> {
         drop(in_flight);
     }
 
+    /// Whether this node has applied a write since the view was opened.
+    fn is_stale(&self, view: &View) -> bool {
+        view.revision() < self.node.revision()
+    }
+
     fn count_deliveries(&self, mail: &[ClaimedMail]) {
         let mut consumers = self.queue.consumers();
         let activity = consumers.activity();
@@ -289,8 +298,12 @@ impl<'a> Consumer<'a> {
         if !is_due {
             return Ok(ClaimSurvey::default());
         }
+        // The survey sees neither the claims in flight nor those applied since the view was opened.
+        if !self.is_stale(view) {
+            consumers.request_ids.clone_from(&consumers.claiming);
+        }
         let mut survey = receive::survey(view, &self.request.mailbox)?;
-        consumers.request_ids = std::mem::take(&mut survey.request_ids);
+        consumers.request_ids.extend(survey.request_ids.drain());
         // One step may not put back all orphans, and then the next must look again.
         if survey.has_orphans() {
             consumers.leases.extend(&survey.leases);
@@ -382,5 +395,72 @@ impl Drop for Reservation<'_> {
             // A survey since the proposal has not seen these claims yet.
             consumers.add_holder(request.request_id, request.lease);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    //! Calls that are preempted between opening their view and planning on it.
+
+    use meshstore_api::{
+        model::mailbox::OutgoingMessage,
+        proto::v1::{SendRequest, mailbox_client::MailboxClient},
+    };
+
+    use super::*;
+    use crate::services::testing::SingleNode;
+
+    const MAILBOX: &str = "inbox";
+
+    async fn start_with_two_messages() -> SingleNode {
+        let single = SingleNode::start().await;
+        let messages = ["a", "b"].map(|content| OutgoingMessage::new("ada", MAILBOX, content).into()).into();
+        MailboxClient::new(single.connect().await).send(SendRequest { attempt: None, messages }).await.unwrap();
+        single
+    }
+
+    fn request(request_id: u64) -> Receive {
+        Receive { mailbox: MAILBOX.into(), max_messages: 1, claim_ms: 600_000, request_id, ..Receive::default() }
+    }
+
+    /// Makes one attempt of a call, and returns the token of its claim.
+    async fn claim(node: &Arc<Node>, request: &Receive) -> u64 {
+        let deadline = Instant::now() + Duration::from_secs(120);
+        let caller = Caller { principal: "ada".into(), attempt: None, deadline, fence: None, slip: None, permit: None };
+        receive(node, caller, request, None).await.unwrap().mail[0].claimed.token
+    }
+
+    #[tokio::test]
+    async fn a_retry_with_a_stale_view_claims_no_second_message() {
+        let single = start_with_two_messages().await;
+        let node = Arc::new(single.running.node.clone());
+        let queue = node.watches().queues().open(MAILBOX.as_bytes());
+        let request = request(7);
+        let stale = node.local_view().unwrap();
+        claim(&node, &request).await;
+
+        let retry = Consumer::new(&node, &queue, &request, None);
+        let (_, plan) = retry.plan(&stale, None, true).unwrap();
+        assert!(matches!(plan.step, Step::AwaitEarlierAttempt));
+        drop(stale);
+        single.running.stop().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_survey_of_a_stale_view_forgets_no_claim() {
+        let single = start_with_two_messages().await;
+        let node = Arc::new(single.running.node.clone());
+        let queue = node.watches().queues().open(MAILBOX.as_bytes());
+        let stale = node.local_view().unwrap();
+        let token = claim(&node, &request(7)).await;
+
+        // A survey is due if the last one was in another term.
+        queue.consumers().set_surveyed(0);
+        let other_request = request(8);
+        let other = Consumer::new(&node, &queue, &other_request, None);
+        other.survey_if_due(&stale, &mut queue.consumers()).unwrap();
+        drop(stale);
+        assert_eq!(claim(&node, &request(7)).await, token);
+        single.running.stop().await.unwrap();
     }
 }

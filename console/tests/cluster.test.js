@@ -59,7 +59,7 @@ describe('Cluster', () => {
     await shows(region(page, 'Node 1'), 'Memory', /\d [MG]iB/);
     await shows(region(page, 'Node 1'), 'Disk free', /\d [MGT]iB/);
     // What the page asks is not counted as calls of clients.
-    for (const name of ['Writes', 'Reads']) await says(page, name, /^0 a second$/);
+    for (const name of ['Writes', 'Reads']) await says(page, name, /^0 per second$/);
 
     const { revision } = JSON.parse(await cluster.command('state', 'put', 'greeting', 'hello', '--json'));
     await until('the revision', async () => Number(await fact(page, 'Revision').textContent()) >= revision);
@@ -78,10 +78,10 @@ describe('Cluster', () => {
     });
     for (const id of [1, 2, 3]) await shows(region(page, `Node ${id}`), 'Lag', /^\d+ entr/);
     for (const name of ['Writes', 'Reads']) {
-      await says(page, name, /^[1-9][\d,.]* a second$/);
+      await says(page, name, /^[1-9][\d,.]* per second$/);
       await says(page, name, /^[\d.]+ [mµ]?s$/);
     }
-    const chart = page.getByRole('img', { name: 'Writes a second' });
+    const chart = page.getByRole('img', { name: 'Writes per second' });
     await until('a line', async () => (await inkOf(chart)) > 6_000);
     // A picture needs longer lines than the test does.
     if (process.env.CONSOLE_PICTURES) await page.waitForTimeout(20_000);

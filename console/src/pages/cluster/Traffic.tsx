@@ -65,12 +65,12 @@ function Calls({ title, access, points }: { title: string; access: Access; point
           {title} {hoveredSecond && <span class="heading-aside">at {time(hoveredSecond * 1_000).slice(-8)}</span>}
         </h2>
         <p class="calls-rate">
-          <strong>{now ? rate(now.perSecond) : '–'}</strong> <span class="quiet">a second</span>
+          <strong>{now ? rate(now.perSecond) : '–'}</strong> <span class="quiet">per second</span>
         </p>
       </header>
       <Chart
         {...chart}
-        label={`${title} a second, over time`}
+        label={`${title} per second, over time`}
         lines={[{ values: values('perSecond') }]}
         format={rate}
       />

@@ -13,7 +13,7 @@ import { useRead } from '../../shell/read';
 import { GRANTEE_PLACEHOLDER, integerOf, textOf } from './fields';
 
 const LIMITS = [
-  { name: 'callsPerSecond', field: 'calls_per_second', title: 'Calls a second on each node' },
+  { name: 'callsPerSecond', field: 'calls_per_second', title: 'Requests per second on each node' },
   { name: 'maxDocuments', field: 'max_documents', title: 'Documents' },
   { name: 'maxBytes', field: 'max_bytes', title: 'Bytes' },
 ] as const;

@@ -135,9 +135,9 @@ def members(shell: Shell) -> None:
 
 def _verdict(output: str) -> str:
     """Leaves out the bar of progress, and whether the machine is fast enough."""
-    lines = [
-        line for line in re.split("[\r\n]", output) if line.strip() and not re.match(r' *\d+ / \d+|\{"level"', line)
-    ]
+    # If the progress bar lags, the first verdict is printed on its line.
+    pieces = re.split("[\r\n]|(?=PASS|FAIL)", output)
+    lines = [line for line in pieces if line.strip() and not re.match(r' *\d+ / \d+|\{"level"', line)]
     kept = [line for line in lines if not re.search("Throughput|Slowest|Stddev|^PASS$|^FAIL$", line)]
     return re.sub(r"-?\d[\d.]*", "N", "\n".join(kept)) + f"\n{len(lines) - len(kept)} lines about speed\n"
 

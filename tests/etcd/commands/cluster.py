@@ -134,7 +134,7 @@ def members(shell: Shell) -> None:
 
 
 def _verdict(output: str) -> str:
-    """Leaves out the bar of progress, and whether the machine is fast enough."""
+    """Removes the progress bar and the results that depend on the machine's speed."""
     # If the progress bar lags, the first verdict is printed on its line.
     pieces = re.split("[\r\n]|(?=PASS|FAIL)", output)
     lines = [line for line in pieces if line.strip() and not re.match(r' *\d+ / \d+|\{"level"', line)]
@@ -143,6 +143,6 @@ def _verdict(output: str) -> str:
 
 
 def checks(shell: Shell) -> None:
-    """Takes over a minute. It needs a machine that manages 70 writes a second, or we could delete what it wrote."""
+    """Takes over a minute."""
     shell.note("check perf", _verdict(shell.attempt("check perf")[1]))
     shell.run("check datascale", shape=_verdict)

@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: meshstore/v1/audit.proto
 
-// The audit trail: who did what with collections of documents and with permissions, and with which result.
+// The audit trail: who accessed document collections or changed permissions, and with what outcome.
 
 package meshstorev1
 
@@ -28,9 +28,9 @@ const (
 	AuditOutcome_AUDIT_OUTCOME_UNSPECIFIED AuditOutcome = 0
 	// The operation succeeded.
 	AuditOutcome_AUDIT_OUTCOME_DONE AuditOutcome = 1
-	// The caller had no right to it.
+	// The caller lacked permission.
 	AuditOutcome_AUDIT_OUTCOME_DENIED AuditOutcome = 2
-	// The operation failed. Nothing was changed or shown.
+	// The operation failed. Nothing was changed or returned.
 	AuditOutcome_AUDIT_OUTCOME_FAILED AuditOutcome = 3
 )
 
@@ -90,7 +90,7 @@ type AuditedOperation struct {
 	Part uint32 `protobuf:"varint,3,opt,name=part,proto3" json:"part,omitempty"`
 	// When the operation ended, in milliseconds since 1970.
 	AtMs uint64 `protobuf:"varint,4,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
-	// The service on whose behalf the operation was done. Empty: an operator of the cluster.
+	// The service on whose behalf the operation ran. Empty: a cluster operator.
 	Service string `protobuf:"bytes,5,opt,name=service,proto3" json:"service,omitempty"`
 	// The caller, for example `person/ada`.
 	Principal string `protobuf:"bytes,6,opt,name=principal,proto3" json:"principal,omitempty"`
@@ -98,16 +98,16 @@ type AuditedOperation struct {
 	Operation string `protobuf:"bytes,7,opt,name=operation,proto3" json:"operation,omitempty"`
 	// `service.collection`. Empty: the operation does not concern one collection.
 	Collection string `protobuf:"bytes,8,opt,name=collection,proto3" json:"collection,omitempty"`
-	// The filter, or the object of the call as JSON. After 512 bytes it is cut, and ends with `…`.
+	// The filter, or the request's subject as JSON. Truncated to 512 bytes, followed by `…`.
 	Filter string `protobuf:"bytes,9,opt,name=filter,proto3" json:"filter,omitempty"`
-	// How many documents were changed or shown.
+	// The number of documents that were changed or returned.
 	Count uint64 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"`
-	// Why the operation was allowed: `owner`, `grant`, `operator`, `role` (a rule of the cluster), or `reference` (a deletion
-	// reached the collection by `onDelete`). Empty: it does not concern one collection.
+	// Why the operation was allowed: `owner`, `grant`, `operator`, `role` (a policy rule), or `reference` (a deletion reached the
+	// collection by `onDelete`). Empty: it does not concern one collection.
 	AllowedBy string `protobuf:"bytes,11,opt,name=allowed_by,json=allowedBy,proto3" json:"allowed_by,omitempty"`
-	// The trace id of the call, 32 hex digits. Empty: it is not known.
+	// The trace id of the call, 32 hex digits. Empty: unknown.
 	Request string `protobuf:"bytes,12,opt,name=request,proto3" json:"request,omitempty"`
-	// The revision of the change, or the revision that a read has shown.
+	// The revision of the write, or the revision that was read.
 	Revision uint64       `protobuf:"varint,13,opt,name=revision,proto3" json:"revision,omitempty"`
 	Outcome  AuditOutcome `protobuf:"varint,14,opt,name=outcome,proto3,enum=meshstore.v1.AuditOutcome" json:"outcome,omitempty"`
 }
@@ -263,7 +263,7 @@ type ListAuditRequest struct {
 	Page    *PageRequest `protobuf:"bytes,8,opt,name=page,proto3" json:"page,omitempty"`
 	// Only operations of this caller, for example `person/ada`. Empty: all.
 	Principal string `protobuf:"bytes,9,opt,name=principal,proto3" json:"principal,omitempty"`
-	// Begins with the newest operation.
+	// Lists the newest operations first.
 	LastFirst bool `protobuf:"varint,10,opt,name=last_first,json=lastFirst,proto3" json:"last_first,omitempty"`
 }
 
@@ -376,7 +376,7 @@ type ListAuditResponse struct {
 
 	Header     *ReadHeader         `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Operations []*AuditedOperation `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -441,7 +441,7 @@ type VerifyAuditRequest struct {
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
 	// The `next_cursor` of the previous part; empty for the first.
 	Cursor string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	// A seal that you have copied to another place, 64 hex digits. Somebody who makes all seals again cannot make this one. Empty:
+	// A seal that you have stored outside the cluster, 64 hex digits. It detects an attacker who has recomputed all seals. Empty:
 	// none.
 	KnownSeal string `protobuf:"bytes,3,opt,name=known_seal,json=knownSeal,proto3" json:"known_seal,omitempty"`
 }
@@ -499,13 +499,13 @@ func (x *VerifyAuditRequest) GetKnownSeal() string {
 	return ""
 }
 
-// Something that is wrong with the trail.
+// An inconsistency in the trail.
 type AuditFlaw struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The place, for example `42.0`: the revision, and the position of the record in it.
+	// The record's location, for example `42.0`: the revision, and the record's position in it.
 	Record string `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
 	// What is wrong.
 	What string `protobuf:"bytes,2,opt,name=what,proto3" json:"what,omitempty"`
@@ -576,7 +576,7 @@ type VerifyAuditResponse struct {
 	LastSeal string `protobuf:"bytes,7,opt,name=last_seal,json=lastSeal,proto3" json:"last_seal,omitempty"`
 	// This part contains the known seal.
 	Known bool `protobuf:"varint,8,opt,name=known,proto3" json:"known,omitempty"`
-	// Send it as `cursor` to get the next part. Empty: this was the last one.
+	// Pass it as `cursor` to get the next part. Empty: this was the last one.
 	NextCursor string `protobuf:"bytes,9,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 

@@ -17,8 +17,8 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type AuditClient interface {
-	// Lists operations in the order in which they were recorded. A page may have fewer operations than its limit, or none, without
-	// being the last: continue until `next_cursor` is empty.
+	// Lists operations in the order in which they were recorded. A page may have fewer operations than its limit, or none, and still
+	// not be the last: continue until `next_cursor` is empty.
 	List(ctx context.Context, in *ListAuditRequest, opts ...grpc.CallOption) (*ListAuditResponse, error)
 	// Checks the trail against its seals, one part at a time, and returns what was altered, added or removed.
 	Verify(ctx context.Context, in *VerifyAuditRequest, opts ...grpc.CallOption) (*VerifyAuditResponse, error)
@@ -54,8 +54,8 @@ func (c *auditClient) Verify(ctx context.Context, in *VerifyAuditRequest, opts .
 // All implementations must embed UnimplementedAuditServer
 // for forward compatibility
 type AuditServer interface {
-	// Lists operations in the order in which they were recorded. A page may have fewer operations than its limit, or none, without
-	// being the last: continue until `next_cursor` is empty.
+	// Lists operations in the order in which they were recorded. A page may have fewer operations than its limit, or none, and still
+	// not be the last: continue until `next_cursor` is empty.
 	List(context.Context, *ListAuditRequest) (*ListAuditResponse, error)
 	// Checks the trail against its seals, one part at a time, and returns what was altered, added or removed.
 	Verify(context.Context, *VerifyAuditRequest) (*VerifyAuditResponse, error)

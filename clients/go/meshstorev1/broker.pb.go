@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: meshstore/v1/broker.proto
 
-// Collections of JSON documents that belong to services, and who may do what with them.
+// Collections of JSON documents that belong to services, and access control for them.
 
 package meshstorev1
 
@@ -137,12 +137,12 @@ type CollectionSettings struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// A document expires so long after it was last written, in milliseconds, 1,000 to 315,360,000,000 (10 years). Every update
-	// counts as a write, even if it changes nothing. 0: documents do not expire. A new value applies to later writes.
+	// The time to live of a document after its last write, in milliseconds, 1,000 to 315,360,000,000 (10 years). Every update counts
+	// as a write, even if it changes nothing. 0: documents do not expire. A new value applies to later writes.
 	TtlMs uint64 `protobuf:"varint,1,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// Most documents; 0: no limit.
+	// The maximum number of documents; 0: no limit.
 	MaxDocuments uint64 `protobuf:"varint,2,opt,name=max_documents,json=maxDocuments,proto3" json:"max_documents,omitempty"`
-	// Most bytes of ids and documents, with 64 more for each document; 0: no limit.
+	// The maximum size in bytes of ids and documents, with 64 more for each document; 0: no limit.
 	MaxBytes uint64 `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 }
 
@@ -199,21 +199,22 @@ func (x *CollectionSettings) GetMaxBytes() uint64 {
 	return 0
 }
 
-// An index as you declare it.
+// The declaration of an index.
 type DocumentIndex struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// At most 255 bytes. Empty: the name is made of the fields, for example `type_1_timestamp_-1`.
+	// At most 255 bytes. Empty: the name is derived from the fields, for example `type_1_timestamp_-1`.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// 1 to 4 fields; in a text index up to 16.
 	Fields []*SortField `protobuf:"bytes,2,rep,name=fields,proto3" json:"fields,omitempty"`
 	// No two documents may have the same values in all fields. A missing field counts as null. Documents in which all fields are
 	// missing or null are exempt.
 	Unique bool `protobuf:"varint,3,opt,name=unique,proto3" json:"unique,omitempty"`
-	// Only documents that match this filter are in the index, and only queries that contain the filter can use it. At most 4 KiB,
-	// without `$regex` and `$text`, and only with conditions on the content of documents. Empty: all documents.
+	// Makes this a partial index: it contains only the documents that match this filter, and only queries that contain the filter can
+	// use it. At most 4 KiB, without `$regex` and `$text`, and only with conditions on the content of documents. Empty: all
+	// documents.
 	FilterJson string `protobuf:"bytes,4,opt,name=filter_json,json=filterJson,proto3" json:"filter_json,omitempty"`
 	// Makes this a text index, which `$text` searches. A collection has at most one. It cannot be unique, and has neither a filter
 	// nor descending fields.
@@ -287,17 +288,16 @@ func (x *DocumentIndex) GetText() *TextIndex {
 	return nil
 }
 
-// How a text index reads words, and how much each field counts.
+// The language and field weights of a text index.
 type TextIndex struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// Forms of a word in this language are found as one: danish, dutch, english, finnish, french, german, hungarian, italian,
-	// norwegian, polish, portuguese, romanian, russian, spanish, swedish, turkish. With `none` a word is found only as it is
-	// written. Empty: english.
+	// The language for stemming: danish, dutch, english, finnish, french, german, hungarian, italian, norwegian, polish, portuguese,
+	// romanian, russian, spanish, swedish, turkish. `none` disables stemming. Empty: english.
 	Language string `protobuf:"bytes,1,opt,name=language,proto3" json:"language,omitempty"`
-	// How much a word counts in each field, 1 to 1,000, in the order of the fields. Empty: 1 in all fields.
+	// The weight of each field, 1 to 1,000, in field order. Empty: 1 for all fields.
 	Weights []uint32 `protobuf:"varint,2,rep,packed,name=weights,proto3" json:"weights,omitempty"`
 }
 
@@ -355,7 +355,7 @@ type DocumentIndexStatus struct {
 	unknownFields protoimpl.UnknownFields
 
 	Index *DocumentIndex `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
-	// Queries use the index. False: it is still being built, or that has failed.
+	// Queries can use the index. False: it is still being built, or the build has failed.
 	Ready bool `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`
 	// Why the index could not be built; empty: there was no problem.
 	Failed string `protobuf:"bytes,3,opt,name=failed,proto3" json:"failed,omitempty"`
@@ -480,19 +480,19 @@ type Collection struct {
 	// The service that owns the collection.
 	Owner       string `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
 	Description string `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
-	// A JSON object that describes the fields for people. It is not checked. Empty: there is none.
+	// A JSON object that documents the fields. It is not enforced. Empty: none.
 	SchemaHintJson string                 `protobuf:"bytes,4,opt,name=schema_hint_json,json=schemaHintJson,proto3" json:"schema_hint_json,omitempty"`
 	Settings       *CollectionSettings    `protobuf:"bytes,5,opt,name=settings,proto3" json:"settings,omitempty"`
 	Indexes        []*DocumentIndexStatus `protobuf:"bytes,6,rep,name=indexes,proto3" json:"indexes,omitempty"`
 	// Milliseconds since 1970.
 	CreatedAtMs    uint64 `protobuf:"varint,7,opt,name=created_at_ms,json=createdAtMs,proto3" json:"created_at_ms,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,8,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	// The number of documents that you may see. If you may see all of them, this is the number in the newest data, not at the
-	// revision of the answer. The same holds for `bytes`.
+	// The number of documents visible to you. If you can see all of them, this is the latest count, not the count at the response's
+	// revision. The same applies to `bytes`.
 	Documents uint64 `protobuf:"varint,9,opt,name=documents,proto3" json:"documents,omitempty"`
 	// The size of ids and documents, with 64 more bytes for each document.
 	Bytes uint64 `protobuf:"varint,10,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// The schema that documents must fit. Empty: there is none.
+	// The schema that documents must satisfy. Empty: there is none.
 	SchemaJson string `protobuf:"bytes,11,opt,name=schema_json,json=schemaJson,proto3" json:"schema_json,omitempty"`
 }
 
@@ -615,18 +615,18 @@ type RequestCollectionRequest struct {
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	// The name of the collection. Service and name have at most 128 bytes each.
 	Collection string `protobuf:"bytes,3,opt,name=collection,proto3" json:"collection,omitempty"`
-	// At most 4 KiB. Empty: it stays as it is.
+	// At most 4 KiB. Empty: unchanged.
 	Description string `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
-	// A JSON object of up to 64 KiB that describes the fields for people. Empty: it stays as it is.
+	// A JSON object of up to 64 KiB that documents the fields. Empty: unchanged.
 	SchemaHintJson string `protobuf:"bytes,5,opt,name=schema_hint_json,json=schemaHintJson,proto3" json:"schema_hint_json,omitempty"`
-	// Absent: they stay as they are. A new collection then has no limits.
+	// Absent: unchanged, and a new collection has no limits.
 	Settings *CollectionSettings `protobuf:"bytes,6,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Indexes to add; those that are declared differently are built again. At most 16. Absent: the indexes stay as they are.
+	// Indexes to add, at most 16. An existing index whose declaration differs is rebuilt. Absent: the indexes are unchanged.
 	Indexes *DocumentIndexes `protobuf:"bytes,7,opt,name=indexes,proto3" json:"indexes,omitempty"`
 	// Drops indexes that are not declared in `indexes`.
 	Exactly bool `protobuf:"varint,8,opt,name=exactly,proto3" json:"exactly,omitempty"`
-	// The schema that documents must fit from now on, up to 64 KiB; docs/reference/schemas.md explains it. Empty: none. Absent: it stays as
-	// it is.
+	// The schema that documents must satisfy from now on, up to 64 KiB; docs/reference/schemas.md explains it. Empty: none. Absent:
+	// unchanged.
 	SchemaJson *string `protobuf:"bytes,9,opt,name=schema_json,json=schemaJson,proto3,oneof" json:"schema_json,omitempty"`
 	// The fields of `settings` to change, such as `max_bytes`; the others keep their stored values. Empty: all of them.
 	// Nodes of 0.1.1 and earlier ignore the mask, so send the current values in the other fields.
@@ -742,7 +742,7 @@ type RequestCollectionResponse struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// `service.collection`.
 	CollectionId string `protobuf:"bytes,3,opt,name=collection_id,json=collectionId,proto3" json:"collection_id,omitempty"`
@@ -1176,7 +1176,7 @@ type ListCollectionsResponse struct {
 
 	Header      *ReadHeader   `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Collections []*Collection `protobuf:"bytes,2,rep,name=collections,proto3" json:"collections,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -1240,7 +1240,7 @@ type Document struct {
 
 	// 1 to 1,024 bytes.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// A JSON object with `_id` as its first member. With a projection it has only the fields that you asked for.
+	// A JSON object with `_id` as its first member. With a projection it has only the fields that were selected.
 	Json string `protobuf:"bytes,2,opt,name=json,proto3" json:"json,omitempty"`
 	// Milliseconds since 1970.
 	CreatedAtMs uint64 `protobuf:"varint,3,opt,name=created_at_ms,json=createdAtMs,proto3" json:"created_at_ms,omitempty"`
@@ -1251,8 +1251,7 @@ type Document struct {
 	Version uint64 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`
 	// The service or caller that inserted the document.
 	Owner string `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
-	// How well the document matches the search of `$text`, in millionths. Compare it only with other documents of the same search.
-	// 0 without `$text`.
+	// The relevance for a `$text` search, in millionths. Scores are comparable only within one search. 0 without `$text`.
 	ScoreMillionths uint64 `protobuf:"varint,8,opt,name=score_millionths,json=scoreMillionths,proto3" json:"score_millionths,omitempty"`
 }
 
@@ -1344,15 +1343,15 @@ func (x *Document) GetScoreMillionths() uint64 {
 	return 0
 }
 
-// A field whose declared type JSON does not have. Clients convert its values to the types of their language.
+// A field whose declared type has no JSON equivalent. Clients convert its values to native types.
 type TypedField struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The names that lead from a document to the field. A list on the way, or at the end, stands for each of its elements.
+	// The path from the document to the field. Where it meets a list, it applies to each element.
 	Path []string `protobuf:"bytes,1,rep,name=path,proto3" json:"path,omitempty"`
-	// `datetime`, `date`, `decimal` or `uuid`. Documents from before the schema may have other values in the field.
+	// `datetime`, `date`, `decimal` or `uuid`. Documents that predate the schema may have other values in the field.
 	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 }
 
@@ -1412,8 +1411,8 @@ type InsertRequest struct {
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	// `service.collection`, or the name alone for a collection of the service above.
 	Collection string `protobuf:"bytes,3,opt,name=collection,proto3" json:"collection,omitempty"`
-	// Up to 1,024 JSON objects of up to 1 MiB each. The member `_id` is the id of the document: a string, or a number, which becomes
-	// one. Documents without it get a ULID.
+	// Up to 1,024 JSON objects of up to 1 MiB each. The member `_id` is the id of the document: a string, or a number, which is
+	// converted to a string. Documents without it get a ULID.
 	DocumentsJson []string `protobuf:"bytes,4,rep,name=documents_json,json=documentsJson,proto3" json:"documents_json,omitempty"`
 	// Inserts the documents that can be inserted, and returns an error for each of the others. False: all or none are inserted.
 	Each bool `protobuf:"varint,5,opt,name=each,proto3" json:"each,omitempty"`
@@ -1493,7 +1492,7 @@ type InsertResponse struct {
 
 	// The revision of the store that contains the documents.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the write was applied.
+	// The id of the leader when the write was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// A result for each document, in the order of the request.
 	Results []*InsertResult `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`
@@ -1557,7 +1556,7 @@ type InsertResult struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The id of the document; empty if it was no valid document.
+	// The id of the document; empty if the document was invalid.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Why the document was not inserted; empty: it was.
 	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
@@ -1609,8 +1608,8 @@ func (x *InsertResult) GetError() string {
 	return ""
 }
 
-// Which fields of a document are returned. Without any field the whole document is. Each list has at most 256 fields. The two
-// cannot be combined, except to exclude `_id`.
+// Selects the fields to return; by default, the whole document. Each list has at most 256 fields. The two cannot be combined,
+// except to exclude `_id`.
 type Projection struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -1825,19 +1824,19 @@ type FindRequest struct {
 	// At most 256 KiB. Empty: all documents.
 	FilterJson string      `protobuf:"bytes,4,opt,name=filter_json,json=filterJson,proto3" json:"filter_json,omitempty"`
 	Projection *Projection `protobuf:"bytes,5,opt,name=projection,proto3" json:"projection,omitempty"`
-	// Up to 8 fields. Documents that are equal in all of them are ordered by id. Without fields all documents are; with `$text` the
-	// best match comes first.
+	// Up to 8 fields. Ties are ordered by id. Empty: documents are ordered by id, or by relevance with `$text`.
 	Sort []*SortField `protobuf:"bytes,6,rep,name=sort,proto3" json:"sort,omitempty"`
-	// Most documents on the page, up to 1,000. Absent: 100; 0: none. A page has at most 3.5 MiB: see `ReadHeader.ended_early`.
+	// The maximum number of documents on the page, up to 1,000. Absent: 100; 0: none. A page has at most 3.5 MiB: see
+	// `ReadHeader.ended_early`.
 	Limit *uint32 `protobuf:"varint,7,opt,name=limit,proto3,oneof" json:"limit,omitempty"`
-	// Skips so many documents. Must be 0 with a cursor.
+	// The number of documents to skip. Must be 0 with a cursor.
 	Skip uint64 `protobuf:"varint,8,opt,name=skip,proto3" json:"skip,omitempty"`
-	// The `next_cursor` of the previous page; empty for the first page. All pages show the revision of the first.
+	// The `next_cursor` of the previous page; empty for the first page. All pages are read at the revision of the first.
 	Cursor string `protobuf:"bytes,9,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	// Also returns how the documents were found.
+	// Also returns the query plan.
 	Explain bool `protobuf:"varint,10,opt,name=explain,proto3" json:"explain,omitempty"`
-	// Up to 8 relations to follow: a field that refers to documents, or `COLLECTION.FIELD` for documents whose field refers to
-	// those that are found (at most 100 for each). The related documents are in the member `_related`.
+	// Up to 8 relations to follow: a field that references documents, or `COLLECTION.FIELD` for the documents that reference each
+	// result through that field (at most 100 per result). The related documents are returned in the member `_related`.
 	Related []string `protobuf:"bytes,11,rep,name=related,proto3" json:"related,omitempty"`
 }
 
@@ -1957,11 +1956,11 @@ type FindResponse struct {
 
 	Header    *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Documents []*Document `protobuf:"bytes,2,rep,name=documents,proto3" json:"documents,omitempty"`
-	// For the next page; empty if there is none. All pages show the revision of the first.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page. All pages are read at the revision of the first.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
-	// Absent if you did not ask for it. If you may see only some documents of the collection, only `returned` is set.
+	// Absent unless requested. If you may see only some documents of the collection, only `returned` is set.
 	Explanation *QueryExplanation `protobuf:"bytes,4,opt,name=explanation,proto3" json:"explanation,omitempty"`
-	// Also those of the related documents.
+	// Includes the typed fields of the related documents.
 	TypedFields []*TypedField `protobuf:"bytes,5,rep,name=typed_fields,json=typedFields,proto3" json:"typed_fields,omitempty"`
 }
 
@@ -2106,7 +2105,7 @@ func (x *ValidateCollectionRequest) GetBehind() string {
 	return ""
 }
 
-// A document that does not fit the schema of its collection.
+// A document that violates its collection's schema.
 type Misfit struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -2114,9 +2113,9 @@ type Misfit struct {
 
 	// The id of the document.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The field that is wrong.
+	// The invalid field.
 	Field string `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
-	// The rule that the field breaks.
+	// The violated rule.
 	Rule string `protobuf:"bytes,3,opt,name=rule,proto3" json:"rule,omitempty"`
 }
 
@@ -2182,7 +2181,7 @@ type ValidateCollectionResponse struct {
 	// How many documents of this part were checked.
 	Checked uint64    `protobuf:"varint,2,opt,name=checked,proto3" json:"checked,omitempty"`
 	Misfits []*Misfit `protobuf:"bytes,3,rep,name=misfits,proto3" json:"misfits,omitempty"`
-	// Send it as `behind` to get the next part. Empty: this was the last one.
+	// Pass it as `behind` to get the next part. Empty: this was the last one.
 	Next string `protobuf:"bytes,4,opt,name=next,proto3" json:"next,omitempty"`
 }
 
@@ -2466,7 +2465,7 @@ type DistinctResponse struct {
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// The values as JSON texts, in sort order.
 	ValuesJson []string `protobuf:"bytes,2,rep,name=values_json,json=valuesJson,proto3" json:"values_json,omitempty"`
-	// Their paths begin at the values, so an empty one means the value itself.
+	// Paths are relative to the values, so an empty path refers to the value itself.
 	TypedFields []*TypedField `protobuf:"bytes,3,rep,name=typed_fields,json=typedFields,proto3" json:"typed_fields,omitempty"`
 }
 
@@ -2538,7 +2537,7 @@ type AggregateRequest struct {
 	// The `next_cursor` of the previous page; empty for the first page. Each page runs the pipeline again, at the revision of the
 	// first.
 	Cursor string `protobuf:"bytes,5,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	// Also returns how the documents were found.
+	// Also returns the query plan.
 	Explain bool `protobuf:"varint,6,opt,name=explain,proto3" json:"explain,omitempty"`
 }
 
@@ -2624,11 +2623,11 @@ type AggregateResponse struct {
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// The results, JSON objects. A page has at most 3.5 MiB.
 	DocumentsJson []string `protobuf:"bytes,2,rep,name=documents_json,json=documentsJson,proto3" json:"documents_json,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 	// As in `FindResponse`.
 	Explanation *QueryExplanation `protobuf:"bytes,4,opt,name=explanation,proto3" json:"explanation,omitempty"`
-	// The fields of the results that have a declared type, or are made of such fields.
+	// The fields of the results that have a declared type, or are derived from such fields.
 	TypedFields []*TypedField `protobuf:"bytes,5,rep,name=typed_fields,json=typedFields,proto3" json:"typed_fields,omitempty"`
 }
 
@@ -2711,18 +2710,18 @@ type UpdateRequest struct {
 	Collection string `protobuf:"bytes,3,opt,name=collection,proto3" json:"collection,omitempty"`
 	// The documents to change; `{}` for all. INVALID_ARGUMENT if it is empty.
 	FilterJson string `protobuf:"bytes,4,opt,name=filter_json,json=filterJson,proto3" json:"filter_json,omitempty"`
-	// Either fields with their new values, while other fields stay, or these operators: `$set` `$setOnInsert` `$unset` `$rename`
-	// `$inc` `$mul` `$min` `$max` `$currentDate` `$push` `$addToSet` `$pull` `$pullAll` `$pop`.
+	// Either fields to set, which leaves other fields unchanged, or these operators: `$set` `$setOnInsert` `$unset` `$rename` `$inc`
+	// `$mul` `$min` `$max` `$currentDate` `$push` `$addToSet` `$pull` `$pullAll` `$pop`.
 	UpdateJson string `protobuf:"bytes,5,opt,name=update_json,json=updateJson,proto3" json:"update_json,omitempty"`
-	// If no document matches, inserts one: with the values that the filter compares for equality, changed by the update.
+	// If no document matches, inserts one that is built from the filter's equality conditions and the update.
 	Upsert bool `protobuf:"varint,6,opt,name=upsert,proto3" json:"upsert,omitempty"`
-	// Changes at most so many documents, in the order of their ids. 0: all. One call can change 4,000 documents, and 32 MiB of
-	// them; INVALID_ARGUMENT if more match.
+	// The maximum number of documents to update, in id order. 0: all. One call can change 4,000 documents, and 32 MiB of them;
+	// INVALID_ARGUMENT if more match.
 	Limit uint64 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Changes the documents only if this revision last wrote each of them. Otherwise returns ABORTED, and changes nothing.
+	// Updates the documents only if each was last written at this revision. Otherwise returns ABORTED, and changes nothing.
 	IfRevision *uint64 `protobuf:"varint,8,opt,name=if_revision,json=ifRevision,proto3,oneof" json:"if_revision,omitempty"`
 	// Instead of `update_json`: the whole new content of the first document that matches, which keeps its id. An upsert inserts it
-	// with the `_id` that the filter compares for equality, if any.
+	// with the `_id` from the filter's equality condition, if any.
 	ReplacementJson string `protobuf:"bytes,9,opt,name=replacement_json,json=replacementJson,proto3" json:"replacement_json,omitempty"`
 }
 
@@ -2828,11 +2827,11 @@ type UpdateResponse struct {
 
 	// The revision of the store that contains the changes.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the changes were applied.
+	// The id of the leader when the changes were applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// How many documents matched the filter.
 	Matched uint64 `protobuf:"varint,3,opt,name=matched,proto3" json:"matched,omitempty"`
-	// How many of them have a different content now.
+	// How many of them were changed.
 	Modified uint64 `protobuf:"varint,4,opt,name=modified,proto3" json:"modified,omitempty"`
 	// The id of the document that was inserted because none matched; empty: none was.
 	UpsertedId string `protobuf:"bytes,5,opt,name=upserted_id,json=upsertedId,proto3" json:"upserted_id,omitempty"`
@@ -2921,7 +2920,7 @@ type FindAndUpdateRequest struct {
 	UpdateJson string `protobuf:"bytes,5,opt,name=update_json,json=updateJson,proto3" json:"update_json,omitempty"`
 	// As in `UpdateRequest`.
 	Upsert bool `protobuf:"varint,6,opt,name=upsert,proto3" json:"upsert,omitempty"`
-	// Decides which document is the first, if several match. Without fields the order of the ids does.
+	// Determines which document is first if several match. Empty: id order.
 	Sort []*SortField `protobuf:"bytes,7,rep,name=sort,proto3" json:"sort,omitempty"`
 	// Returns the document as it was before the change, instead of after it.
 	Before     bool        `protobuf:"varint,8,opt,name=before,proto3" json:"before,omitempty"`
@@ -3039,7 +3038,7 @@ type FindAndUpdateResponse struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// Absent: no document matched, or with `before` the document is new.
 	Document *Document `protobuf:"bytes,3,opt,name=document,proto3" json:"document,omitempty"`
@@ -3139,7 +3138,7 @@ type ReplaceRequest struct {
 	DocumentJson string `protobuf:"bytes,5,opt,name=document_json,json=documentJson,proto3" json:"document_json,omitempty"`
 	// Inserts the document if there is none with this id.
 	Upsert bool `protobuf:"varint,6,opt,name=upsert,proto3" json:"upsert,omitempty"`
-	// Replaces the document only if this revision last wrote it. Otherwise returns ABORTED.
+	// Replaces the document only if it was last written at this revision. Otherwise returns ABORTED.
 	IfRevision *uint64 `protobuf:"varint,7,opt,name=if_revision,json=ifRevision,proto3,oneof" json:"if_revision,omitempty"`
 }
 
@@ -3236,8 +3235,8 @@ type DeleteDocumentsRequest struct {
 	Collection string `protobuf:"bytes,3,opt,name=collection,proto3" json:"collection,omitempty"`
 	// The documents to delete; `{}` for all. INVALID_ARGUMENT if it is empty.
 	FilterJson string `protobuf:"bytes,4,opt,name=filter_json,json=filterJson,proto3" json:"filter_json,omitempty"`
-	// Deletes at most so many documents, in the order of their ids. 0: all. One call can delete 4,000 documents, and 32 MiB of
-	// them; INVALID_ARGUMENT if more match.
+	// The maximum number of documents to delete, in id order. 0: all. One call can delete 4,000 documents, and 32 MiB of them;
+	// INVALID_ARGUMENT if more match.
 	Limit uint64 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	// As in `UpdateRequest`.
 	IfRevision *uint64 `protobuf:"varint,6,opt,name=if_revision,json=ifRevision,proto3,oneof" json:"if_revision,omitempty"`
@@ -3322,12 +3321,11 @@ type DeleteDocumentsResponse struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The revision of the store without the documents.
+	// The revision that contains the deletion.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the deletion was applied.
+	// The id of the leader when the deletion was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
-	// How many documents were deleted, including those that were deleted because they referred to others, as far as you may read
-	// them.
+	// The number of deleted documents, including cascading deletes of documents that you are allowed to read.
 	Deleted uint64 `protobuf:"varint,3,opt,name=deleted,proto3" json:"deleted,omitempty"`
 }
 
@@ -3400,7 +3398,7 @@ type GrantAccessRequest struct {
 	Permission Permission `protobuf:"varint,5,opt,name=permission,proto3,enum=meshstore.v1.Permission" json:"permission,omitempty"`
 	// At most 1 KiB.
 	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
-	// The grant ends after so many milliseconds, 1,000 to 2,592,000,000 (30 days). 0: it stays until it is revoked.
+	// The grant ends after this many milliseconds, 1,000 to 2,592,000,000 (30 days). 0: it lasts until it is revoked.
 	TtlMs uint64 `protobuf:"varint,7,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 }
 
@@ -3639,7 +3637,7 @@ type ListGrantsResponse struct {
 
 	Header *ReadHeader    `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Grants []*AccessGrant `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -3711,7 +3709,7 @@ type AccessGrant struct {
 	GrantedBy string `protobuf:"bytes,5,opt,name=granted_by,json=grantedBy,proto3" json:"granted_by,omitempty"`
 	// Milliseconds since 1970.
 	GrantedAtMs uint64 `protobuf:"varint,6,opt,name=granted_at_ms,json=grantedAtMs,proto3" json:"granted_at_ms,omitempty"`
-	// The grant ends so long after `granted_at_ms`, in milliseconds. 0: it stays until it is revoked.
+	// The grant ends this long after `granted_at_ms`, in milliseconds. 0: it lasts until it is revoked.
 	TtlMs uint64 `protobuf:"varint,7,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 }
 
@@ -3806,7 +3804,7 @@ type ApplyManifestRequest struct {
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	// The manifest in YAML or JSON, at most 1 MiB. Its collections get exactly the indexes that it declares.
 	Manifest string `protobuf:"bytes,3,opt,name=manifest,proto3" json:"manifest,omitempty"`
-	// Also refuses unknown fields at the top of the manifest. Below `dataRequirements` they are always refused.
+	// Also rejects unknown top-level fields. Unknown fields under `dataRequirements` are always rejected.
 	Strict bool `protobuf:"varint,4,opt,name=strict,proto3" json:"strict,omitempty"`
 	// Changes nothing, and only returns what would be done.
 	DryRun bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
@@ -3886,7 +3884,7 @@ type ApplyManifestResponse struct {
 
 	// The revision of the store that contains the changes; with `dry_run` the current one.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the changes were applied.
+	// The id of the leader when the changes were applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// The service to which the manifest belongs.
 	Service string `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`
@@ -3894,7 +3892,7 @@ type ApplyManifestResponse struct {
 	Collections []*DeclaredCollection `protobuf:"bytes,4,rep,name=collections,proto3" json:"collections,omitempty"`
 	// The result for each access request of the manifest.
 	Requests []*RequestedAccess `protobuf:"bytes,5,rep,name=requests,proto3" json:"requests,omitempty"`
-	// Things in the manifest that are allowed, but look like mistakes.
+	// Warnings about parts of the manifest that are valid, but probably mistakes.
 	Warnings []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
 }
 
@@ -4141,7 +4139,7 @@ type ListAccessRequestsRequest struct {
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
 	// The service on whose behalf you call; see service Broker. A service may leave it empty.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	// Only requests for collections of this service. Empty: for those of the calling service; for other callers, of all services.
+	// Only requests for this service's collections. Empty: a service gets those for its own collections, and other callers get all.
 	Owner string `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Also returns requests that were denied.
 	Denied bool         `protobuf:"varint,4,opt,name=denied,proto3" json:"denied,omitempty"`
@@ -4222,7 +4220,7 @@ type ListAccessRequestsResponse struct {
 
 	Header   *ReadHeader      `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Requests []*AccessRequest `protobuf:"bytes,2,rep,name=requests,proto3" json:"requests,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -4286,11 +4284,11 @@ type AccessRequest struct {
 
 	// `service.collection`.
 	Collection string `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
-	// The service that asks for access.
+	// The service that requests access.
 	Service    string     `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	Permission Permission `protobuf:"varint,3,opt,name=permission,proto3,enum=meshstore.v1.Permission" json:"permission,omitempty"`
 	Reason     string     `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	// When the service asked, or when the request was denied, in milliseconds since 1970.
+	// When access was requested or denied, in milliseconds since 1970.
 	AtMs uint64 `protobuf:"varint,5,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
 	// Who denied the request. Empty: it is not decided yet.
 	DeniedBy string `protobuf:"bytes,6,opt,name=denied_by,json=deniedBy,proto3" json:"denied_by,omitempty"`
@@ -4380,11 +4378,11 @@ type DecideAccessRequestRequest struct {
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	// `service.collection`, or the name alone for a collection of the service above.
 	Collection string `protobuf:"bytes,3,opt,name=collection,proto3" json:"collection,omitempty"`
-	// The service that has asked for access.
+	// The service that requested access.
 	TargetService string `protobuf:"bytes,4,opt,name=target_service,json=targetService,proto3" json:"target_service,omitempty"`
 	// Grants the request. False: denies it.
 	Allow bool `protobuf:"varint,5,opt,name=allow,proto3" json:"allow,omitempty"`
-	// The permission to grant. Unspecified: the one that was asked for.
+	// The permission to grant. Unspecified: the requested one.
 	Permission Permission `protobuf:"varint,6,opt,name=permission,proto3,enum=meshstore.v1.Permission" json:"permission,omitempty"`
 	// As in `GrantAccessRequest`.
 	TtlMs uint64 `protobuf:"varint,7,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`

@@ -17,26 +17,23 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type BrokerClient interface {
-	// Creates a collection, or changes the existing one to what you declare. FAILED_PRECONDITION if there are too many indexes or
-	// collections, or if you change references to other collections while there are documents: that takes a migration.
+	// Creates a collection, or updates it to match the declaration. FAILED_PRECONDITION if there are too many indexes or collections,
+	// or if you change references to other collections while there are documents: that requires a migration.
 	RequestCollection(ctx context.Context, in *RequestCollectionRequest, opts ...grpc.CallOption) (*RequestCollectionResponse, error)
-	// Drops a collection with all its documents at once. FAILED_PRECONDITION if documents of other collections refer to its
-	// documents.
+	// Drops a collection and all its documents immediately. FAILED_PRECONDITION if documents in other collections reference them.
 	DropCollection(ctx context.Context, in *DropCollectionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Swaps the names of two collections of a service at one revision. Each takes its documents, schema and indexes along. Grants,
-	// requests for access and the lifetime of documents stay with the names. FAILED_PRECONDITION if documents refer to those of one
-	// of them, or a migration of the service is under way.
+	// Atomically swaps the names of two collections of a service. Documents, schemas and indexes move with their collections. Grants,
+	// access requests and retention rules stay with the names. FAILED_PRECONDITION if other documents reference either collection, or
+	// a migration of the service is in progress.
 	SwapCollections(ctx context.Context, in *SwapCollectionsRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows a collection.
 	ShowCollection(ctx context.Context, in *ShowCollectionRequest, opts ...grpc.CallOption) (*ShowCollectionResponse, error)
-	// Lists the collections that you may read, in the order of their names.
+	// Lists the collections that you may read, ordered by name.
 	ListCollections(ctx context.Context, in *ListCollectionsRequest, opts ...grpc.CallOption) (*ListCollectionsResponse, error)
-	// Finds documents that do not fit the schema of their collection, one part of the collection at a time. You need the right to
-	// administer the collection.
+	// Finds documents that violate their collection's schema, one batch at a time. Requires permission to administer the collection.
 	ValidateCollection(ctx context.Context, in *ValidateCollectionRequest, opts ...grpc.CallOption) (*ValidateCollectionResponse, error)
-	// Inserts documents at one revision: all or none, or with `each` those that can be inserted. ALREADY_EXISTS if an id, or a
-	// value that must be unique, is taken. RESOURCE_EXHAUSTED if the collection is full, or the quota of its owner is used up; the
-	// same holds for the other calls that write documents.
+	// Inserts documents at one revision: all or none, or with `each` all that are valid. ALREADY_EXISTS for a duplicate id or unique
+	// value. RESOURCE_EXHAUSTED if the collection is full or its owner's quota is exceeded; this applies to all document writes.
 	Insert(ctx context.Context, in *InsertRequest, opts ...grpc.CallOption) (*InsertResponse, error)
 	// Reads a document by its id. NOT_FOUND if there is none.
 	GetDocument(ctx context.Context, in *GetDocumentRequest, opts ...grpc.CallOption) (*GetDocumentResponse, error)
@@ -50,30 +47,29 @@ type BrokerClient interface {
 	// Runs an aggregation pipeline; docs/reference/aggregation.md lists its stages. FAILED_PRECONDITION if its groups and sorts
 	// need too much memory.
 	Aggregate(ctx context.Context, in *AggregateRequest, opts ...grpc.CallOption) (*AggregateResponse, error)
-	// Changes all documents that match a filter, at one revision. With `upsert` it inserts a document if none matches.
-	// ALREADY_EXISTS if a value that must be unique is taken.
+	// Changes all documents that match a filter, at one revision. With `upsert` it inserts a document if none matches. ALREADY_EXISTS
+	// for a duplicate unique value.
 	Update(ctx context.Context, in *UpdateRequest, opts ...grpc.CallOption) (*UpdateResponse, error)
 	// Changes the first document that matches a filter, and returns it. Otherwise like Update.
 	FindAndUpdate(ctx context.Context, in *FindAndUpdateRequest, opts ...grpc.CallOption) (*FindAndUpdateResponse, error)
-	// Replaces a whole document. NOT_FOUND if there is none, unless `upsert` is set. ALREADY_EXISTS if a value that must be unique
-	// is taken.
+	// Replaces a whole document. NOT_FOUND if there is none, unless `upsert` is set. ALREADY_EXISTS for a duplicate unique value.
 	Replace(ctx context.Context, in *ReplaceRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Deletes all documents that match a filter, at one revision. If documents of other collections refer to them, their schema
-	// decides: they are deleted or changed, too, or the deletion is refused (FAILED_PRECONDITION).
+	// Deletes all documents that match a filter, at one revision. If documents in other collections reference them, the schemas of
+	// those collections determine whether they are deleted too, updated, or block the deletion (FAILED_PRECONDITION).
 	DeleteDocuments(ctx context.Context, in *DeleteDocumentsRequest, opts ...grpc.CallOption) (*DeleteDocumentsResponse, error)
-	// Grants a service a permission on a collection. This replaces an earlier grant, and answers the request of the service, if
-	// there is one. FAILED_PRECONDITION if the collection has 1,000 grants.
+	// Grants a service a permission on a collection. This replaces an earlier grant, and resolves the service's access request, if
+	// any. FAILED_PRECONDITION if the collection has 1,000 grants.
 	GrantAccess(ctx context.Context, in *GrantAccessRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Revokes the grant of a service. NOT_FOUND if there is none.
 	RevokeAccess(ctx context.Context, in *RevokeAccessRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Lists the grants of a collection, in the order of the services.
 	ListGrants(ctx context.Context, in *ListGrantsRequest, opts ...grpc.CallOption) (*ListGrantsResponse, error)
-	// Declares the collections of a manifest, and requests the access that it asks for, in one transaction. What cannot be done is
-	// left out, and the answer says why.
+	// Declares the collections in a manifest and requests the access that it lists, in one transaction. Items that fail are skipped,
+	// and the response gives the reasons.
 	ApplyManifest(ctx context.Context, in *ApplyManifestRequest, opts ...grpc.CallOption) (*ApplyManifestResponse, error)
 	// Lists requests for access, in the order of the collections.
 	ListAccessRequests(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListAccessRequestsResponse, error)
-	// Grants or denies the request of a service. NOT_FOUND if there is none.
+	// Grants or denies a service's access request. NOT_FOUND if there is none.
 	DecideAccessRequest(ctx context.Context, in *DecideAccessRequestRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 }
 
@@ -287,26 +283,23 @@ func (c *brokerClient) DecideAccessRequest(ctx context.Context, in *DecideAccess
 // All implementations must embed UnimplementedBrokerServer
 // for forward compatibility
 type BrokerServer interface {
-	// Creates a collection, or changes the existing one to what you declare. FAILED_PRECONDITION if there are too many indexes or
-	// collections, or if you change references to other collections while there are documents: that takes a migration.
+	// Creates a collection, or updates it to match the declaration. FAILED_PRECONDITION if there are too many indexes or collections,
+	// or if you change references to other collections while there are documents: that requires a migration.
 	RequestCollection(context.Context, *RequestCollectionRequest) (*RequestCollectionResponse, error)
-	// Drops a collection with all its documents at once. FAILED_PRECONDITION if documents of other collections refer to its
-	// documents.
+	// Drops a collection and all its documents immediately. FAILED_PRECONDITION if documents in other collections reference them.
 	DropCollection(context.Context, *DropCollectionRequest) (*WriteResponse, error)
-	// Swaps the names of two collections of a service at one revision. Each takes its documents, schema and indexes along. Grants,
-	// requests for access and the lifetime of documents stay with the names. FAILED_PRECONDITION if documents refer to those of one
-	// of them, or a migration of the service is under way.
+	// Atomically swaps the names of two collections of a service. Documents, schemas and indexes move with their collections. Grants,
+	// access requests and retention rules stay with the names. FAILED_PRECONDITION if other documents reference either collection, or
+	// a migration of the service is in progress.
 	SwapCollections(context.Context, *SwapCollectionsRequest) (*WriteResponse, error)
 	// Shows a collection.
 	ShowCollection(context.Context, *ShowCollectionRequest) (*ShowCollectionResponse, error)
-	// Lists the collections that you may read, in the order of their names.
+	// Lists the collections that you may read, ordered by name.
 	ListCollections(context.Context, *ListCollectionsRequest) (*ListCollectionsResponse, error)
-	// Finds documents that do not fit the schema of their collection, one part of the collection at a time. You need the right to
-	// administer the collection.
+	// Finds documents that violate their collection's schema, one batch at a time. Requires permission to administer the collection.
 	ValidateCollection(context.Context, *ValidateCollectionRequest) (*ValidateCollectionResponse, error)
-	// Inserts documents at one revision: all or none, or with `each` those that can be inserted. ALREADY_EXISTS if an id, or a
-	// value that must be unique, is taken. RESOURCE_EXHAUSTED if the collection is full, or the quota of its owner is used up; the
-	// same holds for the other calls that write documents.
+	// Inserts documents at one revision: all or none, or with `each` all that are valid. ALREADY_EXISTS for a duplicate id or unique
+	// value. RESOURCE_EXHAUSTED if the collection is full or its owner's quota is exceeded; this applies to all document writes.
 	Insert(context.Context, *InsertRequest) (*InsertResponse, error)
 	// Reads a document by its id. NOT_FOUND if there is none.
 	GetDocument(context.Context, *GetDocumentRequest) (*GetDocumentResponse, error)
@@ -320,30 +313,29 @@ type BrokerServer interface {
 	// Runs an aggregation pipeline; docs/reference/aggregation.md lists its stages. FAILED_PRECONDITION if its groups and sorts
 	// need too much memory.
 	Aggregate(context.Context, *AggregateRequest) (*AggregateResponse, error)
-	// Changes all documents that match a filter, at one revision. With `upsert` it inserts a document if none matches.
-	// ALREADY_EXISTS if a value that must be unique is taken.
+	// Changes all documents that match a filter, at one revision. With `upsert` it inserts a document if none matches. ALREADY_EXISTS
+	// for a duplicate unique value.
 	Update(context.Context, *UpdateRequest) (*UpdateResponse, error)
 	// Changes the first document that matches a filter, and returns it. Otherwise like Update.
 	FindAndUpdate(context.Context, *FindAndUpdateRequest) (*FindAndUpdateResponse, error)
-	// Replaces a whole document. NOT_FOUND if there is none, unless `upsert` is set. ALREADY_EXISTS if a value that must be unique
-	// is taken.
+	// Replaces a whole document. NOT_FOUND if there is none, unless `upsert` is set. ALREADY_EXISTS for a duplicate unique value.
 	Replace(context.Context, *ReplaceRequest) (*WriteResponse, error)
-	// Deletes all documents that match a filter, at one revision. If documents of other collections refer to them, their schema
-	// decides: they are deleted or changed, too, or the deletion is refused (FAILED_PRECONDITION).
+	// Deletes all documents that match a filter, at one revision. If documents in other collections reference them, the schemas of
+	// those collections determine whether they are deleted too, updated, or block the deletion (FAILED_PRECONDITION).
 	DeleteDocuments(context.Context, *DeleteDocumentsRequest) (*DeleteDocumentsResponse, error)
-	// Grants a service a permission on a collection. This replaces an earlier grant, and answers the request of the service, if
-	// there is one. FAILED_PRECONDITION if the collection has 1,000 grants.
+	// Grants a service a permission on a collection. This replaces an earlier grant, and resolves the service's access request, if
+	// any. FAILED_PRECONDITION if the collection has 1,000 grants.
 	GrantAccess(context.Context, *GrantAccessRequest) (*WriteResponse, error)
 	// Revokes the grant of a service. NOT_FOUND if there is none.
 	RevokeAccess(context.Context, *RevokeAccessRequest) (*WriteResponse, error)
 	// Lists the grants of a collection, in the order of the services.
 	ListGrants(context.Context, *ListGrantsRequest) (*ListGrantsResponse, error)
-	// Declares the collections of a manifest, and requests the access that it asks for, in one transaction. What cannot be done is
-	// left out, and the answer says why.
+	// Declares the collections in a manifest and requests the access that it lists, in one transaction. Items that fail are skipped,
+	// and the response gives the reasons.
 	ApplyManifest(context.Context, *ApplyManifestRequest) (*ApplyManifestResponse, error)
 	// Lists requests for access, in the order of the collections.
 	ListAccessRequests(context.Context, *ListAccessRequestsRequest) (*ListAccessRequestsResponse, error)
-	// Grants or denies the request of a service. NOT_FOUND if there is none.
+	// Grants or denies a service's access request. NOT_FOUND if there is none.
 	DecideAccessRequest(context.Context, *DecideAccessRequestRequest) (*WriteResponse, error)
 	mustEmbedUnimplementedBrokerServer()
 }

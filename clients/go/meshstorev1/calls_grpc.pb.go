@@ -17,12 +17,12 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type CallsClient interface {
-	// Executes calls as they arrive, up to 4,096 at once, and answers each as soon as it is done, so answers come in any order.
-	// Each call is authorised, limited, counted and forwarded to the leader like a separate one. Calls that are streams themselves
-	// cannot be made here (INVALID_ARGUMENT).
+	// Executes calls as they arrive, up to 4,096 concurrently, and responds to each when it completes, so responses can arrive in any
+	// order. Each call is authorised, rate-limited, counted and forwarded to the leader like a separate one. Streaming calls cannot
+	// be multiplexed (INVALID_ARGUMENT).
 	//
-	// The stream ends when you have ended it and all calls are answered. UNAUTHENTICATED ends it when your credentials are no
-	// longer valid; they are checked again every second. A node that stops says so first: see `closing`.
+	// The stream ends once the client has closed it and all calls have completed. It ends with UNAUTHENTICATED when the credentials
+	// are no longer valid; they are rechecked every second. A node announces its shutdown with `closing`.
 	Multiplex(ctx context.Context, opts ...grpc.CallOption) (Calls_MultiplexClient, error)
 }
 
@@ -69,12 +69,12 @@ func (x *callsMultiplexClient) Recv() (*MultiplexResponse, error) {
 // All implementations must embed UnimplementedCallsServer
 // for forward compatibility
 type CallsServer interface {
-	// Executes calls as they arrive, up to 4,096 at once, and answers each as soon as it is done, so answers come in any order.
-	// Each call is authorised, limited, counted and forwarded to the leader like a separate one. Calls that are streams themselves
-	// cannot be made here (INVALID_ARGUMENT).
+	// Executes calls as they arrive, up to 4,096 concurrently, and responds to each when it completes, so responses can arrive in any
+	// order. Each call is authorised, rate-limited, counted and forwarded to the leader like a separate one. Streaming calls cannot
+	// be multiplexed (INVALID_ARGUMENT).
 	//
-	// The stream ends when you have ended it and all calls are answered. UNAUTHENTICATED ends it when your credentials are no
-	// longer valid; they are checked again every second. A node that stops says so first: see `closing`.
+	// The stream ends once the client has closed it and all calls have completed. It ends with UNAUTHENTICATED when the credentials
+	// are no longer valid; they are rechecked every second. A node announces its shutdown with `closing`.
 	Multiplex(Calls_MultiplexServer) error
 	mustEmbedUnimplementedCallsServer()
 }

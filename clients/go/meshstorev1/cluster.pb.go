@@ -159,10 +159,10 @@ type BackupRequest struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// How fresh the backup must be. Only the mode counts.
+	// How fresh the backup must be. Only the mode is used.
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
-	// You know that the file arrives unencrypted, and will protect it. Without this, a node that encrypts its data answers
-	// FAILED_PRECONDITION, unless its configuration allows unencrypted backups.
+	// Acknowledges that the file arrives unencrypted. Without this, a node that encrypts its data returns FAILED_PRECONDITION, unless
+	// its configuration allows unencrypted backups.
 	Unencrypted bool `protobuf:"varint,2,opt,name=unencrypted,proto3" json:"unencrypted,omitempty"`
 }
 
@@ -300,7 +300,7 @@ type BackupHead struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The backup shows this revision.
+	// The revision of the backup.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The index of the last log entry that the backup contains.
 	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
@@ -497,15 +497,15 @@ type MemberStatus struct {
 	Member *Member `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
 	// The member is a learner, and becomes a voter as soon as it has caught up.
 	ToBeVoter bool `protobuf:"varint,2,opt,name=to_be_voter,json=toBeVoter,proto3" json:"to_be_voter,omitempty"`
-	// The removal of the member was decided, and is not finished yet.
+	// The member's removal is in progress.
 	ToBeRemoved bool `protobuf:"varint,3,opt,name=to_be_removed,json=toBeRemoved,proto3" json:"to_be_removed,omitempty"`
-	// The addition of the member was decided, and is not finished yet.
+	// The member's addition is in progress.
 	ToBeAdded bool `protobuf:"varint,4,opt,name=to_be_added,json=toBeAdded,proto3" json:"to_be_added,omitempty"`
 	// How many log entries the member is behind the leader. Absent: the leader does not know.
 	Lag *uint64 `protobuf:"varint,5,opt,name=lag,proto3,oneof" json:"lag,omitempty"`
 	// Why the leader cannot reach the member at the moment; empty: it can.
 	Unreachable string `protobuf:"bytes,6,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
-	// The version of the meshstore program on the member; empty if the member cannot be reached.
+	// The version of meshstore on the member; empty if the member cannot be reached.
 	Version string `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
 }
 
@@ -666,8 +666,8 @@ type AddMemberRequest struct {
 	PeerAddress string `protobuf:"bytes,2,opt,name=peer_address,json=peerAddress,proto3" json:"peer_address,omitempty"`
 	// The node stays a learner until you promote it. False: it becomes a voter as soon as it has caught up.
 	Learner bool `protobuf:"varint,3,opt,name=learner,proto3" json:"learner,omitempty"`
-	// 32 hex digits of your choice, other ones for each request. If you repeat a request with the same id and it was already done,
-	// you get success instead of an error. Empty: the request has no id.
+	// An idempotency key of 32 hex digits, unique for each request. A retry with the same id succeeds if the request was already
+	// executed. Empty: none.
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 }
 
@@ -840,9 +840,9 @@ type UpdateMemberRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// The new address for other nodes, as `host:port`. Empty: it stays as it is.
+	// The new address for other nodes, as `host:port`. Empty: unchanged.
 	PeerAddress string `protobuf:"bytes,2,opt,name=peer_address,json=peerAddress,proto3" json:"peer_address,omitempty"`
-	// The new address for clients, as `host:port`. Empty: it stays as it is. At least one of the two must be given.
+	// The new address for clients, as `host:port`. Empty: unchanged. At least one of the two must be given.
 	ClientAddress string `protobuf:"bytes,3,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
 }
 
@@ -904,7 +904,7 @@ type TransferLeadershipRequest struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The voter that is to lead; 0: the one with the most complete log.
+	// The voter that should become leader; 0: the most up-to-date one.
 	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 }
 
@@ -1087,17 +1087,17 @@ type ExamineResponse struct {
 
 	// The clock of the node when the call arrived, in milliseconds since 1970.
 	ReceivedAtMs uint64 `protobuf:"varint,1,opt,name=received_at_ms,json=receivedAtMs,proto3" json:"received_at_ms,omitempty"`
-	// The same when it answered.
+	// The clock of the node when it responded.
 	AnsweredAtMs uint64 `protobuf:"varint,2,opt,name=answered_at_ms,json=answeredAtMs,proto3" json:"answered_at_ms,omitempty"`
 	// One for each other member.
 	RoundTrips []*RoundTrip `protobuf:"bytes,3,rep,name=round_trips,json=roundTrips,proto3" json:"round_trips,omitempty"`
-	// How often the node has synced its log since it started.
+	// The number of log syncs since the node started.
 	Syncs uint64 `protobuf:"varint,4,opt,name=syncs,proto3" json:"syncs,omitempty"`
-	// Half of these syncs took at most this long, in microseconds.
+	// The median latency of these syncs, in microseconds.
 	SyncMedianUs uint64 `protobuf:"varint,5,opt,name=sync_median_us,json=syncMedianUs,proto3" json:"sync_median_us,omitempty"`
-	// The same for 99 in 100.
+	// Their 99th percentile latency, in microseconds.
 	SyncP99Us uint64 `protobuf:"varint,6,opt,name=sync_p99_us,json=syncP99Us,proto3" json:"sync_p99_us,omitempty"`
-	// How many files and connections the process may have open. Absent: there is no limit.
+	// The process's limit on open file descriptors. Absent: unlimited.
 	OpenFilesLimit *uint64 `protobuf:"varint,7,opt,name=open_files_limit,json=openFilesLimit,proto3,oneof" json:"open_files_limit,omitempty"`
 	// Why the node is not ready; empty: it is.
 	NotReady string `protobuf:"bytes,8,opt,name=not_ready,json=notReady,proto3" json:"not_ready,omitempty"`
@@ -1105,12 +1105,12 @@ type ExamineResponse struct {
 	Settings map[string]string `protobuf:"bytes,9,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key,proto3" protobuf_val:"bytes,2,opt,name=value,proto3"`
 	// When the certificate of the node expires, in milliseconds since 1970. Absent: it runs without TLS.
 	CertificateExpiresAtMs *uint64 `protobuf:"varint,10,opt,name=certificate_expires_at_ms,json=certificateExpiresAtMs,proto3,oneof" json:"certificate_expires_at_ms,omitempty"`
-	// Until `FinishUpgrade`, sessions keep only small results, and may not recognise a reused sequence number, and mailboxes do
-	// without feature level 24, so that an earlier release can still read the data.
+	// Until `FinishUpgrade`, sessions keep only small results and may not detect a reused sequence number, and mailboxes do not use
+	// feature level 24, so that an earlier release can still read the data.
 	SessionChecksOff bool `protobuf:"varint,11,opt,name=session_checks_off,json=sessionChecksOff,proto3" json:"session_checks_off,omitempty"`
-	// What connections to the node depend on, besides the lifetime of its certificate. Absent: it runs without TLS, or is older.
+	// The node's TLS state, other than the expiry of its certificate. Absent: it runs without TLS, or is an older release.
 	Tls *TlsReport `protobuf:"bytes,12,opt,name=tls,proto3" json:"tls,omitempty"`
-	// Why the node could not start with the master keys that its key file or key command has now; empty: it could, or needs none.
+	// Why a restart would fail with the master keys that the key file or key command now provides; empty: it would not.
 	KeyProblem string `protobuf:"bytes,20,opt,name=key_problem,json=keyProblem,proto3" json:"key_problem,omitempty"`
 }
 
@@ -1242,13 +1242,13 @@ type TlsReport struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The authorities that the node trusts, and the intermediate ones that it presents, by their subjects.
+	// The CAs that the node trusts, and the intermediate CAs that it presents, named by their subjects.
 	Authorities []*Credential `protobuf:"bytes,1,rep,name=authorities,proto3" json:"authorities,omitempty"`
 	// The tokens that the node knows, each named `ID of PRINCIPAL`.
 	Tokens []*Credential `protobuf:"bytes,2,rep,name=tokens,proto3" json:"tokens,omitempty"`
 	// The addresses of the node for which its certificate is not valid.
 	UncoveredAddresses []string `protobuf:"bytes,3,rep,name=uncovered_addresses,json=uncoveredAddresses,proto3" json:"uncovered_addresses,omitempty"`
-	// Why the node could not start with its certificates, key and tokens as they are on its disk now; empty: it could.
+	// Why a restart would fail with the certificates, key and tokens that are now on disk; empty: it would not.
 	FilesProblem string `protobuf:"bytes,4,opt,name=files_problem,json=filesProblem,proto3" json:"files_problem,omitempty"`
 	// As in `Credential`, for the node's own certificate.
 	RenewByMs *uint64 `protobuf:"varint,5,opt,name=renew_by_ms,json=renewByMs,proto3,oneof" json:"renew_by_ms,omitempty"`
@@ -1330,7 +1330,7 @@ func (x *TlsReport) GetIssuers() []*IssuerReport {
 	return nil
 }
 
-// An issuer of JSON Web Tokens, as a node knows it.
+// The state of a JWT issuer on a node.
 type IssuerReport struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -1339,7 +1339,7 @@ type IssuerReport struct {
 	Issuer string `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"`
 	// How many of its keys the node can use.
 	Keys uint64 `protobuf:"varint,2,opt,name=keys,proto3" json:"keys,omitempty"`
-	// Why the last attempt to get its keys has failed; empty: it has not.
+	// Why the last attempt to fetch its keys failed; empty: it succeeded.
 	Problem string `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
 }
 
@@ -1405,7 +1405,7 @@ type Credential struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// When it expires, in milliseconds since 1970. Absent: never.
 	ExpiresAtMs *uint64 `protobuf:"varint,2,opt,name=expires_at_ms,json=expiresAtMs,proto3,oneof" json:"expires_at_ms,omitempty"`
-	// For a certificate that is renewed automatically, by when that should have happened, in milliseconds since 1970.
+	// For a certificate that is renewed automatically, when the renewal is due, in milliseconds since 1970.
 	RenewByMs *uint64 `protobuf:"varint,3,opt,name=renew_by_ms,json=renewByMs,proto3,oneof" json:"renew_by_ms,omitempty"`
 }
 
@@ -1471,7 +1471,7 @@ type RoundTrip struct {
 	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The shortest of three round trips.
 	Microseconds uint64 `protobuf:"varint,2,opt,name=microseconds,proto3" json:"microseconds,omitempty"`
-	// Why the member could not be reached; empty: it has answered.
+	// Why the member could not be reached; empty: it responded.
 	Problem string `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
 	// Why a new connection to the member fails, although the open one works; empty: it does not.
 	ReconnectProblem string `protobuf:"bytes,4,opt,name=reconnect_problem,json=reconnectProblem,proto3" json:"reconnect_problem,omitempty"`
@@ -1542,8 +1542,8 @@ type OpenSessionRequest struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The session expires if it is not used for so long, in milliseconds: 1,000 to 86,400,000 (a day); 0 means 60,000. This time
-	// stands still while there is no leader.
+	// The session's idle timeout, in milliseconds: 1,000 to 86,400,000 (a day); 0 means 60,000. The timer pauses while there is no
+	// leader.
 	TtlMs uint64 `protobuf:"varint,1,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 }
 
@@ -1818,7 +1818,7 @@ type StatusRequest struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// Also computes `state_hash`. That takes longer the more sessions are open.
+	// Also computes `state_hash`. This takes time in proportion to the number of open sessions.
 	WithHash bool `protobuf:"varint,1,opt,name=with_hash,json=withHash,proto3" json:"with_hash,omitempty"`
 }
 
@@ -1867,7 +1867,7 @@ type StatusResponse struct {
 	unknownFields protoimpl.UnknownFields
 
 	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// The version of the meshstore program on this node.
+	// The version of meshstore on this node.
 	Version string `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
 	// 32 hex digits; empty if the node belongs to no cluster yet.
 	ClusterId string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -1882,13 +1882,13 @@ type StatusResponse struct {
 	CommittedIndex uint64 `protobuf:"varint,8,opt,name=committed_index,json=committedIndex,proto3" json:"committed_index,omitempty"`
 	// The index of the last entry that this node has applied.
 	AppliedIndex uint64 `protobuf:"varint,9,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// Everything up to this index of the log is in the data files of this node, and not only in its log.
+	// The index up to which the log has been flushed to this node's data files.
 	FlushedIndex uint64 `protobuf:"varint,10,opt,name=flushed_index,json=flushedIndex,proto3" json:"flushed_index,omitempty"`
 	// The index of the last entry that was purged from the log.
 	PurgedIndex uint64 `protobuf:"varint,11,opt,name=purged_index,json=purgedIndex,proto3" json:"purged_index,omitempty"`
 	// The revision of the newest data on this node.
 	Revision uint64 `protobuf:"varint,12,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The clock of leases and sessions, in milliseconds. It stands still while there is no leader.
+	// The clock of leases and sessions, in milliseconds. It pauses while there is no leader.
 	LogTimeMs uint64 `protobuf:"varint,13,opt,name=log_time_ms,json=logTimeMs,proto3" json:"log_time_ms,omitempty"`
 	// The number of open sessions.
 	Sessions uint64 `protobuf:"varint,14,opt,name=sessions,proto3" json:"sessions,omitempty"`
@@ -1899,24 +1899,24 @@ type StatusResponse struct {
 	Keyspaces []*KeyspaceStatus `protobuf:"bytes,17,rep,name=keyspaces,proto3" json:"keyspaces,omitempty"`
 	// The free space on the disk of this node.
 	Disk *DiskSpace `protobuf:"bytes,18,opt,name=disk,proto3" json:"disk,omitempty"`
-	// On the leader: why it refuses writes that grow the data; empty: it accepts them.
+	// On the leader: why it rejects writes that grow the data; empty: it accepts them.
 	WritesRefused string `protobuf:"bytes,19,opt,name=writes_refused,json=writesRefused,proto3" json:"writes_refused,omitempty"`
 	// What is wrong with the data of this node or, on the leader, with that of any member; empty: nothing.
 	Divergence string `protobuf:"bytes,20,opt,name=divergence,proto3" json:"divergence,omitempty"`
-	// The feature level that the cluster has reached: new features need a level that all members know. 0 if the node cannot read
-	// it, or runs an older version.
+	// The cluster's feature level. A new feature requires a level that all members support. 0 if the node cannot read it, or runs an
+	// older release.
 	FeatureLevel uint32 `protobuf:"varint,21,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
-	// The highest feature level that the program of this node knows.
+	// The highest feature level that this node supports.
 	KnownFeatureLevel uint32 `protobuf:"varint,22,opt,name=known_feature_level,json=knownFeatureLevel,proto3" json:"known_feature_level,omitempty"`
 	// The results of scheduled backups, as far as this node knows them. Absent: there were none.
 	Backups *ScheduledBackups `protobuf:"bytes,30,opt,name=backups,proto3" json:"backups,omitempty"`
-	// This node leads, but no majority has answered it for the longest election timeout.
+	// This node is the leader, but has not heard from a quorum within the maximum election timeout.
 	WithoutQuorum bool `protobuf:"varint,31,opt,name=without_quorum,json=withoutQuorum,proto3" json:"without_quorum,omitempty"`
 	// How much of its storage the node has verified since its start. It serves meanwhile, but more slowly. Absent: all of it.
 	VerifyingPercent *uint32 `protobuf:"varint,32,opt,name=verifying_percent,json=verifyingPercent,proto3,oneof" json:"verifying_percent,omitempty"`
 	// The URL of the console of this node. Empty: it serves none.
 	ConsoleUrl string `protobuf:"bytes,33,opt,name=console_url,json=consoleUrl,proto3" json:"console_url,omitempty"`
-	// How much of its data is under which key. Absent: the node has no `[encryption]`.
+	// How much of its data is encrypted with each key. Absent: the node has no `[encryption]`.
 	Encryption *EncryptionStatus `protobuf:"bytes,34,opt,name=encryption,proto3" json:"encryption,omitempty"`
 	// Problems of this node that an operator must solve and that have no field of their own, such as a missing master key.
 	Alarms []string `protobuf:"bytes,35,rep,name=alarms,proto3" json:"alarms,omitempty"`
@@ -2181,11 +2181,11 @@ type ScheduledBackups struct {
 	Last *ScheduledBackup `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
 	// Failed attempts since the last backup. Absent: there were none.
 	Failure *BackupFailure `protobuf:"bytes,4,opt,name=failure,proto3" json:"failure,omitempty"`
-	// The last trial restore of a backup.
+	// The last test restore of a backup.
 	Trial *BackupTrial `protobuf:"bytes,5,opt,name=trial,proto3" json:"trial,omitempty"`
 	// A problem that an operator must solve; empty: there is none.
 	Alarm string `protobuf:"bytes,6,opt,name=alarm,proto3" json:"alarm,omitempty"`
-	// The backup that this node is making now. Absent: it makes none.
+	// The backup in progress on this node. Absent: none.
 	Running *RunningBackup `protobuf:"bytes,7,opt,name=running,proto3" json:"running,omitempty"`
 }
 
@@ -2341,13 +2341,13 @@ type ScheduledBackup struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The place and name of the backup.
+	// The location and name of the backup.
 	Backup string `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	// When the backup began, in milliseconds since 1970.
 	AtMs uint64 `protobuf:"varint,2,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
 	// How long it took, in milliseconds.
 	TookMs uint64 `protobuf:"varint,3,opt,name=took_ms,json=tookMs,proto3" json:"took_ms,omitempty"`
-	// The backup shows this revision.
+	// The revision of the backup.
 	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	Bytes    uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// The id of the node that made the backup.
@@ -2503,13 +2503,13 @@ func (x *BackupFailure) GetReason() string {
 	return ""
 }
 
-// The last trial restore, which shows whether a backup can be used.
+// The last test restore, which verifies that a backup is usable.
 type BackupTrial struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The place and name of the backup.
+	// The location and name of the backup.
 	Backup string `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Milliseconds since 1970.
 	AtMs uint64 `protobuf:"varint,2,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
@@ -2518,7 +2518,7 @@ type BackupTrial struct {
 	Restored bool `protobuf:"varint,3,opt,name=restored,proto3" json:"restored,omitempty"`
 	// Why the backup could not be restored; empty: there was no problem.
 	Problem string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
-	// The restore could not even be tried, because of `problem`. So this says nothing about the backup.
+	// The restore could not be attempted because of `problem`, so the backup may still be valid.
 	Hindered bool `protobuf:"varint,5,opt,name=hindered,proto3" json:"hindered,omitempty"`
 }
 
@@ -2601,11 +2601,11 @@ type Member struct {
 	PeerAddress string `protobuf:"bytes,3,opt,name=peer_address,json=peerAddress,proto3" json:"peer_address,omitempty"`
 	// False: the member is a learner, which receives all data but does not vote.
 	Voter bool `protobuf:"varint,4,opt,name=voter,proto3" json:"voter,omitempty"`
-	// The member leads the cluster.
+	// The member is the leader.
 	Leader bool `protobuf:"varint,5,opt,name=leader,proto3" json:"leader,omitempty"`
-	// Only in answers of the leader: everything up to this log index is on the disk of the member. Absent: not known.
+	// Set only by the leader: the last log index that the member has persisted. Absent: unknown.
 	MatchedIndex *uint64 `protobuf:"varint,6,opt,name=matched_index,json=matchedIndex,proto3,oneof" json:"matched_index,omitempty"`
-	// Only in answers of the leader: the free space on the disk of the member. Absent: the member has not reported it lately.
+	// Set only by the leader: the member's free disk space. Absent: the member has not reported it recently.
 	Disk *DiskSpace `protobuf:"bytes,7,opt,name=disk,proto3" json:"disk,omitempty"`
 }
 

@@ -18,12 +18,12 @@ const _ = grpc.SupportPackageIsVersion7
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type SessionClient interface {
 	// Opens a session, and returns its id. FAILED_PRECONDITION if too many are open: 10,000 in the cluster, or 2,500 of one caller
-	// with restricted permissions. If you repeat the call, you get another session, and the unused one expires.
+	// with restricted permissions. If you retry the call, you get another session, and the unused one expires.
 	OpenSession(ctx context.Context, in *OpenSessionRequest, opts ...grpc.CallOption) (*OpenSessionResponse, error)
-	// Keeps an idle session open. Every write in the session does that, too. FAILED_PRECONDITION with the reason SESSION_EXPIRED if
-	// the session has ended.
+	// Keeps an idle session open. Every write in the session also does. FAILED_PRECONDITION with the reason SESSION_EXPIRED if the
+	// session has ended.
 	KeepSession(ctx context.Context, in *KeepSessionRequest, opts ...grpc.CallOption) (*KeepSessionResponse, error)
-	// Closes a session, and forgets the outcomes of its writes. It is no error if the session has ended already.
+	// Closes a session, and discards the outcomes of its writes. Succeeds even if the session has already ended.
 	CloseSession(ctx context.Context, in *CloseSessionRequest, opts ...grpc.CallOption) (*CloseSessionResponse, error)
 }
 
@@ -67,12 +67,12 @@ func (c *sessionClient) CloseSession(ctx context.Context, in *CloseSessionReques
 // for forward compatibility
 type SessionServer interface {
 	// Opens a session, and returns its id. FAILED_PRECONDITION if too many are open: 10,000 in the cluster, or 2,500 of one caller
-	// with restricted permissions. If you repeat the call, you get another session, and the unused one expires.
+	// with restricted permissions. If you retry the call, you get another session, and the unused one expires.
 	OpenSession(context.Context, *OpenSessionRequest) (*OpenSessionResponse, error)
-	// Keeps an idle session open. Every write in the session does that, too. FAILED_PRECONDITION with the reason SESSION_EXPIRED if
-	// the session has ended.
+	// Keeps an idle session open. Every write in the session also does. FAILED_PRECONDITION with the reason SESSION_EXPIRED if the
+	// session has ended.
 	KeepSession(context.Context, *KeepSessionRequest) (*KeepSessionResponse, error)
-	// Closes a session, and forgets the outcomes of its writes. It is no error if the session has ended already.
+	// Closes a session, and discards the outcomes of its writes. Succeeds even if the session has already ended.
 	CloseSession(context.Context, *CloseSessionRequest) (*CloseSessionResponse, error)
 	mustEmbedUnimplementedSessionServer()
 }
@@ -182,35 +182,36 @@ var _Session_serviceDesc = grpc.ServiceDesc{
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type ClusterClient interface {
-	// Shows what this node knows about itself and the cluster. It needs no leader, and is never forwarded.
+	// Returns this node's view of itself and the cluster. It needs no leader, and is never forwarded.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 	// Lists the current members and the removed ones, with details that only the leader knows.
 	ListMembers(ctx context.Context, in *ListMembersRequest, opts ...grpc.CallOption) (*ListMembersResponse, error)
-	// Adds a new node, which must be running, empty, and waiting at its address. (A node that was started to join a cluster asks by
-	// itself, and needs no such call.) FAILED_PRECONDITION if the node cannot be added, for example because it is a member already.
+	// Adds a new node, which must be running, empty, and waiting at its address. A node started with `--join` adds itself, and does
+	// not need this call. FAILED_PRECONDITION if the node cannot be added, for example because it is a member already.
 	AddMember(ctx context.Context, in *AddMemberRequest, opts ...grpc.CallOption) (*MemberResponse, error)
-	// Removes a member for good: its id can never be used again. FAILED_PRECONDITION if the rest could not decide any more. A
-	// leader that is to be removed hands over the lead first, and returns UNAVAILABLE: repeat the call.
+	// Permanently removes a member; its id cannot be reused. FAILED_PRECONDITION if the remaining members would have no quorum. If
+	// the member is the leader, it first transfers leadership and returns UNAVAILABLE: retry the call.
 	RemoveMember(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*MemberResponse, error)
 	// Makes a learner a voter. Does nothing if it is a voter already. FAILED_PRECONDITION if it has not caught up with the leader.
 	PromoteMember(ctx context.Context, in *PromoteMemberRequest, opts ...grpc.CallOption) (*MemberResponse, error)
 	// Changes the addresses of a member. It must already be reachable at a new `peer_address`.
 	UpdateMember(ctx context.Context, in *UpdateMemberRequest, opts ...grpc.CallOption) (*MemberResponse, error)
-	// Hands the lead to another voter. Does nothing if that node leads already. FAILED_PRECONDITION if the node does not answer, is
-	// a learner, or lacks too much of the log.
+	// Transfers leadership to another voter. Does nothing if that node is already the leader. FAILED_PRECONDITION if the node does
+	// not respond, is a learner, or lags too far behind.
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*MemberResponse, error)
-	// Raises the feature level to the highest one that the leader knows. Older programs cannot run the cluster after that.
-	// FAILED_PRECONDITION if a member runs an older program. Does nothing if the level is reached already.
+	// Raises the feature level to the highest that the leader supports. Older releases cannot run the cluster afterwards.
+	// FAILED_PRECONDITION if a member runs an older release. Does nothing if the cluster is already at that level.
 	FinishUpgrade(ctx context.Context, in *FinishUpgradeRequest, opts ...grpc.CallOption) (*MemberResponse, error)
-	// Reports on the clock, disk, limits and settings of this node, and measures its round trips to the other members. It needs no
-	// leader, and is never forwarded.
+	// Reports on the clock, disk, limits and settings of this node, and measures its round-trip times to the other members. It needs
+	// no leader, and is never forwarded.
 	Examine(ctx context.Context, in *ExamineRequest, opts ...grpc.CallOption) (*ExamineResponse, error)
-	// Returns everything that the cluster holds at one revision, as one file: first its description, then its bytes. Any node can
-	// answer. The backup is complete only if the stream ends without an error.
+	// Streams a backup of the whole cluster at one revision: first its header, then the bytes of the file. Any node can serve it. The
+	// backup is complete only if the stream ends without an error.
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (Cluster_BackupClient, error)
-	// Has this node read its master keys again, and begin to rewrite the files that are not under the first one; `Status` shows how
-	// far it is. Old keys may go once this call shows the id of the new key, no rotation, and no bytes under old keys. It is never
-	// forwarded. FAILED_PRECONDITION if the node has no `[encryption]`, cannot read its keys, or finds a new key that is not the first.
+	// Reloads this node's master keys, and starts to re-encrypt the files that do not use the first key; `Status` shows the progress.
+	// Old keys can be removed once this call returns the id of the new key, no rotation, and no bytes under old keys. It is never
+	// forwarded. FAILED_PRECONDITION if the node has no `[encryption]`, cannot read its keys, or finds a new key that is not the
+	// first.
 	RotateKey(ctx context.Context, in *RotateKeyRequest, opts ...grpc.CallOption) (*EncryptionStatus, error)
 }
 
@@ -348,35 +349,36 @@ func (c *clusterClient) RotateKey(ctx context.Context, in *RotateKeyRequest, opt
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility
 type ClusterServer interface {
-	// Shows what this node knows about itself and the cluster. It needs no leader, and is never forwarded.
+	// Returns this node's view of itself and the cluster. It needs no leader, and is never forwarded.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
 	// Lists the current members and the removed ones, with details that only the leader knows.
 	ListMembers(context.Context, *ListMembersRequest) (*ListMembersResponse, error)
-	// Adds a new node, which must be running, empty, and waiting at its address. (A node that was started to join a cluster asks by
-	// itself, and needs no such call.) FAILED_PRECONDITION if the node cannot be added, for example because it is a member already.
+	// Adds a new node, which must be running, empty, and waiting at its address. A node started with `--join` adds itself, and does
+	// not need this call. FAILED_PRECONDITION if the node cannot be added, for example because it is a member already.
 	AddMember(context.Context, *AddMemberRequest) (*MemberResponse, error)
-	// Removes a member for good: its id can never be used again. FAILED_PRECONDITION if the rest could not decide any more. A
-	// leader that is to be removed hands over the lead first, and returns UNAVAILABLE: repeat the call.
+	// Permanently removes a member; its id cannot be reused. FAILED_PRECONDITION if the remaining members would have no quorum. If
+	// the member is the leader, it first transfers leadership and returns UNAVAILABLE: retry the call.
 	RemoveMember(context.Context, *RemoveMemberRequest) (*MemberResponse, error)
 	// Makes a learner a voter. Does nothing if it is a voter already. FAILED_PRECONDITION if it has not caught up with the leader.
 	PromoteMember(context.Context, *PromoteMemberRequest) (*MemberResponse, error)
 	// Changes the addresses of a member. It must already be reachable at a new `peer_address`.
 	UpdateMember(context.Context, *UpdateMemberRequest) (*MemberResponse, error)
-	// Hands the lead to another voter. Does nothing if that node leads already. FAILED_PRECONDITION if the node does not answer, is
-	// a learner, or lacks too much of the log.
+	// Transfers leadership to another voter. Does nothing if that node is already the leader. FAILED_PRECONDITION if the node does
+	// not respond, is a learner, or lags too far behind.
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*MemberResponse, error)
-	// Raises the feature level to the highest one that the leader knows. Older programs cannot run the cluster after that.
-	// FAILED_PRECONDITION if a member runs an older program. Does nothing if the level is reached already.
+	// Raises the feature level to the highest that the leader supports. Older releases cannot run the cluster afterwards.
+	// FAILED_PRECONDITION if a member runs an older release. Does nothing if the cluster is already at that level.
 	FinishUpgrade(context.Context, *FinishUpgradeRequest) (*MemberResponse, error)
-	// Reports on the clock, disk, limits and settings of this node, and measures its round trips to the other members. It needs no
-	// leader, and is never forwarded.
+	// Reports on the clock, disk, limits and settings of this node, and measures its round-trip times to the other members. It needs
+	// no leader, and is never forwarded.
 	Examine(context.Context, *ExamineRequest) (*ExamineResponse, error)
-	// Returns everything that the cluster holds at one revision, as one file: first its description, then its bytes. Any node can
-	// answer. The backup is complete only if the stream ends without an error.
+	// Streams a backup of the whole cluster at one revision: first its header, then the bytes of the file. Any node can serve it. The
+	// backup is complete only if the stream ends without an error.
 	Backup(*BackupRequest, Cluster_BackupServer) error
-	// Has this node read its master keys again, and begin to rewrite the files that are not under the first one; `Status` shows how
-	// far it is. Old keys may go once this call shows the id of the new key, no rotation, and no bytes under old keys. It is never
-	// forwarded. FAILED_PRECONDITION if the node has no `[encryption]`, cannot read its keys, or finds a new key that is not the first.
+	// Reloads this node's master keys, and starts to re-encrypt the files that do not use the first key; `Status` shows the progress.
+	// Old keys can be removed once this call returns the id of the new key, no rotation, and no bytes under old keys. It is never
+	// forwarded. FAILED_PRECONDITION if the node has no `[encryption]`, cannot read its keys, or finds a new key that is not the
+	// first.
 	RotateKey(context.Context, *RotateKeyRequest) (*EncryptionStatus, error)
 	mustEmbedUnimplementedClusterServer()
 }

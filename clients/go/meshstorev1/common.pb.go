@@ -22,9 +22,9 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Names a write by its place in a session. However often the write is sent with the same `session` and `sequence`, it is executed
-// once, and every attempt with a number above 1 gets the first outcome. Without an `Attempt` a write that is sent again may be
-// executed again.
+// Identifies a write within a session, so that retries are safe. However often a write is sent with the same `session` and
+// `sequence`, it is executed once, and every attempt numbered above 1 gets the original outcome. Without an `Attempt`, a retried
+// write may be executed again.
 //
 // FAILED_PRECONDITION with the reason SESSION_EXPIRED: the session has ended. This attempt was not executed, but an earlier one
 // may have been. INVALID_ARGUMENT: the sequence was used for another request.
@@ -38,12 +38,12 @@ type Attempt struct {
 	// The number of the write in its session, from 1. It is the same for all attempts of one write; every other write needs another
 	// number.
 	Sequence uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// You have the answers to all writes with a lower sequence, so the store may forget their outcomes. It is at most `sequence`.
-	// The store keeps the outcomes of the last 1,024 writes of a session, whatever their size. If too many large ones are
-	// unconfirmed, further writes get RESOURCE_EXHAUSTED.
+	// Acknowledges the responses to all writes with a lower sequence, so that the store can discard their outcomes. At most
+	// `sequence`. The store keeps the outcomes of the last 1,024 writes of a session, whatever their size. If too many large ones are
+	// unacknowledged, further writes get RESOURCE_EXHAUSTED.
 	AnsweredBelow uint64 `protobuf:"varint,3,opt,name=answered_below,json=answeredBelow,proto3" json:"answered_below,omitempty"`
-	// 1 for the first attempt, 2 for the second, and so on. 0 counts as 1. If a library repeats the call for you with the same
-	// bytes, send 2 from the start: a repetition that claims to be the first attempt may get a wrong answer.
+	// 1 for the first attempt, 2 for the second, and so on. 0 counts as 1. If your gRPC library retries with identical bytes, send 2
+	// from the start, because a retry that claims to be the first attempt may get a wrong result.
 	Attempt uint32 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
 }
 
@@ -107,12 +107,13 @@ func (x *Attempt) GetAttempt() uint32 {
 	return 0
 }
 
-// Makes a write depend on a lock. Send this message in the metadata `meshstore-fence-bin`. The write is refused
-// (FAILED_PRECONDITION with the reason FENCED) unless the lock is held with this token at the moment when the write is applied.
-// So a former holder cannot write after it has lost the lock. `Presence.Join` returns a fence that holds while that presence lasts.
+// A fencing token, which makes a write conditional on holding a lock. Send this message in the metadata `meshstore-fence-bin`. The
+// write is rejected (FAILED_PRECONDITION with the reason FENCED) unless the lock is held with this token at the moment when the
+// write is applied. So a former holder cannot write after it has lost the lock. `Presence.Join` returns a fence that is valid while
+// that presence lasts.
 //
-// Calls that write stored data, collections or permissions take a fence. All others refuse it (INVALID_ARGUMENT): reads, the
-// calls for sessions, members of the cluster and settings of the registry, and the beginning and rollback of a transaction.
+// Calls that write stored data, collections or permissions accept a fence. All others reject it (INVALID_ARGUMENT): reads; calls
+// for sessions, cluster membership and registry settings; and beginning or rolling back a transaction.
 type Fence struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -170,7 +171,7 @@ func (x *Fence) GetToken() uint64 {
 	return 0
 }
 
-// How fresh the data of a read must be. Without it the read is linearizable.
+// The consistency of a read. By default, reads are linearizable.
 type ReadOptions struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -184,12 +185,12 @@ type ReadOptions struct {
 	//	*ReadOptions_AtLeastRevision
 	//	*ReadOptions_StaleMaxAgeMs
 	Mode isReadOptions_Mode `protobuf_oneof:"mode"`
-	// The read shows exactly this revision, so that several reads fit together; 0 is the empty store. A node that has not reached
-	// the revision waits for it. OUT_OF_RANGE with the reason VIEW_TOO_OLD if the node no longer keeps it, and the
-	// data has changed since and has no history that reaches back to it.
+	// Reads at exactly this revision, so that several reads are consistent with each other; 0 is the empty store. A node that has not
+	// reached the revision waits for it. OUT_OF_RANGE with the reason VIEW_TOO_OLD if the node no longer retains it, the data has
+	// changed since, and no history covers it.
 	Revision *uint64 `protobuf:"varint,4,opt,name=revision,proto3,oneof" json:"revision,omitempty"`
-	// The node that answers keeps the revision of the answer readable for a minute, so that you can read it again with `revision`.
-	// It may drop it earlier: a node keeps at most 64 revisions, and a limited amount of old data.
+	// Pins the response's revision on the responding node for a minute, so that you can read it again with `revision`. The node may
+	// release it earlier, because it retains at most 64 revisions and a limited amount of old data.
 	Keep bool `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`
 }
 
@@ -272,12 +273,12 @@ type isReadOptions_Mode interface {
 }
 
 type ReadOptions_Linearizable struct {
-	// The read shows all that any write or read had shown before it began, on whichever node. The value is ignored.
+	// The read reflects every write and read that completed before it began, on any node. The value is ignored.
 	Linearizable bool `protobuf:"varint,1,opt,name=linearizable,proto3,oneof"`
 }
 
 type ReadOptions_AtLeastRevision struct {
-	// The read shows at least this revision, for example that of your own last write. The node waits until it has it.
+	// The read reflects at least this revision, for example that of your last write. The node waits until it has applied it.
 	AtLeastRevision uint64 `protobuf:"varint,2,opt,name=at_least_revision,json=atLeastRevision,proto3,oneof"`
 }
 
@@ -293,21 +294,21 @@ func (*ReadOptions_AtLeastRevision) isReadOptions_Mode() {}
 
 func (*ReadOptions_StaleMaxAgeMs) isReadOptions_Mode() {}
 
-// Describes the data that the answer to a read shows.
+// Describes the data in the response to a read.
 type ReadHeader struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The revision of all data in the answer.
+	// The revision of all data in the response.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The data is at most this old, in milliseconds; 0 for a linearizable read.
 	AgeMs uint64 `protobuf:"varint,2,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
-	// The id of the node that answered.
+	// The id of the responding node.
 	NodeId uint64 `protobuf:"varint,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// More items follow, although this page has fewer than its limit: an answer must fit into the 4 MiB that gRPC clients accept by
-	// default. Always continue with `next_cursor` until it is empty. If you add the limit to `skip` or `offset` instead, you miss
-	// the items that did not fit.
+	// More items follow, although this page has fewer than its limit: a response must fit into the 4 MiB that gRPC clients accept by
+	// default. Always continue with `next_cursor` until it is empty. If you add the limit to `skip` or `offset` instead, you miss the
+	// items that did not fit.
 	EndedEarly bool `protobuf:"varint,4,opt,name=ended_early,json=endedEarly,proto3" json:"ended_early,omitempty"`
 }
 
@@ -456,7 +457,7 @@ func (x *Version) GetVersion() uint64 {
 	return 0
 }
 
-// The answer to a write. The write is on the disks of a majority, and has been applied.
+// The response to a write. The write is durable on a quorum, and has been applied.
 type WriteResponse struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -464,7 +465,7 @@ type WriteResponse struct {
 
 	// The revision of the store that contains the write.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the write was applied.
+	// The id of the leader when the write was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 }
 
@@ -522,11 +523,11 @@ type DiskSpace struct {
 
 	// Free bytes of the file system that holds the data directory.
 	FreeBytes uint64 `protobuf:"varint,1,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	// So many bytes should be free: a copy of the base and the runs, two segments of the log, and the reserve.
+	// The free space that the node needs: enough for the output of the next compaction, two log segments and the reserve.
 	NeededBytes uint64 `protobuf:"varint,2,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
-	// Less is free than needed, or was until a short time ago. Writes that grow the data are refused.
+	// Less space is free than needed, or the alarm has not cleared yet. Writes that grow the data are rejected.
 	Short bool `protobuf:"varint,3,opt,name=short,proto3" json:"short,omitempty"`
-	// Even the reserve is being used up.
+	// The reserve is being used up as well.
 	Full bool `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
 }
 
@@ -590,16 +591,16 @@ func (x *DiskSpace) GetFull() bool {
 	return false
 }
 
-// Which page of a list is wanted. Without it the first one, with up to 100 items.
+// Selects a page of a list. By default, the first page with up to 100 items.
 type PageRequest struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// Most items on the page, up to 1,000; 0 means 100. A page may have fewer: see `ReadHeader.ended_early`.
+	// The maximum number of items on the page, up to 1,000; 0 means 100. A page may have fewer: see `ReadHeader.ended_early`.
 	Limit uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
-	// The `next_cursor` of the previous page; empty for the first page. All pages show the revision of the first. OUT_OF_RANGE with
-	// the reason VIEW_TOO_OLD if the node no longer keeps that revision: start the list again.
+	// The `next_cursor` of the previous page; empty for the first page. All pages are read at the revision of the first. OUT_OF_RANGE
+	// with the reason VIEW_TOO_OLD if the node no longer keeps that revision: start the list again.
 	Cursor string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
 }
 

@@ -26,7 +26,7 @@ type AppendToRaftRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// A JSON text of up to 1 MiB. It is stored unchanged.
+	// JSON of up to 1 MiB. It is stored unchanged.
 	EntryJson string `protobuf:"bytes,2,opt,name=entry_json,json=entryJson,proto3" json:"entry_json,omitempty"`
 }
 
@@ -83,7 +83,7 @@ type AppendToRaftResponse struct {
 
 	// The revision of the store that contains the entry.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the entry was applied.
+	// The id of the leader when the entry was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// The term of the entry in the Raft log.
 	Term uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
@@ -169,7 +169,7 @@ type ReadRaftRequest struct {
 	FirstIndex uint64 `protobuf:"varint,1,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
 	// The last index to read, inclusive; 0: up to the last committed entry.
 	LastIndex uint64 `protobuf:"varint,2,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
-	// Most entries, up to 1,000; 0 means 100. The answer has fewer if they are large (over 1 MiB together).
+	// The maximum number of entries, up to 1,000; 0 means 100. The response has fewer if they are large (over 1 MiB together).
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 }
 
@@ -231,7 +231,7 @@ type ReadRaftResponse struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The id of the node that answered.
+	// The id of the responding node.
 	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The first index that the log of this node still has. Earlier entries were purged.
 	FirstIndex uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
@@ -524,8 +524,8 @@ type RaftBatch struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The log time of the leader when it made the entry, in milliseconds. Leases and sessions use this clock; it stands still while
-	// there is no leader.
+	// The log time of the leader when it made the entry, in milliseconds. Leases and sessions use this clock; it pauses while there
+	// is no leader.
 	LogTimeMs uint64 `protobuf:"varint,1,opt,name=log_time_ms,json=logTimeMs,proto3" json:"log_time_ms,omitempty"`
 	// The clock of the leader when it made the entry, in milliseconds since 1970.
 	WallTimeMs uint64          `protobuf:"varint,2,opt,name=wall_time_ms,json=wallTimeMs,proto3" json:"wall_time_ms,omitempty"`
@@ -791,7 +791,7 @@ type AppendEntryRequest struct {
 	Group string `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
 	Term  uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
 	Index uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
-	// A JSON text of up to 1 MiB. It is stored unchanged.
+	// JSON of up to 1 MiB. It is stored unchanged.
 	EntryJson string `protobuf:"bytes,5,opt,name=entry_json,json=entryJson,proto3" json:"entry_json,omitempty"`
 }
 

@@ -17,12 +17,11 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type ConsensusLogClient interface {
-	// Appends an entry of the application to the Raft log of the cluster. Raft chooses term and index, and the answer names them.
-	// The entry can be read until the log is purged. NOT_FOUND if an earlier attempt has appended the entry, and it was purged
-	// since.
+	// Appends an application entry to the cluster's Raft log. Raft assigns the term and index, and the response returns them. The
+	// entry can be read until the log is purged. NOT_FOUND if an earlier attempt appended the entry, and it has since been purged.
 	AppendToRaft(ctx context.Context, in *AppendToRaftRequest, opts ...grpc.CallOption) (*AppendToRaftResponse, error)
-	// Reads committed entries of the Raft log, as the node that answers has it. NOT_FOUND if you ask for a single entry that was
-	// purged or is not committed yet.
+	// Reads committed entries from the responding node's Raft log. NOT_FOUND if you request a single entry that was purged or is not
+	// committed yet.
 	ReadRaft(ctx context.Context, in *ReadRaftRequest, opts ...grpc.CallOption) (*ReadRaftResponse, error)
 	// Appends an entry to the log of a group. You choose term and index; gaps are allowed. FAILED_PRECONDITION if the log already
 	// has an entry with this term and index.
@@ -31,7 +30,7 @@ type ConsensusLogClient interface {
 	GetEntry(ctx context.Context, in *GetEntryRequest, opts ...grpc.CallOption) (*GetEntryResponse, error)
 	// Lists the entries of a range of indexes, ordered by index, then term.
 	ListEntries(ctx context.Context, in *ListEntriesRequest, opts ...grpc.CallOption) (*ListEntriesResponse, error)
-	// Deletes the entries of a range of indexes. It is no error if there are none.
+	// Deletes the entries of a range of indexes. Succeeds even if there are none.
 	DeleteEntries(ctx context.Context, in *DeleteEntriesRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 }
 
@@ -101,12 +100,11 @@ func (c *consensusLogClient) DeleteEntries(ctx context.Context, in *DeleteEntrie
 // All implementations must embed UnimplementedConsensusLogServer
 // for forward compatibility
 type ConsensusLogServer interface {
-	// Appends an entry of the application to the Raft log of the cluster. Raft chooses term and index, and the answer names them.
-	// The entry can be read until the log is purged. NOT_FOUND if an earlier attempt has appended the entry, and it was purged
-	// since.
+	// Appends an application entry to the cluster's Raft log. Raft assigns the term and index, and the response returns them. The
+	// entry can be read until the log is purged. NOT_FOUND if an earlier attempt appended the entry, and it has since been purged.
 	AppendToRaft(context.Context, *AppendToRaftRequest) (*AppendToRaftResponse, error)
-	// Reads committed entries of the Raft log, as the node that answers has it. NOT_FOUND if you ask for a single entry that was
-	// purged or is not committed yet.
+	// Reads committed entries from the responding node's Raft log. NOT_FOUND if you request a single entry that was purged or is not
+	// committed yet.
 	ReadRaft(context.Context, *ReadRaftRequest) (*ReadRaftResponse, error)
 	// Appends an entry to the log of a group. You choose term and index; gaps are allowed. FAILED_PRECONDITION if the log already
 	// has an entry with this term and index.
@@ -115,7 +113,7 @@ type ConsensusLogServer interface {
 	GetEntry(context.Context, *GetEntryRequest) (*GetEntryResponse, error)
 	// Lists the entries of a range of indexes, ordered by index, then term.
 	ListEntries(context.Context, *ListEntriesRequest) (*ListEntriesResponse, error)
-	// Deletes the entries of a range of indexes. It is no error if there are none.
+	// Deletes the entries of a range of indexes. Succeeds even if there are none.
 	DeleteEntries(context.Context, *DeleteEntriesRequest) (*WriteResponse, error)
 	mustEmbedUnimplementedConsensusLogServer()
 }

@@ -28,9 +28,9 @@ type EraseRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// Up to 100 targets that keep their past, and so what was deleted from them: as in `KeepHistoryRequest`, or `topology`.
+	// Up to 100 targets that keep their history, including the data deleted from them: as in `KeepHistoryRequest`, or `topology`.
 	Keep []string `protobuf:"bytes,2,rep,name=keep,proto3" json:"keep,omitempty"`
-	// Also deletes the audit trail up to now, which has the ids and filters of calls.
+	// Also deletes the audit trail up to now, which contains the ids and filters of requests.
 	Audit bool `protobuf:"varint,3,opt,name=audit,proto3" json:"audit,omitempty"`
 }
 
@@ -92,7 +92,7 @@ type ShowErasureRequest struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// Also lists the backups that may have the erased data.
+	// Also lists the backups that may contain the erased data.
 	WithBackups bool `protobuf:"varint,1,opt,name=with_backups,json=withBackups,proto3" json:"with_backups,omitempty"`
 }
 
@@ -140,7 +140,7 @@ type ShowErasureResponse struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// It erases what was deleted before this revision; 0 if there has been no erasure.
+	// The erasure covers data deleted before this revision; 0 if there has been no erasure.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// When it began, in milliseconds since 1970.
 	AtMs uint64 `protobuf:"varint,2,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
@@ -150,19 +150,19 @@ type ShowErasureResponse struct {
 	Keep []string `protobuf:"bytes,4,rep,name=keep,proto3" json:"keep,omitempty"`
 	// As in `EraseRequest`.
 	Audit bool `protobuf:"varint,5,opt,name=audit,proto3" json:"audit,omitempty"`
-	// What the cluster is doing for it; empty: it is complete.
+	// The current stage; empty: the erasure is complete.
 	Stage string `protobuf:"bytes,6,opt,name=stage,proto3" json:"stage,omitempty"`
-	// Backups of this revision and later ones have nothing of the erased data. Absent: that is still to come.
+	// Backups from this revision on contain none of the erased data. Absent: that point has not been reached yet.
 	CleanRevision *uint64 `protobuf:"varint,7,opt,name=clean_revision,json=cleanRevision,proto3,oneof" json:"clean_revision,omitempty"`
 	// The ids of the members that have not finished.
 	PendingNodes []uint64 `protobuf:"varint,8,rep,packed,name=pending_nodes,json=pendingNodes,proto3" json:"pending_nodes,omitempty"`
-	// What the node that answers is doing or waiting for; empty: nothing.
+	// What the responding node is doing or waiting for; empty: nothing.
 	NodeStage string `protobuf:"bytes,9,opt,name=node_stage,json=nodeStage,proto3" json:"node_stage,omitempty"`
-	// The earlier backups in the place under `[backup]`, as that node sees it.
+	// The earlier backups in the `[backup]` location, as that node sees it.
 	Backups []string `protobuf:"bytes,10,rep,name=backups,proto3" json:"backups,omitempty"`
 	// Why they could not be listed; empty: they could.
 	BackupsProblem string `protobuf:"bytes,11,opt,name=backups_problem,json=backupsProblem,proto3" json:"backups_problem,omitempty"`
-	// The id of the node that answers.
+	// The id of the responding node.
 	NodeId uint64 `protobuf:"varint,12,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 }
 

@@ -17,10 +17,10 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type ErasureClient interface {
-	// Begins an erasure, in place of one that is under way. It gives up all histories and older versions up to now, and needs the
-	// permission to administer everything. The cluster goes on with it by itself: `ShowErasure` tells when it is complete.
+	// Starts an erasure, replacing any that is in progress. It discards all histories and older versions up to now, and requires
+	// `admin *`. The cluster continues in the background; `ShowErasure` reports when it is complete.
 	Erase(ctx context.Context, in *EraseRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Shows how far the last erasure is. It is never forwarded.
+	// Shows the progress of the last erasure. It is never forwarded.
 	ShowErasure(ctx context.Context, in *ShowErasureRequest, opts ...grpc.CallOption) (*ShowErasureResponse, error)
 }
 
@@ -54,10 +54,10 @@ func (c *erasureClient) ShowErasure(ctx context.Context, in *ShowErasureRequest,
 // All implementations must embed UnimplementedErasureServer
 // for forward compatibility
 type ErasureServer interface {
-	// Begins an erasure, in place of one that is under way. It gives up all histories and older versions up to now, and needs the
-	// permission to administer everything. The cluster goes on with it by itself: `ShowErasure` tells when it is complete.
+	// Starts an erasure, replacing any that is in progress. It discards all histories and older versions up to now, and requires
+	// `admin *`. The cluster continues in the background; `ShowErasure` reports when it is complete.
 	Erase(context.Context, *EraseRequest) (*WriteResponse, error)
-	// Shows how far the last erasure is. It is never forwarded.
+	// Shows the progress of the last erasure. It is never forwarded.
 	ShowErasure(context.Context, *ShowErasureRequest) (*ShowErasureResponse, error)
 	mustEmbedUnimplementedErasureServer()
 }

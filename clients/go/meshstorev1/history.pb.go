@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: meshstore/v1/history.proto
 
-// The past of namespaces, collections and the tables of the mesh.
+// The change history of namespaces, collections and the mesh keyspaces.
 
 package meshstorev1
 
@@ -22,7 +22,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// When old changes are dropped: as soon as one limit is exceeded. 0: no such limit.
+// Old changes are dropped as soon as any limit is exceeded. 0: no limit.
 type HistoryLimits struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -30,9 +30,9 @@ type HistoryLimits struct {
 
 	// In milliseconds; at least 1,000.
 	MaxAgeMs uint64 `protobuf:"varint,1,opt,name=max_age_ms,json=maxAgeMs,proto3" json:"max_age_ms,omitempty"`
-	// Of the changes before compression.
+	// The size of the changes before compression.
 	MaxBytes uint64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
-	// Counted back from the present revision of the store.
+	// Counted back from the current revision of the store.
 	MaxRevisions uint64 `protobuf:"varint,3,opt,name=max_revisions,json=maxRevisions,proto3" json:"max_revisions,omitempty"`
 }
 
@@ -355,7 +355,7 @@ type ShowHistoryResponse struct {
 	Changes uint64 `protobuf:"varint,5,opt,name=changes,proto3" json:"changes,omitempty"`
 	// Their size before compression.
 	Bytes uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// With `at_ms`: a revision that shows the target as it was then.
+	// With `at_ms`: a revision that reflects the target at that time.
 	RevisionAt *uint64 `protobuf:"varint,7,opt,name=revision_at,json=revisionAt,proto3,oneof" json:"revision_at,omitempty"`
 }
 
@@ -586,7 +586,7 @@ type PastChange struct {
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// In milliseconds since 1970.
 	AtMs uint64 `protobuf:"varint,2,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
-	// Who made it. Empty if the key has expired, or its lease.
+	// Who made the change. Empty if the key or its lease expired.
 	Principal string       `protobuf:"bytes,3,opt,name=principal,proto3" json:"principal,omitempty"`
 	Change    *WatchChange `protobuf:"bytes,4,opt,name=change,proto3" json:"change,omitempty"`
 }

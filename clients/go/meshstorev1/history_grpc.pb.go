@@ -17,13 +17,13 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type HistoryClient interface {
-	// Begins a history with the present state, or changes its limits.
+	// Enables a history, starting from the current state, or changes its limits.
 	KeepHistory(ctx context.Context, in *KeepHistoryRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Ends a history, and frees its space.
+	// Disables a history, and frees its space.
 	DropHistory(ctx context.Context, in *DropHistoryRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Gives up the states before a revision, and frees their space.
+	// Discards the history before a revision, and frees its space.
 	CompactHistory(ctx context.Context, in *CompactHistoryRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Tells how far back a history reaches, and finds the revision of a time.
+	// Returns the extent of a history, and finds the revision at a given time.
 	ShowHistory(ctx context.Context, in *ShowHistoryRequest, opts ...grpc.CallOption) (*ShowHistoryResponse, error)
 	// Lists who changed a key, when and how, newest first. For a document you must be allowed to read all of its collection.
 	ListChanges(ctx context.Context, in *ListChangesRequest, opts ...grpc.CallOption) (*ListChangesResponse, error)
@@ -86,13 +86,13 @@ func (c *historyClient) ListChanges(ctx context.Context, in *ListChangesRequest,
 // All implementations must embed UnimplementedHistoryServer
 // for forward compatibility
 type HistoryServer interface {
-	// Begins a history with the present state, or changes its limits.
+	// Enables a history, starting from the current state, or changes its limits.
 	KeepHistory(context.Context, *KeepHistoryRequest) (*WriteResponse, error)
-	// Ends a history, and frees its space.
+	// Disables a history, and frees its space.
 	DropHistory(context.Context, *DropHistoryRequest) (*WriteResponse, error)
-	// Gives up the states before a revision, and frees their space.
+	// Discards the history before a revision, and frees its space.
 	CompactHistory(context.Context, *CompactHistoryRequest) (*WriteResponse, error)
-	// Tells how far back a history reaches, and finds the revision of a time.
+	// Returns the extent of a history, and finds the revision at a given time.
 	ShowHistory(context.Context, *ShowHistoryRequest) (*ShowHistoryResponse, error)
 	// Lists who changed a key, when and how, newest first. For a document you must be allowed to read all of its collection.
 	ListChanges(context.Context, *ListChangesRequest) (*ListChangesResponse, error)

@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: meshstore/v1/insight.proto
 
-// How collections are used, how they grow, and how long their documents are kept.
+// Query statistics, growth and document retention of collections.
 
 package meshstorev1
 
@@ -87,11 +87,11 @@ type ShowQueriesResponse struct {
 	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// When the statistics begin, in milliseconds since 1970.
 	SinceMs uint64 `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
-	// The statistics of each kind of query, at most 256.
+	// The statistics of each query shape, at most 256.
 	Shapes []*QueryShape `protobuf:"bytes,3,rep,name=shapes,proto3" json:"shapes,omitempty"`
 	// How often each index was used.
 	Indexes []*IndexUse `protobuf:"bytes,4,rep,name=indexes,proto3" json:"indexes,omitempty"`
-	// How many kinds of queries were dropped, because others were used more often.
+	// The number of query shapes that were evicted by more frequent ones.
 	Forgotten uint64 `protobuf:"varint,5,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
 }
 
@@ -162,7 +162,7 @@ func (x *ShowQueriesResponse) GetForgotten() uint64 {
 	return 0
 }
 
-// Statistics of all queries that differ only in the values that they ask for.
+// Statistics of all queries that differ only in their values.
 type QueryShape struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -176,22 +176,22 @@ type QueryShape struct {
 	Filter string `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"`
 	// The sort fields.
 	Sort string `protobuf:"bytes,4,opt,name=sort,proto3" json:"sort,omitempty"`
-	// The time of all queries together, in microseconds.
+	// The total time of all queries, in microseconds.
 	TotalUs uint64 `protobuf:"varint,5,opt,name=total_us,json=totalUs,proto3" json:"total_us,omitempty"`
 	// The time of the slowest query, in microseconds.
 	MaxUs uint64 `protobuf:"varint,6,opt,name=max_us,json=maxUs,proto3" json:"max_us,omitempty"`
-	// How many queries took about how long. A key K below 8 means K microseconds. From 8 on it means at least (8 + K % 8) * 2^(K /
-	// 8 - 1) microseconds, with K / 8 rounded down, and less than the next key.
+	// A latency histogram, from bucket to query count. A key K below 8 means K microseconds. From 8 on, it means at least
+	// `(8 + K % 8) * 2^(K / 8 - 1)` microseconds, with `K / 8` rounded down, and less than the next key.
 	Times map[uint32]uint64 `protobuf:"bytes,7,rep,name=times,proto3" json:"times,omitempty" protobuf_key:"varint,1,opt,name=key,proto3" protobuf_val:"varint,2,opt,name=value,proto3"`
 	// How many documents were compared with the filter.
 	Examined uint64 `protobuf:"varint,8,opt,name=examined,proto3" json:"examined,omitempty"`
 	// How many of them matched.
 	Returned uint64 `protobuf:"varint,9,opt,name=returned,proto3" json:"returned,omitempty"`
-	// How many queries had to read all documents.
+	// The number of queries that needed a full scan.
 	Scans uint64 `protobuf:"varint,10,opt,name=scans,proto3" json:"scans,omitempty"`
-	// The index that the last query has used. Empty: none.
+	// The index that the last query used. Empty: none.
 	Index string `protobuf:"bytes,11,opt,name=index,proto3" json:"index,omitempty"`
-	// The fields of an index that would make these queries faster.
+	// The fields of a suggested index for these queries.
 	Wanted []*SortField `protobuf:"bytes,12,rep,name=wanted,proto3" json:"wanted,omitempty"`
 }
 
@@ -455,7 +455,7 @@ type ListSizesResponse struct {
 
 	Header *ReadHeader       `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Sizes  []*CollectionSize `protobuf:"bytes,2,rep,name=sizes,proto3" json:"sizes,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -520,10 +520,10 @@ type CollectionSize struct {
 	Collection *Collection `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
 	// When each index of the collection was declared, in milliseconds since 1970, in the order of the indexes.
 	IndexedAtMs []uint64 `protobuf:"varint,2,rep,packed,name=indexed_at_ms,json=indexedAtMs,proto3" json:"indexed_at_ms,omitempty"`
-	// Absent: the size is not known, or you may not see all documents. The same holds for `week_ago`.
+	// Absent: the size is not known, or you may not see all documents. The same applies to `week_ago`.
 	DayAgo  *PastSize `protobuf:"bytes,3,opt,name=day_ago,json=dayAgo,proto3" json:"day_ago,omitempty"`
 	WeekAgo *PastSize `protobuf:"bytes,4,opt,name=week_ago,json=weekAgo,proto3" json:"week_ago,omitempty"`
-	// How long documents are kept, in milliseconds; 0: for good.
+	// How long documents are kept, in milliseconds; 0: indefinitely.
 	KeptMs uint64 `protobuf:"varint,5,opt,name=kept_ms,json=keptMs,proto3" json:"kept_ms,omitempty"`
 }
 
@@ -666,10 +666,10 @@ type DocumentRetention struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// A document is deleted after so many milliseconds, 1,000 to 3,155,760,000,000 (100 years).
+	// A document is deleted after this many milliseconds, 1,000 to 3,155,760,000,000 (100 years).
 	AfterMs uint64 `protobuf:"varint,1,opt,name=after_ms,json=afterMs,proto3" json:"after_ms,omitempty"`
-	// The field with the time from which that counts: a date (`2026-12-20`, `2026-12-20T17:25:20Z`), or a number of seconds or
-	// milliseconds since 1970. Documents without such a time are kept. Empty: it counts from the insertion.
+	// The field from which a document's age is measured: a date (`2026-12-20`, `2026-12-20T17:25:20Z`), or a number of seconds or
+	// milliseconds since 1970. Documents without such a time are kept. Empty: the age is measured from the insertion.
 	Field string `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
 	// Writes documents to an archive before they are deleted.
 	Archive bool `protobuf:"varint,3,opt,name=archive,proto3" json:"archive,omitempty"`
@@ -950,12 +950,12 @@ type ShowDocumentRetentionResponse struct {
 	// `service.collection`.
 	Collection string             `protobuf:"bytes,2,opt,name=collection,proto3" json:"collection,omitempty"`
 	Retention  *DocumentRetention `protobuf:"bytes,3,opt,name=retention,proto3" json:"retention,omitempty"`
-	// How many documents were deleted since the limit was first set, including those that were deleted because they referred to
-	// others. You see this and the following fields only if you may see all documents.
+	// The number of documents deleted since the rule was first set, including cascading deletes. This and the following fields are
+	// set only if you can see all documents.
 	Deleted uint64 `protobuf:"varint,4,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	// How many documents were archived since then.
 	Archived uint64 `protobuf:"varint,5,opt,name=archived,proto3" json:"archived,omitempty"`
-	// How many documents should be deleted, but are still there because others refer to them.
+	// The number of documents that are due for deletion, but are kept because others reference them.
 	Held uint64 `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`
 	// One of the documents that refer to them.
 	HeldBy string `protobuf:"bytes,7,opt,name=held_by,json=heldBy,proto3" json:"held_by,omitempty"`
@@ -1071,8 +1071,8 @@ type ListArchivesRequest struct {
 	Collection string `protobuf:"bytes,2,opt,name=collection,proto3" json:"collection,omitempty"`
 	// Only archives after this name. Empty: from the first.
 	Behind string `protobuf:"bytes,3,opt,name=behind,proto3" json:"behind,omitempty"`
-	// The first eight hex digits of the id of another cluster that stores its backups in the same place, for example the one from
-	// whose backup this cluster was restored. Only for operators of the cluster. Empty: this cluster.
+	// The first eight hex digits of the id of another cluster that stores its backups in the same location, for example the one from
+	// whose backup this cluster was restored. Only for cluster operators. Empty: this cluster.
 	Cluster string `protobuf:"bytes,4,opt,name=cluster,proto3" json:"cluster,omitempty"`
 }
 
@@ -1141,7 +1141,7 @@ type ListArchivesResponse struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The revision at which your permissions were checked, and the node that answered.
+	// The revision at which your permissions were checked, and the responding node.
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// At most 1,000. To get more, send the last name as `behind`.
 	Archives []*Archive `protobuf:"bytes,2,rep,name=archives,proto3" json:"archives,omitempty"`

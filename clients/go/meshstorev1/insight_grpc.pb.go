@@ -20,20 +20,20 @@ type InsightClient interface {
 	// Shows statistics of the queries that this node has executed since it started, for collections that you administer. Each node
 	// has its own statistics.
 	ShowQueries(ctx context.Context, in *ShowQueriesRequest, opts ...grpc.CallOption) (*ShowQueriesResponse, error)
-	// Lists the collections that you may read, with their present size, and their size a day and a week ago.
+	// Lists the collections that you may read, with their current size, and their size a day and a week ago.
 	ListSizes(ctx context.Context, in *ListSizesRequest, opts ...grpc.CallOption) (*ListSizesResponse, error)
-	// Limits how long the documents of a collection are kept. The leader deletes older ones in the background. FAILED_PRECONDITION
-	// if they are to be archived, and the cluster has no place for backups.
+	// Limits how long the documents of a collection are kept. The leader deletes older ones in the background. FAILED_PRECONDITION if
+	// they are to be archived, and the cluster has no backup location.
 	SetDocumentRetention(ctx context.Context, in *SetDocumentRetentionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Removes that limit: documents are kept for good. NOT_FOUND if there is none.
+	// Removes that limit: documents are kept indefinitely. NOT_FOUND if there is none.
 	ClearDocumentRetention(ctx context.Context, in *ClearDocumentRetentionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Shows how long documents are kept, and what has happened to them. NOT_FOUND if they are kept for good.
+	// Shows how long documents are kept, and how many were deleted or archived. NOT_FOUND if they are kept indefinitely.
 	ShowDocumentRetention(ctx context.Context, in *ShowDocumentRetentionRequest, opts ...grpc.CallOption) (*ShowDocumentRetentionResponse, error)
-	// Lists the archives of a collection, the oldest first. The collection may have been dropped. The node that answers looks into
-	// its place for backups: if that is a directory which the nodes do not share, each node has other archives. FAILED_PRECONDITION
-	// if there is no such place.
+	// Lists the archives of a collection, oldest first. The collection may have been dropped. The responding node lists its own
+	// backup location, so if that is a directory that the nodes do not share, each node returns different archives.
+	// FAILED_PRECONDITION if there is no backup location.
 	ListArchives(ctx context.Context, in *ListArchivesRequest, opts ...grpc.CallOption) (*ListArchivesResponse, error)
-	// Returns a part of an archive file, up to 1 MiB. The file has one JSON object a line, is compressed with zstd, and encrypted
+	// Returns a part of an archive file, up to 1 MiB. The file has one JSON object per line, is compressed with zstd, and encrypted
 	// with age if backups are. NOT_FOUND if there is no such archive.
 	ReadArchive(ctx context.Context, in *ReadArchiveRequest, opts ...grpc.CallOption) (*ReadArchiveResponse, error)
 }
@@ -116,20 +116,20 @@ type InsightServer interface {
 	// Shows statistics of the queries that this node has executed since it started, for collections that you administer. Each node
 	// has its own statistics.
 	ShowQueries(context.Context, *ShowQueriesRequest) (*ShowQueriesResponse, error)
-	// Lists the collections that you may read, with their present size, and their size a day and a week ago.
+	// Lists the collections that you may read, with their current size, and their size a day and a week ago.
 	ListSizes(context.Context, *ListSizesRequest) (*ListSizesResponse, error)
-	// Limits how long the documents of a collection are kept. The leader deletes older ones in the background. FAILED_PRECONDITION
-	// if they are to be archived, and the cluster has no place for backups.
+	// Limits how long the documents of a collection are kept. The leader deletes older ones in the background. FAILED_PRECONDITION if
+	// they are to be archived, and the cluster has no backup location.
 	SetDocumentRetention(context.Context, *SetDocumentRetentionRequest) (*WriteResponse, error)
-	// Removes that limit: documents are kept for good. NOT_FOUND if there is none.
+	// Removes that limit: documents are kept indefinitely. NOT_FOUND if there is none.
 	ClearDocumentRetention(context.Context, *ClearDocumentRetentionRequest) (*WriteResponse, error)
-	// Shows how long documents are kept, and what has happened to them. NOT_FOUND if they are kept for good.
+	// Shows how long documents are kept, and how many were deleted or archived. NOT_FOUND if they are kept indefinitely.
 	ShowDocumentRetention(context.Context, *ShowDocumentRetentionRequest) (*ShowDocumentRetentionResponse, error)
-	// Lists the archives of a collection, the oldest first. The collection may have been dropped. The node that answers looks into
-	// its place for backups: if that is a directory which the nodes do not share, each node has other archives. FAILED_PRECONDITION
-	// if there is no such place.
+	// Lists the archives of a collection, oldest first. The collection may have been dropped. The responding node lists its own
+	// backup location, so if that is a directory that the nodes do not share, each node returns different archives.
+	// FAILED_PRECONDITION if there is no backup location.
 	ListArchives(context.Context, *ListArchivesRequest) (*ListArchivesResponse, error)
-	// Returns a part of an archive file, up to 1 MiB. The file has one JSON object a line, is compressed with zstd, and encrypted
+	// Returns a part of an archive file, up to 1 MiB. The file has one JSON object per line, is compressed with zstd, and encrypted
 	// with age if backups are. NOT_FOUND if there is no such archive.
 	ReadArchive(context.Context, *ReadArchiveRequest) (*ReadArchiveResponse, error)
 	mustEmbedUnimplementedInsightServer()

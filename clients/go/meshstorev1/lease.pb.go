@@ -28,9 +28,9 @@ type GrantLeaseRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The lease expires if it is not kept alive for so long, in milliseconds: 1,000 to 2,592,000,000 (30 days).
+	// The time to live, in milliseconds: 1,000 to 2,592,000,000 (30 days).
 	TtlMs uint64 `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// The id that you want for the lease; 0: the store chooses one.
+	// The requested lease id; 0: the store chooses one.
 	Id uint64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
 }
 
@@ -94,7 +94,7 @@ type GrantLeaseResponse struct {
 
 	// The revision of the store that contains the lease.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the lease was granted.
+	// The id of the leader when the lease was granted.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// The id of the lease. An id that the store chose is less than 2^53, so every JSON parser can read it.
 	Id uint64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
@@ -208,7 +208,7 @@ type KeepAliveResponse struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// The leases that were kept alive.
 	Kept []*KeptLease `protobuf:"bytes,3,rep,name=kept,proto3" json:"kept,omitempty"`
@@ -282,7 +282,7 @@ type KeptLease struct {
 	unknownFields protoimpl.UnknownFields
 
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The lease now lives for so long, in milliseconds, unless it is kept alive again.
+	// The renewed time to live, in milliseconds.
 	TtlMs uint64 `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 }
 
@@ -395,8 +395,8 @@ type LeaseInfo struct {
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The full time to live, in milliseconds.
 	TtlMs uint64 `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// The time that is left, in milliseconds of log time. A follower may know an older log time than the leader, so its answer may
-	// be too high, but never too low.
+	// The remaining time, in milliseconds of log time. A follower's log time may lag behind the leader's, so its value may be too
+	// high, but never too low.
 	RemainingMs uint64 `protobuf:"varint,3,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
 	// The caller that the lease was granted to, for example `service/billing`.
 	Principal string `protobuf:"bytes,4,opt,name=principal,proto3" json:"principal,omitempty"`
@@ -590,7 +590,7 @@ func (x *ShowLeaseResponse) GetKeys() []*AttachedKey {
 	return nil
 }
 
-// Something that is deleted when its lease ends.
+// A key that is deleted when its lease ends.
 type AttachedKey struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -821,7 +821,7 @@ type ListLeasesResponse struct {
 
 	Header *ReadHeader  `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Leases []*LeaseInfo `protobuf:"bytes,2,rep,name=leases,proto3" json:"leases,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -887,11 +887,10 @@ type AcquireLockRequest struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The id of the lease that is to hold the lock.
 	Lease uint64 `protobuf:"varint,2,opt,name=lease,proto3" json:"lease,omitempty"`
-	// A value that the holder publishes, at most 56 KiB. If the lease already holds the lock or waits for it, the first value
-	// stays.
+	// A value that the holder publishes, at most 56 KiB. If the lease already holds the lock or waits for it, it keeps its original
+	// value.
 	Value []byte `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	// Acquires the lock only if it is free and nobody waits for it. Otherwise returns token 0 at once, without a place in the
-	// queue.
+	// Acquires the lock only if it is free and has no waiters. Otherwise returns token 0 immediately, without queueing.
 	OnlyIfFree bool `protobuf:"varint,4,opt,name=only_if_free,json=onlyIfFree,proto3" json:"only_if_free,omitempty"`
 }
 
@@ -960,9 +959,9 @@ type AcquireLockResponse struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The answer describes the lock at this revision.
+	// The response describes the lock at this revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that answered.
+	// The id of the responding node.
 	NodeId uint64 `protobuf:"varint,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The fencing token; 0: the lease does not hold the lock.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
@@ -1031,8 +1030,8 @@ type ReleaseLockRequest struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The id of the lease that holds the lock or waits for it.
 	Lease uint64 `protobuf:"varint,3,opt,name=lease,proto3" json:"lease,omitempty"`
-	// Ends the whole lease, and deletes everything attached to it. Use this to take a lock away from somebody else: he learns of it
-	// when he next keeps his lease alive, and no call that he has under way can get the lock back.
+	// Revokes the whole lease, and deletes everything attached to it. Use this to break another caller's lock: the holder finds out
+	// at its next keep-alive, and none of its in-flight calls can reacquire the lock.
 	EndLease bool `protobuf:"varint,4,opt,name=end_lease,json=endLease,proto3" json:"end_lease,omitempty"`
 }
 
@@ -1242,7 +1241,7 @@ type ObserveLockRequest struct {
 
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
 	Name string       `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// The token of the holder that you know; 0: you know that nobody holds the lock. Absent: the call returns at once.
+	// The last holder token that you saw; 0: you last saw the lock free. Absent: the call returns immediately.
 	KnownToken *uint64 `protobuf:"varint,3,opt,name=known_token,json=knownToken,proto3,oneof" json:"known_token,omitempty"`
 }
 

@@ -17,16 +17,16 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type LeaseClient interface {
-	// Grants a lease, and returns its id. ALREADY_EXISTS if you asked for an id that is taken.
+	// Grants a lease, and returns its id. ALREADY_EXISTS if the requested id is in use.
 	Grant(ctx context.Context, in *GrantLeaseRequest, opts ...grpc.CallOption) (*GrantLeaseResponse, error)
-	// Gives leases their full time to live again. Returns which of them were kept, and which do not exist. NOT_FOUND if none of
-	// them exists. You may safely repeat the call.
+	// Renews leases for their full time to live, and returns which were renewed and which do not exist. NOT_FOUND if none of them
+	// exists. The call is safe to retry.
 	KeepAlive(ctx context.Context, in *KeepAliveRequest, opts ...grpc.CallOption) (*KeepAliveResponse, error)
 	// Ends a lease, and deletes everything attached to it. NOT_FOUND if there is no such lease.
 	Revoke(ctx context.Context, in *RevokeLeaseRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows a lease, and what is attached to it. NOT_FOUND if there is no such lease.
 	Show(ctx context.Context, in *ShowLeaseRequest, opts ...grpc.CallOption) (*ShowLeaseResponse, error)
-	// Lists leases in the order of their ids. Callers without the permission `admin lease` see only their own.
+	// Lists leases ordered by id. Callers without the permission `admin lease` see only their own.
 	List(ctx context.Context, in *ListLeasesRequest, opts ...grpc.CallOption) (*ListLeasesResponse, error)
 }
 
@@ -87,16 +87,16 @@ func (c *leaseClient) List(ctx context.Context, in *ListLeasesRequest, opts ...g
 // All implementations must embed UnimplementedLeaseServer
 // for forward compatibility
 type LeaseServer interface {
-	// Grants a lease, and returns its id. ALREADY_EXISTS if you asked for an id that is taken.
+	// Grants a lease, and returns its id. ALREADY_EXISTS if the requested id is in use.
 	Grant(context.Context, *GrantLeaseRequest) (*GrantLeaseResponse, error)
-	// Gives leases their full time to live again. Returns which of them were kept, and which do not exist. NOT_FOUND if none of
-	// them exists. You may safely repeat the call.
+	// Renews leases for their full time to live, and returns which were renewed and which do not exist. NOT_FOUND if none of them
+	// exists. The call is safe to retry.
 	KeepAlive(context.Context, *KeepAliveRequest) (*KeepAliveResponse, error)
 	// Ends a lease, and deletes everything attached to it. NOT_FOUND if there is no such lease.
 	Revoke(context.Context, *RevokeLeaseRequest) (*WriteResponse, error)
 	// Shows a lease, and what is attached to it. NOT_FOUND if there is no such lease.
 	Show(context.Context, *ShowLeaseRequest) (*ShowLeaseResponse, error)
-	// Lists leases in the order of their ids. Callers without the permission `admin lease` see only their own.
+	// Lists leases ordered by id. Callers without the permission `admin lease` see only their own.
 	List(context.Context, *ListLeasesRequest) (*ListLeasesResponse, error)
 	mustEmbedUnimplementedLeaseServer()
 }
@@ -258,8 +258,8 @@ var _Lease_serviceDesc = grpc.ServiceDesc{
 type LockClient interface {
 	// Acquires a lock for a lease, or waits in its queue. Returns as soon as the lease holds the lock, with its token.
 	//
-	// If that takes longer, the call returns with token 0 shortly before its deadline, at the latest after 3 seconds. The lease
-	// keeps its place in the queue: call again with the same lease to continue to wait. You may safely repeat the call.
+	// Otherwise the call returns token 0 shortly before its deadline, or after 3 seconds at most. The lease keeps its position in the
+	// queue: call again with the same lease to keep waiting. The call is safe to retry.
 	//
 	// NOT_FOUND if the lease does not exist. FAILED_PRECONDITION if too many keys are attached to the lease.
 	Acquire(ctx context.Context, in *AcquireLockRequest, opts ...grpc.CallOption) (*AcquireLockResponse, error)
@@ -267,8 +267,8 @@ type LockClient interface {
 	Release(ctx context.Context, in *ReleaseLockRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows who holds a lock, and how many leases wait for it.
 	Show(ctx context.Context, in *ShowLockRequest, opts ...grpc.CallOption) (*ShowLockResponse, error)
-	// Waits until the holder of a lock is another than `known_token`, and shows the lock like Show. Returns at the latest after 3
-	// seconds, even if nothing has changed: then call again. Somebody who held the lock only for a moment may be missed.
+	// Waits until the holder's token differs from `known_token`, and then returns the lock like Show. Returns after 3 seconds at
+	// most, even if nothing has changed; call again in that case. A holder that had the lock only briefly may be missed.
 	Observe(ctx context.Context, in *ObserveLockRequest, opts ...grpc.CallOption) (*ShowLockResponse, error)
 }
 
@@ -322,8 +322,8 @@ func (c *lockClient) Observe(ctx context.Context, in *ObserveLockRequest, opts .
 type LockServer interface {
 	// Acquires a lock for a lease, or waits in its queue. Returns as soon as the lease holds the lock, with its token.
 	//
-	// If that takes longer, the call returns with token 0 shortly before its deadline, at the latest after 3 seconds. The lease
-	// keeps its place in the queue: call again with the same lease to continue to wait. You may safely repeat the call.
+	// Otherwise the call returns token 0 shortly before its deadline, or after 3 seconds at most. The lease keeps its position in the
+	// queue: call again with the same lease to keep waiting. The call is safe to retry.
 	//
 	// NOT_FOUND if the lease does not exist. FAILED_PRECONDITION if too many keys are attached to the lease.
 	Acquire(context.Context, *AcquireLockRequest) (*AcquireLockResponse, error)
@@ -331,8 +331,8 @@ type LockServer interface {
 	Release(context.Context, *ReleaseLockRequest) (*WriteResponse, error)
 	// Shows who holds a lock, and how many leases wait for it.
 	Show(context.Context, *ShowLockRequest) (*ShowLockResponse, error)
-	// Waits until the holder of a lock is another than `known_token`, and shows the lock like Show. Returns at the latest after 3
-	// seconds, even if nothing has changed: then call again. Somebody who held the lock only for a moment may be missed.
+	// Waits until the holder's token differs from `known_token`, and then returns the lock like Show. Returns after 3 seconds at
+	// most, even if nothing has changed; call again in that case. A holder that had the lock only briefly may be missed.
 	Observe(context.Context, *ObserveLockRequest) (*ShowLockResponse, error)
 	mustEmbedUnimplementedLockServer()
 }

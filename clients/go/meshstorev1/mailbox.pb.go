@@ -120,7 +120,7 @@ func (MailboxSettings_WhenFull) EnumDescriptor() ([]byte, []int) {
 	return file_meshstore_v1_mailbox_proto_rawDescGZIP(), []int{36, 0}
 }
 
-// What a message carries besides its content. It stays with the message when that is forwarded. Each text has at most 255 bytes.
+// A message's metadata, which is preserved when the message is forwarded. Each string has at most 255 bytes.
 type Envelope struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -133,7 +133,7 @@ type Envelope struct {
 	Origin string `protobuf:"bytes,2,opt,name=origin,proto3" json:"origin,omitempty"`
 	// The final receiver. The store does not route by it.
 	Destination string `protobuf:"bytes,3,opt,name=destination,proto3" json:"destination,omitempty"`
-	// A message that is forwarded more often arrives as a dead letter. 0: 64 if there is a `destination`, and otherwise no limit.
+	// A message that exceeds this number of hops arrives as a dead letter. 0: 64 if there is a `destination`, and otherwise no limit.
 	HopLimit uint32 `protobuf:"varint,4,opt,name=hop_limit,json=hopLimit,proto3" json:"hop_limit,omitempty"`
 	// How often the message was forwarded.
 	Hops uint32 `protobuf:"varint,5,opt,name=hops,proto3" json:"hops,omitempty"`
@@ -259,16 +259,16 @@ type Mail struct {
 
 	// As in `OutgoingMessage`. A publication has an `envelope.subject` instead of `id` and `to`.
 	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
-	// As in `OutgoingMessage`. That of a publication applies per sender and subject, for the default window.
+	// As in `OutgoingMessage`. For a publication, the key applies per sender and subject, for the default window.
 	DedupKey string    `protobuf:"bytes,2,opt,name=dedup_key,json=dedupKey,proto3" json:"dedup_key,omitempty"`
 	Envelope *Envelope `protobuf:"bytes,3,opt,name=envelope,proto3" json:"envelope,omitempty"`
-	// The message is not delivered for so long, in milliseconds, at most 2,592,000,000 (30 days).
+	// The delivery delay, in milliseconds, at most 2,592,000,000 (30 days).
 	DelayMs uint64 `protobuf:"varint,4,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
-	// Sets `envelope.expires_at_ms` to so many milliseconds from now, by the cluster's clock. 0: none.
+	// Sets `envelope.expires_at_ms` to this many milliseconds from now, by the cluster's clock. 0: none.
 	TtlMs uint64 `protobuf:"varint,5,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// The id of a message that the same request acknowledges, and that this one forwards. It gets that message's envelope with one
-	// more hop, so `envelope` may only have headers, which replace those with the same names. It also gets its id (unless one is
-	// given) and its content, of any size.
+	// The id of a message that the same request acknowledges, and that this one forwards. The new message inherits its envelope with
+	// one more hop, so `envelope` may contain only headers, which replace those with the same names. It also inherits the id (unless
+	// one is given) and the content, of any size.
 	Forwards string `protobuf:"bytes,6,opt,name=forwards,proto3" json:"forwards,omitempty"`
 	// The forwarded message gets `message.content`, and a new id unless one is given.
 	ReplacesContent bool `protobuf:"varint,7,opt,name=replaces_content,json=replacesContent,proto3" json:"replaces_content,omitempty"`
@@ -366,13 +366,13 @@ func (x *Mail) GetService() string {
 	return ""
 }
 
-// What became of a `Mail`.
+// The result of a `Mail`.
 type MailReceipt struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The id of the message; of a duplicate, the id of the first. The copies of a publication have ids that begin with it.
+	// The id of the message; for a duplicate, the id of the original. The copies of a publication have ids that begin with it.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Nothing was stored, because the `dedup_key` was used before.
 	Duplicate bool `protobuf:"varint,2,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
@@ -454,7 +454,7 @@ type CommitMailRequest struct {
 	Claims []*Claim `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`
 	// Up to 1,000, which may result in up to 10,000 messages.
 	Mail []*Mail `protobuf:"bytes,4,rep,name=mail,proto3" json:"mail,omitempty"`
-	// The name of a mesh. A receiver that is the name of a node of this mesh stands for that node's address, even if a node of
+	// The name of a mesh. A receiver that is the name of a node of this mesh resolves to that node's address, even if a node of
 	// another mesh has the same name. Empty: receivers are addresses.
 	Mesh string `protobuf:"bytes,5,opt,name=mesh,proto3" json:"mesh,omitempty"`
 	// As in `TransactRequest`.
@@ -560,7 +560,7 @@ type CommitMailResponse struct {
 
 	// The revision of the store that contains the changes.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when they were applied.
+	// The id of the leader when they were applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// All conditions held. False: nothing was changed, and you still have the claims.
 	Succeeded bool `protobuf:"varint,3,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
@@ -635,7 +635,7 @@ type RouteMailRequest struct {
 
 	// The address of the node.
 	Mailbox string `protobuf:"bytes,1,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
-	// Up to 1,000. INVALID_ARGUMENT for a message without a destination, or for this node.
+	// Up to 1,000. INVALID_ARGUMENT for a message without a destination, or addressed to this node.
 	Claims []*Claim `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`
 	// Also routes the unclaimed messages for other nodes among the next 256.
 	IncludeReady bool `protobuf:"varint,3,opt,name=include_ready,json=includeReady,proto3" json:"include_ready,omitempty"`
@@ -701,7 +701,7 @@ type RouteMailResponse struct {
 
 	// The revision of the store after the call.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led.
+	// The id of the leader.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// Whether there was any message to route.
 	Routed bool `protobuf:"varint,3,opt,name=routed,proto3" json:"routed,omitempty"`
@@ -776,7 +776,7 @@ type RequestReplyRequest struct {
 	Mesh string `protobuf:"bytes,5,opt,name=mesh,proto3" json:"mesh,omitempty"`
 	// Up to 1 MiB, like the reply.
 	Content []byte `protobuf:"bytes,6,opt,name=content,proto3" json:"content,omitempty"`
-	// The time that is left for the reply, in milliseconds, 1 to 300,000.
+	// The remaining timeout for the reply, in milliseconds, 1 to 300,000.
 	TimeoutMs uint64 `protobuf:"varint,7,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 }
 
@@ -868,7 +868,7 @@ type RequestReplyResponse struct {
 
 	// A revision of the store that contains the reply.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led.
+	// The id of the leader.
 	LeaderId uint64                     `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	State    RequestReplyResponse_State `protobuf:"varint,3,opt,name=state,proto3,enum=meshstore.v1.RequestReplyResponse_State" json:"state,omitempty"`
 	// The sender of the reply.
@@ -1011,13 +1011,13 @@ func (x *OutgoingMessage) GetDedupKey() string {
 	return ""
 }
 
-// What became of an outgoing message.
+// The result of an outgoing message.
 type SentMessage struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The id of the message; of a duplicate, the id of the first.
+	// The id of the message; for a duplicate, the id of the original.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The message was not stored, because its `dedup_key` was used before.
 	Duplicate bool `protobuf:"varint,2,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
@@ -1132,7 +1132,7 @@ type SendResponse struct {
 
 	// The revision of the store that contains the messages.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when they were applied.
+	// The id of the leader when they were applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// One for each message, in the same order.
 	Sent []*SentMessage `protobuf:"bytes,3,rep,name=sent,proto3" json:"sent,omitempty"`
@@ -1197,9 +1197,9 @@ type ReceiveRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Mailbox string `protobuf:"bytes,1,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
-	// Most messages in the response, up to 1,000; 0 means 1. A response ends with the message that makes it larger than 1 MiB. After
-	// a lost claim, or if it is also the first, the last delivery that `max_deliveries` allows is alone in its response, so that no
-	// other message can make it a dead letter.
+	// The maximum number of messages, up to 1,000; 0 means 1. A response ends with the message that makes it larger than 1 MiB. A
+	// message's last attempt under `max_deliveries` is delivered on its own if it follows a lost claim or is also the first attempt,
+	// so that no other message can cause it to be dead-lettered.
 	MaxMessages uint32 `protobuf:"varint,2,opt,name=max_messages,json=maxMessages,proto3" json:"max_messages,omitempty"`
 	// How long to wait for a message, in milliseconds; 0: not at all. The call returns shortly before its deadline, and after 20
 	// seconds at the latest.
@@ -1208,8 +1208,8 @@ type ReceiveRequest struct {
 	ClaimMs uint64 `protobuf:"varint,4,opt,name=claim_ms,json=claimMs,proto3" json:"claim_ms,omitempty"`
 	// The id of a lease: the claims also end, within a second, when it does. NOT_FOUND if there is no such lease. 0: none.
 	Lease uint64 `protobuf:"varint,5,opt,name=lease,proto3" json:"lease,omitempty"`
-	// A random number that names this call; 0: none. Send the same when you repeat a call whose answer you did not get. If that has
-	// claimed messages, you get those, instead of their waiting until the claims run out.
+	// A random number that identifies this call; 0: none. Reuse it when you retry a call whose response you did not get. If that call
+	// claimed messages, the retry returns them, so they need not wait for their claims to expire.
 	RequestId uint64 `protobuf:"varint,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 }
 
@@ -1294,7 +1294,7 @@ type ReceiveResponse struct {
 
 	// The revision of the store that contains the claims.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led.
+	// The id of the leader.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// In the order of arrival.
 	Deliveries []*Delivery `protobuf:"bytes,3,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
@@ -1363,11 +1363,11 @@ type Delivery struct {
 	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	// `mod_revision` is the position in the queue, and `updated_at_ms` the time of arrival.
 	Version *Version `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
-	// Names the claim, together with the id of the message. Less than 2^53, so every JSON parser can read it.
+	// Identifies the claim, together with the id of the message. Less than 2^53, so every JSON parser can read it.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
-	// How often the message was delivered, with this time: 1 at first.
+	// The number of deliveries, including this one.
 	DeliveryCount uint32 `protobuf:"varint,4,opt,name=delivery_count,json=deliveryCount,proto3" json:"delivery_count,omitempty"`
-	// The claim lasts so long, in milliseconds.
+	// The duration of the claim, in milliseconds.
 	ClaimMs uint64 `protobuf:"varint,5,opt,name=claim_ms,json=claimMs,proto3" json:"claim_ms,omitempty"`
 	// Absent if the message has none.
 	Envelope *Envelope `protobuf:"bytes,6,opt,name=envelope,proto3" json:"envelope,omitempty"`
@@ -1555,7 +1555,7 @@ type ConsumeResponse struct {
 
 	// The revision of the store that contains the changes.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led.
+	// The id of the leader.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// In the order of arrival.
 	Deliveries []*Delivery `protobuf:"bytes,3,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
@@ -1696,7 +1696,8 @@ type PurgeMailboxRequest struct {
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Mailbox string   `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
-	// Messages that arrived after this revision stay. 0: the current revision. Repeat the one from the first response.
+	// Messages that arrived after this revision stay. 0: the current revision. In subsequent calls, pass the value from the first
+	// response.
 	UntilRevision uint64 `protobuf:"varint,3,opt,name=until_revision,json=untilRevision,proto3" json:"until_revision,omitempty"`
 	// Deletes only dead letters.
 	DeadLettersOnly bool `protobuf:"varint,4,opt,name=dead_letters_only,json=deadLettersOnly,proto3" json:"dead_letters_only,omitempty"`
@@ -1769,7 +1770,7 @@ type PurgeMailboxResponse struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when it was applied.
+	// The id of the leader when it was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// How many messages were deleted.
 	Count uint64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
@@ -1848,7 +1849,7 @@ type Subscription struct {
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
 	// The id of a lease with which the subscription ends, such as that of a presence. 0: it is durable.
 	Lease uint64 `protobuf:"varint,3,opt,name=lease,proto3" json:"lease,omitempty"`
-	// The mailbox misses publications while it has so many messages. 0: 100,000.
+	// The mailbox misses publications while it has this many messages. 0: 100,000.
 	MaxPending uint64 `protobuf:"varint,4,opt,name=max_pending,json=maxPending,proto3" json:"max_pending,omitempty"`
 }
 
@@ -1974,7 +1975,7 @@ type UnsubscribeRequest struct {
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Mailbox string   `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
-	// As it was subscribed to.
+	// The subject, exactly as it was subscribed to.
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
 }
 
@@ -2102,7 +2103,7 @@ type ListSubscriptionsResponse struct {
 
 	Header        *ReadHeader     `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Subscriptions []*Subscription `protobuf:"bytes,2,rep,name=subscriptions,proto3" json:"subscriptions,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -2159,7 +2160,7 @@ func (x *ListSubscriptionsResponse) GetNextCursor() string {
 	return ""
 }
 
-// Names a claim. It is lost when it runs out, when its lease ends, and when its message is deleted or overwritten.
+// Identifies a claim. A claim is lost when it expires, when its lease ends, or when its message is deleted or overwritten.
 type Claim struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -2226,7 +2227,7 @@ type AckRequest struct {
 	Mailbox string   `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
 	// Up to 1,000.
 	Claims []*Claim `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`
-	// Up to 1,000 messages to send. One may have the id of an acknowledged message, and so pass it on.
+	// Up to 1,000 messages to send. One may have the id of an acknowledged message, which forwards it.
 	Send []*OutgoingMessage `protobuf:"bytes,4,rep,name=send,proto3" json:"send,omitempty"`
 	// As in `TransactRequest`.
 	Preconditions []*Precondition `protobuf:"bytes,5,rep,name=preconditions,proto3" json:"preconditions,omitempty"`
@@ -2315,7 +2316,7 @@ type AckResponse struct {
 
 	// The revision of the store that contains the changes.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when they were applied.
+	// The id of the leader when they were applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// All preconditions held. False: nothing was changed, and you still have the claims.
 	Succeeded bool `protobuf:"varint,3,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
@@ -2392,11 +2393,11 @@ type NackRequest struct {
 	Mailbox string   `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
 	// Up to 1,000.
 	Claims []*Claim `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`
-	// The messages are not delivered for so long, in milliseconds, at most 2,592,000,000 (30 days). Later ones pass them.
+	// The redelivery delay, in milliseconds, at most 2,592,000,000 (30 days). Later messages overtake the delayed ones.
 	DelayMs uint64 `protobuf:"varint,4,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
-	// Makes them dead letters at once. `delay_ms` must be 0.
+	// Makes them dead letters immediately. `delay_ms` must be 0.
 	DeadLetter bool `protobuf:"varint,5,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
-	// Why, in at most 255 bytes. It is shown with those that become dead letters.
+	// The reason, at most 255 bytes. It is recorded with the messages that become dead letters.
 	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 }
 
@@ -2700,7 +2701,7 @@ type ListDeadLettersResponse struct {
 
 	Header      *ReadHeader   `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	DeadLetters []*DeadLetter `protobuf:"bytes,2,rep,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -2764,8 +2765,8 @@ type RedriveRequest struct {
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Mailbox string   `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
-	// The ids of up to 1,000 dead letters; NOT_FOUND if one is none. Empty: the oldest, as many as fit into one transaction. Repeat
-	// that until `count` is 0.
+	// The ids of up to 1,000 dead letters; NOT_FOUND if any is not a dead letter. Empty: the oldest, as many as fit into one
+	// transaction; repeat the call until `count` is 0.
 	Ids []string `protobuf:"bytes,3,rep,name=ids,proto3" json:"ids,omitempty"`
 }
 
@@ -2829,9 +2830,9 @@ type RedriveResponse struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when it was applied.
+	// The id of the leader when it was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
-	// How many messages were put back.
+	// How many messages were requeued.
 	Count uint64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
 }
 
@@ -2895,12 +2896,12 @@ type MailboxSettings struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The mailbox is full with so many messages, dead letters included. At least 1. Absent: no limit.
+	// The maximum number of messages, including dead letters. At least 1. Absent: no limit.
 	MaxMessages *uint64                  `protobuf:"varint,1,opt,name=max_messages,json=maxMessages,proto3,oneof" json:"max_messages,omitempty"`
 	WhenFull    MailboxSettings_WhenFull `protobuf:"varint,2,opt,name=when_full,json=whenFull,proto3,enum=meshstore.v1.MailboxSettings_WhenFull" json:"when_full,omitempty"`
-	// Messages are deleted so long after their arrival, in milliseconds. At least 1,000. Absent: never.
+	// Messages are deleted this long after their arrival, in milliseconds. At least 1,000. Absent: never.
 	MaxAgeMs *uint64 `protobuf:"varint,3,opt,name=max_age_ms,json=maxAgeMs,proto3,oneof" json:"max_age_ms,omitempty"`
-	// A message that was delivered so often, and not acknowledged, becomes a dead letter. At least 1. Absent: no limit.
+	// A message that was delivered this many times without being acknowledged becomes a dead letter. At least 1. Absent: no limit.
 	MaxDeliveries *uint32 `protobuf:"varint,4,opt,name=max_deliveries,json=maxDeliveries,proto3,oneof" json:"max_deliveries,omitempty"`
 	// How long a claim lasts unless the consumer says otherwise, in milliseconds. Absent: 30,000.
 	ClaimMs *uint64 `protobuf:"varint,5,opt,name=claim_ms,json=claimMs,proto3,oneof" json:"claim_ms,omitempty"`
@@ -3065,7 +3066,7 @@ type MailboxStatus struct {
 	Mailbox string `protobuf:"bytes,1,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
 	// All messages that are not dead letters: the sum of the next three.
 	Depth uint64 `protobuf:"varint,2,opt,name=depth,proto3" json:"depth,omitempty"`
-	// Messages that the next Receive may get, including those whose claim or delay has run out.
+	// Messages that the next Receive may get, including those whose claim or delay has expired.
 	Ready   uint64 `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`
 	Claimed uint64 `protobuf:"varint,4,opt,name=claimed,proto3" json:"claimed,omitempty"`
 	// Messages that wait for the end of a delay or for a path, or are `blocked`.
@@ -3073,7 +3074,7 @@ type MailboxStatus struct {
 	DeadLetters uint64 `protobuf:"varint,6,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	// How long ago the oldest ready or claimed message arrived, in milliseconds; 0 if there is none.
 	OldestAgeMs uint64 `protobuf:"varint,7,opt,name=oldest_age_ms,json=oldestAgeMs,proto3" json:"oldest_age_ms,omitempty"`
-	// Those of the `delayed` messages that wait for an earlier one with their ordering key.
+	// The `delayed` messages that wait for an earlier one with their ordering key.
 	Blocked   uint64         `protobuf:"varint,8,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	Discarded *DiscardedMail `protobuf:"bytes,9,opt,name=discarded,proto3" json:"discarded,omitempty"`
 }
@@ -3362,7 +3363,7 @@ type ShowMailboxRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
-	// Empty: only shows the settings of all mailboxes without their own.
+	// Empty: returns only the default settings for mailboxes without their own.
 	Mailbox string `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
 }
 
@@ -3419,7 +3420,7 @@ type ShowMailboxResponse struct {
 
 	Header *ReadHeader    `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Status *MailboxStatus `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
-	// Its own settings, or else those of all mailboxes.
+	// The mailbox's own settings, or else the defaults.
 	Settings *MailboxSettings `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
 }
 
@@ -3547,7 +3548,7 @@ type ListMailboxesResponse struct {
 
 	Header    *ReadHeader      `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Mailboxes []*MailboxStatus `protobuf:"bytes,2,rep,name=mailboxes,proto3" json:"mailboxes,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 

@@ -17,7 +17,7 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type MailboxClient interface {
-	// Sends messages, all at one revision, in the given order. RESOURCE_EXHAUSTED if a mailbox is full and refuses senders.
+	// Sends messages, all at one revision, in the given order. RESOURCE_EXHAUSTED if a mailbox is full and rejects senders.
 	// ALREADY_EXISTS if an id is that of a message between two other parties.
 	Send(ctx context.Context, in *SendRequest, opts ...grpc.CallOption) (*SendResponse, error)
 	// Claims the next messages of a mailbox. Returns as soon as there is one, or with none after `wait_ms`.
@@ -25,35 +25,36 @@ type MailboxClient interface {
 	// Deletes claimed messages, and in the same transaction sends others and changes records. If a claim is lost, nothing is
 	// changed: NOT_FOUND, with the resource type `claim` and the id of the message.
 	Ack(ctx context.Context, in *AckRequest, opts ...grpc.CallOption) (*AckResponse, error)
-	// Gives claimed messages back, to be delivered again. One that was delivered `max_deliveries` times becomes a dead letter.
-	// NOT_FOUND as for Ack.
+	// Returns claimed messages to the queue for redelivery. A message that was delivered `max_deliveries` times becomes a dead
+	// letter. NOT_FOUND as for Ack.
 	Nack(ctx context.Context, in *NackRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Lets claims last for `claim_ms` from now. Their tokens stay. NOT_FOUND as for Ack.
+	// Extends claims to `claim_ms` from now. Their tokens do not change. NOT_FOUND as for Ack.
 	Extend(ctx context.Context, in *ExtendRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Acknowledges, sends, forwards, publishes and changes records in one transaction. It does all that Send, Ack and `Mesh.Transact`
-	// do, with the same errors. In an open transaction it cannot have claims.
+	// Acknowledges, sends, forwards, publishes and changes records in one transaction. It combines Send, Ack and `Mesh.Transact`,
+	// with the same errors. Within an interactive transaction, it cannot acknowledge claims.
 	Commit(ctx context.Context, in *CommitMailRequest, opts ...grpc.CallOption) (*CommitMailResponse, error)
 	// Acknowledges messages and receives the next ones, in one round trip. The acknowledgements take effect before the call waits.
 	Consume(ctx context.Context, in *ConsumeRequest, opts ...grpc.CallOption) (*ConsumeResponse, error)
-	// Gives back messages that no handler has seen. Unlike Nack it does not count the delivery, and skips claims that are lost.
+	// Returns messages that no handler has seen to the queue. Unlike Nack, it does not count the delivery, and skips lost claims.
 	Release(ctx context.Context, in *ReleaseClaimsRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, by the first shortest path by
-	// cost that leads through no engine without a handler. It skips claims that are lost, and requires feature level 25. NOT_FOUND if
-	// the mailbox is not that of a node.
+	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, along the first lowest-cost path
+	// that avoids engines without a handler. It skips lost claims, and requires feature level 25. NOT_FOUND if the mailbox is not
+	// that of a node.
 	//
 	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. One whose destination is
 	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent or
 	// removed returns to the previous hop.
 	//
-	// If a routed message expires or becomes a dead letter in this way, its origin gets a *notice*, which expires after a day. That has
-	// an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
+	// If a routed message expires or becomes a dead letter in this way, its origin gets a *notice*, which expires after a day. The
+	// notice has an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
 	// `no-such-node` or `hop-limit`), `meshstore-message-id` and `meshstore-destination`.
 	Route(ctx context.Context, in *RouteMailRequest, opts ...grpc.CallOption) (*RouteMailResponse, error)
-	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the time that is
-	// left. It requires feature level 25. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
+	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the remaining
+	// timeout. It requires feature level 25. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the
+	// receiver.
 	//
-	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The first mail to that address is the reply,
-	// and later ones are dropped. A reply with the header `meshstore-error` reports that the handler has failed.
+	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The first message to that address is the
+	// reply, and later ones are dropped. A reply with the header `meshstore-error` reports that the handler has failed.
 	Request(ctx context.Context, in *RequestReplyRequest, opts ...grpc.CallOption) (*RequestReplyResponse, error)
 	// Deletes as many messages of a mailbox as fit into one transaction, in any state. Repeat it until `count` is 0.
 	Purge(ctx context.Context, in *PurgeMailboxRequest, opts ...grpc.CallOption) (*PurgeMailboxResponse, error)
@@ -63,7 +64,7 @@ type MailboxClient interface {
 	Unsubscribe(ctx context.Context, in *UnsubscribeRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Lists subscriptions, ordered by mailbox and subject.
 	ListSubscriptions(ctx context.Context, in *ListSubscriptionsRequest, opts ...grpc.CallOption) (*ListSubscriptionsResponse, error)
-	// Lists the dead letters of a mailbox, in the order of their arrival. Delete one with `Mesh.DeleteMessage`.
+	// Lists the dead letters of a mailbox, in order of arrival. Delete one with `Mesh.DeleteMessage`.
 	ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error)
 	// Puts dead letters back into the queue as if they had never been delivered: at their old positions, or at the end if they have
 	// an ordering key.
@@ -74,7 +75,7 @@ type MailboxClient interface {
 	Show(ctx context.Context, in *ShowMailboxRequest, opts ...grpc.CallOption) (*ShowMailboxResponse, error)
 	// Lists the mailboxes that have messages, ordered by name.
 	List(ctx context.Context, in *ListMailboxesRequest, opts ...grpc.CallOption) (*ListMailboxesResponse, error)
-	// Counts the messages in all mailboxes together. Like the status of a node, every authenticated caller may see that.
+	// Counts the messages in all mailboxes together. Like a node's status, this is available to every authenticated caller.
 	Count(ctx context.Context, in *CountMailboxesRequest, opts ...grpc.CallOption) (*CountMailboxesResponse, error)
 	// Shows the consumers and rates of the mailboxes that were consumed in the last minute, as the leader has observed them.
 	ListActivity(ctx context.Context, in *ListMailboxActivityRequest, opts ...grpc.CallOption) (*ListMailboxActivityResponse, error)
@@ -281,7 +282,7 @@ func (c *mailboxClient) ListActivity(ctx context.Context, in *ListMailboxActivit
 // All implementations must embed UnimplementedMailboxServer
 // for forward compatibility
 type MailboxServer interface {
-	// Sends messages, all at one revision, in the given order. RESOURCE_EXHAUSTED if a mailbox is full and refuses senders.
+	// Sends messages, all at one revision, in the given order. RESOURCE_EXHAUSTED if a mailbox is full and rejects senders.
 	// ALREADY_EXISTS if an id is that of a message between two other parties.
 	Send(context.Context, *SendRequest) (*SendResponse, error)
 	// Claims the next messages of a mailbox. Returns as soon as there is one, or with none after `wait_ms`.
@@ -289,35 +290,36 @@ type MailboxServer interface {
 	// Deletes claimed messages, and in the same transaction sends others and changes records. If a claim is lost, nothing is
 	// changed: NOT_FOUND, with the resource type `claim` and the id of the message.
 	Ack(context.Context, *AckRequest) (*AckResponse, error)
-	// Gives claimed messages back, to be delivered again. One that was delivered `max_deliveries` times becomes a dead letter.
-	// NOT_FOUND as for Ack.
+	// Returns claimed messages to the queue for redelivery. A message that was delivered `max_deliveries` times becomes a dead
+	// letter. NOT_FOUND as for Ack.
 	Nack(context.Context, *NackRequest) (*WriteResponse, error)
-	// Lets claims last for `claim_ms` from now. Their tokens stay. NOT_FOUND as for Ack.
+	// Extends claims to `claim_ms` from now. Their tokens do not change. NOT_FOUND as for Ack.
 	Extend(context.Context, *ExtendRequest) (*WriteResponse, error)
-	// Acknowledges, sends, forwards, publishes and changes records in one transaction. It does all that Send, Ack and `Mesh.Transact`
-	// do, with the same errors. In an open transaction it cannot have claims.
+	// Acknowledges, sends, forwards, publishes and changes records in one transaction. It combines Send, Ack and `Mesh.Transact`,
+	// with the same errors. Within an interactive transaction, it cannot acknowledge claims.
 	Commit(context.Context, *CommitMailRequest) (*CommitMailResponse, error)
 	// Acknowledges messages and receives the next ones, in one round trip. The acknowledgements take effect before the call waits.
 	Consume(context.Context, *ConsumeRequest) (*ConsumeResponse, error)
-	// Gives back messages that no handler has seen. Unlike Nack it does not count the delivery, and skips claims that are lost.
+	// Returns messages that no handler has seen to the queue. Unlike Nack, it does not count the delivery, and skips lost claims.
 	Release(context.Context, *ReleaseClaimsRequest) (*WriteResponse, error)
-	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, by the first shortest path by
-	// cost that leads through no engine without a handler. It skips claims that are lost, and requires feature level 25. NOT_FOUND if
-	// the mailbox is not that of a node.
+	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, along the first lowest-cost path
+	// that avoids engines without a handler. It skips lost claims, and requires feature level 25. NOT_FOUND if the mailbox is not
+	// that of a node.
 	//
 	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. One whose destination is
 	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent or
 	// removed returns to the previous hop.
 	//
-	// If a routed message expires or becomes a dead letter in this way, its origin gets a *notice*, which expires after a day. That has
-	// an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
+	// If a routed message expires or becomes a dead letter in this way, its origin gets a *notice*, which expires after a day. The
+	// notice has an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
 	// `no-such-node` or `hop-limit`), `meshstore-message-id` and `meshstore-destination`.
 	Route(context.Context, *RouteMailRequest) (*RouteMailResponse, error)
-	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the time that is
-	// left. It requires feature level 25. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
+	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the remaining
+	// timeout. It requires feature level 25. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the
+	// receiver.
 	//
-	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The first mail to that address is the reply,
-	// and later ones are dropped. A reply with the header `meshstore-error` reports that the handler has failed.
+	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The first message to that address is the
+	// reply, and later ones are dropped. A reply with the header `meshstore-error` reports that the handler has failed.
 	Request(context.Context, *RequestReplyRequest) (*RequestReplyResponse, error)
 	// Deletes as many messages of a mailbox as fit into one transaction, in any state. Repeat it until `count` is 0.
 	Purge(context.Context, *PurgeMailboxRequest) (*PurgeMailboxResponse, error)
@@ -327,7 +329,7 @@ type MailboxServer interface {
 	Unsubscribe(context.Context, *UnsubscribeRequest) (*WriteResponse, error)
 	// Lists subscriptions, ordered by mailbox and subject.
 	ListSubscriptions(context.Context, *ListSubscriptionsRequest) (*ListSubscriptionsResponse, error)
-	// Lists the dead letters of a mailbox, in the order of their arrival. Delete one with `Mesh.DeleteMessage`.
+	// Lists the dead letters of a mailbox, in order of arrival. Delete one with `Mesh.DeleteMessage`.
 	ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error)
 	// Puts dead letters back into the queue as if they had never been delivered: at their old positions, or at the end if they have
 	// an ordering key.
@@ -338,7 +340,7 @@ type MailboxServer interface {
 	Show(context.Context, *ShowMailboxRequest) (*ShowMailboxResponse, error)
 	// Lists the mailboxes that have messages, ordered by name.
 	List(context.Context, *ListMailboxesRequest) (*ListMailboxesResponse, error)
-	// Counts the messages in all mailboxes together. Like the status of a node, every authenticated caller may see that.
+	// Counts the messages in all mailboxes together. Like a node's status, this is available to every authenticated caller.
 	Count(context.Context, *CountMailboxesRequest) (*CountMailboxesResponse, error)
 	// Shows the consumers and rates of the mailboxes that were consumed in the last minute, as the leader has observed them.
 	ListActivity(context.Context, *ListMailboxActivityRequest) (*ListMailboxActivityResponse, error)

@@ -34,11 +34,11 @@ type Message struct {
 	From string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	// The receiver, 1 to 255 bytes.
 	To string `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
-	// At most 1 MiB; use StoreLargeMessage for more. In answers it is empty if the content is large: see `large`.
+	// At most 1 MiB; use StoreLargeMessage for more. In responses it is empty if the content is large: see `large`.
 	Content []byte `protobuf:"bytes,4,opt,name=content,proto3" json:"content,omitempty"`
 	// The time of the message, in whatever unit the senders use. Lists are ordered by it.
 	Timestamp int64 `protobuf:"varint,5,opt,name=timestamp,proto3" json:"timestamp,omitempty"`
-	// Only in answers: describes content of more than 1 MiB, which ReadLargeMessage returns. Must not be set in requests.
+	// Only in responses: describes content of more than 1 MiB, which ReadLargeMessage returns. Must not be set in requests.
 	Large *LargeContent `protobuf:"bytes,6,opt,name=large,proto3" json:"large,omitempty"`
 }
 
@@ -511,7 +511,7 @@ type ListMessagesResponse struct {
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// Items have no header of their own.
 	Messages []*GetMessageResponse `protobuf:"bytes,2,rep,name=messages,proto3" json:"messages,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -939,16 +939,15 @@ func (*ReadLargeMessageResponse_Message) isReadLargeMessageResponse_Frame() {}
 
 func (*ReadLargeMessageResponse_Chunk) isReadLargeMessageResponse_Frame() {}
 
-// Which messages to a mailbox (a receiver) are kept. At least one of the two limits must be given.
+// The retention rule of a mailbox (a receiver). At least one of the two limits must be given.
 type Retention struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// Messages are deleted when they were last stored longer ago than this, in milliseconds, by the clock of the leader. At least
-	// 1,000.
+	// The maximum time since a message was last stored, in milliseconds, by the leader's clock. At least 1,000.
 	MaxAgeMs *uint64 `protobuf:"varint,1,opt,name=max_age_ms,json=maxAgeMs,proto3,oneof" json:"max_age_ms,omitempty"`
-	// If there are more messages, those that arrived first are deleted, unless the mailbox refuses senders. At least 1.
+	// If there are more messages, those that arrived first are deleted, unless the mailbox rejects senders. At least 1.
 	MaxCount *uint64 `protobuf:"varint,2,opt,name=max_count,json=maxCount,proto3,oneof" json:"max_count,omitempty"`
 }
 
@@ -1317,7 +1316,7 @@ type ListRetentionResponse struct {
 
 	Header *ReadHeader             `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Rules  []*GetRetentionResponse `protobuf:"bytes,2,rep,name=rules,proto3" json:"rules,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -1384,7 +1383,7 @@ type PutStateRequest struct {
 	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	// At most 1 MiB; with a lease at most 56 KiB.
 	Value []byte `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	// The id of a lease: the value is deleted when the lease ends. 0: the value stays, even if it was attached to a lease before.
+	// The id of a lease: the value is deleted when the lease ends. 0: no lease; the value is detached from any previous one.
 	Lease uint64 `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
 }
 
@@ -1700,7 +1699,7 @@ type ListStateResponse struct {
 
 	Header *ReadHeader         `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Values []*GetStateResponse `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -1765,9 +1764,9 @@ type SaveNodeStateRequest struct {
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// 1 to 255 bytes.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// A JSON text of up to 1 MiB; with a lease up to 56 KiB. It is stored unchanged.
+	// JSON of up to 1 MiB; with a lease up to 56 KiB. It is stored unchanged.
 	StateJson string `protobuf:"bytes,3,opt,name=state_json,json=stateJson,proto3" json:"state_json,omitempty"`
-	// The id of a lease: the state is deleted when the lease ends. 0: the state stays, even if it was attached to a lease before.
+	// The id of a lease: the state is deleted when the lease ends. 0: no lease; the state is detached from any previous one.
 	Lease uint64 `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
 }
 
@@ -2074,7 +2073,7 @@ type ListNodeStatesResponse struct {
 
 	Header     *ReadHeader             `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	NodeStates []*GetNodeStateResponse `protobuf:"bytes,2,rep,name=node_states,json=nodeStates,proto3" json:"node_states,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -2139,9 +2138,9 @@ type SaveRouteRequest struct {
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// 1 to 1,024 bytes.
 	Destination string `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
-	// A JSON text of up to 1 MiB; with a lease up to 56 KiB. It is stored unchanged.
+	// JSON of up to 1 MiB; with a lease up to 56 KiB. It is stored unchanged.
 	RouteJson string `protobuf:"bytes,3,opt,name=route_json,json=routeJson,proto3" json:"route_json,omitempty"`
-	// The id of a lease: the route is deleted when the lease ends. 0: the route stays, even if it was attached to a lease before.
+	// The id of a lease: the route is deleted when the lease ends. 0: no lease; the route is detached from any previous one.
 	Lease uint64 `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
 }
 
@@ -2402,7 +2401,7 @@ type ListRoutesResponse struct {
 
 	Header *ReadHeader         `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Routes []*GetRouteResponse `protobuf:"bytes,2,rep,name=routes,proto3" json:"routes,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -2522,9 +2521,9 @@ type SaveConfigRequest struct {
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// 1 to 1,024 bytes.
 	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// A JSON text of up to 1 MiB; with a lease up to 56 KiB. It is stored unchanged.
+	// JSON of up to 1 MiB; with a lease up to 56 KiB. It is stored unchanged.
 	ValueJson string `protobuf:"bytes,3,opt,name=value_json,json=valueJson,proto3" json:"value_json,omitempty"`
-	// The id of a lease: the value is deleted when the lease ends. 0: the value stays, even if it was attached to a lease before.
+	// The id of a lease: the value is deleted when the lease ends. 0: no lease; the value is detached from any previous one.
 	Lease uint64 `protobuf:"varint,4,opt,name=lease,proto3" json:"lease,omitempty"`
 }
 
@@ -2840,7 +2839,7 @@ type ListConfigKeysResponse struct {
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Keys   []string    `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -2897,7 +2896,7 @@ func (x *ListConfigKeysResponse) GetNextCursor() string {
 	return ""
 }
 
-// Names a record by its kind, and its id or key.
+// Identifies a record by its kind, and its id or key.
 type RecordId struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -3211,7 +3210,7 @@ func (*Precondition_Version) isPrecondition_Condition() {}
 
 func (*Precondition_ModRevision) isPrecondition_Condition() {}
 
-// The part of the store that a list has covered.
+// The range of records that a list covered.
 type Extent struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -3420,17 +3419,17 @@ func (x *LogEntryRange) GetLastIndex() uint64 {
 	return 0
 }
 
-// The condition that a list would still show the same: none of its records was written, created or deleted since.
+// The condition that a list would return the same result: none of its records has been written, created or deleted since.
 type Unchanged struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
 	Extent *Extent `protobuf:"bytes,1,opt,name=extent,proto3" json:"extent,omitempty"`
-	// How many records the list has shown. If there were more than 1,000, no record of the whole kind may have changed. All such
-	// conditions of a transaction may have 100,000 records together, without these longer lists.
+	// The number of records that the list returned. If there were more than 1,000, no record of that kind may have changed at all.
+	// The other such conditions of a transaction may cover 100,000 records in total.
 	Count uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	// The revision that the list has shown.
+	// The revision at which the list was read.
 	SinceRevision uint64 `protobuf:"varint,3,opt,name=since_revision,json=sinceRevision,proto3" json:"since_revision,omitempty"`
 }
 
@@ -3503,8 +3502,7 @@ type Change struct {
 	//	*Change_Delete
 	//	*Change_AppendEntry
 	Change isChange_Change `protobuf_oneof:"change"`
-	// The id of a lease: what the change writes is deleted when the lease ends. 0: it stays. Must be 0 for log entries and
-	// deletions.
+	// The id of a lease: what the change writes is deleted when the lease ends. 0: no lease. Must be 0 for log entries and deletions.
 	Lease uint64 `protobuf:"varint,15,opt,name=lease,proto3" json:"lease,omitempty"`
 }
 
@@ -3628,7 +3626,7 @@ type Change_SaveConfig struct {
 }
 
 type Change_Delete struct {
-	// Deletes a record. It is no error if there is none.
+	// Deletes a record. Succeeds even if there is none.
 	Delete *RecordId `protobuf:"bytes,6,opt,name=delete,proto3,oneof"`
 }
 
@@ -3660,7 +3658,7 @@ type AppendedEntry struct {
 	Group string `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Term  uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	Index uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
-	// A JSON text of up to 1 MiB. It is stored unchanged.
+	// JSON of up to 1 MiB. It is stored unchanged.
 	EntryJson string `protobuf:"bytes,4,opt,name=entry_json,json=entryJson,proto3" json:"entry_json,omitempty"`
 }
 
@@ -3786,7 +3784,7 @@ type JsonValue struct {
 
 	// The node id, the destination or the key.
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// A JSON text of up to 1 MiB. It is stored unchanged.
+	// JSON of up to 1 MiB. It is stored unchanged.
 	Json string `protobuf:"bytes,2,opt,name=json,proto3" json:"json,omitempty"`
 }
 
@@ -3846,7 +3844,7 @@ type TransactRequest struct {
 	Preconditions []*Precondition `protobuf:"bytes,2,rep,name=preconditions,proto3" json:"preconditions,omitempty"`
 	// Up to 1,024 changes, each of a different record.
 	Changes []*Change `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`
-	// Lists that must still show the same.
+	// Lists that must be unchanged.
 	Unchanged []*Unchanged `protobuf:"bytes,4,rep,name=unchanged,proto3" json:"unchanged,omitempty"`
 	// A record that a change overwrites without naming a lease stays attached to the lease that it has. Nodes of 0.1.1 and
 	// earlier ignore this, and detach it.
@@ -3928,7 +3926,7 @@ type TransactResponse struct {
 	// The revision of the store that contains the changes. If nothing was changed, the revision at which the conditions were
 	// checked.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the transaction was applied.
+	// The id of the leader when the transaction was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// All conditions held, and all changes were made. False: nothing was changed.
 	Succeeded bool `protobuf:"varint,3,opt,name=succeeded,proto3" json:"succeeded,omitempty"`

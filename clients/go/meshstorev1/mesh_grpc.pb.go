@@ -18,7 +18,7 @@ const _ = grpc.SupportPackageIsVersion7
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type MeshClient interface {
 	// Stores a message, at the end of its receiver's queue (see the service Mailbox). A message with the same id is overwritten.
-	// RESOURCE_EXHAUSTED if the mailbox is full and refuses senders.
+	// RESOURCE_EXHAUSTED if the mailbox is full and rejects senders.
 	StoreMessage(ctx context.Context, in *StoreMessageRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Reads a message by its id. NOT_FOUND if there is none.
 	GetMessage(ctx context.Context, in *GetMessageRequest, opts ...grpc.CallOption) (*GetMessageResponse, error)
@@ -31,14 +31,14 @@ type MeshClient interface {
 	// with the same id is overwritten.
 	//
 	// INVALID_ARGUMENT if the chunks do not match the header or a checksum. RESOURCE_EXHAUSTED if too many large messages are being
-	// stored at once. DEADLINE_EXCEEDED if you send nothing for 30 seconds. To retry, send the whole stream again.
+	// stored concurrently. DEADLINE_EXCEEDED if you send nothing for 30 seconds. To retry, send the whole stream again.
 	StoreLargeMessage(ctx context.Context, opts ...grpc.CallOption) (Mesh_StoreLargeMessageClient, error)
 	// Reads a message of any size as a stream: first the message without its content, then the chunks in order. All of them belong
 	// to the same version of the message. ABORTED if the message is overwritten or deleted before the end. NOT_FOUND if there is
 	// none.
 	ReadLargeMessage(ctx context.Context, in *ReadLargeMessageRequest, opts ...grpc.CallOption) (Mesh_ReadLargeMessageClient, error)
-	// Limits how long, and how many, messages to a mailbox are kept. The rule replaces an earlier one. Older messages are deleted
-	// in the background, about a second later.
+	// Limits the age and number of the messages in a mailbox. The rule replaces an earlier one. Older messages are deleted in the
+	// background, about a second later.
 	SetRetention(ctx context.Context, in *SetRetentionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Reads the rule of a mailbox. NOT_FOUND if it has no rule of its own.
 	GetRetention(ctx context.Context, in *GetRetentionRequest, opts ...grpc.CallOption) (*GetRetentionResponse, error)
@@ -52,7 +52,7 @@ type MeshClient interface {
 	GetState(ctx context.Context, in *GetStateRequest, opts ...grpc.CallOption) (*GetStateResponse, error)
 	// Deletes a state value. NOT_FOUND if there is none.
 	DeleteState(ctx context.Context, in *DeleteStateRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Lists state values in the order of their keys.
+	// Lists state values ordered by key.
 	ListState(ctx context.Context, in *ListStateRequest, opts ...grpc.CallOption) (*ListStateResponse, error)
 	// Creates or overwrites the runtime state of a node.
 	SaveNodeState(ctx context.Context, in *SaveNodeStateRequest, opts ...grpc.CallOption) (*WriteResponse, error)
@@ -387,7 +387,7 @@ func (c *meshClient) Transact(ctx context.Context, in *TransactRequest, opts ...
 // for forward compatibility
 type MeshServer interface {
 	// Stores a message, at the end of its receiver's queue (see the service Mailbox). A message with the same id is overwritten.
-	// RESOURCE_EXHAUSTED if the mailbox is full and refuses senders.
+	// RESOURCE_EXHAUSTED if the mailbox is full and rejects senders.
 	StoreMessage(context.Context, *StoreMessageRequest) (*WriteResponse, error)
 	// Reads a message by its id. NOT_FOUND if there is none.
 	GetMessage(context.Context, *GetMessageRequest) (*GetMessageResponse, error)
@@ -400,14 +400,14 @@ type MeshServer interface {
 	// with the same id is overwritten.
 	//
 	// INVALID_ARGUMENT if the chunks do not match the header or a checksum. RESOURCE_EXHAUSTED if too many large messages are being
-	// stored at once. DEADLINE_EXCEEDED if you send nothing for 30 seconds. To retry, send the whole stream again.
+	// stored concurrently. DEADLINE_EXCEEDED if you send nothing for 30 seconds. To retry, send the whole stream again.
 	StoreLargeMessage(Mesh_StoreLargeMessageServer) error
 	// Reads a message of any size as a stream: first the message without its content, then the chunks in order. All of them belong
 	// to the same version of the message. ABORTED if the message is overwritten or deleted before the end. NOT_FOUND if there is
 	// none.
 	ReadLargeMessage(*ReadLargeMessageRequest, Mesh_ReadLargeMessageServer) error
-	// Limits how long, and how many, messages to a mailbox are kept. The rule replaces an earlier one. Older messages are deleted
-	// in the background, about a second later.
+	// Limits the age and number of the messages in a mailbox. The rule replaces an earlier one. Older messages are deleted in the
+	// background, about a second later.
 	SetRetention(context.Context, *SetRetentionRequest) (*WriteResponse, error)
 	// Reads the rule of a mailbox. NOT_FOUND if it has no rule of its own.
 	GetRetention(context.Context, *GetRetentionRequest) (*GetRetentionResponse, error)
@@ -421,7 +421,7 @@ type MeshServer interface {
 	GetState(context.Context, *GetStateRequest) (*GetStateResponse, error)
 	// Deletes a state value. NOT_FOUND if there is none.
 	DeleteState(context.Context, *DeleteStateRequest) (*WriteResponse, error)
-	// Lists state values in the order of their keys.
+	// Lists state values ordered by key.
 	ListState(context.Context, *ListStateRequest) (*ListStateResponse, error)
 	// Creates or overwrites the runtime state of a node.
 	SaveNodeState(context.Context, *SaveNodeStateRequest) (*WriteResponse, error)

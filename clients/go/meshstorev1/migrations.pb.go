@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: meshstore/v1/migrations.proto
 
-// Changes of the collections of a service, version by version, and back.
+// Versioned, reversible migrations of a service's collections.
 
 package meshstorev1
 
@@ -28,7 +28,7 @@ const (
 	MigrationSteer_MIGRATION_STEER_UNSPECIFIED MigrationSteer = 0
 	MigrationSteer_MIGRATION_STEER_PAUSE       MigrationSteer = 1
 	MigrationSteer_MIGRATION_STEER_RESUME      MigrationSteer = 2
-	// Gives up the migration: the collections stay as they were.
+	// Cancels the migration, and leaves the collections unchanged.
 	MigrationSteer_MIGRATION_STEER_CANCEL MigrationSteer = 3
 )
 
@@ -138,12 +138,12 @@ type BeginMigrationRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The service whose collections are migrated. A service may leave it empty, and then means itself.
+	// The service whose collections are migrated. A service may leave it empty to refer to itself.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	// The version to which the migration leads.
+	// The version that the migration creates.
 	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	Name    string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
-	// The version before it; 0 for the first migration.
+	// The previous version; 0 for the first migration.
 	After uint64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
 	// The migration in YAML or JSON, at most 256 KiB: `{"description": "", "up": [...], "down": [...]}`.
 	Migration string `protobuf:"bytes,6,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -238,7 +238,7 @@ type UndoMigrationRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The service whose collections are migrated. A service may leave it empty, and then means itself.
+	// The service whose collections are migrated. A service may leave it empty to refer to itself.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	// The version to undo.
 	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
@@ -311,9 +311,9 @@ type BeginMigrationResponse struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The revision of the store that contains the beginning; with `dry_run` the current one.
+	// The revision at which the migration started; with `dry_run`, the current one.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the migration was begun.
+	// The id of the leader when the migration was begun.
 	LeaderId uint64           `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	Changes  []*PlannedChange `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`
 }
@@ -376,7 +376,7 @@ type PlannedChange struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// A description for people.
+	// A human-readable description.
 	Change string `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
 	// Programs that know only the earlier version may fail.
 	Breaking bool `protobuf:"varint,2,opt,name=breaking,proto3" json:"breaking,omitempty"`
@@ -434,7 +434,7 @@ type SteerMigrationRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The service whose collections are migrated. A service may leave it empty, and then means itself.
+	// The service whose collections are migrated. A service may leave it empty to refer to itself.
 	Service string         `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	Steer   MigrationSteer `protobuf:"varint,3,opt,name=steer,proto3,enum=meshstore.v1.MigrationSteer" json:"steer,omitempty"`
 }
@@ -690,9 +690,9 @@ type ListMigrationsRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
-	// The service whose collections are migrated. A service may leave it empty, and then means itself.
+	// The service whose collections are migrated. A service may leave it empty to refer to itself.
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	// Only later versions than this. Begin with 0, and continue with the last version of the previous answer.
+	// Only versions after this one. Start with 0, and continue with the last version of the previous response.
 	Behind uint64 `protobuf:"varint,3,opt,name=behind,proto3" json:"behind,omitempty"`
 }
 

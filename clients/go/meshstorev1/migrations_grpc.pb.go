@@ -17,18 +17,18 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type MigrationsClient interface {
-	// Begins a migration, and returns what it does. If there are documents to check, the cluster continues by itself:
-	// ListMigrations shows how far it is. Nothing happens if the migration is already in effect.
+	// Starts a migration, and returns its changes. If there are documents to check, the cluster continues in the background, and
+	// ListMigrations shows the progress. Does nothing if the migration is already applied.
 	//
-	// FAILED_PRECONDITION if another migration is under way, or the one before is not in effect, or this one was changed since it
+	// FAILED_PRECONDITION if another migration is in progress, or the previous one is not applied, or this one was changed since it
 	// was applied, or its changes cannot be made. NOT_FOUND if a collection does not exist.
 	BeginMigration(ctx context.Context, in *BeginMigrationRequest, opts ...grpc.CallOption) (*BeginMigrationResponse, error)
-	// Begins to undo the last migration that is in effect. FAILED_PRECONDITION if you name another one, or if it cannot be undone.
+	// Starts to undo the last applied migration. FAILED_PRECONDITION if you name another one, or if it cannot be undone.
 	UndoMigration(ctx context.Context, in *UndoMigrationRequest, opts ...grpc.CallOption) (*BeginMigrationResponse, error)
-	// Pauses, resumes or cancels the migration that is under way. FAILED_PRECONDITION if there is none, or if it has already taken
+	// Pauses, resumes or cancels the migration that is in progress. FAILED_PRECONDITION if there is none, or if it has already taken
 	// effect.
 	SteerMigration(ctx context.Context, in *SteerMigrationRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Lists the migrations of a service that were begun, in the order of their versions.
+	// Lists the migrations of a service that were begun, ordered by version.
 	ListMigrations(ctx context.Context, in *ListMigrationsRequest, opts ...grpc.CallOption) (*ListMigrationsResponse, error)
 }
 
@@ -80,18 +80,18 @@ func (c *migrationsClient) ListMigrations(ctx context.Context, in *ListMigration
 // All implementations must embed UnimplementedMigrationsServer
 // for forward compatibility
 type MigrationsServer interface {
-	// Begins a migration, and returns what it does. If there are documents to check, the cluster continues by itself:
-	// ListMigrations shows how far it is. Nothing happens if the migration is already in effect.
+	// Starts a migration, and returns its changes. If there are documents to check, the cluster continues in the background, and
+	// ListMigrations shows the progress. Does nothing if the migration is already applied.
 	//
-	// FAILED_PRECONDITION if another migration is under way, or the one before is not in effect, or this one was changed since it
+	// FAILED_PRECONDITION if another migration is in progress, or the previous one is not applied, or this one was changed since it
 	// was applied, or its changes cannot be made. NOT_FOUND if a collection does not exist.
 	BeginMigration(context.Context, *BeginMigrationRequest) (*BeginMigrationResponse, error)
-	// Begins to undo the last migration that is in effect. FAILED_PRECONDITION if you name another one, or if it cannot be undone.
+	// Starts to undo the last applied migration. FAILED_PRECONDITION if you name another one, or if it cannot be undone.
 	UndoMigration(context.Context, *UndoMigrationRequest) (*BeginMigrationResponse, error)
-	// Pauses, resumes or cancels the migration that is under way. FAILED_PRECONDITION if there is none, or if it has already taken
+	// Pauses, resumes or cancels the migration that is in progress. FAILED_PRECONDITION if there is none, or if it has already taken
 	// effect.
 	SteerMigration(context.Context, *SteerMigrationRequest) (*WriteResponse, error)
-	// Lists the migrations of a service that were begun, in the order of their versions.
+	// Lists the migrations of a service that were begun, ordered by version.
 	ListMigrations(context.Context, *ListMigrationsRequest) (*ListMigrationsResponse, error)
 	mustEmbedUnimplementedMigrationsServer()
 }

@@ -4,8 +4,8 @@
 // 	protoc        v3.21.12
 // source: meshstore/v1/options.proto
 
-// What nodes and clients know about each call beside its messages: who may make it, where it is served, and how a client may
-// treat it. `src/api/calls.rs` generates code from it. None of it is sent.
+// The properties of each call: who may make it, where it is served, and whether a client may retry it. `src/api/calls.rs` generates
+// code from these options. They are not sent on the wire.
 
 package meshstorev1
 
@@ -76,7 +76,7 @@ func (CallOptions_Permission) EnumDescriptor() ([]byte, []int) {
 	return file_meshstore_v1_options_proto_rawDescGZIP(), []int{0, 0}
 }
 
-// A kind of stored things for which permissions are given.
+// A kind of resource to which permissions apply.
 type CallOptions_Surface int32
 
 const (
@@ -165,7 +165,7 @@ func (CallOptions_Surface) EnumDescriptor() ([]byte, []int) {
 	return file_meshstore_v1_options_proto_rawDescGZIP(), []int{0, 1}
 }
 
-// What a node and its clients know about a call beside its messages.
+// The properties of a call.
 type CallOptions struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -173,22 +173,23 @@ type CallOptions struct {
 
 	// The permission that the caller needs.
 	Needs CallOptions_Permission `protobuf:"varint,1,opt,name=needs,proto3,enum=meshstore.v1.CallOptions_Permission" json:"needs,omitempty"`
-	// The kind of things for which the caller needs it. NONE: that depends on the request; `src/server/middleware/required_permissions.rs` decides.
+	// The kind of resource that the permission must cover. NONE: it depends on the request, as
+	// `src/server/middleware/required_permissions.rs` defines.
 	Of CallOptions_Surface `protobuf:"varint,2,opt,name=of,proto3,enum=meshstore.v1.CallOptions_Surface" json:"of,omitempty"`
-	// The field of the request with the name of the thing. If `name`, `prefix` and `owner` are all missing, the caller needs the
-	// permission for all things of the kind.
+	// The request field that names the resource. Without `name`, `prefix` or `owner`, the caller needs the permission for all
+	// resources of the kind.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// The field with the common prefix of the names.
 	Prefix string `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// The field with the service that owns the collections.
 	Owner string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
-	// `src/server/middleware/required_permissions.rs` decides for which things of the kind the permission is needed.
+	// `src/server/middleware/required_permissions.rs` defines which resources of the kind the permission must cover.
 	Special bool `protobuf:"varint,6,opt,name=special,proto3" json:"special,omitempty"`
 	// Only the leader can serve the call. Other nodes forward it.
 	Leader bool `protobuf:"varint,7,opt,name=leader,proto3" json:"leader,omitempty"`
-	// The call may be part of an open transaction (`Storage.BeginTransaction`).
+	// The call may be part of an interactive transaction (`Storage.BeginTransaction`).
 	Transaction bool `protobuf:"varint,8,opt,name=transaction,proto3" json:"transaction,omitempty"`
-	// The call changes something, but sending it twice has no more effect than sending it once.
+	// The call is an idempotent write: sending it twice has the same effect as sending it once.
 	Repeatable bool `protobuf:"varint,9,opt,name=repeatable,proto3" json:"repeatable,omitempty"`
 	// The call waits for an event, so a long duration is normal.
 	Waits bool `protobuf:"varint,10,opt,name=waits,proto3" json:"waits,omitempty"`

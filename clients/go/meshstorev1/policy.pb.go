@@ -33,7 +33,7 @@ type Role struct {
 	Description string `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
 	// At least one. Rules and description have at most 8 KiB together.
 	Rules []string `protobuf:"bytes,3,rep,name=rules,proto3" json:"rules,omitempty"`
-	// The role always exists unchanged. Ignored in requests.
+	// The role is built in, and cannot be changed. Ignored in requests.
 	IsSystem bool `protobuf:"varint,4,opt,name=is_system,json=isSystem,proto3" json:"is_system,omitempty"`
 }
 
@@ -331,7 +331,7 @@ type GrantPolicyRequest struct {
 	Granted string `protobuf:"bytes,3,opt,name=granted,proto3" json:"granted,omitempty"`
 	// At most 1 KiB.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	// The grant ends after so many milliseconds, 1,000 to 2,592,000,000 (30 days). 0: it stays until it is revoked.
+	// The grant ends after this many milliseconds, 1,000 to 2,592,000,000 (30 days). 0: it lasts until it is revoked.
 	TtlMs uint64 `protobuf:"varint,5,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 }
 
@@ -480,7 +480,7 @@ type PolicyGrant struct {
 	GrantedBy string `protobuf:"bytes,4,opt,name=granted_by,json=grantedBy,proto3" json:"granted_by,omitempty"`
 	// Milliseconds since 1970.
 	GrantedAtMs uint64 `protobuf:"varint,5,opt,name=granted_at_ms,json=grantedAtMs,proto3" json:"granted_at_ms,omitempty"`
-	// The grant ends so long after `granted_at_ms`, in milliseconds. 0: it stays until it is revoked.
+	// The grant ends this long after `granted_at_ms`, in milliseconds. 0: it lasts until it is revoked.
 	TtlMs uint64 `protobuf:"varint,6,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 }
 
@@ -629,7 +629,7 @@ type ListPolicyGrantsResponse struct {
 
 	Header *ReadHeader    `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Grants []*PolicyGrant `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -692,15 +692,15 @@ type Quota struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// `service/NAME`, `person/NAME`, `service/*`, `person/*`, or `*`. The most specific quota applies to a caller. With `*` each
-	// caller has the full quota for himself.
+	// `service/NAME`, `person/NAME`, `service/*`, `person/*`, or `*`. The most specific quota applies to a caller. With `*`, the
+	// quota applies to each caller separately.
 	Of string `protobuf:"bytes,1,opt,name=of,proto3" json:"of,omitempty"`
-	// How many calls a node accepts in a second.
+	// The maximum request rate on each node.
 	CallsPerSecond uint32 `protobuf:"varint,2,opt,name=calls_per_second,json=callsPerSecond,proto3" json:"calls_per_second,omitempty"`
-	// Most documents in all collections of a service. Writes that run at the same time may exceed it slightly; the same holds for
+	// The maximum number of documents in all collections of a service. Concurrent writes may exceed it slightly; the same applies to
 	// `max_bytes`.
 	MaxDocuments uint64 `protobuf:"varint,3,opt,name=max_documents,json=maxDocuments,proto3" json:"max_documents,omitempty"`
-	// Most bytes of ids and documents in all collections of a service, with 64 more for each document.
+	// The maximum size in bytes of ids and documents in all collections of a service, with 64 more for each document.
 	MaxBytes uint64 `protobuf:"varint,4,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 }
 
@@ -995,7 +995,7 @@ type ExplainPolicyRequest struct {
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
 	// `service/NAME` or `person/NAME`.
 	Principal string `protobuf:"bytes,2,opt,name=principal,proto3" json:"principal,omitempty"`
-	// A rule that says what the principal wants to do.
+	// The permission to check, as a rule.
 	Needed string `protobuf:"bytes,3,opt,name=needed,proto3" json:"needed,omitempty"`
 }
 
@@ -1124,7 +1124,7 @@ type ExplainPolicyResponse struct {
 	unknownFields protoimpl.UnknownFields
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// The principal may do what was asked. If it is the caller itself, the roles of the groups in its JWT count, too.
+	// The principal has the permission. If it is the caller, this includes the roles of the groups in its JWT.
 	Allowed bool `protobuf:"varint,2,opt,name=allowed,proto3" json:"allowed,omitempty"`
 	// All rules that the principal has.
 	Held []*HeldRule `protobuf:"bytes,3,rep,name=held,proto3" json:"held,omitempty"`
@@ -1247,7 +1247,7 @@ type WhoAmIResponse struct {
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// `service/NAME`, `person/NAME`, `node/ID`, or `anonymous`.
 	Principal string `protobuf:"bytes,2,opt,name=principal,proto3" json:"principal,omitempty"`
-	// What the caller has shown: `none`, `certificate`, `spiffe`, `token`, `jwt` or `password`.
+	// How the caller authenticated: `none`, `certificate`, `spiffe`, `token`, `jwt` or `password`.
 	Method string `protobuf:"bytes,3,opt,name=method,proto3" json:"method,omitempty"`
 	// The issuer of its JWT, or its trust domain; otherwise empty.
 	Issuer string `protobuf:"bytes,4,opt,name=issuer,proto3" json:"issuer,omitempty"`
@@ -1261,9 +1261,10 @@ type WhoAmIResponse struct {
 	Groups []string `protobuf:"bytes,8,rep,name=groups,proto3" json:"groups,omitempty"`
 	// The roles that the configuration gives to these groups.
 	Roles []string `protobuf:"bytes,9,rep,name=roles,proto3" json:"roles,omitempty"`
-	// All rules that the caller has by grants and roles. For a role of its groups, `to` is `its groups`.
+	// All rules that the caller has through grants and roles. For a role of its groups, `to` is `its groups`.
 	Held []*HeldRule `protobuf:"bytes,10,rep,name=held,proto3" json:"held,omitempty"`
-	// Its JWT has a reference in place of its groups, as issuers send if there are too many. So it has no roles by groups.
+	// The JWT has a reference instead of a list of groups, as issuers send when there are too many, so the caller gets no group
+	// roles.
 	GroupsOmitted bool `protobuf:"varint,11,opt,name=groups_omitted,json=groupsOmitted,proto3" json:"groups_omitted,omitempty"`
 }
 

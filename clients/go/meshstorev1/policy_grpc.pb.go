@@ -17,31 +17,31 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type PolicyClient interface {
-	// Creates a role, or replaces its rules. That takes effect at once for everybody who has the role. FAILED_PRECONDITION for the
-	// roles `admin`, `writer` and `reader`, which always exist unchanged, and if there are 250 roles. You need `admin *`.
+	// Creates a role, or replaces its rules. That takes effect immediately for everybody who has the role. FAILED_PRECONDITION for
+	// the roles `admin`, `writer` and `reader`, which are built in, and if there are 250 roles. You need `admin *`.
 	PutRole(ctx context.Context, in *PutRoleRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Deletes a role, and revokes it from everybody. NOT_FOUND if there is none. You need `admin *`.
 	DeleteRole(ctx context.Context, in *DeleteRoleRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Lists all roles: first those that always exist, then the others by name.
+	// Lists all roles: first the built-in ones, then the others by name.
 	ListRoles(ctx context.Context, in *ListRolesRequest, opts ...grpc.CallOption) (*ListRolesResponse, error)
-	// Grants a rule or a role. This replaces an earlier grant of the same. NOT_FOUND if there is no such role. FAILED_PRECONDITION
-	// if the grantee has 1,000 grants, or 250 from you. You need `admin` for the things that the rule names, and `admin *` to grant
-	// a role.
+	// Grants a rule or a role. This replaces an earlier grant of the same rule or role. NOT_FOUND if there is no such role.
+	// FAILED_PRECONDITION if the grantee has 1,000 grants, or 250 from you. You need `admin` for the resources that the rule names,
+	// and `admin *` to grant a role.
 	Grant(ctx context.Context, in *GrantPolicyRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Revokes a grant. Watches and transactions that depend on it end. NOT_FOUND if there is none.
 	Revoke(ctx context.Context, in *RevokePolicyRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Lists grants, ordered by grantee.
 	ListPolicyGrants(ctx context.Context, in *ListPolicyGrantsRequest, opts ...grpc.CallOption) (*ListPolicyGrantsResponse, error)
-	// Limits how often somebody may call, and how much a service may store. Calls beyond that get RESOURCE_EXHAUSTED. The quota
-	// replaces an earlier one for the same principals. You need `admin policy`.
+	// Limits a caller's request rate and a service's storage. Requests over the limit get RESOURCE_EXHAUSTED. The quota replaces an
+	// earlier one for the same principals. You need `admin policy`.
 	PutQuota(ctx context.Context, in *PutQuotaRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Deletes a quota. NOT_FOUND if there is none. You need `admin policy`.
 	DeleteQuota(ctx context.Context, in *DeleteQuotaRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Lists all quotas, ordered by `of`.
 	ListQuotas(ctx context.Context, in *ListQuotasRequest, opts ...grpc.CallOption) (*ListQuotasResponse, error)
-	// Tells whether a principal may do something, and lists all rules that he has.
+	// Checks whether a principal has a permission, and lists all of its rules.
 	Explain(ctx context.Context, in *ExplainPolicyRequest, opts ...grpc.CallOption) (*ExplainPolicyResponse, error)
-	// Tells who the caller is to this node, why, and with which rules. Every known caller may ask.
+	// Returns the caller's principal, how it was authenticated, and its rules. Available to every authenticated caller.
 	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
 }
 
@@ -156,31 +156,31 @@ func (c *policyClient) WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...gr
 // All implementations must embed UnimplementedPolicyServer
 // for forward compatibility
 type PolicyServer interface {
-	// Creates a role, or replaces its rules. That takes effect at once for everybody who has the role. FAILED_PRECONDITION for the
-	// roles `admin`, `writer` and `reader`, which always exist unchanged, and if there are 250 roles. You need `admin *`.
+	// Creates a role, or replaces its rules. That takes effect immediately for everybody who has the role. FAILED_PRECONDITION for
+	// the roles `admin`, `writer` and `reader`, which are built in, and if there are 250 roles. You need `admin *`.
 	PutRole(context.Context, *PutRoleRequest) (*WriteResponse, error)
 	// Deletes a role, and revokes it from everybody. NOT_FOUND if there is none. You need `admin *`.
 	DeleteRole(context.Context, *DeleteRoleRequest) (*WriteResponse, error)
-	// Lists all roles: first those that always exist, then the others by name.
+	// Lists all roles: first the built-in ones, then the others by name.
 	ListRoles(context.Context, *ListRolesRequest) (*ListRolesResponse, error)
-	// Grants a rule or a role. This replaces an earlier grant of the same. NOT_FOUND if there is no such role. FAILED_PRECONDITION
-	// if the grantee has 1,000 grants, or 250 from you. You need `admin` for the things that the rule names, and `admin *` to grant
-	// a role.
+	// Grants a rule or a role. This replaces an earlier grant of the same rule or role. NOT_FOUND if there is no such role.
+	// FAILED_PRECONDITION if the grantee has 1,000 grants, or 250 from you. You need `admin` for the resources that the rule names,
+	// and `admin *` to grant a role.
 	Grant(context.Context, *GrantPolicyRequest) (*WriteResponse, error)
 	// Revokes a grant. Watches and transactions that depend on it end. NOT_FOUND if there is none.
 	Revoke(context.Context, *RevokePolicyRequest) (*WriteResponse, error)
 	// Lists grants, ordered by grantee.
 	ListPolicyGrants(context.Context, *ListPolicyGrantsRequest) (*ListPolicyGrantsResponse, error)
-	// Limits how often somebody may call, and how much a service may store. Calls beyond that get RESOURCE_EXHAUSTED. The quota
-	// replaces an earlier one for the same principals. You need `admin policy`.
+	// Limits a caller's request rate and a service's storage. Requests over the limit get RESOURCE_EXHAUSTED. The quota replaces an
+	// earlier one for the same principals. You need `admin policy`.
 	PutQuota(context.Context, *PutQuotaRequest) (*WriteResponse, error)
 	// Deletes a quota. NOT_FOUND if there is none. You need `admin policy`.
 	DeleteQuota(context.Context, *DeleteQuotaRequest) (*WriteResponse, error)
 	// Lists all quotas, ordered by `of`.
 	ListQuotas(context.Context, *ListQuotasRequest) (*ListQuotasResponse, error)
-	// Tells whether a principal may do something, and lists all rules that he has.
+	// Checks whether a principal has a permission, and lists all of its rules.
 	Explain(context.Context, *ExplainPolicyRequest) (*ExplainPolicyResponse, error)
-	// Tells who the caller is to this node, why, and with which rules. Every known caller may ask.
+	// Returns the caller's principal, how it was authenticated, and its rules. Available to every authenticated caller.
 	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)
 	mustEmbedUnimplementedPolicyServer()
 }

@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: meshstore/v1/presence.proto
 
-// What is observed in a mesh, apart from what is configured: which nodes are up, which links work, and the paths over them.
+// The observed state of a mesh, as opposed to its configuration: which nodes are up, which links work, and the paths over them.
 
 package meshstorev1
 
@@ -81,7 +81,7 @@ func (NodeHealth_State) EnumDescriptor() ([]byte, []int) {
 	return file_meshstore_v1_presence_proto_rawDescGZIP(), []int{10, 0}
 }
 
-// The first of these that applies.
+// The first value that applies.
 type ShowMeshHealthResponse_Health int32
 
 const (
@@ -90,10 +90,10 @@ const (
 	ShowMeshHealthResponse_IDLE ShowMeshHealthResponse_Health = 1
 	// No node is present.
 	ShowMeshHealthResponse_DOWN ShowMeshHealthResponse_Health = 2
-	// Present nodes that are connected as configured are separated by absent nodes, links that are down, or what is drained.
-	// The direction of routes is ignored, and a link that nobody has reported separates nothing.
+	// Present nodes that the configuration connects are separated by absent nodes, links that are down, or drained nodes and
+	// routes. Route direction is ignored, and an unreported link does not separate nodes.
 	ShowMeshHealthResponse_SPLIT ShowMeshHealthResponse_Health = 3
-	// A node is absent or a link is reported as down, and is not drained.
+	// A node that is not drained is absent, or a link that is not drained is reported as down.
 	ShowMeshHealthResponse_DEGRADED ShowMeshHealthResponse_Health = 4
 	ShowMeshHealthResponse_HEALTHY  ShowMeshHealthResponse_Health = 5
 )
@@ -145,7 +145,7 @@ func (ShowMeshHealthResponse_Health) EnumDescriptor() ([]byte, []int) {
 	return file_meshstore_v1_presence_proto_rawDescGZIP(), []int{12, 0}
 }
 
-// What makes a path short.
+// The metric to minimise.
 type PathsRequest_Metric int32
 
 const (
@@ -285,15 +285,16 @@ type JoinPresenceResponse struct {
 
 	// The revision of the store that contains the presence.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node of the cluster that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// The id of the lease.
 	Lease uint64 `protobuf:"varint,3,opt,name=lease,proto3" json:"lease,omitempty"`
 	// Its time to live, in milliseconds.
 	TtlMs uint64 `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// Send it with any write (see `Fence`), and the write is refused once this presence has ended. That needs no permission on locks.
-	// Its `lock` is `presence:` and the id of the node. Its `token` is the token of the presence, which is greater than those of all
-	// earlier ones. In the error FENCED, `newest` is the token of the process that has replaced you, or 0 if the node is not present.
+	// Send it with any write (see `Fence`), so that the write is rejected once this presence has ended. This requires no lock
+	// permission. Its `lock` is `presence:` and the id of the node. Its `token` is the token of the presence, which is greater than
+	// those of all earlier ones. In the error FENCED, `newest` is the token of the process that has replaced you, or 0 if the node is
+	// not present.
 	Fence  *Fence `protobuf:"bytes,5,opt,name=fence,proto3" json:"fence,omitempty"`
 	MeshId string `protobuf:"bytes,6,opt,name=mesh_id,json=meshId,proto3" json:"mesh_id,omitempty"`
 	NodeId string `protobuf:"bytes,7,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -402,11 +403,11 @@ type StartEngineRequest struct {
 	PreviousToken uint64 `protobuf:"varint,8,opt,name=previous_token,json=previousToken,proto3" json:"previous_token,omitempty"`
 	// The id of the node, if the process has been present. NOT_FOUND if the address now belongs to another.
 	NodeId string `protobuf:"bytes,9,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Whether the process consumes the node's mailbox. If not, no mail for its services is sent to it.
+	// Whether the process consumes the node's mailbox. If not, no messages for its services are sent to it.
 	HasHandler bool `protobuf:"varint,10,opt,name=has_handler,json=hasHandler,proto3" json:"has_handler,omitempty"`
 	// Whether the store reports the links to all neighbours as up, including future ones, unless `links` or later reports differ.
 	AssumeLinks bool `protobuf:"varint,11,opt,name=assume_links,json=assumeLinks,proto3" json:"assume_links,omitempty"`
-	// As in `ReportLinksRequest`. Peers that are not in the mesh are left out.
+	// As in `ReportLinksRequest`. Peers that are not in the mesh are ignored.
 	Links []*LinkReport `protobuf:"bytes,12,rep,name=links,proto3" json:"links,omitempty"`
 	// As in `AdvertiseRequest`.
 	Services []*ServiceInfo `protobuf:"bytes,13,rep,name=services,proto3" json:"services,omitempty"`
@@ -621,7 +622,7 @@ type AdvertiseRequest struct {
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	// The token of its presence; 0: whichever presence it has.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
-	// Up to 32, each with another name.
+	// Up to 32, with distinct names.
 	Services []*ServiceInfo `protobuf:"bytes,4,rep,name=services,proto3" json:"services,omitempty"`
 }
 
@@ -830,7 +831,7 @@ type ListServicesResponse struct {
 	unknownFields protoimpl.UnknownFields
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Each replaces what is known of its node.
+	// Each item replaces the previous one for its node.
 	Nodes []*NodeServices `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// All changes up to this revision are listed. It is less than the revision of the header if the rest did not fit.
 	UntilRevision uint64 `protobuf:"varint,3,opt,name=until_revision,json=untilRevision,proto3" json:"until_revision,omitempty"`
@@ -1037,7 +1038,7 @@ func (x *ShowMeshHealthRequest) GetMeshName() string {
 	return ""
 }
 
-// What is observed about a node.
+// The observed state of a node.
 type NodeHealth struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -1048,7 +1049,7 @@ type NodeHealth struct {
 	// The name of its mailbox.
 	Address string           `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	State   NodeHealth_State `protobuf:"varint,4,opt,name=state,proto3,enum=meshstore.v1.NodeHealth_State" json:"state,omitempty"`
-	// Since when it is in that state, in milliseconds since 1970; if it never joined, when it was created. 0: not known.
+	// When it entered that state, in milliseconds since 1970; if it never joined, when it was created. 0: unknown.
 	SinceMs uint64 `protobuf:"varint,5,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
 	Drained bool   `protobuf:"varint,6,opt,name=drained,proto3" json:"drained,omitempty"`
 	// Ordered by name.
@@ -1160,9 +1161,9 @@ type Backlog struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// All that are not dead letters.
+	// All messages except dead letters.
 	Messages uint64 `protobuf:"varint,1,opt,name=messages,proto3" json:"messages,omitempty"`
-	// Those of them that wait for a path.
+	// How many of them are waiting for a path.
 	Parked      uint64 `protobuf:"varint,2,opt,name=parked,proto3" json:"parked,omitempty"`
 	DeadLetters uint64 `protobuf:"varint,3,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 }
@@ -1302,7 +1303,7 @@ func (x *ShowMeshHealthResponse) GetNodes() []*NodeHealth {
 	return nil
 }
 
-// What a node observes about its link to another.
+// A node's report about its link to another node.
 type LinkReport struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -1313,7 +1314,7 @@ type LinkReport struct {
 	Up   bool   `protobuf:"varint,2,opt,name=up,proto3" json:"up,omitempty"`
 	// Microseconds. Absent: not measured.
 	LatencyUs *uint32 `protobuf:"varint,3,opt,name=latency_us,json=latencyUs,proto3,oneof" json:"latency_us,omitempty"`
-	// The share of packets that are lost, 0 to 1.
+	// The packet loss ratio, 0 to 1.
 	Loss float64 `protobuf:"fixed64,4,opt,name=loss,proto3" json:"loss,omitempty"`
 }
 
@@ -1387,7 +1388,7 @@ type ReportLinksRequest struct {
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	// The token of its presence; 0: whichever presence it has.
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
-	// Up to 1,000, each about another peer. A node can have reports about 1,000 peers (FAILED_PRECONDITION).
+	// Up to 1,000, each about a different peer. A node can have reports about 1,000 peers (FAILED_PRECONDITION).
 	Links []*LinkReport `protobuf:"bytes,4,rep,name=links,proto3" json:"links,omitempty"`
 }
 
@@ -1458,9 +1459,9 @@ type ReportLinksResponse struct {
 
 	// The revision of the store that contains the reports. If nothing had to be stored, the current revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node of the cluster that led.
+	// The id of the leader.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
-	// The peers that are no nodes of the mesh, for example because they were just evicted. The reports about them were left out.
+	// The peers that are not nodes of the mesh, for example because they were just evicted. The reports about them were ignored.
 	UnknownPeers []string `protobuf:"bytes,3,rep,name=unknown_peers,json=unknownPeers,proto3" json:"unknown_peers,omitempty"`
 }
 
@@ -1529,8 +1530,8 @@ type ReportRevisionRequest struct {
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
 	// INVALID_ARGUMENT if the revision does not exist yet.
 	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Why the node could not apply the revision, 1 to 1,024 bytes. The revision that it had applied before stays, and the failure
-	// stays until its next report. Absent: the node has applied the revision.
+	// Why the node could not apply the revision, 1 to 1,024 bytes. Its previously applied revision is kept, and the failure is shown
+	// until its next report. Absent: the node has applied the revision.
 	Failure *string `protobuf:"bytes,5,opt,name=failure,proto3,oneof" json:"failure,omitempty"`
 }
 
@@ -2222,11 +2223,11 @@ type PathsRequest struct {
 	// The names of the destinations. Empty: all other nodes of the mesh.
 	To     []string            `protobuf:"bytes,3,rep,name=to,proto3" json:"to,omitempty"`
 	Metric PathsRequest_Metric `protobuf:"varint,4,opt,name=metric,proto3,enum=meshstore.v1.PathsRequest_Metric" json:"metric,omitempty"`
-	// Answers as if these nodes had failed.
+	// Computes the paths as if these nodes had failed.
 	WithoutNodes []string `protobuf:"bytes,5,rep,name=without_nodes,json=withoutNodes,proto3" json:"without_nodes,omitempty"`
-	// Answers as if these routes had failed.
+	// Computes the paths as if these routes had failed.
 	WithoutRoutes []*NodePair `protobuf:"bytes,6,rep,name=without_routes,json=withoutRoutes,proto3" json:"without_routes,omitempty"`
-	// Ignores presence and link reports, and answers for the topology as it is configured.
+	// Ignores presence and link reports, and uses the configured topology.
 	AssumeUp bool `protobuf:"varint,7,opt,name=assume_up,json=assumeUp,proto3" json:"assume_up,omitempty"`
 }
 
@@ -2323,7 +2324,7 @@ type PathInfo struct {
 	Cost uint64 `protobuf:"varint,2,opt,name=cost,proto3" json:"cost,omitempty"`
 	// The names of all neighbours over which a shortest path leads, ordered by name.
 	NextHops []string `protobuf:"bytes,3,rep,name=next_hops,json=nextHops,proto3" json:"next_hops,omitempty"`
-	// The names along one shortest path, with `from` and `to`. The second is the first of `next_hops`.
+	// The names along one shortest path, including `from` and `to`. The second is the first of `next_hops`.
 	Nodes []string `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
 }
 
@@ -2393,7 +2394,7 @@ type PathsResponse struct {
 	unknownFields protoimpl.UnknownFields
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Ordered by `to`. If `from` itself was asked for, its path has the cost 0, no next hop, and one node.
+	// Ordered by `to`. If `from` itself was requested, its path has cost 0, no next hop, and one node.
 	Paths []*PathInfo `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`
 	// The names of the destinations that no path reaches, ordered by name.
 	Unreachable []string `protobuf:"bytes,3,rep,name=unreachable,proto3" json:"unreachable,omitempty"`

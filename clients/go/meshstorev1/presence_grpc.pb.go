@@ -20,20 +20,20 @@ type PresenceClient interface {
 	// Makes a node present: grants a lease and stores the node's state, in one transaction. If the node is present already, the
 	// earlier presence ends in the same transaction. NOT_FOUND if the mesh has no node with this address.
 	Join(ctx context.Context, in *JoinPresenceRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error)
-	// Joins like Join, with links and services, for a process that joins again whenever it has lost its presence. It never replaces a
-	// successor: FAILED_PRECONDITION with the reason FENCED if another process has joined since `previous_token`, or, without that,
-	// if one is present that started more than 2 seconds after this one. It raises the cluster to feature level 25.
+	// Like Join, but with links and services, for a process that rejoins whenever it loses its presence. It never replaces a
+	// successor: FAILED_PRECONDITION with the reason FENCED if another process has joined since `previous_token`, or, if there is no
+	// such token, if the present process started more than 2 seconds after this one. It raises the cluster to feature level 25.
 	StartEngine(ctx context.Context, in *StartEngineRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error)
 	// Replaces the services of a node. They end with its presence. FENCED as for ReportLinks. FAILED_PRECONDITION unless the node has
-	// joined by StartEngine.
+	// joined with StartEngine.
 	Advertise(ctx context.Context, in *AdvertiseRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Reports how the links from a node to others work. Reports about peers that are not named stay.
+	// Reports the state of a node's links. Earlier reports about peers that are not listed are kept.
 	//
 	// A report that differs little from the stored one is not stored, so that it costs no write and wakes no watcher: `up` is the
 	// same, the latency differs by at most a tenth of the stored one or by at most 100 microseconds, and the loss by at most 0.01.
 	//
-	// A link with the loss 1 is stored as down. From feature level 25 on, a link that flaps is *damped*: each change to down adds 1 to
-	// its penalty, which halves every 15 seconds and is at most 8. Above 4 the link stays down, until the penalty has fallen to 2.
+	// A link with a loss of 1 is stored as down. From feature level 25 on, a link that flaps is *damped*: each change to down adds 1
+	// to its penalty, which halves every 15 seconds and is at most 8. Above 4 the link stays down, until the penalty has fallen to 2.
 	// The store then applies the last report.
 	//
 	// FAILED_PRECONDITION with the reason FENCED if the node is not present with `token`. NOT_FOUND if there is no such node, if
@@ -47,10 +47,10 @@ type PresenceClient interface {
 	// Shows the graph of a mesh at one revision: its nodes and routes, who is present, and all link reports. To keep a copy current,
 	// or to read a graph of more than 4 MiB, watch it (`WatchGraph`). NOT_FOUND if there is no such mesh.
 	ShowGraph(ctx context.Context, in *ShowGraphRequest, opts ...grpc.CallOption) (*ShowGraphResponse, error)
-	// Shows the health of a mesh as it is observed, and the state of each node. NOT_FOUND if there is no such mesh.
+	// Shows the observed health of a mesh, and the state of each node. NOT_FOUND if there is no such mesh.
 	ShowHealth(ctx context.Context, in *ShowMeshHealthRequest, opts ...grpc.CallOption) (*ShowMeshHealthResponse, error)
-	// Lists the services of those nodes of a mesh that have changed them after a revision, and waits if there are none. The end of a
-	// presence is not listed: an item counts only while the graph shows its node as present with its `token`.
+	// Lists the services of each node in a mesh whose services have changed after a revision, and waits if there are none. The end of
+	// a presence is not listed: an item is valid only while the graph shows its node as present with its `token`.
 	//
 	// To *resolve* a name from a node, take the ready services of that name on nodes that are not drained and that a path by COST
 	// reaches, which includes the node itself. Order them by that cost, and then by the name of the node.
@@ -70,12 +70,12 @@ type PresenceClient interface {
 	//     loops, and one above 4,294,967,295 becomes that number. If two routes offer the same hop, the lower weight holds. Loss and
 	//     bandwidth do not matter.
 	//  6. The `cost` of a destination is the least sum of weights over all paths to it. Paths with that sum are *shortest*.
-	//  7. Its `next_hops` are the second nodes of all shortest paths, ordered by name. Whoever needs only one takes the first.
+	//  7. Its `next_hops` are the second nodes of all shortest paths, ordered by name. A client that needs only one takes the first.
 	//  8. Its `nodes` are the shortest path whose list of names comes first, compared name by name from the beginning. (A depth-first
 	//     search from `from`, over the hops that lie on shortest paths and in the order of names, reaches each node first by it.)
 	//
-	// NOT_FOUND if `from` does not exist, or if another name in the request is no node of its mesh, or no route connects a pair of
-	// `without_routes`. INVALID_ARGUMENT if the answer would exceed 4 MiB: name fewer destinations.
+	// NOT_FOUND if `from` does not exist, or if another name in the request is not a node of its mesh, or no route connects a pair of
+	// `without_routes`. INVALID_ARGUMENT if the response would exceed 4 MiB: name fewer destinations.
 	Paths(ctx context.Context, in *PathsRequest, opts ...grpc.CallOption) (*PathsResponse, error)
 }
 
@@ -184,20 +184,20 @@ type PresenceServer interface {
 	// Makes a node present: grants a lease and stores the node's state, in one transaction. If the node is present already, the
 	// earlier presence ends in the same transaction. NOT_FOUND if the mesh has no node with this address.
 	Join(context.Context, *JoinPresenceRequest) (*JoinPresenceResponse, error)
-	// Joins like Join, with links and services, for a process that joins again whenever it has lost its presence. It never replaces a
-	// successor: FAILED_PRECONDITION with the reason FENCED if another process has joined since `previous_token`, or, without that,
-	// if one is present that started more than 2 seconds after this one. It raises the cluster to feature level 25.
+	// Like Join, but with links and services, for a process that rejoins whenever it loses its presence. It never replaces a
+	// successor: FAILED_PRECONDITION with the reason FENCED if another process has joined since `previous_token`, or, if there is no
+	// such token, if the present process started more than 2 seconds after this one. It raises the cluster to feature level 25.
 	StartEngine(context.Context, *StartEngineRequest) (*JoinPresenceResponse, error)
 	// Replaces the services of a node. They end with its presence. FENCED as for ReportLinks. FAILED_PRECONDITION unless the node has
-	// joined by StartEngine.
+	// joined with StartEngine.
 	Advertise(context.Context, *AdvertiseRequest) (*WriteResponse, error)
-	// Reports how the links from a node to others work. Reports about peers that are not named stay.
+	// Reports the state of a node's links. Earlier reports about peers that are not listed are kept.
 	//
 	// A report that differs little from the stored one is not stored, so that it costs no write and wakes no watcher: `up` is the
 	// same, the latency differs by at most a tenth of the stored one or by at most 100 microseconds, and the loss by at most 0.01.
 	//
-	// A link with the loss 1 is stored as down. From feature level 25 on, a link that flaps is *damped*: each change to down adds 1 to
-	// its penalty, which halves every 15 seconds and is at most 8. Above 4 the link stays down, until the penalty has fallen to 2.
+	// A link with a loss of 1 is stored as down. From feature level 25 on, a link that flaps is *damped*: each change to down adds 1
+	// to its penalty, which halves every 15 seconds and is at most 8. Above 4 the link stays down, until the penalty has fallen to 2.
 	// The store then applies the last report.
 	//
 	// FAILED_PRECONDITION with the reason FENCED if the node is not present with `token`. NOT_FOUND if there is no such node, if
@@ -211,10 +211,10 @@ type PresenceServer interface {
 	// Shows the graph of a mesh at one revision: its nodes and routes, who is present, and all link reports. To keep a copy current,
 	// or to read a graph of more than 4 MiB, watch it (`WatchGraph`). NOT_FOUND if there is no such mesh.
 	ShowGraph(context.Context, *ShowGraphRequest) (*ShowGraphResponse, error)
-	// Shows the health of a mesh as it is observed, and the state of each node. NOT_FOUND if there is no such mesh.
+	// Shows the observed health of a mesh, and the state of each node. NOT_FOUND if there is no such mesh.
 	ShowHealth(context.Context, *ShowMeshHealthRequest) (*ShowMeshHealthResponse, error)
-	// Lists the services of those nodes of a mesh that have changed them after a revision, and waits if there are none. The end of a
-	// presence is not listed: an item counts only while the graph shows its node as present with its `token`.
+	// Lists the services of each node in a mesh whose services have changed after a revision, and waits if there are none. The end of
+	// a presence is not listed: an item is valid only while the graph shows its node as present with its `token`.
 	//
 	// To *resolve* a name from a node, take the ready services of that name on nodes that are not drained and that a path by COST
 	// reaches, which includes the node itself. Order them by that cost, and then by the name of the node.
@@ -234,12 +234,12 @@ type PresenceServer interface {
 	//     loops, and one above 4,294,967,295 becomes that number. If two routes offer the same hop, the lower weight holds. Loss and
 	//     bandwidth do not matter.
 	//  6. The `cost` of a destination is the least sum of weights over all paths to it. Paths with that sum are *shortest*.
-	//  7. Its `next_hops` are the second nodes of all shortest paths, ordered by name. Whoever needs only one takes the first.
+	//  7. Its `next_hops` are the second nodes of all shortest paths, ordered by name. A client that needs only one takes the first.
 	//  8. Its `nodes` are the shortest path whose list of names comes first, compared name by name from the beginning. (A depth-first
 	//     search from `from`, over the hops that lie on shortest paths and in the order of names, reaches each node first by it.)
 	//
-	// NOT_FOUND if `from` does not exist, or if another name in the request is no node of its mesh, or no route connects a pair of
-	// `without_routes`. INVALID_ARGUMENT if the answer would exceed 4 MiB: name fewer destinations.
+	// NOT_FOUND if `from` does not exist, or if another name in the request is not a node of its mesh, or no route connects a pair of
+	// `without_routes`. INVALID_ARGUMENT if the response would exceed 4 MiB: name fewer destinations.
 	Paths(context.Context, *PathsRequest) (*PathsResponse, error)
 	mustEmbedUnimplementedPresenceServer()
 }

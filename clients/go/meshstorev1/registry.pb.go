@@ -22,7 +22,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// The answer to a change.
+// The response to a change.
 type RegistryItem struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -30,7 +30,7 @@ type RegistryItem struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// The result as JSON; `null` after a deletion.
 	ItemJson string `protobuf:"bytes,3,opt,name=item_json,json=itemJson,proto3" json:"item_json,omitempty"`
@@ -89,7 +89,7 @@ func (x *RegistryItem) GetItemJson() string {
 	return ""
 }
 
-// The answer to a query.
+// The response to a query.
 type RegistryItems struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -98,7 +98,7 @@ type RegistryItems struct {
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// The items as JSON texts.
 	ItemsJson []string `protobuf:"bytes,2,rep,name=items_json,json=itemsJson,proto3" json:"items_json,omitempty"`
-	// For a list: how many items match in total, whichever part you have asked for. For a search: how many items the answer has.
+	// For a list: the total number of matches, on all pages. For a search: the number of items in the response.
 	Total uint64 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
 }
 
@@ -161,11 +161,11 @@ type PushContractRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The name in which the change is made. Empty: yours.
+	// Who the change is attributed to. Empty: the caller.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	// The contract in YAML or JSON, at most 1 MiB.
 	Contract string `protobuf:"bytes,3,opt,name=contract,proto3" json:"contract,omitempty"`
-	// Options as a JSON object, all of which may be missing:
+	// Options as a JSON object, all of which are optional:
 	//
 	// * `mode`: `any` (default), `create` (only a new contract) or `update` (only an existing one)
 	// * `bump`: `patch`, `minor` or `major` derives the version from the current one. Default: the contract contains its version
@@ -241,7 +241,7 @@ type CreateRegistryItemRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The name in which the change is made. Empty: yours.
+	// Who the change is attributed to. Empty: the caller.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	// `validations`, `runs`, `issues`, `comments` or `approvals`.
 	Repository string `protobuf:"bytes,3,opt,name=repository,proto3" json:"repository,omitempty"`
@@ -315,7 +315,7 @@ type ActOnRegistryItemRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The name in which the change is made. Empty: yours.
+	// Who the change is attributed to. Empty: the caller.
 	By         string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	Repository string `protobuf:"bytes,3,opt,name=repository,proto3" json:"repository,omitempty"`
 	Id         string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
@@ -396,7 +396,7 @@ type DeleteRegistryItemRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The name in which the change is made. Empty: yours.
+	// Who the change is attributed to. Empty: the caller.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	// `comments`.
 	Repository string `protobuf:"bytes,3,opt,name=repository,proto3" json:"repository,omitempty"`
@@ -469,7 +469,7 @@ type ConfigureRegistryRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The name in which the change is made. Empty: yours.
+	// Who the change is attributed to. Empty: the caller.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	// Either settings of the registry, for example `{"unique_names": true, "refuse_findings": false}`, or defaults for contracts:
 	// `{"defaults": {"compatibility": "backward"}}`. Defaults also apply to existing contracts that have no settings of their own.
@@ -545,7 +545,7 @@ type RebuildCatalogRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The name in which the change is made. Empty: yours.
+	// Who the change is attributed to. Empty: the caller.
 	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 }
 
@@ -668,9 +668,9 @@ type ListRegistryItemsRequest struct {
 	Repository string       `protobuf:"bytes,2,opt,name=repository,proto3" json:"repository,omitempty"`
 	// For example `{"status": "active"}`. Empty: all items.
 	FilterJson string `protobuf:"bytes,3,opt,name=filter_json,json=filterJson,proto3" json:"filter_json,omitempty"`
-	// Most items, up to 100; 0 means 50.
+	// The maximum number of items, up to 100; 0 means 50.
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Skips so many items.
+	// The number of items to skip.
 	Offset uint64 `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"`
 }
 
@@ -747,11 +747,11 @@ type SearchContractsRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
-	// Words, phrases in quotes, and words that must not occur, with a minus in front.
+	// Words, quoted phrases, and words to exclude, prefixed with a minus.
 	Words string `protobuf:"bytes,2,opt,name=words,proto3" json:"words,omitempty"`
 	// As in a list of contracts. Empty: all contracts.
 	FilterJson string `protobuf:"bytes,3,opt,name=filter_json,json=filterJson,proto3" json:"filter_json,omitempty"`
-	// Most contracts, up to 100; 0 means 50.
+	// The maximum number of contracts, up to 100; 0 means 50.
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 }
 
@@ -896,7 +896,7 @@ type GetValidationStatisticsRequest struct {
 
 	Read       *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
 	ContractId string       `protobuf:"bytes,2,opt,name=contract_id,json=contractId,proto3" json:"contract_id,omitempty"`
-	// Counts validations of so many days, up to 365; 0 means 30.
+	// The number of days to cover, up to 365; 0 means 30.
 	Days uint32 `protobuf:"varint,3,opt,name=days,proto3" json:"days,omitempty"`
 }
 

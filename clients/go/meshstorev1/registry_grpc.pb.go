@@ -19,28 +19,28 @@ const _ = grpc.SupportPackageIsVersion7
 type RegistryClient interface {
 	// Creates a contract, or its next version, and returns its version, the changes, and suggestions.
 	//
-	//   - INVALID_ARGUMENT: the contract breaks the standard. The error lists every place.
+	//   - INVALID_ARGUMENT: the contract violates the standard. The error lists every violation.
 	//   - ALREADY_EXISTS: the version exists already, or another contract has the name.
-	//   - FAILED_PRECONDITION: the change would break those who rely on the contract, unless `allow_breaking` is set. The error lists
-	//     the breaking changes.
+	//   - FAILED_PRECONDITION: the change would break consumers of the contract, unless `allow_breaking` is set. The error lists the
+	//     breaking changes.
 	PushContract(ctx context.Context, in *PushContractRequest, opts ...grpc.CallOption) (*RegistryItem, error)
 	// Creates a validation, run, issue, comment or approval for a contract, and returns it with its id. NOT_FOUND if the contract
 	// does not exist.
 	CreateRegistryItem(ctx context.Context, in *CreateRegistryItemRequest, opts ...grpc.CallOption) (*RegistryItem, error)
-	// Changes an item by an action, and returns the changed item. FAILED_PRECONDITION if its status does not allow the action.
+	// Applies an action to an item, and returns the changed item. FAILED_PRECONDITION if its status does not allow the action.
 	ActOnRegistryItem(ctx context.Context, in *ActOnRegistryItemRequest, opts ...grpc.CallOption) (*RegistryItem, error)
-	// Deletes a comment for good. NOT_FOUND if there is none. Other items cannot be deleted (FAILED_PRECONDITION); a contract can
+	// Permanently deletes a comment. NOT_FOUND if there is none. Other items cannot be deleted (FAILED_PRECONDITION); a contract can
 	// be retired.
 	DeleteRegistryItem(ctx context.Context, in *DeleteRegistryItemRequest, opts ...grpc.CallOption) (*RegistryItem, error)
 	// Changes the settings of the registry.
 	ConfigureRegistry(ctx context.Context, in *ConfigureRegistryRequest, opts ...grpc.CallOption) (*RegistryItem, error)
-	// Builds the catalog of schemas again from the contracts, and returns the number of schemas.
+	// Rebuilds the schema catalog from the contracts, and returns the number of schemas.
 	RebuildCatalog(ctx context.Context, in *RebuildCatalogRequest, opts ...grpc.CallOption) (*RegistryItem, error)
 	// Returns one item. NOT_FOUND if there is none.
 	GetRegistryItem(ctx context.Context, in *GetRegistryItemRequest, opts ...grpc.CallOption) (*RegistryItems, error)
-	// Returns a part of a list, the newest items first (of comments the oldest), and the total number.
+	// Returns a page of a list, newest first (comments: oldest first), and the total count.
 	ListRegistryItems(ctx context.Context, in *ListRegistryItemsRequest, opts ...grpc.CallOption) (*RegistryItems, error)
-	// Finds contracts that contain any of the given words, the best matches first.
+	// Finds contracts that contain any of the given words, best matches first.
 	SearchContracts(ctx context.Context, in *SearchContractsRequest, opts ...grpc.CallOption) (*RegistryItems, error)
 	// Returns the differences between two versions of a contract. NOT_FOUND if the contract or a version does not exist.
 	DiffContract(ctx context.Context, in *DiffContractRequest, opts ...grpc.CallOption) (*RegistryItems, error)
@@ -172,28 +172,28 @@ func (c *registryClient) GetRegistrySettings(ctx context.Context, in *GetRegistr
 type RegistryServer interface {
 	// Creates a contract, or its next version, and returns its version, the changes, and suggestions.
 	//
-	//   - INVALID_ARGUMENT: the contract breaks the standard. The error lists every place.
+	//   - INVALID_ARGUMENT: the contract violates the standard. The error lists every violation.
 	//   - ALREADY_EXISTS: the version exists already, or another contract has the name.
-	//   - FAILED_PRECONDITION: the change would break those who rely on the contract, unless `allow_breaking` is set. The error lists
-	//     the breaking changes.
+	//   - FAILED_PRECONDITION: the change would break consumers of the contract, unless `allow_breaking` is set. The error lists the
+	//     breaking changes.
 	PushContract(context.Context, *PushContractRequest) (*RegistryItem, error)
 	// Creates a validation, run, issue, comment or approval for a contract, and returns it with its id. NOT_FOUND if the contract
 	// does not exist.
 	CreateRegistryItem(context.Context, *CreateRegistryItemRequest) (*RegistryItem, error)
-	// Changes an item by an action, and returns the changed item. FAILED_PRECONDITION if its status does not allow the action.
+	// Applies an action to an item, and returns the changed item. FAILED_PRECONDITION if its status does not allow the action.
 	ActOnRegistryItem(context.Context, *ActOnRegistryItemRequest) (*RegistryItem, error)
-	// Deletes a comment for good. NOT_FOUND if there is none. Other items cannot be deleted (FAILED_PRECONDITION); a contract can
+	// Permanently deletes a comment. NOT_FOUND if there is none. Other items cannot be deleted (FAILED_PRECONDITION); a contract can
 	// be retired.
 	DeleteRegistryItem(context.Context, *DeleteRegistryItemRequest) (*RegistryItem, error)
 	// Changes the settings of the registry.
 	ConfigureRegistry(context.Context, *ConfigureRegistryRequest) (*RegistryItem, error)
-	// Builds the catalog of schemas again from the contracts, and returns the number of schemas.
+	// Rebuilds the schema catalog from the contracts, and returns the number of schemas.
 	RebuildCatalog(context.Context, *RebuildCatalogRequest) (*RegistryItem, error)
 	// Returns one item. NOT_FOUND if there is none.
 	GetRegistryItem(context.Context, *GetRegistryItemRequest) (*RegistryItems, error)
-	// Returns a part of a list, the newest items first (of comments the oldest), and the total number.
+	// Returns a page of a list, newest first (comments: oldest first), and the total count.
 	ListRegistryItems(context.Context, *ListRegistryItemsRequest) (*RegistryItems, error)
-	// Finds contracts that contain any of the given words, the best matches first.
+	// Finds contracts that contain any of the given words, best matches first.
 	SearchContracts(context.Context, *SearchContractsRequest) (*RegistryItems, error)
 	// Returns the differences between two versions of a contract. NOT_FOUND if the contract or a version does not exist.
 	DiffContract(context.Context, *DiffContractRequest) (*RegistryItems, error)

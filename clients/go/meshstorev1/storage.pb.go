@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: meshstore/v1/storage.proto
 
-// Values by key, in namespaces.
+// Key-value storage in namespaces.
 
 package meshstorev1
 
@@ -22,18 +22,18 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// How a transaction is isolated from others.
+// The isolation level of a transaction.
 type Isolation int32
 
 const (
 	// Means serializable.
 	Isolation_ISOLATION_UNSPECIFIED Isolation = 0
-	// All reads show the revision at which the transaction began. The commit fails if anything that it read has changed since.
+	// All reads are at the revision at which the transaction began. The commit fails if anything that it read has changed since.
 	Isolation_ISOLATION_SERIALIZABLE Isolation = 1
-	// Each read shows the newest data. The commit checks only what the writes were decided on, such as their conditions. So an
-	// update of somebody else may be lost.
+	// Each read sees the latest data. The commit checks only what the writes depend on, such as their conditions, so lost updates are
+	// possible.
 	Isolation_ISOLATION_READ_COMMITTED Isolation = 2
-	// The same as read-committed: uncommitted data is never shown to others.
+	// The same as read-committed: uncommitted data is never visible to others.
 	Isolation_ISOLATION_READ_UNCOMMITTED Isolation = 3
 )
 
@@ -88,7 +88,7 @@ const (
 	FilterOperator_FILTER_OPERATOR_EQ FilterOperator = 1
 	// Not equal, but the field exists.
 	FilterOperator_FILTER_OPERATOR_NE FilterOperator = 2
-	// Greater, and of the same type. Strings are compared by their bytes, and false is less than true. The same holds for GTE, LT
+	// Greater, and of the same type. Strings are compared by their bytes, and false is less than true. The same applies to GTE, LT
 	// and LTE.
 	FilterOperator_FILTER_OPERATOR_GT  FilterOperator = 3
 	FilterOperator_FILTER_OPERATOR_GTE FilterOperator = 4
@@ -102,8 +102,8 @@ const (
 	FilterOperator_FILTER_OPERATOR_IN FilterOperator = 10
 	// Equal to none of the items.
 	FilterOperator_FILTER_OPERATOR_NIN FilterOperator = 11
-	// Matches the filter in `value_json`, which has the notation and the meaning of a filter of documents. `field` is empty. The
-	// condition is the whole filter, or one of those directly in its `all`.
+	// Matches the document filter in `value_json`. `field` is empty. The condition must be the whole filter, or a direct child of its
+	// `all`.
 	FilterOperator_FILTER_OPERATOR_MATCHES FilterOperator = 12
 )
 
@@ -174,7 +174,7 @@ type BeginTransactionRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Isolation Isolation `protobuf:"varint,1,opt,name=isolation,proto3,enum=meshstore.v1.Isolation" json:"isolation,omitempty"`
-	// The transaction is aborted if it is still open after so many milliseconds, at most 300,000; 0 means 30,000.
+	// The transaction is aborted if it is still open after this many milliseconds, at most 300,000; 0 means 30,000.
 	TimeoutMs uint64 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 }
 
@@ -235,7 +235,7 @@ type BeginTransactionResponse struct {
 	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The time after which the transaction is aborted, in milliseconds.
 	ExpiresInMs uint64 `protobuf:"varint,3,opt,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"`
-	// The id of the node that leads, and keeps the transaction.
+	// The id of the leader, which holds the transaction.
 	LeaderId uint64 `protobuf:"varint,4,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 }
 
@@ -307,7 +307,7 @@ type CommitTransactionRequest struct {
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// The id of the transaction.
 	Transaction string `protobuf:"bytes,2,opt,name=transaction,proto3" json:"transaction,omitempty"`
-	// Commits the other changes, although a change in the transaction was refused.
+	// Commits the other changes, even though a change in the transaction was rejected.
 	DespiteRefusals bool `protobuf:"varint,3,opt,name=despite_refusals,json=despiteRefusals,proto3" json:"despite_refusals,omitempty"`
 }
 
@@ -533,7 +533,7 @@ func (*StorageValue_Json) isStorageValue_Value() {}
 
 func (*StorageValue_Data) isStorageValue_Value() {}
 
-// What the store knows about a value.
+// The metadata of a value.
 type StorageMetadata struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -541,7 +541,7 @@ type StorageMetadata struct {
 
 	// Milliseconds since 1970.
 	CreatedAtMs uint64 `protobuf:"varint,1,opt,name=created_at_ms,json=createdAtMs,proto3" json:"created_at_ms,omitempty"`
-	// Milliseconds since 1970. If attributes are shown, their last change counts, too.
+	// Milliseconds since 1970. If attributes are returned, this includes their last change.
 	UpdatedAtMs uint64 `protobuf:"varint,2,opt,name=updated_at_ms,json=updatedAtMs,proto3" json:"updated_at_ms,omitempty"`
 	// The revision that created the value.
 	CreateRevision uint64 `protobuf:"varint,3,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
@@ -551,11 +551,11 @@ type StorageMetadata struct {
 	Version uint64 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	// The caller that last wrote the value.
 	Principal string `protobuf:"bytes,6,opt,name=principal,proto3" json:"principal,omitempty"`
-	// The attributes that callers have set, as a JSON object. Absent if you did not ask for them.
+	// The custom attributes, as a JSON object. Absent unless requested.
 	AttributesJson *string `protobuf:"bytes,7,opt,name=attributes_json,json=attributesJson,proto3,oneof" json:"attributes_json,omitempty"`
-	// The revision that last wrote the attributes; 0: there are none, or you did not ask for them.
+	// The revision that last wrote the attributes; 0: there are none, or they were not requested.
 	AttributesRevision uint64 `protobuf:"varint,8,opt,name=attributes_revision,json=attributesRevision,proto3" json:"attributes_revision,omitempty"`
-	// The id of the lease with which the value is deleted. Absent: the value stays.
+	// The id of the lease to which the value is attached. Absent: none.
 	Lease *uint64 `protobuf:"varint,9,opt,name=lease,proto3,oneof" json:"lease,omitempty"`
 }
 
@@ -717,7 +717,7 @@ func (x *StorageEntry) GetMetadata() *StorageMetadata {
 	return nil
 }
 
-// A condition on the present value. If it is false, the value is not changed, and the call returns ABORTED with the reason
+// A condition on the current value. If it is false, the value is not changed, and the call returns ABORTED with the reason
 // CONDITION_FAILED; with `per_key` the result for the key has the error instead.
 type WriteCondition struct {
 	state         protoimpl.MessageState
@@ -826,7 +826,7 @@ type StorageGetRequest struct {
 	// Empty: the namespace `default`.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Key       string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	// Also returns the attributes that callers have set.
+	// Also returns the custom attributes.
 	IncludeMetadata bool `protobuf:"varint,4,opt,name=include_metadata,json=includeMetadata,proto3" json:"include_metadata,omitempty"`
 	// Returns the version that was current at this revision. INVALID_ARGUMENT if the namespace no longer keeps it.
 	AsOfRevision *uint64 `protobuf:"varint,5,opt,name=as_of_revision,json=asOfRevision,proto3,oneof" json:"as_of_revision,omitempty"`
@@ -1027,17 +1027,17 @@ type SetValue struct {
 	// 1 to 1,024 bytes.
 	Key   string        `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Value *StorageValue `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	// Attributes of your own, as a JSON object of up to 64 KiB. They are merged with the existing ones. Absent: the attributes
-	// stay.
+	// Custom attributes, as a JSON object of up to 64 KiB. They are merged with the existing ones. Absent: the attributes are
+	// unchanged.
 	MetadataJson *string `protobuf:"bytes,3,opt,name=metadata_json,json=metadataJson,proto3,oneof" json:"metadata_json,omitempty"`
 	// False: ALREADY_EXISTS if the value exists. Absent: true.
 	Overwrite *bool           `protobuf:"varint,4,opt,name=overwrite,proto3,oneof" json:"overwrite,omitempty"`
 	Condition *WriteCondition `protobuf:"bytes,5,opt,name=condition,proto3" json:"condition,omitempty"`
-	// The id of a lease: the value is deleted when the lease ends, and may have at most 56 KiB. 0: the value stays, even if it was
-	// attached to a lease before.
+	// The id of a lease: the value is deleted when the lease ends, and may have at most 56 KiB. 0: no lease; the value is detached
+	// from any previous one.
 	Lease uint64 `protobuf:"varint,6,opt,name=lease,proto3" json:"lease,omitempty"`
-	// The value is deleted after so many milliseconds, at most 315,360,000,000 (10 years). Not together with a lease. 0: the value
-	// stays, even if it had a time to live before.
+	// The value is deleted after this many milliseconds, at most 315,360,000,000 (10 years). Cannot be combined with a lease. 0: no
+	// expiry; any previous time to live is removed.
 	TtlMs uint64 `protobuf:"varint,7,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 }
 
@@ -1129,9 +1129,9 @@ type StorageSetResponse struct {
 
 	// The revision of the store that contains the write.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the write was applied.
+	// The id of the leader when the write was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
-	// The new version of the value; 0 if an earlier attempt has written it, and only that is known.
+	// The new version of the value; 0 if an earlier attempt wrote it, and the version is no longer known.
 	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 }
 
@@ -1267,7 +1267,7 @@ type StorageDeleteResponse struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// The value existed.
 	Deleted bool `protobuf:"varint,3,opt,name=deleted,proto3" json:"deleted,omitempty"`
@@ -1534,7 +1534,7 @@ type StorageIncrementResponse struct {
 
 	// The revision of the store that contains the write.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the write was applied.
+	// The id of the leader when the write was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// The sum, in JSON.
 	ValueJson string `protobuf:"bytes,3,opt,name=value_json,json=valueJson,proto3" json:"value_json,omitempty"`
@@ -1780,7 +1780,7 @@ type StorageGetManyRequest struct {
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// At most 1,000, whose values have at most 3 MiB together (INVALID_ARGUMENT).
 	Keys []string `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`
-	// Also returns the attributes that callers have set.
+	// Also returns the custom attributes.
 	IncludeMetadata bool `protobuf:"varint,4,opt,name=include_metadata,json=includeMetadata,proto3" json:"include_metadata,omitempty"`
 }
 
@@ -1918,7 +1918,7 @@ type StorageSetManyRequest struct {
 	// Empty: the namespace `default`.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Up to 1,024 values, at most 4 MiB together with attributes and index entries. If a key occurs several times, the last value
-	// counts.
+	// wins.
 	Sets []*SetValue `protobuf:"bytes,3,rep,name=sets,proto3" json:"sets,omitempty"`
 	// Writes the values that can be written, and returns an error for each of the others. False: the first value that cannot be
 	// written makes the whole call fail.
@@ -1992,7 +1992,7 @@ type StorageSetManyResponse struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64       `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	Results  []*SetResult `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`
 }
@@ -2057,7 +2057,7 @@ type SetResult struct {
 	unknownFields protoimpl.UnknownFields
 
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// The new version of the value; 0 if it was not written, or if an earlier attempt has written it, and only that is known.
+	// The new version of the value; 0 if it was not written, or if an earlier attempt wrote it, and the version is no longer known.
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// Why the value was not written, or that this is no longer known; empty: it was written.
 	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
@@ -2126,7 +2126,7 @@ type StorageDeleteManyRequest struct {
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Up to 1,024 keys.
 	Keys []string `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`
-	// Either empty, or a condition for each key, in the same order. An empty condition demands nothing.
+	// Either empty, or a condition for each key, in the same order. An empty condition always holds.
 	Conditions []*WriteCondition `protobuf:"bytes,4,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	// Deletes the values that can be deleted, and returns an error for each of the others. False: all or none are deleted.
 	PerKey bool `protobuf:"varint,5,opt,name=per_key,json=perKey,proto3" json:"per_key,omitempty"`
@@ -2206,7 +2206,7 @@ type StorageDeleteManyResponse struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64          `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	Results  []*DeleteResult `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`
 }
@@ -2338,13 +2338,13 @@ type StorageListRequest struct {
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
 	// Empty: the namespace `default`.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Only keys that match this pattern. `*` stands for any characters, `\*` for a star, `\\` for a backslash. Empty: all keys.
+	// Only keys that match this pattern. `*` matches any characters, `\*` an asterisk, and `\\` a backslash. Empty: all keys.
 	Pattern string `protobuf:"bytes,3,opt,name=pattern,proto3" json:"pattern,omitempty"`
-	// Most keys on the page, up to 1,000. Absent: 100; 0: none.
+	// The maximum number of keys on the page, up to 1,000. Absent: 100; 0: none.
 	Limit *uint32 `protobuf:"varint,4,opt,name=limit,proto3,oneof" json:"limit,omitempty"`
-	// Skips so many keys. Must be 0 with a cursor.
+	// The number of keys to skip. Must be 0 with a cursor.
 	Offset uint64 `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"`
-	// The `next_cursor` of the previous page; empty for the first page. All pages show the revision of the first.
+	// The `next_cursor` of the previous page; empty for the first page. All pages are read at the revision of the first.
 	Cursor string `protobuf:"bytes,6,opt,name=cursor,proto3" json:"cursor,omitempty"`
 }
 
@@ -2429,7 +2429,7 @@ type StorageListResponse struct {
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Keys   []string    `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -2784,7 +2784,7 @@ type FieldCondition struct {
 	// list or an object; for STARTS_WITH and ENDS_WITH a string; for IN and NIN a list of up to 1,000 items.
 	ValueJson string `protobuf:"bytes,3,opt,name=value_json,json=valueJson,proto3" json:"value_json,omitempty"`
 	// A missing field equals null, NE and NIN are the negations of EQ and IN, paths lead through lists, and a list matches if one of
-	// its elements does. MATCHES has all of MongoDB's notation.
+	// its elements does. MATCHES supports the full document filter syntax.
 	LikeMongodb bool `protobuf:"varint,4,opt,name=like_mongodb,json=likeMongodb,proto3" json:"like_mongodb,omitempty"`
 }
 
@@ -2856,7 +2856,7 @@ type SortField struct {
 
 	// As in `FieldCondition`; for documents a path into the document.
 	Field string `protobuf:"bytes,1,opt,name=field,proto3" json:"field,omitempty"`
-	// The greatest comes first. In the service Storage, values without the field come last in both directions.
+	// Sorts in descending order. In the service Storage, values without the field come last in both directions.
 	Descending bool `protobuf:"varint,2,opt,name=descending,proto3" json:"descending,omitempty"`
 }
 
@@ -2916,19 +2916,19 @@ type StorageQueryRequest struct {
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Absent: all values.
 	Filter *Filter `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Up to 8 fields. The order of types is: null, false, true, numbers, strings, lists, objects. Values that are equal in all
-	// fields are ordered by key. Without fields all values are.
+	// Up to 8 fields. The order of types is: null, false, true, numbers, strings, lists, objects. Ties are ordered by key. Empty:
+	// values are ordered by key.
 	Sort []*SortField `protobuf:"bytes,4,rep,name=sort,proto3" json:"sort,omitempty"`
-	// Most values on the page, up to 1,000. Absent: 100; 0: none. A page has at most 3.5 MiB of values: see
+	// The maximum number of values on the page, up to 1,000. Absent: 100; 0: none. A page has at most 3.5 MiB of values: see
 	// `ReadHeader.ended_early`.
 	Limit *uint32 `protobuf:"varint,5,opt,name=limit,proto3,oneof" json:"limit,omitempty"`
-	// Skips so many values. Must be 0 with a cursor.
+	// The number of values to skip. Must be 0 with a cursor.
 	Offset uint64 `protobuf:"varint,6,opt,name=offset,proto3" json:"offset,omitempty"`
-	// The `next_cursor` of the previous page; empty for the first page. All pages show the revision of the first.
+	// The `next_cursor` of the previous page; empty for the first page. All pages are read at the revision of the first.
 	Cursor string `protobuf:"bytes,7,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	// Also returns the attributes that callers have set.
+	// Also returns the custom attributes.
 	IncludeMetadata bool `protobuf:"varint,8,opt,name=include_metadata,json=includeMetadata,proto3" json:"include_metadata,omitempty"`
-	// Also returns how the values were found.
+	// Also returns the query plan.
 	Explain bool `protobuf:"varint,9,opt,name=explain,proto3" json:"explain,omitempty"`
 }
 
@@ -3034,9 +3034,9 @@ type StorageQueryResponse struct {
 
 	Header  *ReadHeader     `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Entries []*StorageEntry `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
-	// Absent if you did not ask for it.
+	// Absent unless requested.
 	Explanation *QueryExplanation `protobuf:"bytes,4,opt,name=explanation,proto3" json:"explanation,omitempty"`
 }
 
@@ -3100,7 +3100,7 @@ func (x *StorageQueryResponse) GetExplanation() *QueryExplanation {
 	return nil
 }
 
-// How the items of a page were found.
+// The query plan and statistics for a page.
 type QueryExplanation struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -3114,7 +3114,7 @@ type QueryExplanation struct {
 	Access isQueryExplanation_Access `protobuf_oneof:"access"`
 	// The items were sorted in memory, so all matches had to be read.
 	Sorted bool `protobuf:"varint,4,opt,name=sorted,proto3" json:"sorted,omitempty"`
-	// How many keys were read, of items or in an index.
+	// The number of item keys or index keys that were read.
 	KeysExamined uint64 `protobuf:"varint,5,opt,name=keys_examined,json=keysExamined,proto3" json:"keys_examined,omitempty"`
 	// How many items were read and compared with the filter.
 	ValuesExamined uint64 `protobuf:"varint,6,opt,name=values_examined,json=valuesExamined,proto3" json:"values_examined,omitempty"`
@@ -3224,7 +3224,7 @@ type isQueryExplanation_Access interface {
 }
 
 type QueryExplanation_Scan struct {
-	// All items were read. The value is ignored.
+	// A full scan. The value is ignored.
 	Scan bool `protobuf:"varint,1,opt,name=scan,proto3,oneof"`
 }
 
@@ -3251,11 +3251,11 @@ type IndexAccess struct {
 
 	// The name of the index.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// How many fields of the index, from the first, narrow the search. 0: the whole index was read, because of its order.
+	// The number of leading index fields that narrow the search. 0: the whole index was scanned for its sort order.
 	Fields uint32 `protobuf:"varint,2,opt,name=fields,proto3" json:"fields,omitempty"`
 	// How many ranges of the index were read.
 	Ranges uint32 `protobuf:"varint,3,opt,name=ranges,proto3" json:"ranges,omitempty"`
-	// The index gave the items in the requested order.
+	// The index provided the requested sort order.
 	Ordered bool `protobuf:"varint,4,opt,name=ordered,proto3" json:"ordered,omitempty"`
 }
 
@@ -3520,7 +3520,7 @@ type ListIndexesResponse struct {
 	unknownFields protoimpl.UnknownFields
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// At most 16, in the order of their creation.
+	// At most 16, in order of creation.
 	Indexes []*IndexInfo `protobuf:"bytes,2,rep,name=indexes,proto3" json:"indexes,omitempty"`
 }
 
@@ -3650,9 +3650,9 @@ type NamespaceSettings struct {
 
 	// How many older versions of each value are kept, 0 to 64.
 	History uint32 `protobuf:"varint,1,opt,name=history,proto3" json:"history,omitempty"`
-	// Most values; 0: no limit.
+	// The maximum number of values; 0: no limit.
 	MaxEntries uint64 `protobuf:"varint,2,opt,name=max_entries,json=maxEntries,proto3" json:"max_entries,omitempty"`
-	// Most bytes of keys and values, with 64 more for each value; 0: no limit.
+	// The maximum size in bytes of keys and values, with 64 more for each value; 0: no limit.
 	MaxBytes uint64 `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 }
 
@@ -3716,12 +3716,12 @@ type NamespaceInfo struct {
 
 	Name     string             `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Settings *NamespaceSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
-	// A JSON object that belongs to the namespace.
+	// Custom metadata, as a JSON object.
 	MetadataJson string   `protobuf:"bytes,3,opt,name=metadata_json,json=metadataJson,proto3" json:"metadata_json,omitempty"`
 	Version      *Version `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
-	// The number of values, at the revision of the answer or slightly later.
+	// The number of values, at the revision of the response or slightly later.
 	Entries uint64 `protobuf:"varint,5,opt,name=entries,proto3" json:"entries,omitempty"`
-	// The size of keys and values, with 64 more bytes for each value, at the revision of the answer or slightly later.
+	// The size of keys and values, with 64 more bytes for each value, at the revision of the response or slightly later.
 	Bytes   uint64       `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Indexes []*IndexInfo `protobuf:"bytes,7,rep,name=indexes,proto3" json:"indexes,omitempty"`
 }
@@ -3888,7 +3888,7 @@ type ModifyNamespaceRequest struct {
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Name    string   `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// A JSON object of up to 64 KiB, which replaces the present one. Absent: it stays. The same holds for the following fields,
+	// A JSON object of up to 64 KiB, which replaces the current one. Absent: unchanged. The same applies to the following fields,
 	// which are explained in `NamespaceSettings`.
 	MetadataJson *string `protobuf:"bytes,3,opt,name=metadata_json,json=metadataJson,proto3,oneof" json:"metadata_json,omitempty"`
 	History      *uint32 `protobuf:"varint,4,opt,name=history,proto3,oneof" json:"history,omitempty"`
@@ -4270,7 +4270,7 @@ type ListNamespacesResponse struct {
 
 	Header     *ReadHeader      `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Namespaces []*NamespaceInfo `protobuf:"bytes,2,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -4333,7 +4333,7 @@ type MatchNamespacesRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
-	// As for `List`: `*` stands for any characters. Empty: all namespaces.
+	// As for `List`: `*` matches any characters. Empty: all namespaces.
 	Pattern string       `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`
 	Page    *PageRequest `protobuf:"bytes,3,opt,name=page,proto3" json:"page,omitempty"`
 }
@@ -4398,9 +4398,9 @@ type MatchNamespacesResponse struct {
 
 	Header     *ReadHeader      `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Namespaces []*NamespaceInfo `protobuf:"bytes,2,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
-	// How many match, on all pages together.
+	// The total number of matches, on all pages.
 	Count uint64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 }
 
@@ -4592,11 +4592,11 @@ type SetMetadataRequest struct {
 	// Empty: the namespace `default`.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Key       string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	// A JSON object of up to 64 KiB, also after it was merged.
+	// A JSON object of up to 64 KiB, both before and after merging.
 	MetadataJson string `protobuf:"bytes,4,opt,name=metadata_json,json=metadataJson,proto3" json:"metadata_json,omitempty"`
-	// False: replaces the present attributes. Absent or true: is merged with them; members of the same name are replaced.
+	// False: replaces the current attributes. Absent or true: merges with them, replacing members with the same name.
 	Merge *bool `protobuf:"varint,5,opt,name=merge,proto3,oneof" json:"merge,omitempty"`
-	// Writes only if this revision last wrote the attributes; 0: only if there are none. Otherwise returns ABORTED.
+	// Writes only if the attributes were last written at this revision; 0: only if there are none. Otherwise returns ABORTED.
 	IfAttributesRevision *uint64 `protobuf:"varint,6,opt,name=if_attributes_revision,json=ifAttributesRevision,proto3,oneof" json:"if_attributes_revision,omitempty"`
 }
 
@@ -4754,8 +4754,8 @@ type StorageHistoryResponse struct {
 
 	Header   *ReadHeader       `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Versions []*StorageVersion `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"`
-	// There are more versions: ask again with this number as `before`. An answer ends once it has 1 MiB of values. Absent: these
-	// are all.
+	// There are more versions: call again with this number as `before`. A response ends once it has 1 MiB of values. Absent: there
+	// are no more.
 	MoreBefore *uint64 `protobuf:"varint,3,opt,name=more_before,json=moreBefore,proto3,oneof" json:"more_before,omitempty"`
 }
 
@@ -4960,9 +4960,9 @@ type StorageRestoreRequest struct {
 	// Empty: the namespace `default`.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Key       string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	// The value becomes as it was at this revision.
+	// The revision to restore the value from.
 	AsOfRevision uint64 `protobuf:"varint,4,opt,name=as_of_revision,json=asOfRevision,proto3" json:"as_of_revision,omitempty"`
-	// A condition on the present value.
+	// A condition on the current value.
 	Condition *WriteCondition `protobuf:"bytes,5,opt,name=condition,proto3" json:"condition,omitempty"`
 }
 
@@ -5142,9 +5142,9 @@ type StorageStatusResponse struct {
 	unknownFields protoimpl.UnknownFields
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// The node that answered can serve calls at the moment. This includes that it knows a leader.
+	// The responding node can currently serve requests, which implies that it knows a leader.
 	Healthy bool `protobuf:"varint,2,opt,name=healthy,proto3" json:"healthy,omitempty"`
-	// The number of values in all namespaces, at the revision of the answer or slightly later.
+	// The number of values in all namespaces, at the revision of the response or slightly later.
 	Entries uint64 `protobuf:"varint,3,opt,name=entries,proto3" json:"entries,omitempty"`
 	// Their size, as in `NamespaceInfo`.
 	Bytes uint64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`

@@ -21,19 +21,19 @@ type StorageClient interface {
 	Get(ctx context.Context, in *StorageGetRequest, opts ...grpc.CallOption) (*StorageGetResponse, error)
 	// Creates or overwrites a value. Creates the namespace if it does not exist. RESOURCE_EXHAUSTED if the namespace is full.
 	Set(ctx context.Context, in *StorageSetRequest, opts ...grpc.CallOption) (*StorageSetResponse, error)
-	// Deletes a value. It is no error if there is none.
+	// Deletes a value. Succeeds even if there is none.
 	Delete(ctx context.Context, in *StorageDeleteRequest, opts ...grpc.CallOption) (*StorageDeleteResponse, error)
-	// Tells whether a value exists.
+	// Returns whether a value exists.
 	Has(ctx context.Context, in *StorageHasRequest, opts ...grpc.CallOption) (*StorageHasResponse, error)
 	// Adds to a number, as `$inc` does, and returns the sum. A missing value counts as 0. The value keeps its attributes, its lease and
 	// the time at which it expires. FAILED_PRECONDITION if it is not a number.
 	Increment(ctx context.Context, in *StorageIncrementRequest, opts ...grpc.CallOption) (*StorageIncrementResponse, error)
-	// Tells how long values with a time to live still have.
+	// Returns the remaining time to live of values.
 	GetTimeToLive(ctx context.Context, in *StorageTimeToLiveRequest, opts ...grpc.CallOption) (*StorageTimeToLiveResponse, error)
-	// Reads several values. Names the keys that have none.
+	// Reads several values, and lists the keys that were not found.
 	GetMany(ctx context.Context, in *StorageGetManyRequest, opts ...grpc.CallOption) (*StorageGetManyResponse, error)
 	// Creates or overwrites several values at one revision: all or none, or with `per_key` those that can be written. Creates the
-	// namespace if it does not exist. RESOURCE_EXHAUSTED if the namespace has no room for all of them; then none is written.
+	// namespace if it does not exist. RESOURCE_EXHAUSTED if they would exceed the namespace's limits; then none is written.
 	SetMany(ctx context.Context, in *StorageSetManyRequest, opts ...grpc.CallOption) (*StorageSetManyResponse, error)
 	// Deletes several values at one revision: all or none, or with `per_key` those that can be deleted.
 	DeleteMany(ctx context.Context, in *StorageDeleteManyRequest, opts ...grpc.CallOption) (*StorageDeleteManyResponse, error)
@@ -47,9 +47,9 @@ type StorageClient interface {
 	// Creates an index. It is built in the background, and queries use it once it is complete. ALREADY_EXISTS if the namespace has
 	// an index of this name. FAILED_PRECONDITION if it has 16 already.
 	CreateIndex(ctx context.Context, in *CreateIndexRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Drops an index at once. NOT_FOUND if there is none.
+	// Drops an index immediately. NOT_FOUND if there is none.
 	DropIndex(ctx context.Context, in *DropIndexRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Lists the indexes of a namespace, and how far they are built.
+	// Lists the indexes of a namespace, with their build progress.
 	ListIndexes(ctx context.Context, in *ListIndexesRequest, opts ...grpc.CallOption) (*ListIndexesResponse, error)
 	// Creates a namespace. ALREADY_EXISTS if there is one of this name.
 	CreateNamespace(ctx context.Context, in *CreateNamespaceRequest, opts ...grpc.CallOption) (*WriteResponse, error)
@@ -58,33 +58,32 @@ type StorageClient interface {
 	// Deletes a namespace. FAILED_PRECONDITION if it holds values, unless `recursive` is set. The namespace `default` cannot be
 	// deleted (INVALID_ARGUMENT).
 	DeleteNamespace(ctx context.Context, in *DeleteNamespaceRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Swaps the names of two namespaces at one revision. Each takes its values, older versions, settings and indexes along.
+	// Swaps the names of two namespaces at one revision. Values, older versions, settings and indexes move with their namespaces.
 	// NOT_FOUND if one of them does not exist, or is `default` and was never written.
 	SwapNamespaces(ctx context.Context, in *SwapNamespacesRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows the settings, size and indexes of a namespace. NOT_FOUND if there is none.
 	ShowNamespace(ctx context.Context, in *ShowNamespaceRequest, opts ...grpc.CallOption) (*ShowNamespaceResponse, error)
-	// Lists namespaces in the order of their names.
+	// Lists namespaces ordered by name.
 	ListNamespaces(ctx context.Context, in *ListNamespacesRequest, opts ...grpc.CallOption) (*ListNamespacesResponse, error)
-	// Lists the namespaces whose names match a pattern, in the order of their names, and counts them.
+	// Lists the namespaces whose names match a pattern, ordered by name, and counts them.
 	MatchNamespaces(ctx context.Context, in *MatchNamespacesRequest, opts ...grpc.CallOption) (*MatchNamespacesResponse, error)
-	// Reads the metadata of a value, with the attributes that callers have set, but without the value. NOT_FOUND if there is none.
+	// Reads the metadata of a value, with the custom attributes, but without the value. NOT_FOUND if there is none.
 	GetMetadata(ctx context.Context, in *GetMetadataRequest, opts ...grpc.CallOption) (*GetMetadataResponse, error)
 	// Sets the attributes of a value. NOT_FOUND if there is no such value.
 	SetMetadata(ctx context.Context, in *SetMetadataRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Lists the stored versions of a value, the newest first: the current one, and older ones if the namespace keeps them.
-	// NOT_FOUND if there is none at all.
+	// Lists the stored versions of a value, newest first: the current one, and older ones if the namespace keeps them. NOT_FOUND if
+	// there is none at all.
 	History(ctx context.Context, in *StorageHistoryRequest, opts ...grpc.CallOption) (*StorageHistoryResponse, error)
-	// Restores a value and its attributes as they were at a revision, which makes a new version. NOT_FOUND if there was no value
-	// then. INVALID_ARGUMENT if that version is no longer kept.
+	// Restores a value and its attributes as they were at a revision, as a new version. NOT_FOUND if there was no value then.
+	// INVALID_ARGUMENT if that version is no longer kept.
 	Restore(ctx context.Context, in *StorageRestoreRequest, opts ...grpc.CallOption) (*StorageSetResponse, error)
-	// Deletes all values of a namespace, or of all namespaces, at once, with their older versions. The namespaces stay, with their
-	// settings and indexes. It is no error if there is no such namespace.
+	// Deletes all values of a namespace, or of all namespaces, immediately, with their older versions. The namespaces stay, with
+	// their settings and indexes. Succeeds even if there is no such namespace.
 	Clear(ctx context.Context, in *StorageClearRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows how much is stored in all namespaces together.
 	GetStatus(ctx context.Context, in *StorageStatusRequest, opts ...grpc.CallOption) (*StorageStatusResponse, error)
-	// Begins a transaction, which the leader keeps, and returns its id. Send the id in the header `meshstore-transaction` of each
-	// call that belongs to the transaction. Only these calls see what it has written, until the commit makes everything visible at
-	// one revision.
+	// Begins an interactive transaction on the leader, and returns its id. Send the id in the `meshstore-transaction` header of each
+	// call that belongs to the transaction. Only those calls see its writes, until the commit makes them all visible at one revision.
 	//
 	// These calls may belong to a transaction:
 	//
@@ -95,24 +94,23 @@ type StorageClient interface {
 	//     calls for applied revisions and identities
 	//   - ConsensusLog: AppendEntry, GetEntry, ListEntries
 	//
-	// Other calls with this header are refused (FAILED_PRECONDITION), and so are stale reads (INVALID_ARGUMENT).
+	// Other calls with this header are rejected (FAILED_PRECONDITION), and so are stale reads (INVALID_ARGUMENT).
 	//
-	// Calls of a transaction are executed one after the other. What it has written itself shows the revision 18446744073709551615
-	// (2^64 - 1). Its writes return the revision that it reads, and version 0, because the real ones are not known before the
-	// commit.
+	// The calls of a transaction are executed sequentially. Its own uncommitted writes have the revision 18446744073709551615 (2^64 -
+	// 1). Its writes return its read revision and version 0, because the real values are not known until the commit.
 	//
-	// RESOURCE_EXHAUSTED if too many transactions are open: 1,024 on the leader, or 256 of one caller. If you repeat the call, you
-	// get another transaction, and the unused one ends by its timeout.
+	// RESOURCE_EXHAUSTED if too many transactions are open: 1,024 on the leader, or 256 of one caller. If you retry the call, you get
+	// another transaction, and the unused one times out.
 	BeginTransaction(ctx context.Context, in *BeginTransactionRequest, opts ...grpc.CallOption) (*BeginTransactionResponse, error)
-	// Commits a transaction, and returns the revision that contains its writes. If you repeat the commit in its session, you get
-	// the outcome of the first attempt, even from another leader.
+	// Commits a transaction, and returns the revision that contains its writes. If you retry the commit in its session, you get the
+	// outcome of the first attempt, even from another leader.
 	//
-	//   - ABORTED: others have changed data that the transaction depends on, and the error names it; or its time was over; or its
-	//     leader was lost. Nothing was written, and the transaction has ended.
-	//   - FAILED_PRECONDITION: a change in the transaction was refused earlier. The transaction stays open: roll it back, or commit
-	//     it with `despite_refusals`.
+	//   - ABORTED: the transaction conflicted with another write, which the error identifies; or it timed out; or the leader changed.
+	//     Nothing was written, and the transaction has ended.
+	//   - FAILED_PRECONDITION: a change in the transaction was rejected earlier. The transaction stays open: roll it back, or commit it
+	//     with `despite_refusals`.
 	Commit(ctx context.Context, in *CommitTransactionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Ends a transaction without writing anything. You may safely repeat the call.
+	// Ends a transaction without writing anything. The call is safe to retry.
 	Rollback(ctx context.Context, in *RollbackTransactionRequest, opts ...grpc.CallOption) (*RollbackTransactionResponse, error)
 }
 
@@ -411,19 +409,19 @@ type StorageServer interface {
 	Get(context.Context, *StorageGetRequest) (*StorageGetResponse, error)
 	// Creates or overwrites a value. Creates the namespace if it does not exist. RESOURCE_EXHAUSTED if the namespace is full.
 	Set(context.Context, *StorageSetRequest) (*StorageSetResponse, error)
-	// Deletes a value. It is no error if there is none.
+	// Deletes a value. Succeeds even if there is none.
 	Delete(context.Context, *StorageDeleteRequest) (*StorageDeleteResponse, error)
-	// Tells whether a value exists.
+	// Returns whether a value exists.
 	Has(context.Context, *StorageHasRequest) (*StorageHasResponse, error)
 	// Adds to a number, as `$inc` does, and returns the sum. A missing value counts as 0. The value keeps its attributes, its lease and
 	// the time at which it expires. FAILED_PRECONDITION if it is not a number.
 	Increment(context.Context, *StorageIncrementRequest) (*StorageIncrementResponse, error)
-	// Tells how long values with a time to live still have.
+	// Returns the remaining time to live of values.
 	GetTimeToLive(context.Context, *StorageTimeToLiveRequest) (*StorageTimeToLiveResponse, error)
-	// Reads several values. Names the keys that have none.
+	// Reads several values, and lists the keys that were not found.
 	GetMany(context.Context, *StorageGetManyRequest) (*StorageGetManyResponse, error)
 	// Creates or overwrites several values at one revision: all or none, or with `per_key` those that can be written. Creates the
-	// namespace if it does not exist. RESOURCE_EXHAUSTED if the namespace has no room for all of them; then none is written.
+	// namespace if it does not exist. RESOURCE_EXHAUSTED if they would exceed the namespace's limits; then none is written.
 	SetMany(context.Context, *StorageSetManyRequest) (*StorageSetManyResponse, error)
 	// Deletes several values at one revision: all or none, or with `per_key` those that can be deleted.
 	DeleteMany(context.Context, *StorageDeleteManyRequest) (*StorageDeleteManyResponse, error)
@@ -437,9 +435,9 @@ type StorageServer interface {
 	// Creates an index. It is built in the background, and queries use it once it is complete. ALREADY_EXISTS if the namespace has
 	// an index of this name. FAILED_PRECONDITION if it has 16 already.
 	CreateIndex(context.Context, *CreateIndexRequest) (*WriteResponse, error)
-	// Drops an index at once. NOT_FOUND if there is none.
+	// Drops an index immediately. NOT_FOUND if there is none.
 	DropIndex(context.Context, *DropIndexRequest) (*WriteResponse, error)
-	// Lists the indexes of a namespace, and how far they are built.
+	// Lists the indexes of a namespace, with their build progress.
 	ListIndexes(context.Context, *ListIndexesRequest) (*ListIndexesResponse, error)
 	// Creates a namespace. ALREADY_EXISTS if there is one of this name.
 	CreateNamespace(context.Context, *CreateNamespaceRequest) (*WriteResponse, error)
@@ -448,33 +446,32 @@ type StorageServer interface {
 	// Deletes a namespace. FAILED_PRECONDITION if it holds values, unless `recursive` is set. The namespace `default` cannot be
 	// deleted (INVALID_ARGUMENT).
 	DeleteNamespace(context.Context, *DeleteNamespaceRequest) (*WriteResponse, error)
-	// Swaps the names of two namespaces at one revision. Each takes its values, older versions, settings and indexes along.
+	// Swaps the names of two namespaces at one revision. Values, older versions, settings and indexes move with their namespaces.
 	// NOT_FOUND if one of them does not exist, or is `default` and was never written.
 	SwapNamespaces(context.Context, *SwapNamespacesRequest) (*WriteResponse, error)
 	// Shows the settings, size and indexes of a namespace. NOT_FOUND if there is none.
 	ShowNamespace(context.Context, *ShowNamespaceRequest) (*ShowNamespaceResponse, error)
-	// Lists namespaces in the order of their names.
+	// Lists namespaces ordered by name.
 	ListNamespaces(context.Context, *ListNamespacesRequest) (*ListNamespacesResponse, error)
-	// Lists the namespaces whose names match a pattern, in the order of their names, and counts them.
+	// Lists the namespaces whose names match a pattern, ordered by name, and counts them.
 	MatchNamespaces(context.Context, *MatchNamespacesRequest) (*MatchNamespacesResponse, error)
-	// Reads the metadata of a value, with the attributes that callers have set, but without the value. NOT_FOUND if there is none.
+	// Reads the metadata of a value, with the custom attributes, but without the value. NOT_FOUND if there is none.
 	GetMetadata(context.Context, *GetMetadataRequest) (*GetMetadataResponse, error)
 	// Sets the attributes of a value. NOT_FOUND if there is no such value.
 	SetMetadata(context.Context, *SetMetadataRequest) (*WriteResponse, error)
-	// Lists the stored versions of a value, the newest first: the current one, and older ones if the namespace keeps them.
-	// NOT_FOUND if there is none at all.
+	// Lists the stored versions of a value, newest first: the current one, and older ones if the namespace keeps them. NOT_FOUND if
+	// there is none at all.
 	History(context.Context, *StorageHistoryRequest) (*StorageHistoryResponse, error)
-	// Restores a value and its attributes as they were at a revision, which makes a new version. NOT_FOUND if there was no value
-	// then. INVALID_ARGUMENT if that version is no longer kept.
+	// Restores a value and its attributes as they were at a revision, as a new version. NOT_FOUND if there was no value then.
+	// INVALID_ARGUMENT if that version is no longer kept.
 	Restore(context.Context, *StorageRestoreRequest) (*StorageSetResponse, error)
-	// Deletes all values of a namespace, or of all namespaces, at once, with their older versions. The namespaces stay, with their
-	// settings and indexes. It is no error if there is no such namespace.
+	// Deletes all values of a namespace, or of all namespaces, immediately, with their older versions. The namespaces stay, with
+	// their settings and indexes. Succeeds even if there is no such namespace.
 	Clear(context.Context, *StorageClearRequest) (*WriteResponse, error)
 	// Shows how much is stored in all namespaces together.
 	GetStatus(context.Context, *StorageStatusRequest) (*StorageStatusResponse, error)
-	// Begins a transaction, which the leader keeps, and returns its id. Send the id in the header `meshstore-transaction` of each
-	// call that belongs to the transaction. Only these calls see what it has written, until the commit makes everything visible at
-	// one revision.
+	// Begins an interactive transaction on the leader, and returns its id. Send the id in the `meshstore-transaction` header of each
+	// call that belongs to the transaction. Only those calls see its writes, until the commit makes them all visible at one revision.
 	//
 	// These calls may belong to a transaction:
 	//
@@ -485,24 +482,23 @@ type StorageServer interface {
 	//     calls for applied revisions and identities
 	//   - ConsensusLog: AppendEntry, GetEntry, ListEntries
 	//
-	// Other calls with this header are refused (FAILED_PRECONDITION), and so are stale reads (INVALID_ARGUMENT).
+	// Other calls with this header are rejected (FAILED_PRECONDITION), and so are stale reads (INVALID_ARGUMENT).
 	//
-	// Calls of a transaction are executed one after the other. What it has written itself shows the revision 18446744073709551615
-	// (2^64 - 1). Its writes return the revision that it reads, and version 0, because the real ones are not known before the
-	// commit.
+	// The calls of a transaction are executed sequentially. Its own uncommitted writes have the revision 18446744073709551615 (2^64 -
+	// 1). Its writes return its read revision and version 0, because the real values are not known until the commit.
 	//
-	// RESOURCE_EXHAUSTED if too many transactions are open: 1,024 on the leader, or 256 of one caller. If you repeat the call, you
-	// get another transaction, and the unused one ends by its timeout.
+	// RESOURCE_EXHAUSTED if too many transactions are open: 1,024 on the leader, or 256 of one caller. If you retry the call, you get
+	// another transaction, and the unused one times out.
 	BeginTransaction(context.Context, *BeginTransactionRequest) (*BeginTransactionResponse, error)
-	// Commits a transaction, and returns the revision that contains its writes. If you repeat the commit in its session, you get
-	// the outcome of the first attempt, even from another leader.
+	// Commits a transaction, and returns the revision that contains its writes. If you retry the commit in its session, you get the
+	// outcome of the first attempt, even from another leader.
 	//
-	//   - ABORTED: others have changed data that the transaction depends on, and the error names it; or its time was over; or its
-	//     leader was lost. Nothing was written, and the transaction has ended.
-	//   - FAILED_PRECONDITION: a change in the transaction was refused earlier. The transaction stays open: roll it back, or commit
-	//     it with `despite_refusals`.
+	//   - ABORTED: the transaction conflicted with another write, which the error identifies; or it timed out; or the leader changed.
+	//     Nothing was written, and the transaction has ended.
+	//   - FAILED_PRECONDITION: a change in the transaction was rejected earlier. The transaction stays open: roll it back, or commit it
+	//     with `despite_refusals`.
 	Commit(context.Context, *CommitTransactionRequest) (*WriteResponse, error)
-	// Ends a transaction without writing anything. You may safely repeat the call.
+	// Ends a transaction without writing anything. The call is safe to retry.
 	Rollback(context.Context, *RollbackTransactionRequest) (*RollbackTransactionResponse, error)
 	mustEmbedUnimplementedStorageServer()
 }

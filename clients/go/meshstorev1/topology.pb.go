@@ -93,7 +93,7 @@ type MeshInfo struct {
 	AllowJoin string `protobuf:"bytes,4,opt,name=allow_join,json=allowJoin,proto3" json:"allow_join,omitempty"`
 	// For example `STATUS_PENDING`.
 	Status string `protobuf:"bytes,5,opt,name=status,proto3" json:"status,omitempty"`
-	// Absent in edits, and in the answer of ShowTopology.
+	// Absent in edits, and in the ShowTopology response.
 	Version *Version `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 }
 
@@ -190,7 +190,7 @@ type NodeInfo struct {
 	IpAddress string `protobuf:"bytes,9,opt,name=ip_address,json=ipAddress,proto3" json:"ip_address,omitempty"`
 	Port      uint32 `protobuf:"varint,10,opt,name=port,proto3" json:"port,omitempty"`
 	Status    string `protobuf:"bytes,11,opt,name=status,proto3" json:"status,omitempty"`
-	// Absent in edits, and in the answer of ShowTopology.
+	// Absent in edits, and in the ShowTopology response.
 	Version *Version `protobuf:"bytes,12,opt,name=version,proto3" json:"version,omitempty"`
 }
 
@@ -327,7 +327,7 @@ type RouteInfo struct {
 	Bandwidth float64 `protobuf:"fixed64,6,opt,name=bandwidth,proto3" json:"bandwidth,omitempty"`
 	Cost      uint32  `protobuf:"varint,7,opt,name=cost,proto3" json:"cost,omitempty"`
 	Status    string  `protobuf:"bytes,8,opt,name=status,proto3" json:"status,omitempty"`
-	// Absent in edits, and in the answer of ShowTopology.
+	// Absent in edits, and in the ShowTopology response.
 	Version *Version `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
 }
 
@@ -442,10 +442,10 @@ type RegionInfo struct {
 	Latitude *float64 `protobuf:"fixed64,6,opt,name=latitude,proto3,oneof" json:"latitude,omitempty"`
 	// Degrees; east is positive.
 	Longitude *float64 `protobuf:"fixed64,7,opt,name=longitude,proto3,oneof" json:"longitude,omitempty"`
-	// The region stands for the whole world.
+	// The region is global.
 	GlobalRegion bool   `protobuf:"varint,8,opt,name=global_region,json=globalRegion,proto3" json:"global_region,omitempty"`
 	Status       string `protobuf:"bytes,9,opt,name=status,proto3" json:"status,omitempty"`
-	// Absent in edits, and in the answer of ShowTopology.
+	// Absent in edits, and in the ShowTopology response.
 	Version *Version `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
 }
 
@@ -718,8 +718,8 @@ func (x *Edit) GetAfter() *TopologyItem {
 	return nil
 }
 
-// Fields of a mesh. In a new mesh absent fields get their defaults, in an existing one they stay. Names of meshes, nodes and
-// regions have 1 to 255 bytes, other texts at most 4 KiB.
+// Fields of a mesh. In a new mesh absent fields get their defaults; in an existing one they are unchanged. Names of meshes, nodes
+// and regions have 1 to 255 bytes, other texts at most 4 KiB.
 type MeshFields struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -806,7 +806,7 @@ func (x *MeshFields) GetStatus() string {
 	return ""
 }
 
-// Fields of a node. In a new node absent fields get their defaults, in an existing one they stay.
+// Fields of a node. In a new node absent fields get their defaults; in an existing one they are unchanged.
 type NodeFields struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -826,7 +826,7 @@ type NodeFields struct {
 	IpAddress *string `protobuf:"bytes,7,opt,name=ip_address,json=ipAddress,proto3,oneof" json:"ip_address,omitempty"`
 	// 1 to 65,535. Default: 8443.
 	Port *uint32 `protobuf:"varint,8,opt,name=port,proto3,oneof" json:"port,omitempty"`
-	// As in `MeshFields`. SeedMesh and JoinMesh refuse it: a new node has `STATUS_PENDING`.
+	// As in `MeshFields`. SeedMesh and JoinMesh reject it: a new node has `STATUS_PENDING`.
 	Status *string `protobuf:"bytes,9,opt,name=status,proto3,oneof" json:"status,omitempty"`
 }
 
@@ -925,7 +925,7 @@ func (x *NodeFields) GetStatus() string {
 	return ""
 }
 
-// Fields of a route. In a new route absent fields get their defaults, in an existing one they stay.
+// Fields of a route. In a new route absent fields get their defaults; in an existing one they are unchanged.
 type RouteFields struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -1010,7 +1010,7 @@ func (x *RouteFields) GetStatus() string {
 	return ""
 }
 
-// Fields of a region. In a new region absent fields get their defaults, in an existing one they stay.
+// Fields of a region. In a new region absent fields get their defaults; in an existing one they are unchanged.
 type RegionFields struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -1026,7 +1026,7 @@ type RegionFields struct {
 	Latitude *float64 `protobuf:"fixed64,5,opt,name=latitude,proto3,oneof" json:"latitude,omitempty"`
 	// -180 to 180 degrees; east is positive.
 	Longitude *float64 `protobuf:"fixed64,6,opt,name=longitude,proto3,oneof" json:"longitude,omitempty"`
-	// The region stands for the whole world. Default: false.
+	// The region is global. Default: false.
 	GlobalRegion *bool `protobuf:"varint,7,opt,name=global_region,json=globalRegion,proto3,oneof" json:"global_region,omitempty"`
 	// As in `MeshFields`. Default: `STATUS_EMPTY`.
 	Status *string `protobuf:"bytes,8,opt,name=status,proto3,oneof" json:"status,omitempty"`
@@ -1200,7 +1200,7 @@ type SeedMeshResponse struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// The id of the new mesh.
 	MeshId string `protobuf:"bytes,3,opt,name=mesh_id,json=meshId,proto3" json:"mesh_id,omitempty"`
@@ -1275,7 +1275,7 @@ type CreatedResponse struct {
 
 	// The revision of the store that contains the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// The id of the new item.
 	Id string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
@@ -2306,7 +2306,7 @@ type NodeSpec struct {
 
 	// `node_name` is required. `region_id` is ignored.
 	Fields *NodeFields `protobuf:"bytes,1,opt,name=fields,proto3" json:"fields,omitempty"`
-	// The name of a region, which exists or is in the specification. Empty: the node is in no region. Absent: it stays as it is.
+	// The name of a region, which exists or is in the specification. Empty: the node is in no region. Absent: unchanged.
 	Region *string `protobuf:"bytes,2,opt,name=region,proto3,oneof" json:"region,omitempty"`
 }
 
@@ -2431,7 +2431,7 @@ type ApplyRequest struct {
 	Spec    *TopologySpec `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"`
 	// Changes nothing, and only returns what would change.
 	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// The change is rolled back unless you confirm it within so many milliseconds of log time, 1,000 to 86,400,000 (a day). 0: it
+	// The change is rolled back unless you confirm it within this many milliseconds of log time, 1,000 to 86,400,000 (a day). 0: it
 	// needs no confirmation. Must be 0 in a transaction.
 	ConfirmWithinMs uint64 `protobuf:"varint,5,opt,name=confirm_within_ms,json=confirmWithinMs,proto3" json:"confirm_within_ms,omitempty"`
 	// Keeps nodes of the mesh that are not in the specification.
@@ -2528,7 +2528,7 @@ type ApplyResponse struct {
 
 	// The revision of the store that contains the change. If there was nothing to change, and with `dry_run`, the current revision.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The id of the node that led when the change was applied.
+	// The id of the leader when the change was applied.
 	LeaderId uint64 `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	// What has changed; with `dry_run` what would change.
 	Edits []*Edit `protobuf:"bytes,3,rep,name=edits,proto3" json:"edits,omitempty"`
@@ -2594,7 +2594,7 @@ type ConfirmRequest struct {
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Note    *Note    `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
-	// The revision of the change; 0: the only one that waits.
+	// The revision of the change; 0: the only pending one.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Confirms the change even if nodes have reported that they could not apply it.
 	DespiteFailures bool `protobuf:"varint,4,opt,name=despite_failures,json=despiteFailures,proto3" json:"despite_failures,omitempty"`
@@ -2667,7 +2667,7 @@ type RejectRequest struct {
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Note    *Note    `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
-	// The revision of the change; 0: the only one that waits.
+	// The revision of the change; 0: the only pending one.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 }
 
@@ -2869,7 +2869,7 @@ type ShowMeshResponse struct {
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Mesh   *MeshInfo   `protobuf:"bytes,2,opt,name=mesh,proto3" json:"mesh,omitempty"`
-	// The change of this mesh that waits to be confirmed, or else the oldest one of another mesh. Absent: none does.
+	// The pending change of this mesh, or else the oldest one of another mesh. Absent: none is pending.
 	Pending *PendingChange `protobuf:"bytes,3,opt,name=pending,proto3" json:"pending,omitempty"`
 }
 
@@ -2935,9 +2935,9 @@ type PendingChange struct {
 	// The revision of the change.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	Author   string `protobuf:"bytes,2,opt,name=author,proto3" json:"author,omitempty"`
-	// The time for the confirmation, in milliseconds of log time, from the beginning.
+	// The total time allowed for the confirmation, in milliseconds of log time.
 	ConfirmWithinMs uint64 `protobuf:"varint,3,opt,name=confirm_within_ms,json=confirmWithinMs,proto3" json:"confirm_within_ms,omitempty"`
-	// If nobody confirms the change, what it has changed is restored as it was at this revision.
+	// If the change is not confirmed, the items that it changed are restored to this revision.
 	Before uint64 `protobuf:"varint,4,opt,name=before,proto3" json:"before,omitempty"`
 }
 
@@ -3063,7 +3063,7 @@ type ListMeshesResponse struct {
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Meshes []*MeshInfo `protobuf:"bytes,2,rep,name=meshes,proto3" json:"meshes,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -3310,7 +3310,7 @@ type ListNodesResponse struct {
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Nodes  []*NodeInfo `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -3684,7 +3684,7 @@ type ListRegionsResponse struct {
 
 	Header  *ReadHeader   `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Regions []*RegionInfo `protobuf:"bytes,2,rep,name=regions,proto3" json:"regions,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -3951,7 +3951,7 @@ type isHistoryEntry_Cause interface {
 }
 
 type HistoryEntry_Edit struct {
-	// Single items were changed. The value is ignored.
+	// Individual items were changed. The value is ignored.
 	Edit bool `protobuf:"varint,5,opt,name=edit,proto3,oneof"`
 }
 
@@ -3961,7 +3961,7 @@ type HistoryEntry_Apply struct {
 }
 
 type HistoryEntry_ApplyToConfirmMs struct {
-	// A specification was applied, and had to be confirmed within so many milliseconds.
+	// A specification was applied, and had to be confirmed within this many milliseconds.
 	ApplyToConfirmMs uint64 `protobuf:"varint,7,opt,name=apply_to_confirm_ms,json=applyToConfirmMs,proto3,oneof"`
 }
 
@@ -3999,7 +3999,7 @@ type HistoryResponse struct {
 
 	Header  *ReadHeader     `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Entries []*HistoryEntry `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
-	// Send it as `cursor` to get the next page. Empty: this is the last page.
+	// Pass it as `cursor` to get the next page. Empty: this is the last page.
 	NextCursor string `protobuf:"bytes,3,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`
 }
 
@@ -4183,7 +4183,7 @@ type GetLocalIdentityRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Read *ReadOptions `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
-	// The id of a node of the storage cluster; 0: the node that answers.
+	// The id of a node of the storage cluster; 0: the responding node.
 	StorageNodeId uint64 `protobuf:"varint,2,opt,name=storage_node_id,json=storageNodeId,proto3" json:"storage_node_id,omitempty"`
 }
 
@@ -4582,7 +4582,7 @@ type ApplyFailure struct {
 	unknownFields protoimpl.UnknownFields
 
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Why not, in the node's words.
+	// The reason that the node reported.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// When it reported that, in milliseconds since 1970.
 	ReportedAtMs uint64 `protobuf:"varint,3,opt,name=reported_at_ms,json=reportedAtMs,proto3" json:"reported_at_ms,omitempty"`
@@ -4704,7 +4704,7 @@ type WaitUntilAppliedRequest struct {
 	Nodes *NodeSelector `protobuf:"bytes,1,opt,name=nodes,proto3" json:"nodes,omitempty"`
 	// The revision to wait for; 0: that of the last change of the mesh.
 	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Returns after so many milliseconds at the latest; 0: shortly before the deadline of the call.
+	// The timeout, in milliseconds; 0: shortly before the deadline of the call.
 	TimeoutMs uint64 `protobuf:"varint,3,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 }
 
@@ -4769,7 +4769,7 @@ type ShowAppliedResponse struct {
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// Ordered by name.
 	Nodes []*AppliedInfo `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// The revision that was waited for. In the answer of ShowApplied the revision of the last change of the mesh.
+	// The revision that was waited for. For ShowApplied, the revision of the mesh's last change.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// All selected nodes have applied `revision`.
 	Converged bool `protobuf:"varint,4,opt,name=converged,proto3" json:"converged,omitempty"`

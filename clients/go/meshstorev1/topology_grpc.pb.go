@@ -23,7 +23,7 @@ type TopologyClient interface {
 	JoinMesh(ctx context.Context, in *JoinMeshRequest, opts ...grpc.CallOption) (*CreatedResponse, error)
 	// Removes a node from its mesh, with all routes from and to it.
 	LeaveMesh(ctx context.Context, in *LeaveMeshRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Like LeaveMesh, for a node that others want to remove. The note must give a reason.
+	// Like LeaveMesh, but initiated by someone other than the node. The note must give a reason.
 	EvictNode(ctx context.Context, in *EvictNodeRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Changes fields of a mesh.
 	ModifyMesh(ctx context.Context, in *ModifyMeshRequest, opts ...grpc.CallOption) (*WriteResponse, error)
@@ -46,18 +46,17 @@ type TopologyClient interface {
 	// Makes a mesh match a specification, as one change, and returns what has changed. With `dry_run` it only returns what would
 	// change.
 	Apply(ctx context.Context, in *ApplyRequest, opts ...grpc.CallOption) (*ApplyResponse, error)
-	// Confirms a change that waits for it, so that it stays. FAILED_PRECONDITION if that change does not wait, if its time is over,
-	// or if a node of its mesh has reported that it could not apply it (`Presence.ReportRevision`).
+	// Confirms a pending change, which makes it permanent. FAILED_PRECONDITION if the change is not pending, if it has timed out, or
+	// if a node of its mesh has reported that it could not apply it (`Presence.ReportRevision`).
 	Confirm(ctx context.Context, in *ConfirmRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Undoes a change that waits to be confirmed, now, and leaves all other changes alone. FAILED_PRECONDITION if that change does
-	// not wait.
+	// Immediately undoes a pending change, without affecting other changes. FAILED_PRECONDITION if the change is not pending.
 	Reject(ctx context.Context, in *RejectRequest, opts ...grpc.CallOption) (*ApplyResponse, error)
-	// Restores all meshes, nodes, routes and regions as they were at a revision, as one change. This also ends all changes that wait
-	// to be confirmed. It does not restore local identities and applied revisions.
+	// Restores all meshes, nodes, routes and regions as they were at a revision, as one change. This also ends all pending changes.
+	// It does not restore local identities and applied revisions.
 	Rollback(ctx context.Context, in *RollbackRequest, opts ...grpc.CallOption) (*ApplyResponse, error)
 	// Shows a mesh, by its id or name.
 	ShowMesh(ctx context.Context, in *ShowMeshRequest, opts ...grpc.CallOption) (*ShowMeshResponse, error)
-	// Lists all meshes, in the order of their creation.
+	// Lists all meshes, in order of creation.
 	ListMeshes(ctx context.Context, in *ListMeshesRequest, opts ...grpc.CallOption) (*ListMeshesResponse, error)
 	// Shows a node, by its id or name.
 	ShowNode(ctx context.Context, in *ShowNodeRequest, opts ...grpc.CallOption) (*ShowNodeResponse, error)
@@ -68,22 +67,22 @@ type TopologyClient interface {
 	// Lists the routes that a node can use to reach others: those that begin at it, and bidirectional ones that end at it (there
 	// the source is the other node). Empty if there is no such node.
 	GetRoutesForNode(ctx context.Context, in *GetRoutesForNodeRequest, opts ...grpc.CallOption) (*GetRoutesForNodeResponse, error)
-	// Lists all regions, in the order of their creation.
+	// Lists all regions, in order of creation.
 	ListRegions(ctx context.Context, in *ListRegionsRequest, opts ...grpc.CallOption) (*ListRegionsResponse, error)
-	// Lists all changes, the oldest first.
+	// Lists all changes, oldest first.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
-	// Shows what differs between two revisions.
+	// Shows the differences between two revisions.
 	Diff(ctx context.Context, in *DiffRequest, opts ...grpc.CallOption) (*DiffResponse, error)
-	// Tells which node of a mesh a storage node represents, if any.
+	// Returns the mesh node that a storage node represents, if any.
 	GetLocalIdentity(ctx context.Context, in *GetLocalIdentityRequest, opts ...grpc.CallOption) (*GetLocalIdentityResponse, error)
-	// Sets which node of a mesh a storage node represents.
+	// Sets the mesh node that a storage node represents.
 	SetLocalIdentity(ctx context.Context, in *SetLocalIdentityRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// A node of a mesh reports which revision of the topology it has applied.
+	// Records the topology revision that a mesh node has applied.
 	ReportApplied(ctx context.Context, in *ReportAppliedRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows which revision each node has applied.
 	ShowApplied(ctx context.Context, in *ShowAppliedRequest, opts ...grpc.CallOption) (*ShowAppliedResponse, error)
-	// Waits until all selected nodes have applied a revision, and shows which revision each has applied. If the time is over
-	// before, it returns with `converged` = false.
+	// Waits until all selected nodes have applied a revision, and shows which revision each has applied. On timeout, it returns with
+	// `converged` = false.
 	WaitUntilApplied(ctx context.Context, in *WaitUntilAppliedRequest, opts ...grpc.CallOption) (*ShowAppliedResponse, error)
 }
 
@@ -384,7 +383,7 @@ type TopologyServer interface {
 	JoinMesh(context.Context, *JoinMeshRequest) (*CreatedResponse, error)
 	// Removes a node from its mesh, with all routes from and to it.
 	LeaveMesh(context.Context, *LeaveMeshRequest) (*WriteResponse, error)
-	// Like LeaveMesh, for a node that others want to remove. The note must give a reason.
+	// Like LeaveMesh, but initiated by someone other than the node. The note must give a reason.
 	EvictNode(context.Context, *EvictNodeRequest) (*WriteResponse, error)
 	// Changes fields of a mesh.
 	ModifyMesh(context.Context, *ModifyMeshRequest) (*WriteResponse, error)
@@ -407,18 +406,17 @@ type TopologyServer interface {
 	// Makes a mesh match a specification, as one change, and returns what has changed. With `dry_run` it only returns what would
 	// change.
 	Apply(context.Context, *ApplyRequest) (*ApplyResponse, error)
-	// Confirms a change that waits for it, so that it stays. FAILED_PRECONDITION if that change does not wait, if its time is over,
-	// or if a node of its mesh has reported that it could not apply it (`Presence.ReportRevision`).
+	// Confirms a pending change, which makes it permanent. FAILED_PRECONDITION if the change is not pending, if it has timed out, or
+	// if a node of its mesh has reported that it could not apply it (`Presence.ReportRevision`).
 	Confirm(context.Context, *ConfirmRequest) (*WriteResponse, error)
-	// Undoes a change that waits to be confirmed, now, and leaves all other changes alone. FAILED_PRECONDITION if that change does
-	// not wait.
+	// Immediately undoes a pending change, without affecting other changes. FAILED_PRECONDITION if the change is not pending.
 	Reject(context.Context, *RejectRequest) (*ApplyResponse, error)
-	// Restores all meshes, nodes, routes and regions as they were at a revision, as one change. This also ends all changes that wait
-	// to be confirmed. It does not restore local identities and applied revisions.
+	// Restores all meshes, nodes, routes and regions as they were at a revision, as one change. This also ends all pending changes.
+	// It does not restore local identities and applied revisions.
 	Rollback(context.Context, *RollbackRequest) (*ApplyResponse, error)
 	// Shows a mesh, by its id or name.
 	ShowMesh(context.Context, *ShowMeshRequest) (*ShowMeshResponse, error)
-	// Lists all meshes, in the order of their creation.
+	// Lists all meshes, in order of creation.
 	ListMeshes(context.Context, *ListMeshesRequest) (*ListMeshesResponse, error)
 	// Shows a node, by its id or name.
 	ShowNode(context.Context, *ShowNodeRequest) (*ShowNodeResponse, error)
@@ -429,22 +427,22 @@ type TopologyServer interface {
 	// Lists the routes that a node can use to reach others: those that begin at it, and bidirectional ones that end at it (there
 	// the source is the other node). Empty if there is no such node.
 	GetRoutesForNode(context.Context, *GetRoutesForNodeRequest) (*GetRoutesForNodeResponse, error)
-	// Lists all regions, in the order of their creation.
+	// Lists all regions, in order of creation.
 	ListRegions(context.Context, *ListRegionsRequest) (*ListRegionsResponse, error)
-	// Lists all changes, the oldest first.
+	// Lists all changes, oldest first.
 	History(context.Context, *HistoryRequest) (*HistoryResponse, error)
-	// Shows what differs between two revisions.
+	// Shows the differences between two revisions.
 	Diff(context.Context, *DiffRequest) (*DiffResponse, error)
-	// Tells which node of a mesh a storage node represents, if any.
+	// Returns the mesh node that a storage node represents, if any.
 	GetLocalIdentity(context.Context, *GetLocalIdentityRequest) (*GetLocalIdentityResponse, error)
-	// Sets which node of a mesh a storage node represents.
+	// Sets the mesh node that a storage node represents.
 	SetLocalIdentity(context.Context, *SetLocalIdentityRequest) (*WriteResponse, error)
-	// A node of a mesh reports which revision of the topology it has applied.
+	// Records the topology revision that a mesh node has applied.
 	ReportApplied(context.Context, *ReportAppliedRequest) (*WriteResponse, error)
 	// Shows which revision each node has applied.
 	ShowApplied(context.Context, *ShowAppliedRequest) (*ShowAppliedResponse, error)
-	// Waits until all selected nodes have applied a revision, and shows which revision each has applied. If the time is over
-	// before, it returns with `converged` = false.
+	// Waits until all selected nodes have applied a revision, and shows which revision each has applied. On timeout, it returns with
+	// `converged` = false.
 	WaitUntilApplied(context.Context, *WaitUntilAppliedRequest) (*ShowAppliedResponse, error)
 	mustEmbedUnimplementedTopologyServer()
 }

@@ -171,7 +171,7 @@ type WatchValues struct {
 	// Empty: the namespace `default`.
 	Namespace string     `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Keys      *WatchKeys `protobuf:"bytes,2,opt,name=keys,proto3" json:"keys,omitempty"`
-	// Also tells the attributes that callers have set, and changes of attributes alone.
+	// Also sends the custom attributes, including changes that affect only them.
 	IncludeMetadata bool `protobuf:"varint,3,opt,name=include_metadata,json=includeMetadata,proto3" json:"include_metadata,omitempty"`
 }
 
@@ -229,7 +229,7 @@ func (x *WatchValues) GetIncludeMetadata() bool {
 }
 
 // Watches the messages to a receiver, from a sender, or both. At least one must be given. A message that is overwritten so that it
-// no longer matches appears as deleted. Claims are no changes.
+// no longer matches appears as deleted. Claims are not reported as changes.
 type WatchMailbox struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -334,8 +334,8 @@ type WatchDocuments struct {
 	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	// `service.collection`, or the name alone for a collection of that service.
 	Collection string `protobuf:"bytes,2,opt,name=collection,proto3" json:"collection,omitempty"`
-	// A filter as in `FindRequest`, but without `$text`. Empty: all documents. You are told only of documents that match: one that
-	// begins to match appears as created, and one that no longer matches as deleted.
+	// A filter as in `FindRequest`, but without `$text`. Empty: all documents. Only matching documents are reported: one that begins
+	// to match appears as created, and one that no longer matches as deleted.
 	FilterJson string `protobuf:"bytes,3,opt,name=filter_json,json=filterJson,proto3" json:"filter_json,omitempty"`
 }
 
@@ -393,7 +393,7 @@ func (x *WatchDocuments) GetFilterJson() string {
 }
 
 // Watches the graph of a mesh, as `Presence.ShowGraph` shows it. Begin with `current`. The graph of a mesh that does not exist is
-// empty. Changes never include the state before.
+// empty. Changes never include the previous state.
 type WatchGraph struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -468,12 +468,12 @@ type WatchRequest struct {
 	//	*WatchRequest_AfterRevision
 	//	*WatchRequest_Current
 	Start isWatchRequest_Start `protobuf_oneof:"start"`
-	// How fresh the data must be at which a watch without `after_revision` begins. `stale_max_age_ms` holds for as long as any
-	// watch runs. Only the mode may be set.
+	// The consistency of the starting point of a watch without `after_revision`. `stale_max_age_ms` applies to any watch, for its
+	// whole duration. Only the mode may be set.
 	Read *ReadOptions `protobuf:"bytes,10,opt,name=read,proto3" json:"read,omitempty"`
-	// How often you get a progress message, in milliseconds, 50 to 60,000; 0 means 5,000.
+	// The interval between progress messages, in milliseconds, 50 to 60,000; 0 means 5,000.
 	ProgressMs uint64 `protobuf:"varint,11,opt,name=progress_ms,json=progressMs,proto3" json:"progress_ms,omitempty"`
-	// Leaves out the state before each change.
+	// Omits the previous state from each change.
 	OmitPrevious bool `protobuf:"varint,12,opt,name=omit_previous,json=omitPrevious,proto3" json:"omit_previous,omitempty"`
 }
 
@@ -838,7 +838,7 @@ type WatchStarted struct {
 
 	// The id of the node that you watch.
 	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// You will be told of all changes after this revision. With `current` the content comes first, as of this revision.
+	// The watch delivers all changes after this revision. With `current`, it first sends the content as of this revision.
 	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 }
 
@@ -960,7 +960,7 @@ type WatchChanges struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// The revision that the transaction made.
+	// The revision of the transaction.
 	Revision uint64         `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	Changes  []*WatchChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
 	// The next message continues with the same transaction. It may turn out to be empty.
@@ -1020,7 +1020,7 @@ func (x *WatchChanges) GetMore() bool {
 	return false
 }
 
-// You have been told of all changes up to this revision.
+// All changes up to this revision have been delivered.
 type WatchProgress struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -1287,8 +1287,8 @@ func (*WatchChange_Document) isWatchChange_Change() {}
 
 func (*WatchChange_Graph) isWatchChange_Change() {}
 
-// `metadata.attributes_json` is set only if you asked for it (`include_metadata`), and if the transaction wrote the attributes,
-// too. In the current content it is always set if you asked for it.
+// `metadata.attributes_json` is set only if requested (`include_metadata`), and if the transaction wrote the attributes, too. In
+// the current content it is always set if requested.
 type ValueChange struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -1475,7 +1475,7 @@ func (x *NamespaceChange) GetKind() NamespaceChange_Kind {
 	return NamespaceChange_KIND_UNSPECIFIED
 }
 
-// `now` and `before` have the form of an answer, without `header`. The same holds for the following changes.
+// `now` and `before` are get responses without a `header`. The same applies to the following changes.
 type MessageChange struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache

@@ -24,8 +24,8 @@ type WatchClient interface {
 	//     the target is swapped with another.
 	//   - OUT_OF_RANGE with the reason VIEW_TOO_OLD: you have read the current content too slowly. Watch again.
 	//   - UNAVAILABLE: the node is stopping. Watch another node, after the last revision that you have received completely.
-	//   - UNAVAILABLE with the reason TOO_STALE: the data of the node is older than `read.stale_max_age_ms` allows, for example
-	//     because it is cut off. Watch another node in the same way.
+	//   - UNAVAILABLE with the reason TOO_STALE: the data of the node is older than `read.stale_max_age_ms` allows, for example because
+	//     it is partitioned. Watch another node in the same way.
 	//   - PERMISSION_DENIED, UNAUTHENTICATED: you may no longer read the target. This is checked before each message.
 	//   - NOT_FOUND: the watched collection does not exist, or was dropped.
 	//   - RESOURCE_EXHAUSTED: this connection has 64 watches, or the node has 10,000.
@@ -83,8 +83,8 @@ type WatchServer interface {
 	//     the target is swapped with another.
 	//   - OUT_OF_RANGE with the reason VIEW_TOO_OLD: you have read the current content too slowly. Watch again.
 	//   - UNAVAILABLE: the node is stopping. Watch another node, after the last revision that you have received completely.
-	//   - UNAVAILABLE with the reason TOO_STALE: the data of the node is older than `read.stale_max_age_ms` allows, for example
-	//     because it is cut off. Watch another node in the same way.
+	//   - UNAVAILABLE with the reason TOO_STALE: the data of the node is older than `read.stale_max_age_ms` allows, for example because
+	//     it is partitioned. Watch another node in the same way.
 	//   - PERMISSION_DENIED, UNAUTHENTICATED: you may no longer read the target. This is checked before each message.
 	//   - NOT_FOUND: the watched collection does not exist, or was dropped.
 	//   - RESOURCE_EXHAUSTED: this connection has 64 watches, or the node has 10,000.

@@ -168,7 +168,7 @@ impl Builder {
         self
     }
 
-    /// Replaces the clock by which leases expire, for simulations. It returns the time since a fixed moment.
+    /// Replaces the clock used for lease expiry, for simulations. `now` returns the time since a fixed moment.
     #[doc(hidden)]
     pub fn clock(mut self, now: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         self.clock = Arc::new(now);
@@ -250,8 +250,8 @@ impl Builder {
     }
 }
 
-/// Asks endpoints for their status, until one knows the leader or all have responded. Errors: if none responded;
-/// `Unavailable` if a later attempt may succeed.
+/// Requests the status of the endpoints, until one knows the leader or all have responded. Errors: only if none
+/// responded; the error is `Unavailable` if a later attempt may succeed.
 pub(crate) async fn discover_members(client: &Client, endpoints: Vec<Arc<Endpoint>>) -> Result<()> {
     let mut requests = JoinSet::new();
     for endpoint in endpoints {
@@ -286,7 +286,7 @@ pub(crate) async fn discover_members(client: &Client, endpoints: Vec<Arc<Endpoin
             Err(error) => reasons.push(error.to_string()),
         }
     }
-    // The slower ones continue, so that their round trips are measured, too.
+    // The slower requests keep running, so that their round-trip times are measured, too.
     requests.detach_all();
     reasons.sort();
     match last_error {

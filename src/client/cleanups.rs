@@ -1,4 +1,4 @@
-//! Calls that a destructor leaves to the background, such as releasing the claims of a cancelled receive.
+//! Calls that a destructor spawns in the background, such as releasing the claims of a cancelled receive.
 //!
 //! They are best effort: without them a timeout on the cluster has the same effect, later. A process that is about to exit waits
 //! for them in [`Client::close_session`](crate::Client::close_session).
@@ -23,7 +23,7 @@ impl Cleanups {
         });
     }
 
-    /// Waits until none is running.
+    /// Waits until no cleanup is running.
     pub(crate) async fn finished(&self) {
         self.0.closed().await;
     }

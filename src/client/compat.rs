@@ -1,4 +1,4 @@
-//! Released methods that have a successor. Each forwards to it, so that existing programs keep compiling.
+//! Deprecated methods. Each forwards to its replacement, so that existing programs keep compiling.
 
 use std::time::Duration;
 

@@ -8,10 +8,11 @@ use meshstore_api::{
 
 use crate::{Client, Page, PageRequest, Written, pages};
 
-/// The changes that a target keeps on disk; see [`Client::history`]. [`Client::at_revision`] reads the past, and watches resume
-/// from it automatically.
+/// The change history that a namespace, a collection or a table of the mesh keeps on disk; see [`Client::history`].
+/// [`Client::at_revision`] reads the past, and watches resume from it automatically.
 ///
-/// All calls fail with `NotFound` if the target does not exist, and all but [`keep`](Self::keep) if it keeps no history.
+/// All calls fail with `NotFound` if the target does not exist, and all except [`keep`](Self::keep) also fail that way
+/// if the target keeps no history.
 #[derive(Clone, Debug)]
 pub struct History {
     client: Client,
@@ -34,7 +35,7 @@ impl History {
         self.client.write(v1::DropHistoryRequest { attempt: None, target: self.target.clone() }).await
     }
 
-    /// Discards the states before a revision. Errors: `InvalidArgument` if that does not exist yet.
+    /// Discards the states before a revision. Errors: `InvalidArgument` if the revision does not exist yet.
     pub async fn compact(&self, revision: u64) -> Result<Written> {
         self.client.write(v1::CompactHistoryRequest { attempt: None, target: self.target.clone(), revision }).await
     }

@@ -18,7 +18,7 @@
 //! | data contracts | [`repositories`] | `repositories/` |
 //! | your tests, on real nodes with faults | [`testing`] | `testing.rs` |
 //!
-//! The client depends on nothing of the server, so it also builds without the feature `server`.
+//! The client does not depend on any server code, so it also builds without the feature `server`.
 
 pub mod connection_string;
 pub mod repositories;
@@ -188,7 +188,7 @@ use self::{
 pub struct Client {
     shared: Arc<Shared>,
     mode: ReadMode,
-    /// The revision that reads show, if not the newest.
+    /// The revision to read at; `None` for the latest.
     revision: Option<u64>,
     deadline: Duration,
     /// The only endpoint to call, if the client is pinned.
@@ -276,16 +276,16 @@ impl Client {
         Ok(Transacted { revision, leader_id, succeeded })
     }
 
-    /// Returns this client with gets, lists and finds that show an earlier revision. They fail with `ViewTooOld` if what they read
-    /// has changed since, unless its [`history`](Self::history) reaches back that far. Writes, watches and transactions are not
-    /// affected.
+    /// Returns a client whose gets, lists and finds read at an earlier revision. These reads fail with `ViewTooOld` if
+    /// what they read has changed since, unless its [`history`](Self::history) reaches back that far. Writes, watches
+    /// and transactions are not affected.
     #[must_use]
     pub fn at_revision(mut self, revision: u64) -> Self {
         self.revision = Some(revision);
         self
     }
 
-    /// The changes that a namespace, a collection or a table of the mesh keeps.
+    /// The change history of a namespace, a collection or a table of the mesh.
     pub fn history(&self, target: &HistoryTarget) -> History {
         History::new(Self { revision: None, ..self.clone() }, target)
     }
@@ -464,8 +464,8 @@ impl Client {
 
     /// Closes the session now, instead of letting it expire. The client can still be used: its next write opens a new session.
     ///
-    /// It also waits, up to the deadline, until cancelled receives and dropped consumers have given their messages back. So call it
-    /// before the process exits.
+    /// It also waits, up to the deadline, until cancelled receives and dropped consumers have released their messages.
+    /// So call it before the process exits.
     ///
     /// Errors: as for [any call](crate::Client#errors); the session then expires on its own.
     pub async fn close_session(&self) -> Result<()> {

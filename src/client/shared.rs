@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// How often the client asks a node for the list of members, in milliseconds.
+/// How often the client polls a node for the list of members, in milliseconds.
 const REFRESH_INTERVAL_MS: u64 = 5_000;
 /// The refresh interval while fewer than [`FEW_ENDPOINTS`] endpoints are known: a new cluster grows quickly, and the client
 /// would lose contact with it if these few nodes went away.
@@ -47,9 +47,9 @@ pub(crate) struct Shared {
     /// The highest revision in any response.
     pub(crate) last_seen: AtomicU64,
     pub(crate) created_at: Instant,
-    /// The clock by which leases expire; it also counts time in which the machine was suspended.
+    /// The clock used for lease expiry; it also counts time in which the machine was suspended.
     pub(crate) clock: clock::Clock,
-    /// When the nodes are next asked for the list of members, in milliseconds since `created_at`.
+    /// When the list of members is next refreshed, in milliseconds since `created_at`.
     pub(crate) next_refresh_ms: AtomicU64,
     /// Held while the list of members is being refreshed.
     pub(crate) refresh_lock: tokio::sync::Mutex<()>,
@@ -77,12 +77,13 @@ impl Shared {
         }
     }
 
-    /// Asks all nodes for the list of members in the background.
+    /// Refreshes the list of members from all nodes, in the background.
     pub(crate) fn spawn_member_refresh(self: &Arc<Self>) {
         self.spawn_refresh_from(self.endpoints.all());
     }
 
-    /// Asks these endpoints in the background, and the others if none of them responds. One refresh runs at a time.
+    /// Refreshes the list of members in the background, from the preferred endpoints, or from the others if none of
+    /// them responds. One refresh runs at a time.
     fn spawn_refresh_from(self: &Arc<Self>, preferred: Vec<Arc<Endpoint>>) {
         let client = Client::new(self.clone());
         tokio::spawn(async move {
@@ -90,7 +91,7 @@ impl Shared {
             let mut others = client.shared.endpoints.all();
             others.retain(|other| preferred.iter().all(|endpoint| endpoint.address != other.address));
             if builder::discover_members(&client, preferred).await.is_err() {
-                // A node that does not respond now is asked again at a later refresh.
+                // A node that does not respond now is polled again at a later refresh.
                 let _ = builder::discover_members(&client, others).await;
             }
         });

@@ -55,7 +55,7 @@ macro_rules! lookup_options {
         $request.read
     };
     (page, $request:ident) => {{
-        // Later pages show the revision of the first, at which the namespace existed.
+        // Later pages are read at the revision of the first, at which the namespace existed.
         if !$request.cursor.is_empty() {
             return None;
         }
@@ -66,7 +66,8 @@ macro_rules! lookup_options {
     };
 }
 
-/// Takes the calls that are checked and, for those that succeed on a missing namespace, a test for that response.
+/// Declares the calls that are checked. A call that succeeds on a missing namespace also has a predicate that
+/// recognizes its empty response.
 macro_rules! checked_calls {
     ($($kind:ident $request:ident $(=> |$name:ident: $response:ident| $is_empty:expr)?;)*) => {
         impl NamespaceCheck {

@@ -95,7 +95,7 @@ impl Cluster {
         self.run_json::<Status>("status").endpoints
     }
 
-    /// The settings of a client, which with `--tls` is the administrator.
+    /// A client builder for this cluster. With `--tls`, the client authenticates as the administrator.
     #[track_caller]
     pub fn builder(&self) -> Builder {
         let Status { endpoints, environment, .. } = self.run_json("status");
@@ -153,13 +153,13 @@ impl Cluster {
         self.run(["resume", &nodes.to_string()]);
     }
 
-    /// Starts nodes again, one by one. Those that run are stopped first.
+    /// Restarts nodes one by one. Running nodes are stopped first.
     #[track_caller]
     pub fn restart(&self, nodes: impl Display) {
         self.run(["restart", &nodes.to_string()]);
     }
 
-    /// Delays all that nodes send and receive.
+    /// Delays all traffic to and from nodes.
     #[track_caller]
     pub fn delay(&self, nodes: impl Display, by: Duration) {
         self.run(["delay", &nodes.to_string(), &time(by)]);
@@ -171,19 +171,19 @@ impl Cluster {
         self.run(["skew", &nodes.to_string(), &format!("{by_ms}ms")]);
     }
 
-    /// Makes each sync of nodes take longer.
+    /// Adds latency to each disk sync on nodes.
     #[track_caller]
     pub fn slow_disk(&self, nodes: impl Display, by: Duration) {
         self.run(["slow-disk", &nodes.to_string(), &time(by)]);
     }
 
-    /// Makes nodes find their disk full.
+    /// Simulates a full disk on nodes.
     #[track_caller]
     pub fn fill_disk(&self, nodes: impl Display) {
         self.run(["fill-disk", &nodes.to_string()]);
     }
 
-    /// Makes nodes apply committed writes up to this late.
+    /// Delays the applying of committed writes on nodes by up to `by`.
     #[track_caller]
     pub fn lag(&self, nodes: impl Display, by: Duration) {
         self.run(["lag", &nodes.to_string(), &time(by)]);
@@ -214,7 +214,7 @@ impl Cluster {
         self.run(["heal"]);
     }
 
-    /// Injects faults by the schedule of a seed, until the result is dropped.
+    /// Injects faults on a schedule derived from `seed`, until the returned guard is dropped.
     #[track_caller]
     pub fn chaos(&self, seed: u64) -> Chaos<'_> {
         self.run(["chaos", "--seed", &seed.to_string()]);
@@ -249,7 +249,7 @@ impl Drop for Cluster {
         if let Some(Ok(timeline)) = thread::panicking().then(|| self.try_run(["timeline"])) {
             eprintln!("The timeline of the cluster:\n{timeline}");
         }
-        // Both fail only if it has ended already.
+        // Both calls fail only if the supervisor has already exited.
         let _ = self.supervisor.stdin.take().map(|mut input| input.write_all(b"\n"));
         let _ = self.supervisor.wait();
     }

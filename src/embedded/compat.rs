@@ -1,4 +1,4 @@
-//! Released signatures that have a successor.
+//! Superseded APIs, kept for compatibility with released versions.
 
 use std::{ops::Deref, sync::Arc};
 
@@ -7,7 +7,7 @@ use meshstore_server::execution::transactions::{TransactionHost, Transactions};
 
 use crate::storage::{self, Stamps, Store};
 
-/// A backend together with its transactions and its principal. Its successors are [`storage::Backend`] and [`Store`].
+/// A backend together with its transactions and its principal. It is superseded by [`storage::Backend`] and [`Store`].
 pub trait Backend: Send + Sync + 'static {
     /// The node or local store that executes calls.
     type Core: TransactionHost + Stamps;
@@ -63,7 +63,7 @@ impl<B: storage::Backend> Backend for Store<B> {
     }
 }
 
-/// Adapts a [`Backend`] to its successor, which must be `Clone`.
+/// Adapts a [`Backend`] to the trait that supersedes it, which must be `Clone`.
 struct Shared<B>(Arc<B>);
 
 impl<B> Clone for Shared<B> {

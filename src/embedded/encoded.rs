@@ -14,7 +14,8 @@ use prost::Message;
 
 use crate::storage::{Backend, SEARCHES, Store, deadline};
 
-/// Calls that only a cluster admits to a transaction. In the trait `Storage` they take none.
+/// Calls that can be part of a transaction only in a cluster. Their methods in the `Storage` trait take no transaction
+/// id.
 const TRANSACTIONAL_IN_CLUSTERS: [&str; 4] = [
     v1::ModifyNamespaceRequest::PATH,
     v1::ShowNamespaceRequest::PATH,

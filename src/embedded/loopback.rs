@@ -64,7 +64,7 @@ impl Loopback {
     /// not exist yet. To restore a part of a backup, read it from this node through ordinary calls: then no other code needs to
     /// know how records are stored.
     ///
-    /// Errors: also if the backup cannot be restored.
+    /// Errors: as for `open`; also if the backup cannot be restored.
     pub async fn restore(backup: BackupFile, directory: &Path) -> Result<Self, Fault> {
         Self::restore_with(backup, directory, None).await
     }

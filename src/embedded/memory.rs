@@ -24,17 +24,17 @@ use super::{
     storage::{Backend, Store},
 };
 
-/// Up to this amount of obsolete versions, the memtable is never replaced.
-const MIN_GARBAGE: Amount = Amount { versions: 4_096, bytes: 4 << 20 };
+/// The memtable is not replaced until the obsolete versions exceed this count or size.
+const MIN_GARBAGE: Usage = Usage { versions: 4_096, bytes: 4 << 20 };
 
 /// A number of versions, and their size in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Amount {
+struct Usage {
     versions: usize,
     bytes: usize,
 }
 
-impl Amount {
+impl Usage {
     fn of(key: &[u8], value: &[u8]) -> Self {
         Self { versions: 1, bytes: key.len() + value.len() }
     }
@@ -133,12 +133,12 @@ fn lock(last_commit: &Mutex<LastCommit>) -> MutexGuard<'_, LastCommit> {
 struct TableWriter {
     last_commit: Arc<Mutex<LastCommit>>,
     /// The newest versions of existing keys.
-    live: Amount,
+    live: Usage,
     /// Obsolete versions and tombstones, which later views do not see.
-    garbage: Amount,
+    garbage: Usage,
     /// The prefixes of dropped scopes.
     dropped_scopes: HashSet<Prefix>,
-    /// Those of them whose pairs are still counted in `live`.
+    /// The dropped scopes whose pairs are still counted in `live`.
     uncounted: Vec<Prefix>,
 }
 
@@ -149,8 +149,8 @@ impl TableWriter {
     fn new(last_commit: Arc<Mutex<LastCommit>>) -> Self {
         Self {
             last_commit,
-            live: Amount::default(),
-            garbage: Amount::default(),
+            live: Usage::default(),
+            garbage: Usage::default(),
             dropped_scopes: HashSet::new(),
             uncounted: Vec::new(),
         }
@@ -187,13 +187,13 @@ impl Base for TableWriter {
         let table = self.table();
         for (key, value) in pairs {
             if let Some(before) = get(&table, &key, u64::MAX) {
-                let before = Amount::of(&key, &before);
+                let before = Usage::of(&key, &before);
                 self.live.subtract(before);
                 self.garbage.add(before);
             }
             match &value {
-                Some(value) => self.live.add(Amount::of(&key, value)),
-                None => self.garbage.add(Amount::of(&key, &[])),
+                Some(value) => self.live.add(Usage::of(&key, value)),
+                None => self.garbage.add(Usage::of(&key, &[])),
             }
             table.insert(revision, key, value);
         }
@@ -227,7 +227,7 @@ impl Keeper for TableWriter {
             let end = prefix_end(&prefix);
             for (key, value) in table.scan(Bound::Included(&prefix), end.as_deref(), u64::MAX) {
                 if let Some(value) = value {
-                    let dropped = Amount::of(&key, &value);
+                    let dropped = Usage::of(&key, &value);
                     self.live.subtract(dropped);
                     self.garbage.add(dropped);
                 }
@@ -239,14 +239,14 @@ impl Keeper for TableWriter {
         let old = self.table();
         let new = Memtable::default();
         let revision = lock(&self.last_commit).revision;
-        self.live = Amount::default();
+        self.live = Usage::default();
         for (key, value) in old.scan(Bound::Unbounded, None, u64::MAX) {
             if let Some(value) = value.filter(|_| !self.is_in_dropped_scope(&key)) {
-                self.live.add(Amount::of(&key, &value));
+                self.live.add(Usage::of(&key, &value));
                 new.insert(revision, key, Some(value));
             }
         }
-        self.garbage = Amount::default();
+        self.garbage = Usage::default();
         self.dropped_scopes.clear();
         lock(&self.last_commit).table = Arc::new(new);
         Ok(false)
@@ -349,7 +349,7 @@ mod tests {
         let garbage = versions.garbage;
         assert_eq!(
             (live.versions, garbage),
-            (1, Amount::default()),
+            (1, Usage::default()),
             "a deletion was the last, and is not carried over"
         );
         assert_eq!(revision, 2);

@@ -71,7 +71,7 @@ struct RunningNode {
     node: Node,
     /// Stops the node when `true` is sent, or when this is dropped.
     stop: watch::Sender<bool>,
-    /// The result of the stop; `None` while the node is running.
+    /// The result of the shutdown; `None` while the node is running.
     stopped: watch::Receiver<Option<Result<(), Fault>>>,
 }
 
@@ -91,7 +91,7 @@ impl Embedded {
     /// Like [`open`](Self::open), with a configuration, which must contain a single node. Its addresses and TLS settings are
     /// ignored.
     ///
-    /// Errors: also if it contains several nodes.
+    /// Errors: as for `open`; also if the configuration contains several nodes.
     pub async fn start(config: Config) -> Result<Self, Fault> {
         let nodes = config.cluster.nodes.len();
         if nodes != 1 || !config.join.is_empty() {

@@ -45,7 +45,7 @@ impl Stamps for Node {
     }
 }
 
-/// Where the data of a [`Store`] is.
+/// The backend that holds the data of a [`Store`].
 pub trait Backend: Clone + Send + Sync + 'static {
     /// The node or local store that executes calls.
     type Core: TransactionHost + Stamps;
@@ -113,8 +113,8 @@ impl<B: Backend> Store<B> {
         Box::pin(check.lookup().dispatch(self.handler(transaction)))
     }
 
-    /// Commits in a task of its own, which finishes even if the caller goes away: there is no session in which the caller could
-    /// ask for the outcome later.
+    /// Commits in a task of its own, which finishes even if the caller goes away: there is no session in which the
+    /// caller could retrieve the outcome later.
     async fn commit_detached(&self, id: &str) -> Result<u64> {
         let transactions = self.transactions.clone();
         let core = self.backend.handle();

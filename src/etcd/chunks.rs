@@ -33,9 +33,9 @@ pub struct Chunks {
     next_key: Vec<u8>,
     end: Option<Vec<u8>>,
     /// How many more keys the limit allows.
-    left: i64,
-    /// The fields of the last chunk; `None` once it was read.
-    last: Option<RangeResponse>,
+    remaining_limit: i64,
+    /// The header and the running count, which the last chunk carries; `None` once that chunk has been read.
+    last_chunk: Option<RangeResponse>,
 }
 
 /// Whether the response to a request can be read in chunks: it is in the order of the keys, and its revision is on disk.
@@ -55,12 +55,12 @@ impl Chunks {
             Span::One(key) => (key.to_vec(), Some(successor(&key))),
             Span::Many { start, end } => (start.into(), end.map(Vec::from)),
         };
-        let left = if request.limit > 0 { request.limit } else { i64::MAX };
-        let last = Some(RangeResponse { header: Some(header), ..RangeResponse::default() });
-        Ok(Self { request, revision, counts, next_key, end, left, last })
+        let remaining_limit = if request.limit > 0 { request.limit } else { i64::MAX };
+        let last_chunk = Some(RangeResponse { header: Some(header), ..RangeResponse::default() });
+        Ok(Self { request, revision, counts, next_key, end, remaining_limit, last_chunk })
     }
 
-    /// The encoded length of all chunks that are left. It reads them.
+    /// The encoded length of all remaining chunks. Computing it reads them all, but does not advance the position.
     pub fn encoded_len(&self, view: &View) -> Result<usize> {
         let mut rest = self.clone();
         let mut bytes = 0;
@@ -81,7 +81,8 @@ impl Chunks {
         Ok(joined)
     }
 
-    /// Reads the next chunk from the first view or a later one. After an error the position is unchanged.
+    /// Reads the next chunk from the view that the response was started with, or a later one. After an error the
+    /// position is unchanged.
     pub fn next(&mut self, view: &View) -> Result<Option<RangeResponse>> {
         let mut advanced = self.clone();
         let chunk = advanced.read(view)?;
@@ -90,9 +91,9 @@ impl Chunks {
     }
 
     fn read(&mut self, present: &View) -> Result<Option<RangeResponse>> {
-        let Some(mut last) = self.last.take() else { return Ok(None) };
+        let Some(mut last_chunk) = self.last_chunk.take() else { return Ok(None) };
         let view = history::view_at(present, self.revision)?;
-        let Some(scope) = raw::scope(present, NAMESPACE)? else { return Ok(Some(last)) };
+        let Some(scope) = raw::scope(present, NAMESPACE)? else { return Ok(Some(last_chunk)) };
         let mut kvs = Vec::new();
         let mut bytes = 0;
         // Batches grow, so that a chunk of large values does not read many more than it holds.
@@ -102,30 +103,30 @@ impl Chunks {
             for (key, record) in &records {
                 let mut found = keys::decode(&view, key, record)?;
                 let is_selected = matches_revision_filters(&self.request, &found);
-                if self.request.count_only || is_selected && self.left == 0 {
+                if self.request.count_only || is_selected && self.remaining_limit == 0 {
                     let rest = self.counts.count(&view, scope, &key.user_bytes(), self.end.as_deref())?;
                     let more = !self.request.count_only;
-                    return Ok(Some(RangeResponse { kvs, more, count: last.count + rest, ..last }));
+                    return Ok(Some(RangeResponse { kvs, more, count: last_chunk.count + rest, ..last_chunk }));
                 }
-                last.count += 1;
+                last_chunk.count += 1;
                 if !is_selected {
                     continue;
                 }
                 if self.request.keys_only {
-                    // The key is a slice of the block that it was read from.
+                    // Copy the key: as a slice, it would keep the whole block that it was read from in memory.
                     found.key = found.key.to_vec().into();
                     found.value = Default::default();
                 }
-                self.left -= 1;
+                self.remaining_limit -= 1;
                 bytes += size_of_val(&found) + found.encoded_len();
                 kvs.push(found);
                 if bytes >= CHUNK_BYTES {
                     self.next_key = successor(&key.user_bytes());
-                    self.last = Some(last);
+                    self.last_chunk = Some(last_chunk);
                     return Ok(Some(RangeResponse { kvs, ..RangeResponse::default() }));
                 }
             }
-            let Some((key, _)) = records.get(batch_size - 1) else { return Ok(Some(RangeResponse { kvs, ..last })) };
+            let Some((key, _)) = records.get(batch_size - 1) else { return Ok(Some(RangeResponse { kvs, ..last_chunk })) };
             self.next_key = successor(&key.user_bytes());
             batch_size = READ_BATCH.min(2 * batch_size);
         }

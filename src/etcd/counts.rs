@@ -9,8 +9,8 @@ use std::{
 use meshstore_api::{Result, limits, model::ScopeId};
 use meshstore_core::{View, key_index};
 
-/// How many counts are cached, one for each list.
-const LISTS: usize = 64;
+/// How many counts are cached. Each paginated list uses one entry.
+const MAX_CACHED_COUNTS: usize = 64;
 
 /// A node's cache of recent counts. Clones share it.
 #[derive(Clone, Default)]
@@ -45,7 +45,7 @@ impl Counts {
         if start.len().max(end.map_or(0, <[u8]>::len)) <= limits::CURSOR_BYTES {
             let mut recent = self.recent();
             recent.push_front(Count { revision, scope, start: start.into(), end: end.map(Vec::from), keys });
-            recent.truncate(LISTS);
+            recent.truncate(MAX_CACHED_COUNTS);
         }
         Ok(keys)
     }

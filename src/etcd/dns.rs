@@ -1,7 +1,7 @@
 //! Publishes the services of meshes as the keys that the etcd plugin of CoreDNS reads.
 //!
-//! Each key references the engine that advertises the service. So it is deleted in the transaction that ends the presence, and the
-//! keys of others in the same zone are never touched.
+//! Each key references the engine that advertises the service. So it is deleted in the transaction that ends the
+//! presence, and keys that other writers put in the same zone are never touched.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,8 @@ const BATCH_OPERATIONS: usize = 256;
 /// The principal that is recorded as the writer of the keys.
 const PRINCIPAL: &str = "node";
 
-/// The next write that reconciles the keys with the services; empty if they already match. Without a zone, it deletes them.
+/// The next write that reconciles the keys with the services; empty if they already match. Without a zone, the write
+/// deletes all published keys.
 pub fn reconcile(view: &View, meshes: &Meshes, zone: Option<&str>) -> Result<Write> {
     if zone.is_none() && raw::scope(view, NAMESPACE)?.is_none() {
         return Ok(Write::default());
@@ -56,7 +57,7 @@ pub fn reconcile(view: &View, meshes: &Meshes, zone: Option<&str>) -> Result<Wri
     Ok(write)
 }
 
-/// The operations after which a node has exactly these keys and values.
+/// The puts and deletes that make a node's published keys and values equal to `desired`.
 fn changes(
     view: &View,
     namespace: &Raw,
@@ -83,7 +84,8 @@ fn changes(
     Ok(operations)
 }
 
-/// The key for `NODE-ID.SERVICE.MESH.ZONE`. Unlike the names of nodes, their ids are still unique as labels.
+/// The key for `NODE-ID.SERVICE.MESH.ZONE`. It uses the node's id because, unlike node names, ids remain unique when
+/// converted to DNS labels.
 fn key(zone: &str, mesh: &str, service: &Service, node: &Node) -> Vec<u8> {
     let zone: Vec<&str> = zone.rsplit('.').collect();
     format!("/skydns/{}/{}/{}/{}", zone.join("/"), label(mesh), service.name, label(&node.id)).into()
@@ -93,7 +95,7 @@ fn value(service: &Service, node: &Node) -> String {
     json!({ "host": node.ip_address, "port": service.port, "ttl": TTL_S }).to_string()
 }
 
-/// A name in lower case, with `-` for each character that a label cannot have.
+/// Converts a name to a DNS label: truncated, in lower case, and with `-` in place of each invalid character.
 fn label(name: &str) -> String {
     let convert =
         |character: char| if character.is_ascii_alphanumeric() { character.to_ascii_lowercase() } else { '-' };

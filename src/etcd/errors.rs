@@ -99,7 +99,7 @@ pub fn status(error: &Error) -> Status {
         Error::ViewTooOld { .. } | Error::NoLongerCovered { .. } => COMPACTED,
         Error::ResourceExhausted { reason, .. } if error.is_full() || is_disk_alarm(reason) => NO_SPACE,
         Error::ResourceExhausted { .. } | Error::Conflict(_) => TOO_MANY_REQUESTS,
-        // Clients end their watches and locks on "no leader", but on this they try another member.
+        // Clients end their watches and locks on "no leader", but on "server stopped" they try another member.
         Error::Unavailable { reason, .. } if reason.contains("stopping") => STOPPED,
         Error::Unavailable { .. } | Error::TooStale { .. } => NO_LEADER,
         // The only response by which etcd says that a write may have been applied.
@@ -112,7 +112,7 @@ pub fn status(error: &Error) -> Status {
     known.into()
 }
 
-/// Whether a write was refused because of the leader's disk, or those of the other voters.
+/// Whether a write was refused because the leader or the other voters are low on disk space.
 fn is_disk_alarm(reason: &str) -> bool {
     reason.contains("is short of disk space") || reason.contains("room on their disks")
 }

@@ -1,8 +1,8 @@
 //! Reads at earlier revisions (MVCC) and compaction, on the [history](meshstore_core::history) of the namespace.
 //!
-//! The first write begins that history. A revision is "compacted" if a client has asked for it, if the history's limits have dropped
-//! it, or if the namespace was cleared, replaced or imported since. Until all members of the cluster support histories, the
-//! past comes from the changes that a node keeps in memory ([`History`]).
+//! The first write begins that history. A revision is "compacted" if a client has compacted it, if the history's limits
+//! have dropped it, or if the namespace was cleared, replaced or imported since. Until all members of the cluster
+//! support histories, earlier revisions are reconstructed from the changes that a node keeps in memory ([`History`]).
 
 use meshstore_api::{
     Result,
@@ -48,7 +48,7 @@ pub(crate) struct KeyChange<'c> {
     pub(crate) new: Option<&'c Record>,
 }
 
-/// The scopes whose changes concern etcd's keys, if they are in `values`.
+/// The scopes whose changes affect etcd's keys: the namespace records, and `values`, the scope that holds the keys.
 pub fn scopes(values: Option<ScopeId>) -> Vec<ScopeId> {
     [ScopeId::new(keyspace::NAMESPACES, NO_SCOPE)].into_iter().chain(values).collect()
 }
@@ -61,7 +61,7 @@ pub(crate) fn changes<'c>(
     values: &mut Option<ScopeId>,
 ) -> Result<Option<Vec<KeyChange<'c>>>> {
     let mut changed = Vec::new();
-    // The record of a namespace comes before its values.
+    // A commit lists a namespace's record before its values, so `values` is updated before the keys are matched.
     for change in &commit.changes {
         let Change::Record { key, old, new } = change else { continue };
         let old = old.as_ref();
@@ -83,7 +83,8 @@ pub(crate) fn changes<'c>(
     Ok(Some(changed))
 }
 
-/// Makes a write begin the history of the keys, unless they have one or a member does not support histories.
+/// Extends `write` to start the history of the keys, unless the history already exists or a member does not support
+/// histories.
 pub(crate) fn ensure_started(write: &mut Write, view: &View, namespace: &Raw) -> Result<()> {
     if DiskHistory::of(view, namespace.scope())?.is_some() || !view.has_reached(features::HISTORY)? {
         return Ok(());
@@ -100,12 +101,13 @@ pub fn begin(view: &View, limits: HistoryLimits) -> Result<Write> {
     Ok(write)
 }
 
-/// If there have never been keys, a history can reach back to the first revision.
+/// Where a new history starts: at the first revision if there have never been any keys, or else (`None`) at the write
+/// that begins it.
 fn initial_start(view: &View, namespace: &Raw) -> Result<Option<Start>> {
     Ok((namespace.is_new() && view.record(&started_marker_key())?.is_none()).then(Start::default))
 }
 
-/// Makes a write restart the history of the keys, and their index if there are none yet.
+/// Extends `write` to start or restart the history of the keys. If there are no keys yet, it also starts the key index.
 pub(crate) fn begin_in(
     write: &mut Write,
     view: &View,
@@ -122,7 +124,7 @@ fn started_marker_key() -> Key {
     ScopeId::new(keyspace::ETCD, NO_SCOPE).key(b"history")
 }
 
-/// The history of the keys, for as long as they have been in their current scope.
+/// The on-disk history of the keys, if any. It reaches back no further than their move into their current scope.
 pub fn on_disk(view: &View) -> Result<Option<DiskHistory>> {
     history::of_namespace(view, NAMESPACE)
 }
@@ -172,8 +174,8 @@ pub fn keys_at<'v>(view: &'v View, history: &dyn History, revision: i64, span: &
     Ok(keys)
 }
 
-/// The last revision after `revision` that has cleared or replaced the namespace. Before it, the scope in which the keys are now may
-/// have been another namespace. Errors: `NoLongerCovered`.
+/// The last revision after `revision` that has cleared or replaced the namespace. Before that revision, the keys'
+/// current scope may have belonged to another namespace. Errors: `NoLongerCovered`.
 pub fn last_replacement(view: &View, history: &dyn History, revision: u64) -> Result<Option<u64>> {
     let mut last = None;
     history.replay(revision, view, scopes(None), &mut |commit| {

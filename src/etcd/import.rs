@@ -18,8 +18,8 @@ use crate::{
     wire::{ImportRequest, KeyValue},
 };
 
-/// The write of an import; `None` if it has no keys, and the store's revision is high enough. Errors: `InvalidArgument` for numbers
-/// that etcd cannot have made; those of a put.
+/// Builds the write for an import; `None` if the request has no keys and the store's revision is already high enough.
+/// Errors: `InvalidArgument` for revisions or versions that etcd cannot have produced; others as for a put.
 pub fn decide(view: &View, principal: &str, request: &ImportRequest) -> Result<Option<Write>> {
     let revision = request.revision.cast_unsigned();
     if revision >= RAISED_REVISION {

@@ -24,7 +24,7 @@ use crate::{NAMESPACE, wire::KeyValue};
 
 /// How many records are in memory at once while a range is read.
 const READ_BATCH: usize = 25;
-/// Max records that are guarded one by one: as many as may be deleted at once, and some more.
+/// The maximum number of records that are guarded individually: somewhat more than can be deleted at once.
 const MAX_GUARDED_RECORDS: u64 = 5_000;
 /// The `range_end` that means "to the last key".
 pub(crate) const OPEN_END: &[u8] = &[0];
@@ -75,7 +75,7 @@ impl Span {
         }
     }
 
-    /// The bytes of its bounds.
+    /// The total length of its bounds, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::One(key) => key.len(),
@@ -106,7 +106,7 @@ impl KeyRef<'_> {
         }
     }
 
-    /// What deleting it counts against the limit of a transaction, in bytes.
+    /// How many bytes deleting this key counts against the size limit of a transaction.
     pub(crate) fn stored_bytes(&self) -> usize {
         match self {
             Self::Stored(_, key, record) => answer_bytes(key.as_bytes(), record),
@@ -144,7 +144,7 @@ pub struct Keys<'v> {
     pub(crate) scope: Option<ScopeId>,
     /// Keys that differ from the view; `None`: the key does not exist.
     pub(crate) overlay: BTreeMap<Bytes, Option<KeyValue>>,
-    /// Ranges whose stored keys do not exist any more, and are too many for the overlay.
+    /// Deleted ranges that have too many keys to list in the overlay.
     pub(crate) deleted: Vec<Span>,
     pub(crate) guards: Vec<Compare>,
 }
@@ -159,8 +159,8 @@ impl<'v> Keys<'v> {
         Self { view, past: None, scope, overlay: BTreeMap::new(), deleted: Vec::new(), guards: Vec::new() }
     }
 
-    /// The guards of all reads. Apply looks at each guarded record, and holds up all writes meanwhile; so if they are many, the
-    /// whole namespace must be unchanged instead.
+    /// The guards of all reads. The state machine checks each guarded record, and blocks all other writes while it
+    /// does. So if there are too many, they are replaced by one guard that the whole namespace is unchanged.
     pub(crate) fn into_guards(self) -> Vec<Compare> {
         let records =
             self.guards.iter().map(|guard| if let Compare::Unchanged { count, .. } = guard { *count } else { 1 });
@@ -214,7 +214,8 @@ pub(crate) fn stored_end(scope: ScopeId, end: Option<&[u8]>) -> Bytes {
     end.map(|end| scope.key(end).as_bytes().clone()).or_else(|| prefix_end(&scope.prefix())).unwrap_or_default()
 }
 
-/// Visits the records of a span, in order. Returns the guards that none was added, changed or deleted.
+/// Visits the records of a span, in order. Returns guards that fail if a record in the span is added, changed or
+/// deleted.
 fn scan_stored(
     view: &View,
     scope: ScopeId,

@@ -9,7 +9,7 @@
 //! A transaction is evaluated on a view ([`txn`], [`range`]), and proposed as plain writes that are guarded by all that it read
 //! ([`keys`]). Earlier revisions and [`watch`]es come from the namespace's [`history`].
 //!
-//! Like the other layers this one is pure. The server's etcd edge serves it.
+//! Like the other layers this one is pure. The server exposes it through its etcd edge (`edges::etcd`).
 
 pub mod auth;
 pub mod chunks;
@@ -31,7 +31,7 @@ pub const NAMESPACE: &str = meshstore_api::model::policy::ETCD_NAMESPACE;
 /// Our revision 1 has no keys either: it records a feature level.
 pub const FIRST_REVISION: u64 = 1;
 
-/// The version of etcd that a node claims to be. Clients choose by it which calls they use.
+/// The version of etcd that a node claims to be. Clients use it to decide which calls to make.
 pub const VERSION: &str = "3.5.13";
-/// The same, as etcd names the version of a cluster and of its storage.
+/// That version in the form that etcd reports as its cluster version and storage version.
 pub const CLUSTER_VERSION: &str = "3.5.0";

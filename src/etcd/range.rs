@@ -16,7 +16,8 @@ use crate::{
     },
 };
 
-/// A sorted read with a limit sorts and truncates its buffer whenever it holds twice the limit and this many keys more.
+/// A sorted read with a limit sorts and truncates its buffer whenever the buffer exceeds twice the limit plus this many
+/// keys.
 const SORT_SLACK_KEYS: usize = 64;
 /// The memory that a key of a response takes, excluding its bytes.
 const KEY_OVERHEAD_BYTES: usize = 32;

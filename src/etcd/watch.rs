@@ -1,11 +1,12 @@
 //! The watches of one stream: which commits they have seen, and which events they get for the next.
 //!
-//! They share one pass through the node's changes, which begins at the position of the one that is furthest behind. A watch gets
-//! each revision once, in order, and in one message unless it has asked for fragments. As in etcd, the revisions from before it was
-//! created share messages.
+//! They share one pass through the node's changes, which begins at the position of the watch that lags the most. A
+//! watch gets each revision once, in order, and in one message unless it requested fragments. As in etcd, revisions
+//! from before the watch was created are batched into shared messages.
 //!
-//! A large revision is read for one watch at a time, in batches, and each batch is sent before the next is read. Without fragments
-//! the batches are [parts](MessagePart) of one message. That begins with its length, so the revision is read twice.
+//! A large revision is read for one watch at a time, in batches, and each batch is sent before the next is read.
+//! Without fragments the batches are [parts](MessagePart) of one message. A gRPC message is prefixed with its length,
+//! so the revision is read twice: once to compute the length, and once to send it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -34,7 +35,7 @@ const NO_WATCH: i64 = -1;
 const QUEUED_BYTES: usize = 1 << 20;
 /// A batch of the events of a large revision ends when they take this much memory, or fill a fragment.
 const BATCH_BYTES: usize = 2 << 20;
-/// The memory of an idle watch of short keys, in bytes.
+/// The memory used by an idle watch with short keys, in bytes.
 pub const WATCH_BYTES: usize = 2 * (size_of::<Watch>() + limits::KEY_BYTES);
 
 struct Watch {
@@ -50,7 +51,7 @@ struct Watch {
     create_revision: u64,
     /// It has seen all changes up to this revision.
     position: u64,
-    /// Events that wait for others to share their message.
+    /// Buffered events, to be sent in one message with later ones.
     unsent: Vec<Event>,
     /// Whether it has had events since the last progress notification.
     had_events: bool,
@@ -66,7 +67,7 @@ pub struct Watches {
     queued_bytes: usize,
     /// Messages to send. Their headers have only the revision.
     pub outbox: VecDeque<WatchResponse>,
-    /// What to send after them.
+    /// The part of a large message to send after the outbox.
     pub part: Option<MessagePart>,
     unfinished: Option<Unfinished>,
 }
@@ -95,7 +96,7 @@ struct Unfinished {
 /// Some of the events that a watch gets for a large revision.
 struct Batch {
     events: Vec<Event>,
-    /// The stored key at which they continue; `None` if these are the last.
+    /// The stored key at which the next batch starts; `None` for the last batch.
     next_key: Option<Bytes>,
 }
 
@@ -125,19 +126,20 @@ pub fn bytes_of(request: &WatchCreateRequest) -> usize {
     idle_bytes(&Span::new(&request.key, &request.range_end))
 }
 
-/// The node's index of watched keys has copies of the bounds.
+/// The memory used by an idle watch. The bounds count several times, since the node's index of watched keys copies
+/// them.
 fn idle_bytes(span: &Span) -> usize {
     WATCH_BYTES.max(4 * span.bytes())
 }
 
-/// The keys that a request asks to watch.
+/// The keys that a request watches.
 fn span_of(request: &WatchCreateRequest) -> Span {
     // An empty key stands for the smallest one.
     let key: &[u8] = if request.key.is_empty() { &[0] } else { &request.key };
     Span::new(&Bytes::copy_from_slice(key), &Bytes::copy_from_slice(&request.range_end))
 }
 
-/// The records that a new watch must be notified of, if the keys are in `values`.
+/// The records that a new watch must be notified of, where `values` is the scope of etcd's keys.
 pub fn interest_of(request: &WatchCreateRequest, values: ScopeId) -> Interest {
     span_of(request).interest(values)
 }
@@ -224,14 +226,14 @@ impl Watches {
         self.by_id.len()
     }
 
-    /// The records that the watches must be notified of, if the keys are in `values`: the namespace's, and one interest for each
-    /// watch.
+    /// The records that the watches must be notified of, where `values` is the scope of etcd's keys: the namespace's
+    /// own record, and one interest for each watch.
     pub fn interests(&self, values: Option<ScopeId>) -> Vec<Interest> {
         let key_interests = self.by_id.values().filter_map(|watch| Some(watch.span.interest(values?)));
         key_interests.chain([Interest::Key(raw::record_key(NAMESPACE))]).collect()
     }
 
-    /// Whether a watch holds events back until it has reached the revision of its creation.
+    /// Whether any watch is buffering events because it has not yet caught up to the revision of its creation.
     pub fn is_catching_up(&self) -> bool {
         self.by_id.values().any(|watch| !watch.unsent.is_empty())
     }
@@ -241,7 +243,7 @@ impl Watches {
         self.by_id.values().map(|watch| watch.position).min()
     }
 
-    /// Notes that nothing has changed for any watch up to a revision.
+    /// Advances all watches to `revision`, up to which none of them has further events.
     pub fn advance(&mut self, revision: u64) {
         for (id, watch) in &mut self.by_id {
             watch.advance(*id, revision, &mut self.outbox);
@@ -325,7 +327,8 @@ impl Watches {
         self.unfinished.is_some()
     }
 
-    /// Gives a large commit to the watches that have not seen it, up to the first that needs several batches.
+    /// Dispatches a large commit to the watches that have not seen it, and stops at the first watch that needs several
+    /// batches.
     fn begin_large(&mut self, view: &View, commit: &dyn ChangedRecords, values: &mut Option<ScopeId>) -> Result<bool> {
         let revision = commit.revision();
         let definition = Commit { revision, changes: Vec::from_iter(commit.find(view, &raw::record_key(NAMESPACE))?) };
@@ -391,7 +394,8 @@ impl Watches {
         self.outbox.extend(is_reached.then(|| message(NO_WATCH, revision)));
     }
 
-    /// Sends a progress notification to each watch that has asked for them, and has had no events since the last one.
+    /// Sends a progress notification to each watch that requested notifications, and has had no events since the last
+    /// one.
     pub fn notify_idle(&mut self, revision: u64) {
         self.flush_all();
         for (id, watch) in &mut self.by_id {
@@ -431,7 +435,8 @@ impl Watch {
         self.fragment_bytes < usize::MAX
     }
 
-    /// Its next events of a large commit, from the first or from a stored key on.
+    /// Reads this watch's next batch of events from a large commit, starting at the stored key `from`, or else at the
+    /// start of the watch's span.
     fn read_batch(
         &self,
         view: &View,
@@ -470,7 +475,8 @@ impl Watch {
         Ok(batch)
     }
 
-    /// The encoded length of its events of a large commit from a stored key on. It reads them.
+    /// The encoded length of this watch's events in a large commit, starting at the stored key `from`. Computing it
+    /// reads them all.
     fn encoded_len_from(
         &self,
         view: &View,
@@ -496,7 +502,7 @@ impl Watch {
         }
     }
 
-    /// Moves the unsent events to the outbox. A fragment is larger than it should be only if a single event is.
+    /// Moves the unsent events to the outbox. A fragment exceeds the size limit only if a single event does.
     fn flush(&mut self, id: i64, outbox: &mut VecDeque<WatchResponse>) {
         let mut last = message(id, self.position);
         let mut bytes = 0;

@@ -51,7 +51,7 @@
 //!
 //! [`Client`](Client#errors) lists the errors with which any call can fail.
 //!
-//! The client depends on nothing of the server, so it also builds without the feature `server`.
+//! The client does not depend on any server code, so it also builds without the feature `server`.
 
 pub use meshstore_client::{
     Access, AccessRequest, AppliedManifest, Archive, ArchiveLocation, AttachedKey, Audit, AuditEntry, AuditFilter,
@@ -86,10 +86,11 @@ pub use crate::{contract as storage, registry as repositories, testing};
 pub mod batches {
     //! Bulk inserts, updates and deletions, in batches: one transaction for each, since a single transaction is limited in size.
     //!
-    //! Updates and deletions go through the documents in the order of their ids, which never change, and each batch covers the next
-    //! range of ids. So each document is changed once, whatever is written in the meantime, and whichever calls are repeated. **The
-    //! whole is not a transaction**: others can see it half done, and it stays half done if it fails. The error then says how far
-    //! it got, and the work can be continued from there.
+    //! Updates and deletions go through the documents in the order of their ids, which never change, and each batch
+    //! covers the next range of ids. So each document is changed once, whatever is written in the meantime, and
+    //! whichever calls are repeated. **The operation as a whole is not a transaction**: others can see it half done,
+    //! and it stays half done if it fails. The error then says how far it got, and the work can be continued from
+    //! there.
 
     pub use meshstore_client::batches::{BatchError, BatchProgress, InBatches, parts};
     #[doc(hidden)]
@@ -154,11 +155,11 @@ pub mod mailbox {
 }
 
 pub mod presence {
-    //! Presence, link reports and paths: what is observed in a mesh, apart from what is configured.
+    //! Presence, link reports and paths: what is observed in a mesh, as opposed to what is configured.
     //!
-    //! A [`Presence`] is a lease, which is renewed like any other, and a fence. The store ends the lease when another process takes the
-    //! node's name or the node is removed. So the process learns of that at its next renewal, and until then the fence keeps it from
-    //! doing harm.
+    //! A [`Presence`] is a lease, which is renewed like any other, and a fence. The store ends the lease when another
+    //! process takes the node's name or the node is removed. So the process learns of that at its next renewal, and
+    //! until then the fence rejects its writes.
 
     pub use meshstore_client::presence::{
         ApplyFailure, DRAINED, FoundPaths, Graph, GraphChange, GraphItem, Link, Links, Metric, NodePair, Observation,
@@ -166,8 +167,8 @@ pub mod presence {
     };
 }
 
-/// Runners, which hand the messages of an [engine](EngineBuilder::runner) or a [mailbox](Mailbox::runner) to a handler, and outlast
-/// any outage of the store.
+/// Runners, which hand the messages of an [engine](EngineBuilder::runner) or a [mailbox](Mailbox::runner) to a handler,
+/// and survive any outage of the store.
 pub mod run {
     pub use meshstore_api::model::service::Service;
     pub use meshstore_client::run::{

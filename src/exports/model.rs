@@ -46,7 +46,7 @@ pub mod document {
     };
 }
 
-/// What a document had in common with another when it was refused.
+/// The details of a uniqueness violation: what a refused document has in common with an existing one.
 pub mod duplicate {
     pub use meshstore_api::model::duplicate::Duplicate;
 }
@@ -247,10 +247,10 @@ pub mod outcome {
 pub mod paths {
     //! Shortest paths in the graph of a mesh, with all next hops of equal cost (ECMP).
     //!
-    //! Nodes and clients call the same function, and clients in other languages follow the rules at `Paths` in `presence.proto`. Those
-    //! rules leave nothing to chance: weights are whole numbers, so that equal costs are exactly equal, and ties go by name. Each weight
-    //! is at least 1. So every next hop is strictly nearer to the destination, and engines that forward by the same revision form no
-    //! loop.
+    //! Nodes and clients call the same function, and clients in other languages follow the rules at `Paths` in
+    //! `presence.proto`. Those rules leave nothing to chance: weights are whole numbers, so that equal costs are
+    //! exactly equal, and ties are broken by name. Each weight is at least 1. So every next hop is strictly nearer to
+    //! the destination, and engines that forward by the same revision form no loop.
 
     pub use meshstore_api::model::paths::{FoundPaths, Metric, NodePair, Path, PathOptions, PathTree};
 }
@@ -269,9 +269,10 @@ pub mod policy {
     //! admin *                         everything, and allow it to others
     //! ```
     //!
-    //! The requirements of a call are rules, too, so a refusal can name the rule that would have to be granted. Rules refer to
-    //! names and not to contents: otherwise the results of a list would depend on who asks, and no guard could express what a write
-    //! relied on. The text of a rule is its only form: it is stored, sent, displayed and typed.
+    //! The requirements of a call are rules, too, so a refusal can name the rule that would have to be granted. Rules
+    //! refer to names and not to contents: otherwise the results of a list would depend on the caller, and no guard
+    //! could express what a write relied on. The text of a rule is its only form: it is stored, sent, displayed and
+    //! typed.
 
     pub use meshstore_api::model::policy::{
         ETCD_NAMESPACE, EffectiveRule, Granted, KeyRange, PolicyExplanation, PolicyGrant, Quota, Resource, Role, Rule,

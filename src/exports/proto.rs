@@ -112,8 +112,9 @@ pub mod storage_service {
 pub mod v1 {
     //! The code that is generated from `proto/meshstore/v1`. The servers need the feature `server`.
     //!
-    //! Each method of a service trait has a default that returns `UNIMPLEMENTED`. A message keeps the fields with which it was
-    //! released. To use fields that the protos gain later, use the [client](crate::client), or generate your own code.
+    //! Each method of a service trait has a default that returns `UNIMPLEMENTED`. Each message struct keeps exactly the
+    //! fields that it had when it was first released. To use fields that the protos gain later, use the
+    //! [client](crate::client), or generate your own code.
 
     pub use meshstore_api::proto::v1::{
         AccessGrant, AccessRequest, AckRequest, AckResponse, AcquireLockRequest, AcquireLockResponse,

@@ -1,9 +1,10 @@
 //! The contract registry as repositories: contracts, the catalog of their schemas, validations, runs, issues, comments and
 //! approvals.
 //!
-//! A program holds a [`StorageBackend`], and does not know what is behind it. [`Registry`] implements it over anything that
-//! takes the registry's [`Calls`]: a cluster through the client, or with the feature `server` a node inside the process or a
-//! store in memory (`meshstore::backends`). A call has the same effect on each of them, because they run the same code.
+//! A program holds a [`StorageBackend`], and does not know what is behind it. [`Registry`] implements it on top of any
+//! implementation of [`Calls`]: a cluster through the client, or with the feature `server` a node inside the process or
+//! a store in memory (`meshstore::backends`). A call has the same effect on each of them, because they run the same
+//! code.
 //!
 //! There are only a few calls, which take and return JSON, since a contract is a document whose members are defined by a
 //! standard. The repositories here add the types.

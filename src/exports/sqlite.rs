@@ -1,8 +1,8 @@
 //! A single SQLite file as a backend.
 //!
 //! The file contains the core's key-value pairs, as the storage of a cluster does, and the core's metadata.
-//! ([`backends`](crate::backends) explains why this gives the same results as a cluster.) Its tables are internal and no
-//! interface: their contents are encoded and checksummed, and must be read through the store.
+//! ([`backends`](crate::backends) explains why this gives the same results as a cluster.) Its tables are internal, not
+//! an interface: their contents are encoded and checksummed, and must be read through the store.
 //!
 //! * **Each batch is one SQLite transaction**: pairs, metadata and the list of dropped scopes are committed together, with
 //!   `synchronous = FULL` and a write-ahead log (WAL). So every acknowledged write is on disk, and after a crash or a power

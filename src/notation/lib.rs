@@ -1,7 +1,8 @@
-//! The notations in which people write documents: [`csv`] as spreadsheets save it, and what is typed in [`mongosh`].
+//! The notations in which people write documents: [`csv`] as spreadsheets save it, and the literal syntax of
+//! [`mongosh`].
 //!
-//! Both become JSON text, in which numbers keep their digits. The CLI calls this crate directly, and the console's page through its
-//! node, so both read the same input in the same way. Nothing here does I/O.
+//! Both become JSON text, in which numbers keep their digits. The CLI calls this crate directly, and the web console
+//! calls it through its node, so both read the same input in the same way. Nothing here does I/O.
 
 pub mod csv;
 pub mod ids;

@@ -1,4 +1,5 @@
-//! What the readers and writers of notations share: compiled patterns, and JSON as text, which keeps digits and order.
+//! Shared by the readers and writers: lazily compiled regular expressions, and functions on raw JSON text, which
+//! preserves the digits of numbers and the order of members.
 
 use std::fmt;
 

@@ -57,10 +57,11 @@ impl Audit {
         pages::all(|page| self.list(filter, page)).await
     }
 
-    /// Checks the trail against its seals, to detect tampering. `known_seal`, unless it is empty, is a seal that was saved
-    /// outside the cluster and must occur in the trail. `progress` is called after each part with the result so far.
+    /// Checks the trail against its seals (SHA-256 hashes over its records), to detect tampering. `known_seal`, unless
+    /// it is empty, is a seal that was saved outside the cluster and must occur in the trail. `progress` is called
+    /// after each page with the result so far.
     ///
-    /// Errors: `InvalidArgument`; `PermissionDenied`; `ViewTooOld` if a part took too long.
+    /// Errors: `InvalidArgument`; `PermissionDenied`; `ViewTooOld` if a page took too long.
     pub async fn verify(
         &self,
         known_seal: &str,

@@ -36,15 +36,15 @@ impl Cluster {
         Self { client }
     }
 
-    /// The status of the leader and the members, or that of another node if the leader does not respond. With `with_hash` it
-    /// includes the hash of the node's state.
+    /// The status of the cluster and its members, from the leader, or from another node if the leader does not respond.
+    /// With `with_hash`, the status includes the hash of that node's state.
     ///
     /// Errors: as for [any call](crate::Client#errors).
     pub async fn status(&self, with_hash: bool) -> Result<Status> {
         self.client.call(Preference::Leader, v1::StatusRequest { with_hash }).await.map(Status::from)
     }
 
-    /// The status of each endpoint, in order of their addresses. It asks the endpoints that the user named, and those of all
+    /// The status of each endpoint, in order of their addresses. Queries the configured endpoints and those of all
     /// members. A node that does not respond in time is listed with the error.
     pub async fn status_of_all(&self, with_hash: bool) -> Vec<(String, Result<Status>)> {
         let responses = latest_status_of_all(self, with_hash).await;
@@ -58,8 +58,9 @@ impl Cluster {
         self.client.call(Preference::Leader, v1::ListMembersRequest {}).await
     }
 
-    /// Adds the empty node that waits at a peer address. It becomes a voter once it has caught up; with `learner` only when it
-    /// is [promoted](Self::promote). A node that is started with `--join` adds itself.
+    /// Adds a new, empty node that is listening at `peer_address`. It becomes a voter once it has caught up; with
+    /// `learner`, it remains a learner until it is [promoted](Self::promote). A node that is started with `--join` adds
+    /// itself.
     ///
     /// ```no_run
     /// # async fn example(client: meshstore::Client) -> meshstore::Result<()> {
@@ -79,7 +80,7 @@ impl Cluster {
         self.change_membership(v1::AddMemberRequest { node_id, peer_address, learner, request_id }).await
     }
 
-    /// Removes a member permanently: its id is never used again. A leader first hands over to another node.
+    /// Removes a member permanently: its id is never used again. A leader first transfers leadership to another node.
     ///
     /// Errors: `InvalidArgument`; `NotFound` if the node is not a member; `Refused`, with the reason.
     pub async fn remove(&self, node_id: u64) -> Result<Written> {
@@ -148,16 +149,18 @@ impl Cluster {
         }
     }
 
-    /// Makes the leader, or the node to which this client is [pinned](Client::pin), read its master keys again and begin to rewrite
-    /// the files that are not under the first one. Its [status](Self::status) shows the progress.
+    /// Makes the leader, or the node to which this client is [pinned](Client::pin), read its master keys again and
+    /// begin to rewrite the files that are not encrypted with the first key. Its [status](Self::status) shows the
+    /// progress.
     ///
     /// Errors: `Refused` if the node has no `[encryption]`, cannot read its keys, or finds a new key that is not the first.
     pub async fn rotate_key(&self) -> Result<v1::EncryptionStatus> {
         self.client.call(Preference::Leader, v1::RotateKeyRequest {}).await
     }
 
-    /// Begins to erase all that was deleted or overwritten so far. This discards all histories and older versions, except those
-    /// of the targets in `keep`; with `audit`, the audit trail, too. [`erasure`](Self::erasure) tells when it is complete.
+    /// Starts erasing all data that has been deleted or overwritten so far. This discards all histories and older
+    /// versions, except those of the targets in `keep`. With `audit`, it also discards the audit trail.
+    /// [`erasure`](Self::erasure) reports when the erasure is complete.
     ///
     /// Errors: `InvalidArgument` or `NotFound` for a target.
     pub async fn erase(&self, keep: Vec<String>, audit: bool) -> Result<Written> {
@@ -169,7 +172,8 @@ impl Cluster {
         self.client.call(Preference::Leader, v1::ShowErasureRequest { with_backups: false }).await
     }
 
-    /// The same from each node that responds, by its id, and optionally with the earlier backups that it sees.
+    /// The progress of the last erasure on each node that responds, by node id. With `with_backups`, each node also
+    /// lists the backups that may still contain the erased data.
     pub async fn erasure_of_all(&self, with_backups: bool) -> BTreeMap<u64, v1::ShowErasureResponse> {
         let responses = self.broadcast(v1::ShowErasureRequest { with_backups }).await;
         responses
@@ -179,7 +183,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Sends a request to every node once, without retries. A node that is reachable at several addresses is asked once.
+    /// Sends a request to every node once, without retries. A node that is reachable at several addresses gets only one
+    /// request.
     pub(crate) async fn broadcast<R: Rpc<Response: 'static>>(
         &self,
         request: R,
@@ -245,7 +250,7 @@ impl Cluster {
 /// Like [`Cluster::status_of_all`], with the fields that [`Status`] lacks.
 pub async fn latest_status_of_all(cluster: &Cluster, with_hash: bool) -> Vec<(String, Result<latest::StatusResponse>)> {
     let mut responses: Vec<(String, Result<latest::StatusResponse>)> = Vec::new();
-    // The responses name all members, so the second round asks those that the client did not know yet.
+    // The responses list all members, so the second round queries the members that the client has just discovered.
     for _ in 0..2 {
         let known = cluster.client.shared.endpoints.all();
         let new = known.into_iter().filter(|known| !responses.iter().any(|(address, _)| *address == known.address));
@@ -311,7 +316,7 @@ pub struct ClusterWide<T> {
 /// The response of each node.
 type PerNode<T> = Vec<(Arc<Endpoint>, T)>;
 
-/// Separates responses from errors. Errors: that of the first node, if none has responded.
+/// Separates responses from errors. Errors: the first node's error, if no node responded.
 pub(crate) fn partition_responses<T>(responses: PerNode<Result<T>>) -> Result<ClusterWide<PerNode<T>>> {
     let mut found = Vec::new();
     let mut silent = Vec::new();

@@ -69,8 +69,8 @@ impl Leases {
         Ok(LeaseHandle::start(self.client.without_fence(), id, ttl, sent_at))
     }
 
-    /// Creates a lease that is not kept alive automatically, and returns its id. `id` is the id to give to it; without it the
-    /// store chooses one.
+    /// Creates a lease that is not kept alive automatically, and returns its id. If `id` is `None`, the store chooses
+    /// the id.
     ///
     /// Errors: as for [`grant`](Self::grant); `AlreadyExists` if there is a lease with this id.
     pub async fn grant_only(&self, ttl: Duration, id: Option<u64>) -> Result<u64> {
@@ -97,14 +97,14 @@ impl Leases {
 
     /// Ends a lease now, and deletes all keys that are attached to it.
     ///
-    /// Errors: `NotFound` if there is none.
+    /// Errors: `NotFound` if the lease does not exist.
     pub async fn revoke(&self, id: u64) -> Result<Written> {
         self.client.write(v1::RevokeLeaseRequest { attempt: None, id }).await
     }
 
     /// A lease, and the keys that are attached to it.
     ///
-    /// Errors: `NotFound` if there is none.
+    /// Errors: `NotFound` if the lease does not exist.
     pub async fn show(&self, id: u64) -> Result<(Lease, Vec<AttachedKey>)> {
         self.client.read(v1::ShowLeaseRequest { read: None, id }).await?.try_into()
     }
@@ -222,8 +222,8 @@ async fn renew_until_lost(
     loop {
         let expires_at = *expiry.borrow();
         let renewal = tokio::select! {
-            // The end of the lease is checked first: `lost` may already have been reported, and a later response cannot take that
-            // back.
+            // Expiry is checked first: the lease may already have been reported as lost, and a later response must not
+            // revive it.
             biased;
             () = expires_at.wait(clock) => None,
             sent_at = renew_when_due(&client, id, ttl, expires_at.timer) => sent_at,

@@ -155,7 +155,7 @@ impl Lock {
         }
     }
 
-    /// Asks for the lock once, and first grants a lease if there is none yet.
+    /// Requests the lock once, and first grants a lease if there is none yet.
     async fn request_lock(&self, lock_lease: &mut Option<LockLease>, give_up_at: Instant) -> Result<Option<u64>> {
         let lock_lease = match lock_lease {
             Some(lock_lease) => lock_lease,
@@ -201,10 +201,10 @@ impl Lock {
         Ok(self.client.read(v1::ShowLockRequest { read: None, name: self.name.clone() }).await?.into())
     }
 
-    /// Ends a lease that holds the lock or waits for it, and so takes the lock or the position in the queue away. A former
-    /// holder learns of this when it next renews its lease, at the latest after a third of the lease's time to live. Its fenced
-    /// writes are refused at once. The lease is ended, and not only released from the lock, so that a waiting candidate cannot
-    /// come back through a call that it has in progress.
+    /// Ends a lease that holds the lock or waits for it, and so takes the lock or the position in the queue away. A
+    /// former holder learns of this when it next renews its lease, at the latest after a third of the lease's time to
+    /// live. Its fenced writes are refused at once. The lease is ended, and not only released from the lock, so that a
+    /// waiting candidate cannot rejoin the queue through a request that is still in flight.
     ///
     /// Errors: `NotFound` if the lease neither holds the lock nor waits for it.
     pub async fn release_of(&self, lease: u64) -> Result<Written> {
@@ -234,8 +234,8 @@ impl LockLease {
         Ok(Self { client: lock.client.without_fence(), id: lease.id(), lease: Some(lease) })
     }
 
-    /// Asks for the lock, and waits for a few seconds at the leader. Returns the token if the lock is held. The position in the
-    /// queue is kept between calls.
+    /// Requests the lock with a long poll, which waits at the leader for a few seconds. Returns the token if the lock
+    /// is held. The position in the queue is kept between calls.
     async fn request_lock(&self, lock: &Lock, give_up_at: Instant, only_if_free: bool) -> Result<Option<u64>> {
         let name = lock.name.clone();
         let value = lock.value.clone();
@@ -360,8 +360,8 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Returns the current holder at first, and then waits until there is another; `None` if there is none. A holder who had
-    /// the lock only briefly may be skipped.
+    /// Returns the current holder at first, and on later calls waits until the holder changes; `None` if the lock is
+    /// free. A holder who had the lock only briefly may be skipped.
     ///
     /// Errors: as for [any read](crate::Client#errors). The observer can still be used after an error.
     pub async fn next(&mut self) -> Result<Option<Holder>> {

@@ -1,11 +1,11 @@
 //! The certificates and the token of a client, and their rotation while it runs.
 //!
-//! Files are read again in the background, and at once after a refusal. A call that succeeds reads none. Content that cannot be
-//! used, such as a new certificate next to the old key, leaves the previous one in use. After a change, calls go over new
-//! connections (`transport/pool.rs`).
+//! The files are reloaded in the background, and immediately after a node rejects the credentials. A successful call
+//! reads no files. If the new content is unusable, such as a new certificate with the old key, the previous credentials
+//! stay in use. After a change, calls go over new connections (`transport/pool.rs`).
 //!
-//! A node checks credentials before it executes anything, so a refused attempt can always be repeated. That is done only around a
-//! change of the files; at all other times the caller gets the refusal immediately.
+//! A node checks credentials before it executes anything, so a refused attempt can always be repeated. The client
+//! retries only if the files have just changed; at all other times the caller gets the refusal immediately.
 
 mod server_id;
 mod source;
@@ -26,9 +26,11 @@ use crate::transport::endpoints::lock;
 
 /// How often the files are read.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// For how long after a change refusals are retried. A token may be half written, and nodes need time to reload their own files.
+/// How long after a change of the files authentication failures are retried. A token may be half written, and nodes
+/// need time to reload their own files.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// How many times a new client reads unusable files again, and the pause before. It may have started in the middle of a rotation.
+/// How many times a new client rereads unusable files, and the pause before each read. The client may have started in
+/// the middle of a rotation.
 const START_REREADS: u32 = 4;
 const START_PAUSE: Duration = Duration::from_millis(50);
 
@@ -55,12 +57,12 @@ pub(crate) struct CredentialProvider {
     current: Mutex<Arc<Credentials>>,
     /// When a change of the files was last noticed.
     changed_at: Mutex<Option<Instant>>,
-    /// The error that keeps some of the files' previous content in use.
+    /// Why the last reload failed for some of the files, whose previous content is therefore still in use.
     problem: Mutex<Option<Error>>,
 }
 
 impl CredentialProvider {
-    /// Reads the credentials, and follows their files until the provider is dropped. Errors: `InvalidArgument`.
+    /// Reads the credentials, and keeps reloading their files until the provider is dropped. Errors: `InvalidArgument`.
     pub(crate) fn start(mut sources: Sources) -> Result<Arc<Self>> {
         sources.named().try_for_each(|(name, source)| source.open(name))?;
         let has_files = sources.named().any(|(_, source)| source.is_file());
@@ -91,8 +93,8 @@ impl CredentialProvider {
         Arc::clone(&lock(&self.current))
     }
 
-    /// Whether a rotation may have caused this error of an attempt that began at `started_at`, so that the next may succeed.
-    /// Reads the files to find out, for at most `timeout`.
+    /// Whether a credential rotation may have caused `error` in the attempt that began at `started_at`, in which case a
+    /// retry may succeed. Reads the files to find out, for at most `timeout`.
     pub(crate) async fn is_due_to_rotation(
         self: &Arc<Self>,
         error: &Error,
@@ -112,7 +114,8 @@ impl CredentialProvider {
         lock(&self.changed_at).is_some_and(|changed_at| started_at < changed_at + GRACE_PERIOD)
     }
 
-    /// If the client could not reload its credentials, adds the reason to a node's refusal. Many programs show no log.
+    /// If the client could not reload its credentials, adds the reason to a node's refusal. Logging it is not enough,
+    /// since many programs do not show logs.
     pub(crate) fn explain(&self, error: Error) -> Error {
         match (error, &*lock(&self.problem)) {
             (Error::Unauthenticated(refusal), Some(problem)) => {
@@ -131,7 +134,7 @@ impl CredentialProvider {
                 self.update(&mut sources);
             }
         };
-        // It fails only when the runtime shuts down.
+        // The task fails only when the runtime shuts down.
         let _ = tokio::task::spawn_blocking(reload).await;
     }
 

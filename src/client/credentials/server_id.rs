@@ -27,8 +27,8 @@ pub(super) struct ServerIdVerifier {
 }
 
 impl ServerIdVerifier {
-    /// `bundle` holds the CAs, in PEM. Errors: `InvalidArgument` if the pattern is malformed, or the bundle has
-    /// no CA for it.
+    /// Creates a verifier from a SPIFFE ID pattern and a PEM bundle of CAs. Errors: `InvalidArgument` if the pattern is
+    /// malformed, or the bundle has no CA for it.
     pub(super) fn new(pattern: &str, bundle: &[u8]) -> Result<Self> {
         if !is_pattern(pattern) {
             let rule = "must be a SPIFFE ID with at most one * in its path, like spiffe://prod/meshstore/node/*";
@@ -97,8 +97,8 @@ fn trust_domain(id: &str) -> Option<&str> {
     id.strip_prefix("spiffe://")?.split('/').next()
 }
 
-/// The CAs that may sign for a trust domain. If the bundle also has those of other domains, as helpers write it for a
-/// federation, only those that name this domain count. Errors: `InvalidArgument` if there are none.
+/// The CAs that may sign for a trust domain. If the bundle also contains CAs of other domains, as SPIFFE helpers write
+/// it for a federation, only the CAs that name this domain are used. Errors: `InvalidArgument` if there are none.
 fn ca_certs_of(domain: &str, bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
     let domain_of = |ca: &CertificateDer<'_>| {
         webpki::EndEntityCert::try_from(ca).ok()?.valid_uri_names().find_map(trust_domain).map(str::to_owned)
@@ -134,7 +134,7 @@ struct DerElement<'a> {
     content: &'a [u8],
 }
 
-/// The consecutive elements of DER, up to the first that is malformed.
+/// Iterates over consecutive DER elements, up to the first that is malformed.
 fn der_elements(mut der: &[u8]) -> impl Iterator<Item = DerElement<'_>> {
     std::iter::from_fn(move || {
         let (&[tag, length], rest) = der.split_first_chunk()?;
@@ -160,7 +160,7 @@ fn is_pattern(pattern: &str) -> bool {
         .is_some_and(|(trust_domain, path)| is_name(trust_domain) && path.replacen('*', "x", 1).split('/').all(is_name))
 }
 
-/// A `*` stands for one or more characters within a segment of the path.
+/// Whether a SPIFFE ID matches a pattern, in which `*` stands for one or more characters within a segment of the path.
 fn matches(pattern: &str, id: &str) -> bool {
     let Some((prefix, suffix)) = pattern.split_once('*') else { return pattern == id };
     let matched = id.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));

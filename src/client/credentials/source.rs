@@ -30,8 +30,8 @@ impl<P: AsRef<Path>> From<P> for CredentialSource {
 }
 
 impl CredentialSource {
-    /// Content that you have read already, and the path of its file, if it has one. The content is used for as long as the file
-    /// cannot be read, for example in a process that has given up its privileges.
+    /// Creates a source from content that you have already read, and the path of its file, if it has one. The content
+    /// is used for as long as the file cannot be read, for example in a process that has dropped its privileges.
     pub fn preloaded(content: impl Into<Vec<u8>>, path: Option<PathBuf>) -> Self {
         Self { path, content: Some(to_utf8(content.into())), read_error: None }
     }
@@ -59,7 +59,7 @@ impl CredentialSource {
         Ok(())
     }
 
-    /// Reads the file again. If that fails, the content stays.
+    /// Reads the file again. If that fails, the previous content is kept.
     pub(super) fn reread(&mut self) {
         let Some(path) = &self.path else { return };
         let content = fs::read(path);
@@ -74,12 +74,13 @@ impl CredentialSource {
     }
 }
 
-/// The error omits the path, in case the secret itself was passed as a path.
+/// The error for a file that cannot be read. It omits the path, in case the secret itself was passed as a path.
 fn unreadable(name: &str, reason: &str) -> Error {
     Error::invalid(name, "", format!("its file cannot be read: {reason}"))
 }
 
-/// A second read of a pipe would block, and the number of a descriptor may later belong to another file.
+/// Whether the path is a file descriptor, or anything else but a regular file. A second read of a pipe would block, and
+/// the number of a descriptor may later belong to another file.
 fn can_be_read_only_once(path: &Path) -> bool {
     let is_numbered = path.file_name().is_some_and(|name| name.as_encoded_bytes().iter().all(u8::is_ascii_digit));
     let is_descriptor = is_numbered && path.parent().is_some_and(|parent| parent.ends_with("fd"));

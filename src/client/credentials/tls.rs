@@ -56,8 +56,8 @@ impl Tls {
         Self { identity: Some(ClientIdentity { cert: cert.into(), key: key.into() }), ..self }
     }
 
-    /// Requires this SPIFFE ID of the nodes, instead of a certificate for the host that is called. One `*` may stand for a
-    /// segment of the path, or for a part of one.
+    /// Verifies nodes by this SPIFFE ID instead of by their host name. One `*` may stand for a segment of the path, or
+    /// for a part of one.
     #[must_use]
     pub fn server_id(self, id: impl Into<String>) -> Self {
         Self { server_id: Some(id.into()), ..self }

@@ -44,8 +44,8 @@ impl Documents {
         self.client().write(request).await
     }
 
-    /// Approves a service's request for access, optionally for a limited time. With `permission`, that one is granted instead
-    /// of the requested one.
+    /// Approves a service's request for access, optionally for a limited time. If `permission` is given, it is granted
+    /// instead of the requested permission.
     ///
     /// Errors: `NotFound` if the collection or the request does not exist; `PermissionDenied`.
     pub async fn approve(

@@ -104,9 +104,9 @@ impl Documents {
         Ok(InBatches { documents: self.linearizable(), filter: filter.to_owned(), after: String::new() })
     }
 
-    /// Inserts one of the [`parts`] of a long list of documents, like [`insert_texts`](Self::insert_texts). If it is too large
-    /// for a transaction, it is split in halves. `results` receives the results of those that were inserted, also if a later
-    /// half fails.
+    /// Inserts one of the [`parts`] of a long list of documents, like [`insert_texts`](Self::insert_texts). If it is
+    /// too large for a transaction, it is split in halves. The results of the halves that were inserted are appended to
+    /// `results`, even if a later half fails.
     pub async fn insert_part(&self, texts: &[String], each: bool, results: &mut Vec<Inserted>) -> Result<()> {
         let mut parts = vec![texts];
         while let Some(part) = parts.pop() {
@@ -187,7 +187,7 @@ impl InBatches {
 
     /// Updates the documents, like [`Documents::update`]. `progress` is called after each batch.
     ///
-    /// Errors: that of the first batch that failed, with the progress until then.
+    /// Errors: the error of the first batch that failed, with the progress until then.
     pub async fn update(
         self,
         update: &(impl Serialize + ?Sized),
@@ -210,7 +210,7 @@ impl InBatches {
 
     /// Deletes the documents. `progress` is called after each batch.
     ///
-    /// Errors: that of the first batch that failed, with the progress until then.
+    /// Errors: the error of the first batch that failed, with the progress until then.
     pub async fn delete(self, progress: impl FnMut(&BatchProgress)) -> Result<BatchProgress, BatchError> {
         self.run(&Change::Delete, progress).await
     }

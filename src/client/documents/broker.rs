@@ -62,9 +62,9 @@ impl Broker {
         self.client.execute(request).await?.try_into()
     }
 
-    /// A page of requests by services for access to collections, in order of the collections. If `owner` is empty, these are the
-    /// service's own collections, or all for the operator of the cluster. With `include_denied`, requests that were denied are
-    /// included.
+    /// A page of requests by services for access to collections, in order of the collections. Only requests for the
+    /// collections of `owner` are listed. An empty `owner` means the calling service, or all services if the caller is
+    /// the operator of the cluster. With `include_denied`, requests that were denied are included.
     ///
     /// Errors: `InvalidArgument`; `ViewTooOld` if the revision of an earlier page can no longer be read.
     pub async fn list_access_requests(

@@ -97,8 +97,8 @@ impl<T> Shared<T> {
 
 impl<T: DeserializeOwned + Send + Sync + 'static> Cached<T> {
     pub(crate) async fn start(builder: WatchBuilder) -> Result<Self> {
-        // The copy holds all keys anyway. So the watch may remember all of them, too, and can always report deletions instead
-        // of starting over.
+        // The cache holds all keys anyway, so the watch may remember all of them too. A resync can then always report
+        // deletions, and the cache never has to start over.
         let builder = builder.current().without_previous().remember(usize::MAX).progress(PROGRESS_INTERVAL);
         let mut watch = builder.start().await?;
         let (documents, initial_revision) = read_initial(&mut watch).await?;
@@ -115,14 +115,14 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Cached<T> {
 
     /// The document with this id, if there is one.
     ///
-    /// Errors: the one that ended the watch.
+    /// Errors: the error that ended the watch.
     pub fn get(&self, id: &str) -> Result<Option<Arc<T>>> {
         self.shared.contents().as_ref().map(|contents| contents.get(id).cloned()).map_err(Clone::clone)
     }
 
     /// All documents, in the order of their ids.
     ///
-    /// Errors: the one that ended the watch.
+    /// Errors: the error that ended the watch.
     pub fn all(&self) -> Result<Vec<(String, Arc<T>)>> {
         let all = |contents: &BTreeMap<String, Arc<T>>| {
             contents.iter().map(|(id, document)| (id.clone(), Arc::clone(document))).collect()
@@ -132,7 +132,7 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Cached<T> {
 
     /// Waits until the copy includes this revision, such as that of a write that must be seen.
     ///
-    /// Errors: the one that ended the watch.
+    /// Errors: the error that ended the watch.
     pub async fn at_least(&self, revision: u64) -> Result<()> {
         if self.revision.clone().wait_for(|applied| *applied >= revision).await.is_ok() {
             return Ok(());

@@ -161,7 +161,7 @@ impl Find {
         FindPages { next: Some(self) }
     }
 
-    /// The query for one request of a page.
+    /// This query with the limit and cursor of one page request.
     fn for_page(&self, PageRequest { limit, cursor }: PageRequest) -> Self {
         let query = self.clone().limit(limit);
         // `skip` applies only before the first page. With a cursor from the caller it is kept, so that the server refuses the

@@ -1,4 +1,4 @@
-//! A three-way merge of JSON, by which a typed edit changes only what was edited.
+//! A three-way merge of JSON, so that editing a document through a Rust type changes only the edited fields.
 //!
 //! A Rust type may lack fields of a document, and may write its numbers and dates differently. So the type's JSON before and
 //! after the edit is compared, and only the differences are applied to the stored text.
@@ -38,13 +38,14 @@ fn merge_objects(stored: &str, before: &str, after: &str) -> Option<String> {
 
 fn in_written_order<'m>(members: &'m Members<'_>) -> impl Iterator<Item = &'m String> {
     let mut members: Vec<_> = members.iter().collect();
-    // The values are slices of one text.
+    // The values are slices of the same string, so their addresses give their original order.
     members.sort_by_key(|(_, value)| value.get().as_ptr());
     members.into_iter().map(|(name, _)| name)
 }
 
-/// An unchanged element keeps its stored text wherever it has moved. A changed one is matched with the element that was in its
-/// position, if the list has kept its length and that element is nowhere else.
+/// Merges JSON arrays. An unchanged element keeps its stored text, even if it has moved. A changed element is merged
+/// with the old element at the same position, provided that the array has kept its length and the old element has not
+/// moved elsewhere.
 fn merge_lists(stored: &str, before: &str, after: &str) -> Option<String> {
     let stored: Vec<&RawValue> = serde_json::from_str(stored).ok()?;
     let before: Vec<&RawValue> = serde_json::from_str(before).ok()?;

@@ -116,7 +116,8 @@ impl Documents {
                 ("max_documents", settings.max_documents != unchanged.max_documents),
                 ("max_bytes", settings.max_bytes != unchanged.max_bytes),
             ]);
-            // For an older leader, which ignores the mask.
+            // A leader on an older release ignores the mask, so the unchanged settings are sent with their current
+            // values.
             *settings = settings.or(self.current_settings().await?);
         }
         let (service, collection) = self.names();

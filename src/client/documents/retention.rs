@@ -74,8 +74,8 @@ impl Documents {
         self.client().read(v1::ShowDocumentRetentionRequest { read: None, service, collection }).await?.try_into()
     }
 
-    /// The archives of this collection on all nodes, the oldest first. If `cluster` is not empty, those of another cluster,
-    /// given by the first eight digits of its id.
+    /// The archives of this collection on all nodes, the oldest first. If `cluster` is not empty, lists the archives of
+    /// another cluster, given by the first eight digits of its id.
     ///
     /// Errors: `PermissionDenied`; `Refused` if no archive location is configured; `Unavailable` if no node responds.
     pub async fn archives(&self, cluster: &str) -> Result<ClusterWide<Vec<ArchiveLocation>>> {

@@ -8,7 +8,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{Documents, merge::merge};
 use crate::{Cached, Find, Page, Written, transport::backoff::Jitter};
 
-/// How many conflicts [`TypedDocuments::modify`] accepts before it gives up.
+/// How many conflicts [`TypedDocuments::modify`] tolerates before it gives up.
 const MAX_ATTEMPTS: u32 = 64;
 
 /// A collection whose documents have the type `T`; see [`Documents::typed`]. The field `_id` of `T`, if any, is the id of the

@@ -1,7 +1,7 @@
 //! Deletes the keys that match a glob pattern, in namespaces, shared state and configuration.
 //!
-//! The keys are listed first, and then deleted in parts, each at one revision. Keys that are created in the meantime may
-//! remain; a second call deletes them.
+//! The keys are listed first, and then deleted in batches, each at one revision. Keys that are created in the meantime
+//! may remain; a second call deletes them.
 
 use meshstore_api::{Error, Result, limits, model::glob::Glob};
 
@@ -18,8 +18,8 @@ fn parse_pattern(pattern: &str) -> Result<Glob> {
 }
 
 impl Kv {
-    /// Deletes all values whose keys match a pattern, and returns how many there were. `*` matches any number of characters,
-    /// and `\*` an asterisk. The keys are deleted in parts of 1,024, each at one revision.
+    /// Deletes all values whose keys match a pattern, and returns how many there were. `*` matches any number of
+    /// characters, and `\*` an asterisk. The keys are deleted in batches of 1,024, each at one revision.
     ///
     /// ```no_run
     /// # async fn example(sessions: meshstore::client::Kv) -> meshstore::Result<()> {
@@ -92,8 +92,8 @@ impl Config {
     }
 }
 
-/// Deletes records in parts, one transaction for each. Not used within an interactive transaction: there single
-/// deletions are atomic anyway.
+/// Deletes records in batches, one transaction each. Not used within an interactive transaction, which already makes
+/// individual deletions atomic.
 async fn delete_in_batches(client: &Client, keys: &[String], record: fn(String) -> RecordId) -> Result<u64> {
     for part in keys.chunks(limits::CHANGES) {
         let deletion = |transaction: Transaction, key: &String| transaction.change(Change::Delete(record(key.clone())));

@@ -1,7 +1,8 @@
-//! Values by key in namespaces: the storage contract as handles of the client.
+//! Key-value namespaces: the client's handles for the storage contract.
 //!
-//! Most methods are short forms of the calls of [`Storage`]. A method builds its own request where it needs more than the trait
-//! offers (a lease for each value, the leader's id in [`Written`]). So does [`Kv::get`], to save the trait's boxed future.
+//! Most methods are shorthands for the methods of [`Storage`]. A method builds its own request where it needs more than
+//! the trait offers (a lease for each value, the leader's id in [`Written`]). So does [`Kv::get`], to save the trait's
+//! boxed future.
 
 mod delete_matching;
 pub(crate) mod query;
@@ -105,8 +106,8 @@ impl Kv {
         self.set(Set::new(key, value)).await
     }
 
-    /// Adds to a number, exactly and atomically, and returns the sum. A missing value counts as 0, and is created with the time to
-    /// live `ttl`; an existing one expires when it would have.
+    /// Adds to a number, exactly and atomically, and returns the sum. A missing value counts as 0, and is created with
+    /// the time to live `ttl`; an existing value keeps its expiry time.
     ///
     /// Errors: `InvalidArgument`; `Refused` if the value is not a number; `Unexpected` if the sum was written, but is not an `N`.
     pub async fn increment<N: Serialize + DeserializeOwned>(
@@ -175,8 +176,8 @@ impl Kv {
         Ok(results.into_iter().map(|result| (result.key, result.deleted)).collect())
     }
 
-    /// Like [`delete_many`](Self::delete_many), but each deletion can have a condition. Those that cannot be made contain the
-    /// error in their result.
+    /// Like [`delete_many`](Self::delete_many), but each deletion can have a condition. A deletion that fails has its
+    /// error in its result.
     pub async fn delete_each(&self, deletions: Vec<Deletion>) -> Result<Vec<DeleteResult>> {
         self.delete_many_as(deletions, true).await
     }
@@ -328,8 +329,8 @@ impl Namespaces {
         self.client().write(v1::DeleteNamespaceRequest { attempt: None, name: name.into(), recursive }).await
     }
 
-    /// Swaps the names of two namespaces at one revision, including their settings, indexes and older versions. Those who watch
-    /// one of them receive the differences.
+    /// Swaps the names of two namespaces at one revision, including their settings, indexes and older versions. Watches
+    /// of either namespace receive the differences.
     ///
     /// Errors: `NotFound` if one of them does not exist; `InvalidArgument` if both names are the same.
     pub async fn swap(&self, name: &str, other: &str) -> Result<Written> {

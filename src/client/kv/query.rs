@@ -175,7 +175,7 @@ impl KvQuery {
         Ok(v1::StorageQueryRequest { filter: with_notation(request.filter, &self.filter_json), ..request })
     }
 
-    /// The query for one request of a page.
+    /// This query with the limit and cursor of one page request.
     fn for_page(&self, PageRequest { limit, cursor }: PageRequest) -> Self {
         let query = self.clone().limit(limit);
         // The offset applies only before the first page. With a cursor from the caller it is kept, so that the server refuses

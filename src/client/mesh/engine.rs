@@ -1,7 +1,7 @@
 //! A mesh engine: the [`Presence`] of a node, and the [`Mailbox`] with the node's address, tied together.
 //!
-//! The mailbox writes with the presence's fence and claims with its lease. So a process that was replaced can neither send nor
-//! acknowledge, and the messages that a dead one had claimed go to its successor immediately.
+//! The mailbox writes with the presence's fence and claims with its lease. So a process that was replaced can neither
+//! send nor acknowledge, and the messages that a dead process had claimed go to its successor immediately.
 
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ impl EngineBuilder {
         Self { presence: self.presence.state_json(json_text), ..self }
     }
 
-    /// How long the engine may work on a message before it is delivered again. Default: as the mailbox's settings say.
+    /// How long the engine may work on a message before it is delivered again. Default: the claim time in the mailbox's
+    /// settings.
     pub fn claim_time(self, claim_time: Duration) -> Self {
         Self { claim_time: Some(claim_time), ..self }
     }
@@ -53,8 +54,8 @@ impl EngineBuilder {
     }
 }
 
-/// A node of a mesh that is present while this lives. The methods here are the common ones; [`presence`](Self::presence) and
-/// [`mailbox`](Self::mailbox) have the rest.
+/// A node of a mesh that is present until this handle is dropped. The methods here are the common ones;
+/// [`presence`](Self::presence) and [`mailbox`](Self::mailbox) have the rest.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -96,7 +97,8 @@ impl Engine {
         &self.presence
     }
 
-    /// The mailbox: envelopes, batches, dead letters, settings. A receiver's name stands for the node of this engine's mesh.
+    /// The mailbox: envelopes, batches, dead letters, settings. Receiver names are resolved to nodes of this engine's
+    /// mesh.
     pub fn mailbox(&self) -> &Mailbox {
         &self.mailbox
     }
@@ -116,7 +118,7 @@ impl Engine {
         self.presence.paths().await
     }
 
-    /// Puts a message into the mailbox of a node of this mesh, whether that is present or not. Returns its id.
+    /// Puts a message into the mailbox of a node of this mesh, whether or not that node is present. Returns its id.
     ///
     /// Errors: `Fenced`; those of [`Mailbox::send`].
     pub async fn send(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<String> {
@@ -138,8 +140,8 @@ impl Engine {
         self.client().mailboxes().subscribe(subscription).await
     }
 
-    /// Claims the next message. It waits for as long as there is none, also through a change of the leader. Returns `None` once the
-    /// presence has ended: the node was removed, or its lease could not be renewed in time.
+    /// Claims the next message. Waits until one arrives, even across leader changes. Returns `None` once the presence
+    /// has ended: the node was removed, or its lease could not be renewed in time.
     ///
     /// Errors: `Fenced` if another process has joined as this node; `PermissionDenied`.
     pub async fn receive(&self) -> Result<Option<Delivery>> {
@@ -152,7 +154,7 @@ impl Engine {
             match received {
                 Ok(delivery) => return Ok(Some(delivery)),
                 Err(Error::Fenced { .. } | Error::NotFound { kind: kind::LEASE, .. }) => break,
-                // The presence is lost if this continues for too long.
+                // Retry. If the timeouts persist, the presence is lost, which ends the loop.
                 Err(Error::DeadlineExceeded { .. }) => {}
                 Err(error) => return Err(error),
             }

@@ -40,8 +40,9 @@ use crate::{
 const CHUNK_BYTES: usize = 512 << 10;
 /// Additional time per MiB of content.
 const TIME_PER_MIB: Duration = Duration::from_secs(1);
-/// An attempt fails if the connection takes no chunk, and no response comes, for half of the call's remaining time, but at least
-/// this long. Buffers hold several MiB, which take long to reach a quorum over slow links.
+/// Lower bound of the stall timeout. An attempt fails if the connection accepts no chunk and no response arrives for
+/// half of the call's remaining time, or for this long if that is longer. Buffers hold several MiB, which take a long
+/// time to reach a quorum over slow links.
 const MIN_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often an upload is checked for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -202,8 +203,8 @@ pub(crate) fn retryable_if_damaged(error: Error) -> Error {
     }
 }
 
-/// Waits for the response for as long as the connection takes frames. If it has taken none for `timeout`, the node must show that
-/// it is alive. After `stall_timeout` that no longer suffices.
+/// Waits for the response as long as the connection accepts frames. If it has accepted none for `timeout`, the node
+/// must pass a liveness probe. After `stall_timeout` without progress, the attempt fails even if the node is alive.
 async fn await_upload<T>(
     response: impl Future<Output = Result<T, Status>>,
     frames_sent: &AtomicU64,
@@ -253,7 +254,7 @@ struct Frames {
     content: Bytes,
     next_chunk: u32,
     bytes_sent: u64,
-    /// How many frames the connection has taken. `await_upload` uses it to see that the upload continues.
+    /// How many frames the connection has accepted. `await_upload` uses this to detect progress.
     frames_sent: Arc<AtomicU64>,
     progress: Progress,
 }
@@ -311,8 +312,8 @@ impl LargeMessage {
 
     /// The next chunk; `None` at the end, once the checksum of the whole content has been verified.
     ///
-    /// Errors: `Conflict` if the message was overwritten or deleted in the meantime; `Unavailable` or `Unknown` if the stream
-    /// broke off; `Unexpected` if the content is damaged.
+    /// Errors: `Conflict` if the message was overwritten or deleted in the meantime; `Unavailable` or `Unknown` if the
+    /// stream was interrupted; `Unexpected` if the content is damaged.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         let damaged = |reason: &str| Err(Error::Unexpected(format!("the content is damaged: {reason}")));
         let Some(frame) = next_frame(&self.client, &self.connection, &mut self.frames, self.opened_at).await? else {

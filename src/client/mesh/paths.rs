@@ -1,7 +1,8 @@
 //! Paths that are served locally: a task keeps a copy of the mesh's graph current through one watch.
 //!
-//! The copy always shows one revision: a transaction is applied as a whole, and a resync builds a new copy. Paths are computed when
-//! they are first asked for after a change, so a burst of changes costs one computation, and none if nobody asks.
+//! The copy always shows one revision: a transaction is applied as a whole, and a resync builds a new copy. Paths are
+//! computed on first use after a change, so a burst of changes costs one computation, and none if the paths are not
+//! used.
 
 use std::sync::{Arc, OnceLock};
 
@@ -86,7 +87,7 @@ impl Paths {
         Ok(Self { copy, from: from.into(), metric: Metric::default() })
     }
 
-    /// Paths in whichever graph the returned feed was last given.
+    /// Creates paths without a watch of their own. The caller supplies and updates the graph through the returned feed.
     pub(super) fn with_feed(from: &str) -> (GraphFeed, Self) {
         let (sender, copy) = watch::channel(LocalCopy::default());
         (GraphFeed(sender), Self { copy, from: from.into(), metric: Metric::default() })
@@ -99,7 +100,7 @@ impl Paths {
         is_running.then_some(shared)
     }
 
-    /// Returns these paths by another metric.
+    /// Returns a handle that computes the paths with another metric.
     #[must_use]
     pub fn by(self, metric: Metric) -> Self {
         Self { metric, ..self }
@@ -116,7 +117,7 @@ impl Paths {
         self.tree().path(to)
     }
 
-    /// The paths to all nodes, as they are now. It does not follow later changes, so its results are consistent.
+    /// The paths to all nodes, as they are now. The tree does not follow later changes, so its results are consistent.
     pub fn tree(&self) -> Arc<PathTree> {
         let copy = self.copy.borrow();
         let cached = match self.metric {

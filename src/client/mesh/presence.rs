@@ -1,8 +1,8 @@
 //! Presence, link reports and paths: what is observed in a mesh, as opposed to what is configured.
 //!
-//! A [`Presence`] is a lease, which is renewed like any other, and a fence. The store ends the lease when another process takes the
-//! node's name or the node is removed. So the process learns of that at its next renewal, and until then the fence keeps it from
-//! doing harm.
+//! A [`Presence`] is a lease, which is renewed like any other, and a fence. The store ends the lease when another
+//! process takes the node's name or the node is removed. So the process learns of that at its next renewal, and until
+//! then the fence rejects its writes.
 
 use std::time::Duration;
 
@@ -74,8 +74,8 @@ impl PresenceBuilder {
         })
     }
 
-    /// Joins under the node's name, or else under `MESH/NAME`. A process need not be allowed to read the topology, so it cannot
-    /// look up which of the two is the address. Returns that with the response.
+    /// Joins under the node's name, or else under `MESH/NAME`. A process need not be allowed to read the topology, so
+    /// it cannot look up which of the two is the address. Returns the address that worked, and the response.
     pub(super) async fn join_under_either_address<F: Future<Output = Result<v1::JoinPresenceResponse>>>(
         &self,
         join: impl Fn(String) -> F,
@@ -181,7 +181,7 @@ impl Presence {
         &self.mesh_id
     }
 
-    /// The id of the lease. What is [attached](Client::with_lease) to it is deleted when the presence ends.
+    /// The id of the lease. Keys [attached](Client::with_lease) to it are deleted when the presence ends.
     pub fn lease(&self) -> u64 {
         self.lease.id()
     }
@@ -191,7 +191,7 @@ impl Presence {
         self.fence.token
     }
 
-    /// The fence that holds while this presence lasts.
+    /// The fence, which is valid while this presence lasts.
     pub fn fence(&self) -> Fence {
         self.fence.clone()
     }
@@ -206,9 +206,10 @@ impl Presence {
         self.lease.is_lost()
     }
 
-    /// Waits until the presence may have ended: another process has joined as this node, the node was removed or renamed, or the
-    /// lease could not be renewed in time. The first two are noticed within a third of the time to live. A lost presence does not
-    /// come back; [`check`](Self::check) tells whether joining again would replace somebody.
+    /// Waits until the presence may have ended: another process has joined as this node, the node was removed or
+    /// renamed, or the lease could not be renewed in time. The first two are noticed within a third of the time to
+    /// live. A lost presence does not come back; [`check`](Self::check) reports whether rejoining would replace another
+    /// process.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         self.lease.lost()
     }
@@ -293,8 +294,8 @@ impl Presence {
         Ok(shared.insert(paths).clone())
     }
 
-    /// Ends the presence now, with the node's state and link reports. The node stays in the topology. It is not an error if the
-    /// presence has already ended, and a process that has replaced this one stays.
+    /// Ends the presence now, with the node's state and link reports. The node stays in the topology. It is not an
+    /// error if the presence has already ended, and a process that has replaced this one is not affected.
     ///
     /// Errors: as for [any call](crate::Client#errors); the presence then expires on its own.
     pub async fn leave(self) -> Result<()> {

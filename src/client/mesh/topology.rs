@@ -49,7 +49,7 @@ pub struct Changed {
 /// Which nodes have applied a revision.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Convergence {
-    /// The revision that was asked for.
+    /// The requested revision.
     pub revision: u64,
     /// Whether all nodes have applied it.
     pub converged: bool,
@@ -571,7 +571,8 @@ impl Topology {
         let deadline = Instant::now() + timeout.min(MAX_WAIT);
         let mut revision = revision;
         loop {
-            // The server responds after a while even if the nodes have not applied the revision; then ask again.
+            // The server responds after a while even if the nodes have not applied the revision; in that case the
+            // request is repeated.
             let remaining = deadline.saturating_duration_since(Instant::now());
             let timeout_ms = millis(remaining).max(1);
             let request = v1::WaitUntilAppliedRequest { nodes: Some(nodes.clone().into()), revision, timeout_ms };

@@ -93,7 +93,7 @@ pub trait ContractRepository: Send + Sync {
     async fn list_versions(&self, id: &str, part: Part) -> Result<(Vec<ContractVersion>, u64)>;
     /// The differences between two versions. An empty name means the current version.
     async fn diff(&self, id: &str, from: &str, to: &str) -> Result<Difference>;
-    /// Changes the status of a contract, its review, or reverts it to an earlier version.
+    /// Changes the status or the review of a contract, or reverts it to an earlier version.
     ///
     /// Errors: `Refused` if the action is not possible in the contract's current status; `PermissionDenied` if the caller is
     /// not a reviewer.

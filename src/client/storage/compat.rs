@@ -1,4 +1,4 @@
-//! Released functions of the storage contract that have successors. Each forwards to its successor.
+//! Deprecated functions of the storage contract. Each forwards to its replacement.
 
 use meshstore_api::Result;
 

@@ -83,8 +83,9 @@ pub trait Storage: Send + Sync + 'static {
     /// large in total (3 MiB); `ViewTooOld` if the requested revision can no longer be read.
     async fn get_many(&self, keys: Vec<String>, options: GetManyOptions) -> Result<(Vec<Entry>, Vec<String>)>;
 
-    /// Writes up to 1,024 values at one revision, all or none. With `per_key`, those that can be written are, and the results
-    /// of the others contain their errors. If a key occurs several times, its last value is written.
+    /// Writes up to 1,024 values at one revision, all or none. With `per_key`, the values that can be written are
+    /// written, and the results of the others contain their errors. If a key occurs several times, its last value is
+    /// written.
     ///
     /// Errors: as for [`set`](Self::set).
     async fn set_many(&self, entries: Vec<SetEntry>, options: SetManyOptions) -> Result<Vec<SetResult>>;

@@ -94,7 +94,7 @@ impl Default for SetOptions {
 }
 
 impl SetOptions {
-    /// Converts the call to the namespace and the write.
+    /// Splits the options into the namespace and the write.
     pub fn set(self, key: &str, value: Value) -> (String, Set) {
         let Self { namespace, metadata, overwrite, condition, .. } = self;
         (namespace, Set { key: key.into(), value, attributes: metadata, overwrite, condition, lease: None })
@@ -128,8 +128,8 @@ pub struct GetManyOptions {
     pub namespace: String,
     /// Whether to return the attributes, too.
     pub include_metadata: bool,
-    /// Reads at this revision, which a page of a list has shown not more than some seconds ago. It is then kept readable for
-    /// some seconds more.
+    /// Reads at this revision, which a page of a list must have returned within the last few seconds. The revision then
+    /// stays readable for a few more seconds.
     pub revision: Option<u64>,
     /// The id of the transaction that the call is part of, if any.
     pub transaction: Option<String>,
@@ -250,7 +250,7 @@ pub struct ListOptions {
 }
 
 impl ListOptions {
-    /// Converts the call to the namespace, the filter, and whether to keep the revision.
+    /// Splits the options into the namespace, the filter, and whether to keep the revision.
     pub fn filter(self) -> (String, KeyFilter, bool) {
         let Self { namespace, pattern, limit, offset, cursor, keep_revision, .. } = self;
         (namespace, KeyFilter { pattern, limit, offset, cursor }, keep_revision)
@@ -277,7 +277,7 @@ pub struct QueryOptions {
 }
 
 impl QueryOptions {
-    /// Converts the call to the namespace and the query.
+    /// Splits the options into the namespace and the query.
     pub fn query(self, filter: Filter) -> (String, Query) {
         let Self { namespace, sort, limit, offset, cursor, include_metadata: attributes, .. } = self;
         (namespace, Query { filter, sort, limit, offset, cursor, attributes })
@@ -309,7 +309,7 @@ pub struct CreateNamespaceOptions {
 /// The options of [`delete_namespace`](super::Storage::delete_namespace).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeleteNamespaceOptions {
-    /// Whether to delete the namespace even if it contains values, together with these.
+    /// Whether to delete the namespace even if it contains values, and delete those values with it.
     pub recursive: bool,
 }
 

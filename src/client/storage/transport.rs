@@ -269,7 +269,7 @@ impl<T: Transport> Storage for T {
     async fn begin_transaction(&self, options: BeginTransactionOptions) -> Result<TransactionStart> {
         let isolation = v1::Isolation::from(options.isolation).into();
         let timeout_ms = match options.timeout {
-            // At least 1, because 0 would ask for the default.
+            // At least 1, because 0 means the default.
             Some(timeout) => millis(timeout).max(1),
             None => limits::TRANSACTION_TIMEOUT_DEFAULT_MS,
         };
@@ -348,7 +348,7 @@ async fn read_history(transport: &impl Transport, key: &str, options: &HistoryOp
     }
 }
 
-/// Converts a write for a request. Without a lease of its own it gets the transport's.
+/// Converts a write to its protobuf message. A write without a lease of its own gets the transport's lease.
 pub(crate) fn set_value(transport: &impl Transport, set: Set, ttl: Option<Duration>) -> v1::SetValue {
     v1::SetValue { ttl_ms: ttl_ms(ttl), ..Set { lease: set.lease.or(transport.lease()), ..set }.into() }
 }

@@ -36,7 +36,7 @@ use tower::util::BoxCloneSyncService;
 
 use crate::{Builder, Client};
 
-/// What a node does with the next write or read.
+/// How a node handles the next write or read.
 #[derive(Debug)]
 pub(super) enum Action {
     /// Responds, with the revision.

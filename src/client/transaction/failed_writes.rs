@@ -3,7 +3,7 @@
 //! The caller's side has to remember them. The store never receives a value that could not be serialized, and does not know
 //! whether a caller gave up on a call that timed out.
 //!
-//! An *unmet condition* (`AlreadyExists`, `ConditionFailed`, `NotFound`) does not count. It answers a question about the
+//! An *unmet condition* (`AlreadyExists`, `ConditionFailed`, `NotFound`) does not count. It is information about the
 //! data, and programs act on it within the transaction, as in "insert, or else update".
 
 use std::{
@@ -46,7 +46,7 @@ impl FailedWrites {
 
     /// Checks that no write of the transaction has failed.
     ///
-    /// Errors: `Refused`, which names the first that did.
+    /// Errors: `Refused`, which names the first failed write.
     pub fn check(&self, transaction: &str) -> Result<()> {
         let failure = self.records().get(transaction).and_then(|record| record.failure.clone());
         failure.map_or(Ok(()), |failure| Err(not_committed(&failure)))

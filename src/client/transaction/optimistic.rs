@@ -1,10 +1,10 @@
 //! Transactions with optimistic concurrency control (OCC): reads from an MVCC snapshot, buffered writes, validation at commit.
 //!
 //! An [`OpenTransaction`] lives in the client. All its reads see one revision, that of the first read; the serving node
-//! keeps it readable for ten seconds after each. Its writes are buffered in the client, and later reads of the transaction
-//! include them. `commit` sends everything as one compare-and-write transaction: the writes are applied if no record that was
-//! read has changed since, and every list would still have the same content. Otherwise nothing is changed, and the error is
-//! `Conflict`. So transactions are serializable, in the order of their commits.
+//! keeps it readable for ten seconds after each read. Its writes are buffered in the client, and later reads of the
+//! transaction include them. `commit` sends everything as one compare-and-write transaction: the writes are applied if
+//! no record that was read has changed since, and every list would still have the same content. Otherwise nothing is
+//! changed, and the error is `Conflict`. So transactions are serializable, in the order of their commits.
 //!
 //! The transaction is kept by the client so that the server has no locks, no forgotten transactions and nothing to recover: one
 //! that is rolled back or dropped has cost the store nothing.
@@ -50,8 +50,8 @@ pub struct OpenTransaction {
 
 struct Shared {
     client: Client,
-    /// The revision that all reads see; `None` before the first. The lock is held during the first read, so that there is only
-    /// one.
+    /// The revision that all reads see; `None` before the first. The lock is held during the first read, so that
+    /// concurrent reads cannot choose different revisions.
     revision: tokio::sync::Mutex<Option<u64>>,
     /// `None` once the transaction has ended.
     state: Mutex<Option<State>>,
@@ -151,7 +151,7 @@ impl OpenTransaction {
     pub async fn commit(self) -> Result<u64> {
         let State { reads, lists, writes, failure } = self.lock_state().take().ok_or_else(already_ended)?;
         match failure {
-            // `transact` begins again after this error.
+            // Returned unchanged, because `transact` retries on this error.
             Some(error @ Error::ViewTooOld { .. }) => return Err(error),
             Some(error) => return Err(failed_writes::not_committed(&error.to_string())),
             None => {}

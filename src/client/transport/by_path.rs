@@ -1,4 +1,4 @@
-//! Calls by their path, with encoded messages: what bindings for other languages are built on.
+//! Calls by gRPC path, with encoded messages. The bindings for other languages are built on these.
 //!
 //! Such a call takes the same route as a typed one. A write gets a sequence number of the session, and a read this client's read
 //! mode. Both are added to the encoded request without decoding it: protobuf merges a field that occurs twice.
@@ -28,7 +28,8 @@ fn method(path: &str) -> Result<&'static Method> {
     BY_PATH.get(path).copied().ok_or_else(unknown)
 }
 
-/// The first field of the response to each read. The build checks that, and that write responses begin like a `WriteResponse`.
+/// The header, which is the first field of every read response. The build script checks this, and also that write
+/// responses begin like a `WriteResponse`.
 #[derive(Message)]
 struct ReadResponse {
     #[prost(message, optional, tag = "1")]
@@ -65,7 +66,7 @@ impl Client {
     }
 
     async fn write_by_path(&self, call: Call<'_>, request: EncodedRequest) -> Result<Bytes> {
-        let response = request.write_in(call).await?;
+        let response = request.write_with(call).await?;
         let v1::WriteResponse { revision, leader_id } = decode(response.clone())?;
         self.observe_write(Written { revision, leader_id });
         Ok(response)
@@ -97,7 +98,7 @@ impl Client {
             }
             InjectedField::None => {
                 let mut call = call(Preference::Leader);
-                // A change without a sequence number is not sent again once it may have been executed.
+                // A write without a sequence number is not sent again once it may have been executed.
                 call.is_idempotent = !method.kind.is_write;
                 EncodedRequest { method, message }.send(call).await
             }

@@ -1,11 +1,12 @@
 //! The retry loop: one call, from its first attempt to its response, with timeouts and failover between nodes.
 //!
-//! A call has one deadline and as many attempts as fit into it. Each attempt goes to the endpoint that seems best at that
-//! moment, and has a timeout of its own, a part of the deadline, so that a node that is frozen or cut off does not use up the
-//! whole call. A read continues beyond its timeout as long as its node shows that it is alive (`liveness.rs`): restarted
-//! elsewhere, a long query would never end. Two kinds of writes also continue as long as their node leads with a quorum: a write
-//! by filter, which runs a query first, and a large write, which may have to cross slow links. Other writes take long only if
-//! something is wrong, and are retried. The client waits between attempts, longer each time, with jitter.
+//! A call has one deadline and as many attempts as fit into it. Each attempt goes to the endpoint that seems best at
+//! that moment, and has a timeout of its own, a part of the deadline, so that a node that is frozen or cut off does not
+//! use up the whole call. A read continues beyond its timeout as long as its node shows that it is alive
+//! (`liveness.rs`): restarted elsewhere, a long query would never end. Two kinds of writes also continue as long as
+//! their node is the leader and has a quorum: a write by filter, which runs a query first, and a large write, which may
+//! have to cross slow links. Other writes take long only if something is wrong, and are retried. The client waits
+//! between attempts, longer each time, with jitter.
 //!
 //! What matters about a failed attempt of a write is whether it may have been executed. *Certainly not* (no connection, or a
 //! node refused it): it can always be repeated. *Perhaps* (the connection broke, or a timeout): this is remembered in
@@ -58,7 +59,8 @@ const ID_FIELD: &[u8] = b"\"_id\"";
 /// A request that can be sent repeatedly: a unary one, or one that opens a stream.
 pub(crate) trait Retryable: Sync {
     type Response: Send;
-    /// Makes one attempt. `attempt` identifies that of a write within the session; `None` without a session.
+    /// Makes one attempt. For a write in a session, `attempt` holds the session and sequence numbers; otherwise it is
+    /// `None`.
     fn attempt(
         &self,
         call: &mut Call<'_>,
@@ -75,7 +77,7 @@ pub(crate) struct Call<'a> {
     /// The time for the whole call.
     budget: Duration,
     deadline: Instant,
-    /// For how long a node may hold each attempt on purpose: a long poll.
+    /// For a long poll, how long a node may wait before it responds to an attempt; otherwise zero.
     wait: Duration,
     attempts: u32,
     failures: FailedAttempts,
@@ -185,7 +187,7 @@ impl<'a> Call<'a> {
         let may_be_slow = self.may_be_slow;
         let send = |request, connection: Connection| async move {
             match may_be_slow {
-                // In the shared stream, no other call would complete meanwhile.
+                // In the shared stream, a slow call would block all other calls.
                 true => connection.call_unmultiplexed(path, request).await,
                 false => connection.call(path, request).await,
             }
@@ -216,7 +218,7 @@ impl<'a> Call<'a> {
         let call = self.name;
         let trace = self.trace.trace_id();
         let span = tracing::debug_span!("attempt", call, %trace, endpoint = endpoint.address, attempt = self.attempts);
-        // Pinned here, so that the futures around it hold a reference and not each a copy.
+        // Pinned here, so that the enclosing futures hold a reference to it instead of each holding a copy.
         let response = pin!(send(request, connection.clone()).instrument(span));
         let response = async {
             match work {
@@ -262,7 +264,8 @@ impl<'a> Call<'a> {
         Err(self.client.shared.credentials.explain(error))
     }
 
-    /// The error that a node has sent. If it does not know a method, it refuses the fence before it notices that.
+    /// Converts an error status sent by a node. A node that does not know a method rejects the fence before it notices
+    /// the unknown method, so that rejection is mapped to `UNIMPLEMENTED`.
     fn rejection(&self, status: &Status) -> Error {
         match error_from_status(status) {
             Error::InvalidArgument { field, rule, .. }
@@ -333,7 +336,7 @@ impl<'a> Call<'a> {
                 endpoints.set_leader_address(leader);
             }
         } else if matches!(error, Error::Unknown(_) | Error::DeadlineExceeded { .. }) {
-            // A leader that finishes nothing may have lost its quorum without knowing it.
+            // A leader that does not complete requests may have lost its quorum without knowing it.
             endpoints.forget_leader(endpoint);
         }
     }
@@ -350,7 +353,7 @@ impl<'a> Call<'a> {
         let is_final = match &error {
             _ if failed_by_rotation => false,
             error if self.gives_up_on(error) => true,
-            // Asking the same node again, or all of them, will not make the data fresher soon.
+            // Retrying the same node, or all of them, will not make the data fresher soon.
             Error::TooStale { .. } => {
                 matches!(self.preference, Preference::Only(_))
                     || self.stale_responses >= self.client.shared.endpoints.all().len()
@@ -384,15 +387,15 @@ impl<'a> Call<'a> {
         let jitter = &self.client.shared.jitter;
         let remaining = self.deadline.saturating_duration_since(Instant::now());
         let wait = match &error {
-            // If a disk or a collection is full, waiting does not help, and the reason is worth more to the caller than a
-            // passed deadline. The same holds if the node asks for a longer wait than there is time, unless an earlier attempt
-            // may have been executed.
+            // If a disk or a collection is full, waiting does not help, and the reason is more useful to the caller
+            // than `DeadlineExceeded`. The same holds if the node's retry-after exceeds the remaining time, unless an
+            // earlier attempt may have been executed.
             Error::ResourceExhausted { retry_after_ms, .. }
                 if error.is_full() || Duration::from_millis(*retry_after_ms) > remaining && !self.may_have_applied =>
             {
                 return Err(error);
             }
-            // A full disk asks for a minute, but a compaction may free space much sooner.
+            // The retry-after is capped: it is a minute for a full disk, but a compaction may free space much sooner.
             Error::ResourceExhausted { retry_after_ms, .. } => {
                 jitter.spread(Duration::from_millis(*retry_after_ms).min(MAX_RETRY_AFTER))
             }

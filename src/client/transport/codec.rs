@@ -10,7 +10,8 @@ use tonic::{
 #[derive(Clone, Copy, Default)]
 pub(crate) struct BytesCodec;
 
-/// tonic would allocate 8 KiB for each message, which a small value in it would then keep in memory.
+/// By default tonic allocates 8 KiB for each message, and even a small slice of the message would keep all of that in
+/// memory.
 fn small_buffer() -> BufferSettings {
     let initial_bytes = 512;
     let yield_threshold_bytes = meshstore_api::limits::PIECE_BYTES;

@@ -9,8 +9,8 @@ use prost::Message;
 
 use super::rpc::{Method, Rpc};
 
-/// The request for an attempt. `elapsed_ms` returns the time since the call began. It is a closure so that the clock is read only for
-/// the methods that need a correction.
+/// Returns the message to send in an attempt, with its durations corrected. `elapsed_ms` returns the time since the
+/// call began. It is a closure so that the clock is read only for the methods that need a correction.
 pub(super) fn correct(method: &Method, message: &Bytes, elapsed_ms: impl FnOnce() -> u64) -> Bytes {
     match correction(method, message, elapsed_ms) {
         Some(correction) => [message.as_ref(), &correction].concat().into(),

@@ -1,13 +1,14 @@
 //! Endpoint discovery and load balancing: where the cluster can be reached, and which endpoint to try next.
 //!
-//! The user names some endpoints. More are learned from the nodes' lists of members, and forgotten when the members leave. An
-//! endpoint that failed gets a cooldown, longer each time, during which others are tried first. If all are cooling down, the
-//! one whose cooldown ends first is tried, so that no call fails only because of a cooldown.
+//! The user configures some endpoints. More are learned from the nodes' lists of members, and forgotten when the
+//! members leave. An endpoint that failed gets a cooldown, longer each time, during which others are tried first. If
+//! all are cooling down, the one whose cooldown ends first is tried, so that no call fails only because of a cooldown.
 //!
-//! Which node leads is a guess that every response refreshes. A wrong guess costs one more hop, since followers forward writes.
+//! The client's idea of the leader is a guess, which every response refreshes. A wrong guess costs one more hop, since
+//! followers forward writes.
 //!
-//! Stale reads and watches go to the nearest node, by the round trip of the periodic requests for the list of members. Nodes that are
-//! about as near take turns, so that those of one site share the load.
+//! Stale reads and watches go to the nearest node, judged by the round-trip time of the periodic member list requests.
+//! Nodes at about the same distance are used round-robin, so that the nodes of one site share the load.
 
 use std::{
     collections::BTreeMap,
@@ -28,9 +29,9 @@ use super::{
 
 const INITIAL_COOLDOWN: Duration = Duration::from_millis(100);
 const MAX_COOLDOWN: Duration = Duration::from_secs(3);
-/// An endpoint counts as near if its round trip exceeds the shortest by at most this, or by at most half.
+/// An endpoint counts as near if its round-trip time exceeds the shortest by at most this much, or by at most 50%.
 const NEAR_TOLERANCE: Duration = Duration::from_millis(5);
-/// The estimate of a round trip rises by this fraction (1/8) of the difference to a longer sample.
+/// After a longer sample, the round-trip time estimate rises by the difference divided by this.
 const ROUND_TRIP_RISE_DIVISOR: u32 = 8;
 /// The estimate of a round trip is trusted after this many samples. The first includes the time to connect.
 const TRUSTED_SAMPLES: usize = 2;
@@ -79,7 +80,7 @@ pub(crate) struct Endpoints {
 /// The client's current view of the cluster.
 #[derive(Default)]
 struct Table {
-    /// The endpoints that the user named come first, and are never removed.
+    /// The configured endpoints come first, and are never removed.
     all: Vec<Arc<Endpoint>>,
     /// How many of `all` the user has configured.
     configured: usize,
@@ -259,8 +260,8 @@ impl Table {
 }
 
 impl Endpoint {
-    /// Records how long the endpoint took to respond. A long time may be due to load or to connecting, a short one cannot be an
-    /// accident. So the estimate falls at once and rises slowly.
+    /// Records how long the endpoint took to respond. A long sample may be caused by load or by connection setup, but a
+    /// short one is always genuine. So the estimate falls at once and rises slowly.
     pub(crate) fn record_round_trip(&self, sample: Duration) {
         self.round_trip_samples.fetch_add(1, Ordering::Relaxed);
         let mut estimate = lock(&self.round_trip);

@@ -17,7 +17,7 @@ use crate::Client;
 
 /// The method that a probe calls; its request is empty.
 const STATUS_METHOD: &str = "/meshstore.v1.Cluster/Status";
-/// From this feature level on, nodes report whether they lead without a majority. Older ones may not.
+/// From this feature level on, nodes report whether they are the leader but have lost their quorum. Older ones may not.
 const QUORUM_REPORT_LEVEL: u32 = features::REQUESTS;
 
 /// What a node is working on.
@@ -27,7 +27,7 @@ pub(crate) enum Work {
     Read { min_revision: u64 },
     /// Work that only the leader can do. The node must be the leader, and have a quorum.
     LeaderOnly,
-    /// An upload, which a follower forwards. The node must know a leader, and must not lead without a quorum.
+    /// An upload, which a follower forwards. The node must know a leader, and must not be a leader without a quorum.
     Upload,
 }
 
@@ -71,7 +71,7 @@ impl LivenessProbe<'_> {
         loop {
             let probe = async {
                 let end = Instant::now() + timeout;
-                // Nearly every response arrives within this time, and then the node need not be asked.
+                // Nearly every response arrives within this time, and then no probe is sent.
                 sleep(timeout / 2).await;
                 // Boxed, since this is rarely reached and would otherwise make the future of every call larger.
                 let alive = Box::pin(self.is_alive(timeout / 2)).await;

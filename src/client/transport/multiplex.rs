@@ -170,7 +170,7 @@ impl Connection {
             return None;
         }
         if let Some(OpenStream(calls)) = &slot.open {
-            // The node reads no further calls from a full stream.
+            // The node stops reading from a stream with too many pending calls, so urgent calls bypass a busy stream.
             if is_urgent_call(method) && lock(&calls.0).waiting.len() >= limits::MULTIPLEXED_CALLS / 2 {
                 return None;
             }
@@ -212,7 +212,8 @@ struct State {
     last_number: u64,
     /// The calls that have not been sent yet, in the order of their numbers.
     queue: Vec<MultiplexedCall>,
-    /// The numbers of sent calls that their callers have cancelled, and that the node has yet to be told about.
+    /// The numbers of sent calls that their callers have cancelled, and whose cancellation has not been sent to the
+    /// node yet.
     cancellations: Vec<u64>,
     /// The callers that wait for a response, by the number of their call.
     waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
@@ -242,7 +243,7 @@ impl State {
 }
 
 impl Calls {
-    /// Numbers a call and adds it. Gives it back if the stream takes no more.
+    /// Assigns a number to a call and queues it. Returns the call as the error if the stream accepts no more calls.
     fn add(calls: &Arc<Self>, call: MultiplexedCall) -> Result<PendingCall, MultiplexedCall> {
         let mut state = lock(&calls.0);
         if state.ended || state.closed {
@@ -385,8 +386,9 @@ impl Stream for Outgoing {
             state.waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        // tokio runs a task that was just woken before all others, so each call would be sent alone. Callers that got responses
-        // together are about to make their next calls: the stream goes to the back of the queue once.
+        // tokio runs a task that was just woken before all others, so each call would be sent alone. Callers that got
+        // their responses together are about to make their next calls, so the stream yields once in order to batch
+        // them.
         state.has_yielded = !state.has_yielded && state.resuming > 0;
         if state.has_yielded {
             cx.waker().wake_by_ref();

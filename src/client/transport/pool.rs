@@ -18,7 +18,8 @@ use crate::credentials::{CredentialProvider, Credentials, Tls};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longer, since a ping that is queued behind a large request waits until the socket buffers have drained.
+/// Longer than the normal keepalive timeout, since a ping that is queued behind a large request waits until the socket
+/// buffers have drained.
 const BULK_KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
 /// How many watches share a connection.
 const WATCHES_PER_CHANNEL: usize = 32;
@@ -51,7 +52,7 @@ struct Connections {
     credentials: Arc<Credentials>,
     endpoint: transport::Endpoint,
     opened_at: Instant,
-    /// The node may have refused their certificate.
+    /// Whether the node may have refused their certificate. If so, they are reopened at their next use.
     are_refused: bool,
     for_calls: Vec<Connection>,
     next_index: usize,
@@ -74,8 +75,9 @@ impl Pool {
         Ok(Self { address: address.into(), settings, connections })
     }
 
-    /// One of the connections for calls, in rotation. Make the request afterwards, so that its token is not older than the
-    /// connection's credentials: it may become that of the shared stream.
+    /// One of the connections for calls, in rotation. Build the request after calling this, so that its token is not
+    /// older than the connection's credentials: the request may open the shared stream, which then keeps using that
+    /// token.
     pub(crate) fn connection(&self) -> Result<Connection> {
         let Connections { for_calls, next_index, .. } = &mut *self.current()?;
         let connection = for_calls.get(*next_index).cloned();
@@ -131,7 +133,7 @@ impl Connections {
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
-            // A node makes a system call for each frame.
+            // Large frames are cheaper, since a node makes a system call for each frame.
             .max_frame_size(u32::try_from(limits::PIECE_BYTES).ok())
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)

@@ -73,7 +73,7 @@ impl Client {
         if_implemented(request.encode().send(call).await.and_then(R::decode))
     }
 
-    /// Like [`call`](Self::call), with the deadline of another call that waits for it.
+    /// Like [`call`](Self::call), with an explicit deadline, such as that of an enclosing call.
     pub(crate) async fn call_until<R: Rpc>(
         &self,
         deadline: Instant,
@@ -111,7 +111,7 @@ impl Client {
         v1::ReadOptions { revision: self.revision.filter(|_| self.transaction.is_none()), ..self.mode.into() }
     }
 
-    /// The node to ask for a read in this client's read mode.
+    /// Which node should serve a read in this client's read mode.
     pub(crate) fn read_preference(&self) -> Preference {
         match self.mode {
             // A follower would first have to ask the leader for a read index.
@@ -161,7 +161,7 @@ impl Client {
     /// then not executed.
     pub(crate) async fn execute_if_implemented<R: Write>(&self, request: R) -> Result<Option<R::Response>> {
         let call = Call::new(self, R::METHOD.name, Preference::Leader).optional();
-        let response = if_implemented(request.encode().write_in(call).await.and_then(R::decode))?;
+        let response = if_implemented(request.encode().write_with(call).await.and_then(R::decode))?;
         Ok(response.inspect(|response| self.observe_write(R::written(response))))
     }
 
@@ -189,7 +189,8 @@ impl Client {
         Err(Error::Unavailable { reason: "every new session expired immediately".into(), leader: None })
     }
 
-    /// Records the revision of a write. If the leader that made it is not known, refreshes the list of members.
+    /// Records the revision of a write. If the address of the leader that applied it is not known, refreshes the list
+    /// of members.
     pub(crate) fn observe_write(&self, Written { revision, leader_id }: Written) {
         self.shared.observe_revision(revision);
         let knows_leader_address = self.shared.endpoints.set_leader_id(leader_id);

@@ -1,9 +1,9 @@
 //! The client's session, which makes retried writes exactly-once: the store deduplicates them by sequence number.
 //!
-//! The first write opens the session. Each write takes the next *sequence* number and keeps it for all its attempts. The store
-//! remembers the outcomes from the lowest pending sequence up, and serves a repeated sequence from them. It remembers a
-//! limited number of outcomes, so at most [`WINDOW`] sequences may lie between the lowest pending one and the next; further
-//! writes wait.
+//! The first write opens the session. Each write takes the next *sequence* number and keeps it for all its attempts.
+//! The store remembers the outcomes of all sequences from the lowest pending one onwards, and responds to a retry with
+//! the remembered outcome. It remembers a limited number of outcomes, so at most [`WINDOW`] sequences may lie between
+//! the lowest pending one and the next; further writes wait.
 //!
 //! A sequence is released when its caller has the response or has given up. No further attempt is made with it, and one that is
 //! still in flight is refused when it arrives late, because later calls say that everything below their `answered_below` is

@@ -4,10 +4,11 @@
 //! node, from the last revision that it has delivered completely. So its events are in order, none is missing, and none comes
 //! twice.
 //!
-//! A node keeps changes only for a while. If one reports that it no longer has those after the revision, the others are asked,
-//! and nodes that do not respond are waited for as long as a call may take. If none has them, a watch that was already running
-//! reports [`Event::Reset`], reads the current content, and reports how that differs from what it had delivered, marked as
-//! `resynced`. To be able to do so it remembers the keys that it has delivered ([`WatchBuilder::remember`]).
+//! A node keeps changes only for a while. If one reports that it no longer has those after the revision, the others are
+//! tried, and nodes that do not respond are waited for as long as a call may take. If none has them, a watch that was
+//! already running reports [`Event::Reset`], reads the current content, and reports how that differs from what it had
+//! delivered, marked as `resynced`. To be able to do so it remembers the keys that it has delivered
+//! ([`WatchBuilder::remember`]).
 
 mod resync;
 mod run;

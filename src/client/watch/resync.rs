@@ -94,8 +94,9 @@ impl DeliveredKeys {
         }
     }
 
-    /// Compares a part of the current content with what was delivered. Returns the records that differ, and deletions of the keys
-    /// that are missing from this part, and updates `self`. `is_last` says that this is the last part.
+    /// Compares a part of the current content with what was delivered, and updates the delivered keys. Returns the
+    /// records that differ, and a deletion for each delivered key that is missing from this part. `is_last` says that
+    /// this is the last part.
     pub(super) fn difference(
         &mut self,
         merge: &mut Merge,

@@ -328,7 +328,7 @@ impl Watch {
 
     fn on_message(&mut self, message: WatchMessage) {
         if !matches!(message, WatchMessage::Started { .. }) {
-            // A node that sends events works, so the failover is over.
+            // A node that sends events is healthy, so the failover is over.
             self.failover = Failover { restarts: self.failover.restarts, ..Failover::default() };
         }
         match message {
@@ -383,7 +383,7 @@ impl Watch {
         self.ready.push_back(Event::Changes { revision, changes, resynced: false });
     }
 
-    /// Leaves a node with old data: one that is cut off from the others does not receive new changes, and may not notice.
+    /// Switches away from a node with stale data: a partitioned node does not receive new changes, and may not notice.
     fn leave_if_stale(&mut self, age_ms: u64) {
         let has_alternatives = self.client.pin.is_none() && self.client.shared.endpoints.all().len() > 1;
         if !has_alternatives || age_ms < STALE_MS {

@@ -62,7 +62,7 @@ pub(super) async fn open(
     }
 }
 
-/// Ends an [`Opening`] with this error of a stream, which becomes retryable if there are new credentials.
+/// Ends an [`Opening`] with a stream's error. The error is made retryable if the credentials were just rotated.
 pub(super) async fn fail(
     client: Client,
     endpoint: Arc<Endpoint>,

@@ -1,5 +1,5 @@
-//! A limit on the values of all namespaces together. The core limits only single scopes, so writes are counted before they are
-//! proposed, one at a time.
+//! A limit on the values of all namespaces together. The core only enforces per-scope limits, so writes are serialized
+//! here and checked before they are proposed.
 
 use meshstore_api::{
     Error, Result, limits,
@@ -18,13 +18,13 @@ use super::Local;
 
 pub(super) struct Capacity {
     pub(super) max_values: u64,
-    turn: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 impl Local {
     /// Sets the limit of a store that has none.
     pub(crate) fn limit_values(&self, max_values: u64) {
-        self.capacity.get_or_init(|| Capacity { max_values, turn: Mutex::default() });
+        self.capacity.get_or_init(|| Capacity { max_values, write_lock: Mutex::default() });
     }
 
     /// Checks the capacity for a transaction. Hold the returned guard until the transaction is applied. Errors:
@@ -34,9 +34,9 @@ impl Local {
         transaction: &Transaction,
         deadline: Instant,
     ) -> Result<Option<MutexGuard<'_, ()>>> {
-        let Some(Capacity { max_values, turn }) = self.capacity.get() else { return Ok(None) };
-        let turn = turn.lock().await;
-        // A read first deletes what has expired.
+        let Some(Capacity { max_values, write_lock }) = self.capacity.get() else { return Ok(None) };
+        let guard = write_lock.lock().await;
+        // A read first deletes expired values, so they are not counted.
         let (view, _) = self.read(ReadMode::Linearizable, None, deadline).await?;
         let is_value = |key: &Key| key.scope().keyspace == keyspace::VALUES;
         let mut created = 0;
@@ -53,7 +53,7 @@ impl Local {
                 format!("the store has a capacity of {max_values} values; delete some, or open it with a greater one");
             return Err(Error::ResourceExhausted { reason, retry_after_ms: limits::DEADLINE_MAX_MS });
         }
-        Ok(Some(turn))
+        Ok(Some(guard))
     }
 
     fn count_values(&self) -> u64 {

@@ -17,7 +17,8 @@ use tokio::sync::oneshot::Receiver;
 
 use super::{Local, STORE_PRINCIPAL, queue::QueuedProposal};
 
-/// How long the writer sleeps when there is no index to build. It can be long: only a write creates an index, and wakes it.
+/// How long the writer sleeps when there is no index to build. It can be long: only a write can create an index, and
+/// every write wakes the writer.
 const IDLE_WAIT: Duration = Duration::from_secs(3_600);
 /// The wait after a part failed, for example because the disk was full or one of its records had expired. A smaller part is
 /// tried next.

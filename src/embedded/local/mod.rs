@@ -1,7 +1,7 @@
-//! A store without Raft: the core's apply on key-value pairs that are kept in one place, in memory or in a file.
+//! A store without Raft: the core's state machine runs on a single copy of the key-value pairs, in memory or in a file.
 //!
-//! **Why it uses the core's apply**, and is not another store with the same interface: versions, history, conditions, limits,
-//! cascades and expiry then behave the same on all backends, because they are the same code.
+//! **Why it reuses the core's state machine** instead of reimplementing the interface: versions, history, conditions,
+//! limits, cascades and expiry then behave the same on all backends, because they are the same code.
 //!
 //! **One thread writes** ([`writer`]). Like the proposer of a node, it takes the queued proposals as one batch and stamps it
 //! with log time and wall time. The core applies the batch, the [`Keeper`] commits the pairs and the core's metadata
@@ -58,13 +58,13 @@ pub use self::writer::{Handle, start};
 use self::{capacity::Capacity, queue::Queue};
 use super::storage::Stamps;
 
-/// How long callers should wait after a failure for lack of space or views, in milliseconds.
+/// How long callers should wait before retrying when the disk is full or too many views are open, in milliseconds.
 const RETRY_AFTER_MS: u64 = 1_000;
 /// The principal of the store's own proposals.
 const STORE_PRINCIPAL: &str = "store";
 
-/// Stores the pairs; only the writer thread uses it. [`Base`] reads uncommitted writes at once. Readers see them after the
-/// commit, and so does the next opening of the store.
+/// Stores the pairs; only the writer thread uses it. [`Base`] reads uncommitted writes at once. They become visible to
+/// readers, and survive a reopening of the store, only after the commit.
 pub trait Keeper: Base + Send + 'static {
     /// Marks the pairs of a dropped scope for deletion. They are never read again, and [`reclaim`](Self::reclaim) deletes them
     /// part by part.
@@ -87,7 +87,7 @@ pub trait Keeper: Base + Send + 'static {
 pub trait Reader: Send + Sync + 'static {
     /// A snapshot of the last commit, and its revision.
     ///
-    /// Errors: a fault that counts as damage stops the store; any other means that no snapshot can be opened at the moment.
+    /// Errors: a corruption fault stops the store; any other means that no snapshot can be opened at the moment.
     fn newest(&self) -> Result<(u64, Box<dyn Pairs>), Fault>;
 }
 
@@ -106,7 +106,8 @@ pub struct Local {
     /// `None` once the store is closed.
     reader: Mutex<Option<Arc<dyn Reader>>>,
     clock: Arc<dyn Clock>,
-    /// A random number for this opening of the store. Transactions contain it, since they end when the store is closed.
+    /// A random number that is chosen each time the store is opened. Transactions carry it, since they end when the
+    /// store is closed.
     epoch: u64,
     /// The log time when the store was opened.
     opened_log_time_ms: u64,
@@ -179,8 +180,8 @@ impl Local {
         }
     }
 
-    /// The error for a reader that could not open a snapshot. Damage stops the store; too many open snapshots or files are a
-    /// temporary problem.
+    /// The error for a reader that could not open a snapshot. Corruption stops the store; too many open snapshots or
+    /// files are a temporary problem.
     fn snapshot_error(&self, fault: Fault) -> Error {
         match fault.is_damage() {
             true => record_fault(&self.first_fault, fault),
@@ -319,7 +320,7 @@ impl Core for Local {
     }
 
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
-        // One proposal lets only a limited number of records expire, so there may be more.
+        // One proposal expires only a limited number of records, so several may be needed.
         while self.has_expired_records() {
             let tick = Proposal {
                 principal: STORE_PRINCIPAL.into(),

@@ -115,7 +115,7 @@ fn write_all(local: &Local, keeper: &mut impl Keeper) -> Result<(), Fault> {
     // While there is space to reclaim or an index to build, `wait` is zero: a part of that work alternates with a batch of
     // writes.
     while let Some(mut batch) = local.queue.pop_batch(wait) {
-        // First in the batch, since they were prepared from the state before the other proposals.
+        // The index parts go first in the batch, since they were prepared from the state before the other proposals.
         batch.splice(..0, value_indexes.take_part().into_iter().chain(document_indexes.take_part()));
         if !batch.is_empty() {
             write(local, keeper, batch)?;

@@ -15,8 +15,9 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension};
 
 /// The application id that marks a file as a store: "MSST".
 const APPLICATION_ID: i32 = 0x4D53_5354;
-/// The version of the layout that this binary writes, and the latest that it can read. It must also increase when stored pairs
-/// get a form that an older one would treat as corrupt: unlike in a cluster, no feature level prevents that.
+/// The version of the layout that this binary writes, and the latest that it can read. It must also increase when
+/// stored pairs get a form that an older binary would treat as corrupt: unlike in a cluster, no feature level prevents
+/// that.
 const LAYOUT: i32 = 1;
 /// How long SQLite waits for its own locks. Readers and the writer only compete for them when the write-ahead log is restarted
 /// or removed.

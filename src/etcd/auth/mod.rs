@@ -1,7 +1,8 @@
-//! etcd's [`users`] and [`roles`] as parts of our one policy, and the rules that its requests need.
+//! etcd's [`users`] and [`roles`] mapped onto meshstore's access policy, and the rules that etcd requests require.
 //!
-//! The user `NAME` is the principal `service/NAME`, and the role `NAME` is `etcd.NAME`, so that none collides with a built-in one.
-//! Whoever is given `root` gets the built-in `admin`. Every change is a list of operations, to be guarded by the whole policy.
+//! The user `NAME` is the principal `service/NAME`, and the role `NAME` is `etcd.NAME`, so that no etcd role collides
+//! with a built-in one. A user who is granted `root` gets the built-in role `admin`. Every change is a list of
+//! operations, which the caller must guard against any concurrent change of the policy.
 
 pub mod roles;
 pub mod users;
@@ -25,7 +26,7 @@ pub fn write_rules(key: &[u8], range_end: &[u8], reads_previous: bool) -> Vec<Ru
     [Rule { permission: Permission::Write, resource }].into_iter().chain(read).collect()
 }
 
-/// The rule for every caller that is logged in, or does not need to be.
+/// A rule that every caller satisfies who is logged in, or does not need to log in.
 pub fn any_user_rule() -> Rule {
     Rule { permission: Permission::Read, resource: Resource::etcd_keys(KeyRange::none()) }
 }

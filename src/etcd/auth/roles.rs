@@ -29,7 +29,7 @@ pub fn policy_name(name: &str) -> String {
     format!("{PREFIX}{name}")
 }
 
-/// What a user is granted with a role.
+/// The policy role that a user is granted for an etcd role.
 pub fn granted(name: &str) -> Granted {
     Granted::Role(if name == ROOT { ADMIN.into() } else { policy_name(name) })
 }
@@ -118,7 +118,7 @@ pub fn delete(view: &View, name: &str) -> Result<Vec<Operation>> {
     Ok(operations)
 }
 
-/// Gives a role a permission, in place of any for the same range.
+/// Grants a permission to a role, replacing any existing permission for the same range.
 pub fn grant_permission(view: &View, name: &str, new: &Rule) -> Result<Vec<Operation>> {
     let mut role = require(view, name)?;
     role.rules.retain(|rule| rule.resource.key_range() != new.resource.key_range());

@@ -90,7 +90,7 @@ pub fn delete(view: &View, name: &str) -> Result<Vec<Operation>> {
     Ok(operations)
 }
 
-/// Gives a user a role. `root` need not exist.
+/// Grants a role to a user. The role `root` can be granted even if it has not been created.
 pub fn grant_role(view: &View, grantor: &str, name: &str, role: &str) -> Result<Vec<Operation>> {
     require(view, name)?;
     if role != ROOT {

@@ -25,7 +25,7 @@ struct WriteSet<'r> {
 
 /// Validates a transaction. Errors: etcd's for a malformed request; `InvalidArgument` for an unknown kind of compare.
 pub fn check(txn: &TxnRequest) -> Result<()> {
-    check_parts(txn, limits::ETCD_OPERATIONS)?;
+    check_operations(txn, limits::ETCD_OPERATIONS)?;
     write_set(txn).map(drop)
 }
 
@@ -55,7 +55,7 @@ pub fn writes(txn: &TxnRequest) -> bool {
     operations(txn).iter().any(|request| !matches!(request, Request::RequestRange(_)))
 }
 
-fn check_parts(txn: &TxnRequest, max: usize) -> Result<()> {
+fn check_operations(txn: &TxnRequest, max: usize) -> Result<()> {
     let count = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let remaining = max.checked_sub(count).ok_or(TOO_MANY_OPERATIONS)?;
     if txn.compare.iter().any(|compare| compare.key.is_empty()) {
@@ -72,7 +72,7 @@ fn check_parts(txn: &TxnRequest, max: usize) -> Result<()> {
         Some(Request::RequestPut(put)) => check_put(put),
         Some(Request::RequestDeleteRange(delete)) if delete.key.is_empty() => Err(EMPTY_KEY.into()),
         Some(Request::RequestDeleteRange(_)) => Ok(()),
-        Some(Request::RequestTxn(nested)) => check_parts(nested, remaining),
+        Some(Request::RequestTxn(nested)) => check_operations(nested, remaining),
         None => Err(KEY_NOT_FOUND.into()),
     })
 }

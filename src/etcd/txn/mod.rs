@@ -47,7 +47,7 @@ struct Evaluator<'a> {
     deleted_keys: usize,
     deleted_bytes: usize,
     budget: &'a mut ResponseBudget,
-    /// The first error of a range. etcd reports those of puts first.
+    /// The first error of a range request. It is deferred, because etcd reports errors of puts first.
     range_error: Option<Error>,
 }
 
@@ -109,7 +109,8 @@ pub fn overwrite(view: &View, principal: &str, put: &PutRequest) -> Result<Write
     Ok(write.if_full(NO_SPACE.into()))
 }
 
-/// The previous key-value that the write of [`overwrite`] replaced, if it was requested. `view` only reports faults.
+/// The previous key-value that the write of [`overwrite`] replaced, if it was requested. `view` is used only to report
+/// faults.
 pub fn replaced(view: &View, outcome: Option<&Outcome>) -> Result<Option<KeyValue>> {
     let Some(Outcome::Applied { results, .. }) = outcome else { return Ok(None) };
     let found = results.windows(2).find_map(|results| match results {
@@ -123,11 +124,11 @@ pub fn replaced(view: &View, outcome: Option<&Outcome>) -> Result<Option<KeyValu
 
 /// Completes the response of a transaction with its revision.
 pub fn finish(response: &mut TxnResponse, header: ResponseHeader) {
-    finish_parts(response, header.revision);
+    set_revision(response, header.revision);
     response.header = Some(header);
 }
 
-fn finish_parts(response: &mut TxnResponse, revision: i64) {
+fn set_revision(response: &mut TxnResponse, revision: i64) {
     let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
     response.header = Some(ResponseHeader::default());
     for part in response.responses.iter_mut().filter_map(|part| part.response.as_mut()) {
@@ -140,7 +141,7 @@ fn finish_parts(response: &mut TxnResponse, revision: i64) {
             }
             Response::ResponsePut(put) => put.header = header,
             Response::ResponseDeleteRange(delete) => delete.header = header,
-            Response::ResponseTxn(nested) => finish_parts(nested, revision),
+            Response::ResponseTxn(nested) => set_revision(nested, revision),
         }
     }
 }
@@ -234,7 +235,7 @@ impl Evaluator<'_> {
         let mut response = DeleteRangeResponse::default();
         let mut names = Vec::new();
         let mut name_bytes = 0;
-        // Single deletions are counted by the audit trail, but must fit into the log entry.
+        // Per-key deletes are preferred, because the audit trail counts them, but they must fit into the log entry.
         let can_delete_singly = |keys: usize, bytes: usize| keys <= DELETES && bytes <= limits::PAGE_BYTES;
         let span = Span::new(&delete.key, &delete.range_end);
         self.keys.visit(&span, |found| {
@@ -243,7 +244,7 @@ impl Evaluator<'_> {
             large_deletion::check_size(self.deleted_keys, self.deleted_bytes)?;
             name_bytes += found.key().len();
             if names.is_empty() || can_delete_singly(self.deleted_keys, name_bytes) {
-                // Copied, since it is a slice of a whole block.
+                // Copy the key: as a slice, it would keep a whole block in memory.
                 names.push(Bytes::copy_from_slice(&found.key()));
             }
             response.deleted += 1;

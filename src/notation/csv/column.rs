@@ -58,7 +58,7 @@ pub type Types = BTreeMap<String, Type>;
 const TRUE: [&str; 7] = ["true", "t", "yes", "1", "wahr", "vrai", "verdadero"];
 const FALSE: [&str; 7] = ["false", "f", "no", "0", "falsch", "faux", "falso"];
 
-/// The types in the schema of a collection, which is empty if there is none.
+/// The types in the schema of a collection, where an empty `schema` means that there is none.
 pub fn declared_types(schema: &str) -> Types {
     let schema: Value = serde_json::from_str(schema).unwrap_or_default();
     let declared = |rules: &Value| {
@@ -78,7 +78,7 @@ pub fn declared_types(schema: &str) -> Types {
     types
 }
 
-/// A cell that a message points to.
+/// A cell that is quoted as an example in a note or an error.
 struct Example {
     line: u64,
     text: String,
@@ -98,7 +98,7 @@ impl<T: Copy + PartialEq> Evidence<T> {
     }
 
     /// Parses a cell with both conventions. Returns whether it is consistent with the earlier cells.
-    fn weigh<V: PartialEq>(&mut self, line: u64, text: &str, choices: [T; 2], parse: fn(&str, T) -> Option<V>) -> bool {
+    fn observe_cell<V: PartialEq>(&mut self, line: u64, text: &str, choices: [T; 2], parse: fn(&str, T) -> Option<V>) -> bool {
         if let Some(proven) = self.proven {
             return parse(text, proven).is_some();
         }
@@ -160,7 +160,7 @@ impl Column {
         }
     }
 
-    /// Inspects a cell. All are seen before any is converted.
+    /// Inspects a cell. All cells are inspected before any is converted.
     pub(super) fn observe(&mut self, line: u64, cell: &str) {
         let text = cell.trim();
         if matches!(text, "" | "null") || cell.starts_with('\'') {
@@ -168,18 +168,18 @@ impl Column {
         }
         match self.kind {
             Type::Integer | Type::Number => {
-                self.weigh_number(line, text);
+                self.observe_number(line, text);
             }
             Type::Date | Type::Datetime => {
-                self.dates.weigh(line, text, [DateOrder::DayFirst, DateOrder::MonthFirst], dates::parse_detected);
+                self.dates.observe_cell(line, text, [DateOrder::DayFirst, DateOrder::MonthFirst], dates::parse_detected);
             }
             Type::Any => self.observe_untyped(line, text),
             _ => {}
         }
     }
 
-    fn weigh_number(&mut self, line: u64, text: &str) -> bool {
-        self.decimal.weigh(line, text, [DecimalMark::Point, DecimalMark::Comma], numbers::parse)
+    fn observe_number(&mut self, line: u64, text: &str) -> bool {
+        self.decimal.observe_cell(line, text, [DecimalMark::Point, DecimalMark::Comma], numbers::parse)
     }
 
     fn observe_untyped(&mut self, line: u64, text: &str) {
@@ -189,7 +189,7 @@ impl Column {
             if matches!(json, Cow::Owned(_)) {
                 self.first_python_literal.get_or_insert_with(example);
             }
-        } else if !numbers::looks_like_code(text) && self.weigh_number(line, text) {
+        } else if !numbers::looks_like_code(text) && self.observe_number(line, text) {
             self.literals += 1;
             self.fits_lists &= numbers::may_be_list(text);
             if text.contains(',') {
@@ -310,7 +310,8 @@ impl Column {
         Ok(common)
     }
 
-    /// A note if `80,443` is read as 80443. With `;` as the separator, [`Self::adopt_decimal_mark`] has already added one.
+    /// Returns a note if `80,443` is read as 80443. With `;` as the separator, [`Self::adopt_decimal_mark`] has already
+    /// added one.
     fn note_list_as_thousands(&self, separator: char) -> Option<String> {
         let example = self.possible_list().filter(|_| separator != ';' && !self.has_decimal_commas())?;
         let number = numbers::parse(&example.text, DecimalMark::Point)?;
@@ -321,9 +322,9 @@ impl Column {
         self.describe(*line, text, &format!("{reason}; a schema or {} sets the type", self.names.types))
     }
 
-    /// Takes the mark of the other columns, unless this one has its own. Returns a note if this resolves an ambiguous cell with a
-    /// mark that is unusual for the separator, since a `1.2` in another column may be a section number. With `,` as the
-    /// separator, the whole table gets a note instead.
+    /// Adopts the decimal mark of the other columns, unless this one has its own. Returns a note if this resolves an
+    /// ambiguous cell with a mark that is unusual for the separator, since a `1.2` in another column may be a section
+    /// number. With `,` as the separator, the whole table gets a note instead.
     fn adopt_decimal_mark(&mut self, mark: DecimalMark, separator: char) -> Option<String> {
         if self.decimal.proven.is_some() {
             return None;
@@ -337,7 +338,8 @@ impl Column {
         (is_unusual && separator != ',').then(|| self.describe(*line, text, &reason))
     }
 
-    /// If no cell is decisive, `1,234` is a fraction if the separator is `;`, and `1.234` is one with any other separator.
+    /// Chooses the decimal mark if no cell determines it: `1,234` is a fraction if the separator is `;`, and `1.234` is
+    /// a fraction with any other separator. Other ambiguous cells are an error.
     fn assume_decimal_mark(&mut self, separator: char) -> Result<Option<String>, String> {
         let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &self.decimal else { return Ok(None) };
         let option = self.names.decimal;
@@ -372,7 +374,7 @@ impl Column {
             mark @ DecimalMark::Point => numbers::parse(text, mark).ok_or("is not a number like -1234.5"),
             mark @ DecimalMark::Comma => numbers::parse(text, mark).ok_or("is not a number like -1234,5"),
         };
-        let moment = || match self.chosen_dates {
+        let datetime = || match self.chosen_dates {
             Some(order) => dates::parse(text, order),
             None => dates::parse_detected(text, self.dates.proven.unwrap_or(DateOrder::DayFirst)),
         };
@@ -393,15 +395,15 @@ impl Column {
                 _ => Err("is neither true nor false"),
             },
             Type::Date => {
-                let day = moment().filter(|moment| moment.time == dates::MIDNIGHT);
+                let day = datetime().filter(|datetime| datetime.time == dates::MIDNIGHT);
                 Ok(quote(&day.ok_or("is not a date like 2026-01-31")?.date))
             }
             Type::Datetime => {
-                let moment = moment().ok_or("is not a time like 2026-01-31 12:00:00")?;
-                let offset = moment.offset.as_ref().or(self.utc_offset.as_ref()).ok_or_else(|| {
+                let datetime = datetime().ok_or("is not a time like 2026-01-31 12:00:00")?;
+                let offset = datetime.offset.as_ref().or(self.utc_offset.as_ref()).ok_or_else(|| {
                     format!("has no time zone: set {} to an offset like +01:00, or to Z for UTC", self.names.utc_offset)
                 })?;
-                Ok(format!("\"{}T{}{offset}\"", moment.date, moment.time))
+                Ok(format!("\"{}T{}{offset}\"", datetime.date, datetime.time))
             }
             Type::Object => json('{').ok_or("is not a JSON object"),
             Type::Array => json('[').ok_or("is not a JSON list like [\"a\", \"b\"]"),

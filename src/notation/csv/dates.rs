@@ -29,7 +29,7 @@ impl FromStr for DateOrder {
 
 /// A date and a time of day, each as RFC 3339 writes it.
 #[derive(PartialEq)]
-pub(super) struct Moment {
+pub(super) struct DateTime {
     pub(super) date: String,
     pub(super) time: String,
     pub(super) offset: Option<String>,
@@ -44,13 +44,13 @@ pub(super) fn looks_local(text: &str) -> bool {
 
 /// Like [`parse`], for an order that the user has not chosen: a date with dots always has the day first, regardless of the other
 /// cells.
-pub(super) fn parse_detected(text: &str, order: DateOrder) -> Option<Moment> {
+pub(super) fn parse_detected(text: &str, order: DateOrder) -> Option<DateTime> {
     let has_points = pattern!(r"^[-/0-9]+\.").is_match(text);
     parse(text, if has_points { DateOrder::DayFirst } else { order })
 }
 
-/// `order` applies where the year is last.
-pub(super) fn parse(text: &str, order: DateOrder) -> Option<Moment> {
+/// Parses a date with an optional time and offset. `order` applies only to dates that end with the year.
+pub(super) fn parse(text: &str, order: DateOrder) -> Option<DateTime> {
     let (date, clock) = text.split_once(['T', 't', ' ']).unwrap_or((text, MIDNIGHT));
     let parts = pattern!(r"^([0-9]{1,2}):([0-5][0-9])(:(?:[0-5][0-9]|60)(?:\.[0-9]+)?)?(?:\s?([AaPp])[Mm])? ?(.*)$")
         .captures(clock)?;
@@ -66,7 +66,7 @@ pub(super) fn parse(text: &str, order: DateOrder) -> Option<Moment> {
         "" => None,
         zone => Some(offset(zone)?),
     };
-    Some(Moment { date: calendar_date(date, order)?, time: format!("{hour:02}:{}{seconds}", group(&parts, 2)), offset })
+    Some(DateTime { date: calendar_date(date, order)?, time: format!("{hour:02}:{}{seconds}", group(&parts, 2)), offset })
 }
 
 fn calendar_date(text: &str, order: DateOrder) -> Option<String> {

@@ -37,7 +37,8 @@ pub(super) fn decode(bytes: Vec<u8>, options: &ReadOptions, notes: &mut Vec<Stri
     Ok(text.into())
 }
 
-/// Whether bytes look like what Excel saves in Western Europe and the Americas. Other scripts have long runs outside ASCII.
+/// Whether bytes look like Windows-1252, which Excel saves in Western Europe and the Americas. Other scripts have long
+/// runs outside ASCII.
 fn looks_western(bytes: &[u8]) -> bool {
     let is_unassigned = |byte: &u8| matches!(byte, 0 | 0x81 | 0x8d | 0x8f | 0x90 | 0x9d);
     let is_foreign = |run: &[u8]| run.len() > 2 || matches!(run, [0xc2 | 0xc3, 0x80..=0xbf]);

@@ -1,7 +1,7 @@
 //! Escapes and unescapes text cells, so that they are not read as numbers, formulas or other values.
 //!
-//! An apostrophe goes before a text that a spreadsheet or our reader would misinterpret. The reader removes it only
-//! where the writer would have put it, so `'t Hooft` keeps its own.
+//! An apostrophe, the *mark*, is prefixed to text that a spreadsheet or our reader would misinterpret. The reader
+//! removes it only where the writer would have put it, so `'t Hooft` keeps its apostrophe.
 
 use std::borrow::Cow;
 

@@ -15,7 +15,8 @@ use crate::syntax::{group, pattern};
 pub(super) const SEPARATORS: [char; 4] = ['|', ',', ';', '\t'];
 const SAMPLE_ROWS: usize = 50;
 
-/// Distinguishes a table from JSON, by the name and the beginning of a file. Errors: it is something else.
+/// Distinguishes a table from JSON, by the name and the beginning of a file. Errors: the file is of another kind, such
+/// as a workbook.
 pub fn is_table(path: &str, head: &[u8], has_table_options: bool) -> Result<bool, String> {
     encoding::refuse_workbook(head)?;
     let text = text_file::beginning(head);
@@ -43,14 +44,14 @@ fn looks_like_table(beginning: &str) -> bool {
 }
 
 pub(super) fn separator(text: &str, limits: Limits) -> char {
-    announced_separator(text).unwrap_or_else(|| {
+    declared_separator(text).unwrap_or_else(|| {
         let regular = |separator: &char| regular_rows(&sample(text, *separator, limits));
         SEPARATORS.into_iter().max_by_key(regular).filter(|separator| regular(separator) > 0).unwrap_or(',')
     })
 }
 
-/// Excel's first line `sep=;`.
-fn announced_separator(text: &str) -> Option<char> {
+/// The separator that is declared in the first line, as in Excel's `sep=;`.
+fn declared_separator(text: &str) -> Option<char> {
     group(&pattern!(r"^sep=([,;|\t])[\r\n]").captures(text)?, 1).parse().ok()
 }
 
@@ -79,9 +80,9 @@ pub(super) fn header<'t>(
         let found = records.find(|record| record.as_ref().map_or(true, |record| record.line == line));
         return found.ok_or_else(|| format!("no row begins in line {line}, where the header should be"))?;
     }
-    let separator_lines = usize::from(announced_separator(text).is_some());
+    let separator_lines = usize::from(declared_separator(text).is_some());
     let rows: Vec<Record> = records.skip(separator_lines).take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
-    let titles = if is_series(&rows) { 0 } else { count_titles(&rows) };
+    let titles = if is_series(&rows) { 0 } else { count_title_rows(&rows) };
     let header = rows.into_iter().nth(titles).ok_or("is empty")?;
     let line = header.line;
     if let Some(number) = header.filled().find(|cell| numbers::looks_numeric(cell)) {
@@ -97,7 +98,8 @@ pub(super) fn header<'t>(
     Ok(header)
 }
 
-/// Whether the rows are one column with its unnamed index, as pandas writes it. Its header is as narrow as a title.
+/// Whether the rows are one column with its unnamed index, as pandas writes it. Such a header has only one non-empty
+/// cell, and would otherwise be mistaken for a title row.
 fn is_series(rows: &[Record]) -> bool {
     let [header, first, ..] = rows else { return false };
     matches!(header.cells.as_slice(), [index, _] if index.is_empty())
@@ -106,7 +108,7 @@ fn is_series(rows: &[Record]) -> bool {
 }
 
 /// The number of title rows above the header: those that are much narrower than the table, or narrower and set apart from it.
-fn count_titles(rows: &[Record]) -> usize {
+fn count_title_rows(rows: &[Record]) -> usize {
     let width = |row: &Record| row.filled().count();
     let widest = rows.iter().filter(|row| count_similar(rows, row) > 1).map(width).max().unwrap_or(0);
     let narrower = rows.iter().take_while(|row| width(row) < widest).count();

@@ -31,7 +31,7 @@ pub use self::{
     write::{Dialect, Writer},
 };
 
-/// A cell or a name in a message.
+/// Formats a cell or a column name for a note or an error message.
 fn display_text(text: &str) -> String {
     format!("\"{}\"", cell(&visible(text)))
 }

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use crate::syntax::pattern;
 
-/// What separates the fraction of a number.
+/// The decimal separator of numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DecimalMark {
     /// `1,234.5`
@@ -36,7 +36,7 @@ pub(super) fn looks_like_code(text: &str) -> bool {
     pattern!(r"^(-?0[0-9].*|\+[0-9]+|\+?[0-9]+( [0-9]+)+|[0-9]+(\.[0-9]+){3})$").is_match(text)
 }
 
-/// Whether a text may be whole numbers with commas between them, like the ports `22,80`. A single one counts, too.
+/// Whether a text may be whole numbers with commas between them, like the ports `22,80`. A single number also counts.
 pub(super) fn may_be_list(text: &str) -> bool {
     text.split(',').all(|part| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()))
 }
@@ -51,7 +51,7 @@ pub(super) fn looks_like_amount(text: &str) -> bool {
     pattern!(r"^-?([$€£¥]\s?-?[0-9][0-9.,]*|[0-9][0-9.,]*(\s?[$€£¥%]|\s[a-zA-Z]{1,3}))$").is_match(text)
 }
 
-/// The JSON of a number.
+/// Converts a number to JSON; `None` if the text is not a number with this decimal mark.
 pub(super) fn parse(text: &str, mark: DecimalMark) -> Option<String> {
     if !looks_numeric(text) {
         return None;

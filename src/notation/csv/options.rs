@@ -21,7 +21,7 @@ pub struct ReadOptions {
     pub decimal: Option<DecimalMark>,
     /// How to read dates like 01/02/2026.
     pub dates: Option<DateOrder>,
-    /// The offset of times that have none.
+    /// The UTC offset to assume for times without one.
     pub utc_offset: Option<UtcOffset>,
     /// Column types, which override the schema. If a column has several, the last one wins.
     pub types: Vec<ColumnType>,
@@ -59,11 +59,11 @@ impl Default for OptionNames {
 /// Bounds on the memory and time that a table takes besides its text. By default there are none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Most cells in a row.
+    /// The maximum number of cells in a row.
     pub columns: usize,
-    /// Longest row, in bytes.
+    /// The maximum length of a row, in bytes.
     pub row_bytes: usize,
-    /// Most bytes of all documents together. Each repeats the names of the columns.
+    /// The maximum total size of all documents, in bytes. Each document repeats the names of the columns.
     pub json_bytes: usize,
 }
 

@@ -15,7 +15,7 @@ pub(super) enum Step {
     Index(usize),
 }
 
-/// The path of each column. Errors: the name of one that has more than `max_depth` steps.
+/// The path of each column. Errors: the name of a column whose path has more than `max_depth` steps.
 pub(super) fn parse_all<'c>(columns: &[&'c String], max_depth: usize) -> Result<Vec<Vec<Step>>, &'c String> {
     let mut paths = Vec::new();
     for column in columns {
@@ -61,7 +61,7 @@ fn elements(path: &[Step]) -> impl Iterator<Item = Element<'_>> {
     })
 }
 
-/// A name and the indexes at its end.
+/// Splits a path segment such as `items[0][1]` into its name and its trailing indexes.
 fn steps(mut name: &str) -> Vec<Step> {
     let mut steps = Vec::new();
     while let Some((list, digits)) = name.strip_suffix(']').and_then(|rest| rest.rsplit_once('['))
@@ -81,7 +81,7 @@ fn unescaped(name: &str) -> Step {
     Step::Name(name.replace(ESCAPED_FIRST_INDEX, FIRST_INDEX))
 }
 
-/// Whether a name may be next to a dot in a path. So the dots in `No.` and `excl. VAT` make no path.
+/// Whether a name may be next to a dot in a path. This keeps `No.` and `excl. VAT` from being split at their dots.
 pub(super) fn is_path_part(name: &str) -> bool {
     !name.is_empty() && name.trim_matches(' ') == name
 }

@@ -17,7 +17,7 @@ use crate::{
     syntax::{pattern, quote},
 };
 
-/// Most parts in the name of a column.
+/// The maximum number of path segments in a column name.
 pub(super) const MAX_DEPTH: usize = 32;
 /// The field for an unnamed first column, as `reset_index` of pandas calls it.
 const INDEX: &str = "index";
@@ -73,7 +73,8 @@ impl Rows {
 }
 
 impl<'o> Sheet<'o> {
-    /// Errors: what is wrong with the encoding or the first rows, with its line.
+    /// Decodes a file, and finds its separator and its header. Errors: a message that describes the problem with the
+    /// encoding or the first rows, with its line number.
     pub fn open(bytes: Vec<u8>, options: &'o ReadOptions) -> Result<Self, String> {
         let mut notes = Vec::new();
         let limits = options.limits;
@@ -94,7 +95,8 @@ impl<'o> Sheet<'o> {
         self.header.titles.iter().flatten().map(String::as_str)
     }
 
-    /// Decides the types of the columns, and checks all rows. Errors: what is wrong with the table, with its line.
+    /// Decides the types of the columns, and checks all rows. Errors: a message that describes the problem, with its
+    /// line number.
     pub fn into_reader(self, declared: &Types) -> Result<Reader, String> {
         let Self { options, rows, header, mut notes } = self;
         let mut columns = columns(&header, declared, options, &mut notes)?;
@@ -134,9 +136,9 @@ impl<'o> Sheet<'o> {
 pub struct Reader {
     rows: Rows,
     columns: Vec<Column>,
-    /// The number of all its documents.
+    /// The total number of documents.
     pub count: usize,
-    /// What was assumed, for the user to check.
+    /// The assumptions that were made, for the user to check.
     pub notes: Vec<String>,
 }
 
@@ -166,11 +168,11 @@ fn columns(
     }
     let chosen: HashMap<&String, &Type> = options.types.iter().map(|chosen| (&chosen.title, &chosen.kind)).collect();
     let unfilled_fields: HashMap<String, &String> =
-        declared.keys().rev().filter(|field| !titles.contains(field)).map(|field| (folded(field), field)).collect();
+        declared.keys().rev().filter(|field| !titles.contains(field)).map(|field| (normalize_name(field), field)).collect();
     let named = || header.titles.iter().enumerate().filter_map(|(index, title)| Some((index, title.as_ref()?)));
     let mut names = Vec::new();
     for (_, title) in named() {
-        let intended_field = unfilled_fields.get(&folded(title)).filter(|_| !declared.contains_key(title));
+        let intended_field = unfilled_fields.get(&normalize_name(title)).filter(|_| !declared.contains_key(title));
         notes.extend(
             intended_field
                 .map(|name| format!("the column {} fills the field {}", display_text(title), display_text(name))),
@@ -186,7 +188,7 @@ fn columns(
     }
     let mut columns = Vec::new();
     for (((index, title), name), path) in named().zip(names).zip(paths) {
-        // The paths of a schema lead through lists without naming them.
+        // Schema paths omit the lists that they pass through: `items.price`, not `items[].price`.
         let in_list = || declared.get(&paths::element_name(&path)?.replace("[].", "."));
         let kind = *chosen.get(title).copied().or(declared.get(name)).or_else(in_list).unwrap_or(&Type::Any);
         columns.push(Column::new(index, name.clone(), path, kind, options));
@@ -195,7 +197,7 @@ fn columns(
 }
 
 /// Makes `Unit Price`, `unit_price` and `unitPrice` equal, but not `id` and `_id`.
-fn folded(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     pattern!("(.)[ _-]").replace_all(name, "$1").to_lowercase()
 }
 

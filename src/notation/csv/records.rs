@@ -1,7 +1,8 @@
 //! Splits a text into records and cells, by RFC 4180 with any kind of line end.
 //!
-//! The crate `csv` accepts a quote that is never closed, which swallows the rest of a file, and does not tell which cells were
-//! quoted. Here an unclosed quote is an error, and spaces around a cell are dropped unless they are within its quotes.
+//! The crate `csv` accepts a quote that is never closed, which swallows the rest of a file, and does not report which
+//! cells were quoted. Here an unclosed quote is an error, and spaces around a cell are dropped unless they are within
+//! its quotes.
 
 use std::borrow::Cow;
 
@@ -33,7 +34,7 @@ impl Record<'_> {
     }
 }
 
-/// The records of a text, without the empty ones. It ends after an error.
+/// The records of a text, without the empty ones. Iteration ends after an error.
 pub(super) struct Records<'t> {
     text: &'t str,
     rest: &'t str,

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::{escape, layout::SEPARATORS, numbers::DecimalMark, paths, read::MAX_DEPTH};
 use crate::syntax::members;
 
-/// The memory of a field besides its names, in bytes.
+/// The estimated memory of a field, excluding its names, in bytes.
 const FIELD_BYTES: usize = 256;
 
 /// The conventions of a table.
@@ -17,7 +17,7 @@ pub struct Dialect {
     pub decimal: DecimalMark,
 }
 
-/// Makes the lines of a table, without their ends, once it has [observed](Self::observe) all its objects.
+/// Produces the lines of a table, without line terminators, once it has [observed](Self::observe) all its objects.
 pub struct Writer {
     dialect: Dialect,
     /// The members of the rows, in the order in which they first appear.
@@ -27,12 +27,13 @@ pub struct Writer {
     marks_empty_texts: bool,
 }
 
-/// What a field holds in all rows.
+/// The shape of a field across all rows.
 struct Field {
     name: String,
     /// The fields within it, if it is always an object with the same names in the same order. Each then has its own column.
     inner: Vec<Field>,
-    /// Whether it ever holds something other than text and null. Then all its texts are marked.
+    /// Whether it ever holds something other than text and null. If so, all its strings are prefixed with an
+    /// apostrophe.
     has_literals: bool,
 }
 
@@ -42,12 +43,13 @@ impl Writer {
         Self { dialect, fields: Vec::new(), positions: HashMap::new(), memory_bytes: 0, marks_empty_texts: true }
     }
 
-    /// For lists in which an empty text means that there is no value.
+    /// Writes empty strings as empty cells, without an apostrophe. Use it for listings in which an empty string means
+    /// "no value".
     pub fn with_empty_texts_unmarked(self) -> Self {
         Self { marks_empty_texts: false, ..self }
     }
 
-    /// Adds the columns that an object needs. Errors: it is not an object.
+    /// Adds the columns that an object needs. Errors: the text is not a JSON object.
     pub fn observe(&mut self, object: &str) -> Result<(), &'static str> {
         for (name, json) in members(object).ok_or("a row is not a JSON object")? {
             if let Some(field) = self.positions.get(&name).and_then(|position| self.fields.get_mut(*position)) {
@@ -111,7 +113,8 @@ impl Field {
         self.inner.iter_mut().zip(found).for_each(|(field, (_, json))| field.observe(json));
     }
 
-    /// Each title repeats the names of the fields around it, and is held twice while the header is made.
+    /// Estimates the memory of this field and its nested fields. Each column title repeats the names of the fields
+    /// around it, and is held twice while the header is made.
     fn memory_bytes(&self, parent_bytes: usize) -> usize {
         let title_bytes = parent_bytes + self.name.len();
         FIELD_BYTES + 4 * title_bytes + self.inner.iter().map(|field| field.memory_bytes(title_bytes)).sum::<usize>()

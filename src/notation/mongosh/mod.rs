@@ -13,12 +13,13 @@ use crate::{
     syntax::{group, is_json, pattern, quote},
 };
 
-/// Deepest nesting of brackets.
+/// The maximum nesting depth of brackets.
 const MAX_DEPTH: usize = 128;
-/// Longest value that is not JSON already, in bytes. Its parts take many times that in memory.
+/// The maximum length of a value that is not already JSON, in bytes. Parsing it takes many times that in memory.
 pub const MAX_BYTES: usize = 2 * limits::VALUE_BYTES;
 
-/// The JSON of one value. A blank text stays as it is. Errors: what is wrong, and where.
+/// Converts one value to JSON. Blank text is returned unchanged. Errors: a message with the line and column of the
+/// problem.
 pub fn to_json(text: &str) -> Result<String, String> {
     if text.trim_ascii().is_empty() || is_json(text) {
         return Ok(text.into());
@@ -34,7 +35,8 @@ pub(crate) fn python_to_json(text: &str) -> Option<String> {
     parser.value().ok().filter(|_| parser.rest.is_empty())
 }
 
-/// The documents of a text, which follow each other or are in a list. It ends after an error, which says what is wrong, and where.
+/// An iterator over the documents in a text, which are either concatenated or in an array. It ends after the first
+/// error, which gives the line and column of the problem.
 pub struct Documents<T> {
     text: T,
     /// How many bytes have been read.
@@ -278,7 +280,7 @@ impl RegularExpression {
     fn new(source: &str, flags: &str) -> Result<Self, String> {
         match flags.chars().find(|flag| !"imsxgu".contains(*flag)) {
             Some(flag) => Err(format!("{flag} is not a flag of regular expressions: use i, m, s or x")),
-            // Patterns always match Unicode, and one match is enough.
+            // The flags `u` and `g` are dropped: patterns always match Unicode, and one match is enough.
             None => Ok(Self { source: source.into(), options: flags.replace(['g', 'u'], "") }),
         }
     }
@@ -319,7 +321,7 @@ fn number(word: &str) -> Option<String> {
     Some([group(&parts, 1), &whole, group(&parts, 3), group(&parts, 4)].concat())
 }
 
-/// The value of a constructor. Its arguments are JSON.
+/// Converts a constructor call, such as `ObjectId(…)`, to JSON. The arguments are already JSON.
 fn call(name: &str, arguments: &[String]) -> Result<String, String> {
     let texts: Vec<String> =
         arguments.iter().map(|json| serde_json::from_str(json).unwrap_or_else(|_| json.clone())).collect();
@@ -364,7 +366,7 @@ fn uuid(text: &str) -> Option<String> {
     Some(quote(&groups.join("-")))
 }
 
-/// Completes a date to RFC 3339. The node checks the calendar.
+/// Expands a date to a full RFC 3339 timestamp. The node checks that the date exists.
 fn instant(constructor: &str, text: &str) -> Option<String> {
     let parts = pattern!(
         r"^([0-9]{4}-[0-9]{2}-[0-9]{2})(?:[T ]([0-9]{2}:[0-9]{2})(:[0-9]{2}(?:\.[0-9]+)?)?(Z|([+-][0-9]{2}):?([0-9]{2}))?)?$"
@@ -372,7 +374,7 @@ fn instant(constructor: &str, text: &str) -> Option<String> {
     .captures(text)?;
     let or = |index: usize, default: &'static str| parts.get(index).map_or(default, |part| part.as_str());
     let zone = match group(&parts, 4) {
-        // `ISODate` means UTC, but `Date` the zone of the machine.
+        // Without an offset, `ISODate` means UTC, but `Date` means the machine's local time zone, so it is refused.
         "" if constructor == "Date" && parts.get(2).is_some() => return None,
         "" | "Z" => "Z".into(),
         _ => format!("{}:{}", group(&parts, 5), group(&parts, 6)),

@@ -1,10 +1,12 @@
 //! A prefetching consumer: one message at a time for the handler, and one round trip for many.
 //!
-//! The next batch is requested only when the previous one is used up, and the request carries the acknowledgements. So a last
-//! delivery, which the node sends alone, is never held together with other messages.
+//! The next batch is requested only when the previous one is used up, and the request carries the acknowledgements. So
+//! a suspected poison message, which the node sends alone on its last delivery attempt, is never held together with
+//! other messages.
 //!
-//! Each batch is *due* shortly after its arrival. Then a background task releases what the handler has not taken, and sends the
-//! acknowledgements, so that a slow handler keeps no message from other consumers. With a fast handler that never happens.
+//! Each batch is *due* shortly after its arrival. Then a background task releases what the handler has not taken, and
+//! sends the acknowledgements, so that a slow handler does not withhold messages from other consumers. With a fast
+//! handler that never happens.
 
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
@@ -25,7 +27,7 @@ use tokio::{
 
 use super::{
     Claim, Delivery, Mailbox,
-    receive::{POLL, PendingReceive, claim_ms},
+    receive::{MAX_POLL_WAIT, PendingReceive, claim_ms},
 };
 use crate::{Written, transport::endpoints::Preference};
 
@@ -52,8 +54,9 @@ impl Mailbox {
 
 /// Hands out the messages of a mailbox one at a time, and receives and acknowledges them in batches; see [`Mailbox::consumer`].
 ///
-/// It begins with one message per batch, and doubles that while the handler gets through each within 250 ms. Messages that have
-/// waited here that long are released. If it is dropped, it [closes](Self::close) in the background.
+/// The batch size starts at one message, and doubles as long as the handler finishes each batch within 250 ms.
+/// Prefetched messages that have waited that long are released. If the consumer is dropped, it [closes](Self::close) in
+/// the background.
 ///
 /// ```no_run
 /// use meshstore::client::mailbox::Consumer;
@@ -74,7 +77,7 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// A bound on the batches that suits most handlers.
+    /// A maximum batch size that suits most handlers.
     pub const DEFAULT_PREFETCH: u32 = 64;
 
     /// The next message. It waits for as long as there is none, and returns `None` once the consumer is closed. Cancel-safe.
@@ -103,10 +106,10 @@ impl Consumer {
         self.inner.state().take()
     }
 
-    /// Acknowledges a message with the request for the next batch, or within 250 ms. If the process dies before that, the message
-    /// is delivered again. To know that it is deleted, call [`Delivery::ack`] instead.
+    /// Acknowledges a message with the request for the next batch, or within 250 ms. If the process dies before that,
+    /// the message is delivered again. To wait until it is deleted, call [`Delivery::ack`] instead.
     pub fn ack(&self, claim: Claim) {
-        // No message has any other id, and the node would refuse every call that carries it.
+        // An id of invalid length matches no message, and the node would refuse every request that carries it.
         if (1..=limits::ID_BYTES).contains(&claim.id.len()) {
             self.inner.state().add_ack(claim);
             self.inner.has_acks.notify_one();
@@ -167,7 +170,8 @@ impl Inner {
     async fn receive(&self, wait: Duration) -> Result<Option<Delivery>> {
         let started_at = Instant::now();
         let remaining = || wait.saturating_sub(started_at.elapsed());
-        // Another caller may be waiting for longer. A release in the background takes one round trip.
+        // The lock may be held by another caller with a longer wait, so this needs a timeout. The timeout is at least
+        // `MAX_HOLD`, because a background release holds the lock for one round trip.
         let Ok(_receiving) = timeout(wait.max(MAX_HOLD), self.receiving.lock()).await else { return Ok(None) };
         if let Some(delivery) = self.state().take() {
             return Ok(Some(delivery));
@@ -175,7 +179,7 @@ impl Inner {
         self.release_if_due().await?;
         let window = self.state().next_window();
         loop {
-            let mut deliveries = self.consume(window, remaining().min(POLL)).await?.into_iter();
+            let mut deliveries = self.consume(window, remaining().min(MAX_POLL_WAIT)).await?.into_iter();
             if let Some(first) = deliveries.next() {
                 self.state().begin_batch(first.claim_time(), deliveries.collect());
                 self.has_messages.notify_one();
@@ -223,7 +227,8 @@ impl Inner {
         if claims.is_empty() {
             return Ok(());
         }
-        // They stay in the buffer until then, so that they are not forgotten if this call fails or is cancelled.
+        // The messages stay in the buffer until they are released, so that they are not forgotten if this call fails or
+        // is cancelled.
         self.mailbox.release(claims).await?;
         self.state().buffer.clear();
         Ok(())
@@ -244,7 +249,8 @@ impl Inner {
         loop {
             self.has_messages.notified().await;
             self.sleep_until_due().await;
-            // With an empty buffer, `receiving` may be held for as long as no message arrives.
+            // Do not wait for `receiving` if there is nothing to release: a receiver may hold it until a message
+            // arrives.
             if self.state().buffer.is_empty() {
                 continue;
             }
@@ -266,7 +272,7 @@ impl Inner {
         }
     }
 
-    /// Waits until a batch is still the latest when it is due.
+    /// Waits until the latest batch is due. A batch that arrives in the meantime extends the wait.
     async fn sleep_until_due(&self) {
         while !self.state().is_due() {
             let due_at = self.state().due_at;
@@ -336,8 +342,9 @@ impl State {
 
     /// The acknowledgements for one call, which may name each message only once, with their sequence numbers.
     ///
-    /// A closed consumer repeats those in flight: `close` must see them confirmed, and cannot wait for a call that may be suspended.
-    fn send_acks(&mut self) -> Vec<(u64, Claim)> {
+    /// A closed consumer also resends the acknowledgements that are in flight: `close` must see them confirmed, and
+    /// cannot wait for a call that may be suspended.
+    fn take_acks_to_send(&mut self) -> Vec<(u64, Claim)> {
         let mut ids = HashSet::new();
         let mut sent = Vec::new();
         let unsent = self.acks.iter_mut().filter(|(_, ack)| self.is_closed || !ack.is_in_flight);
@@ -355,8 +362,8 @@ impl State {
         if self.is_due() { self.buffer.iter().map(Delivery::claim).collect() } else { Vec::new() }
     }
 
-    /// Adapts the window to the time that the handler took for the latest batch. One that did not fill the window is no reason to
-    /// widen it.
+    /// Adapts the window to the time that the handler took for the latest batch. The window grows only if that batch
+    /// filled it.
     fn next_window(&mut self) -> u32 {
         match std::mem::take(&mut self.batch_size) {
             0 => {}
@@ -375,9 +382,10 @@ struct PendingAcks<'a> {
 }
 
 impl<'a> PendingAcks<'a> {
-    /// Takes as many as fit into one call, and returns them with a request that sends them and receives nothing.
+    /// Takes as many acknowledgements as fit into one call, and returns them with a request that sends them and
+    /// receives nothing.
     fn begin(consumer: &'a Inner) -> (Self, v1::ConsumeRequest) {
-        let (numbers, claims): (_, Vec<Claim>) = consumer.state().send_acks().into_iter().unzip();
+        let (numbers, claims): (_, Vec<Claim>) = consumer.state().take_acks_to_send().into_iter().unzip();
         let request = v1::ConsumeRequest {
             mailbox: consumer.mailbox.name.clone(),
             acknowledge: list::convert(claims),

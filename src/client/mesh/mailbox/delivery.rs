@@ -1,4 +1,4 @@
-//! A claimed message, and the calls that settle it.
+//! A claimed message, and the calls that settle it: acknowledge, reply, forward, nack or reject.
 
 use std::{
     sync::{
@@ -29,8 +29,8 @@ use crate::{Message, ReadMode, Stored, Transaction, Written};
 
 /// A message that this consumer has claimed. If it is dropped, the message is delivered again when the claim expires.
 ///
-/// All of its calls fail with `NotFound` of the kind `claim` once the claim is lost, and then change nothing. They belong to the
-/// [message's trace](Self::trace_context), unless the caller is in a span of its own.
+/// All of its calls fail with `NotFound` of the kind `claim` once the claim is lost, and then change nothing. The calls
+/// belong to the [message's trace](Self::trace_context), unless the caller is in a span of its own.
 #[derive(Clone, Debug)]
 #[must_use = "a message that is not acknowledged is delivered again"]
 pub struct Delivery {
@@ -142,8 +142,9 @@ impl Delivery {
         Mail::forwarding(self.message(), to)
     }
 
-    /// Deletes the message and sends another in the same transaction, so that the hop happens exactly once. The new message gets
-    /// this one's envelope. Its content can have up to 1 MiB, unless it is that of this message.
+    /// Deletes the message and sends another in the same transaction, so that the hop happens exactly once. The new
+    /// message gets this one's envelope. Its content can have up to 1 MiB, unless it is identical to this message's
+    /// content.
     pub async fn forward(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<Sent> {
         let content = content.into();
         let mail = if self.has_large_content(&content) {
@@ -172,7 +173,7 @@ impl Delivery {
         self.settle(self.mailbox.commit_mail(transaction.into().ack(self.claim()))).await
     }
 
-    /// Gives the message back, to be delivered again after a delay.
+    /// Returns the message to the queue, to be delivered again after a delay.
     pub async fn nack(&self, delay: Duration) -> Result<Written> {
         let nack = Nack { delay_ms: millis(delay), ..Nack::default() };
         self.settle(self.mailbox.nack([self.claim()], nack)).await

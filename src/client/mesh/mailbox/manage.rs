@@ -16,14 +16,14 @@ use super::{
 use crate::{Page, PageRequest, Written, pages, transport::endpoints::Preference};
 
 impl Mailboxes {
-    /// One page of the mailboxes that have messages and whose names have a prefix, in order of their names.
+    /// One page of the mailboxes that have messages and whose names start with `prefix`, in order of their names.
     ///
     /// Errors: `InvalidArgument` if the cursor is not from this list; `ViewTooOld` if its revision can no longer be read.
     pub async fn list(&self, prefix: &str, page: PageRequest) -> Result<Page<MailboxStatus>> {
         Ok(pages::map(self.reports(prefix, page).await?, |report| report.status))
     }
 
-    /// All mailboxes that have messages and whose names have a prefix, at one revision.
+    /// All mailboxes that have messages and whose names start with `prefix`, at one revision.
     ///
     /// Errors: as for [`list`](Self::list).
     pub async fn list_all(&self, prefix: &str) -> Result<Vec<MailboxStatus>> {
@@ -41,9 +41,9 @@ impl Mailboxes {
         pages::all(|page| self.reports(prefix, page)).await
     }
 
-    /// The messages of all mailboxes together; `None` if the cluster has not used mailboxes yet.
+    /// The message totals across all mailboxes; `None` if the cluster has not used mailboxes yet.
     ///
-    /// Errors: those of a read.
+    /// Errors: as for any read.
     pub async fn totals(&self) -> Result<Option<MailboxTotals>> {
         Ok(self.totals_report().await?.map(|report| report.totals))
     }
@@ -53,8 +53,8 @@ impl Mailboxes {
         Ok(self.client.read(v1::CountMailboxesRequest { read: None }).await?.totals.map(Into::into))
     }
 
-    /// The consumers and rates of the mailboxes that were consumed in the last minute and whose names have a prefix: the first
-    /// 1,000, in order of their names.
+    /// The consumers and rates of the mailboxes that were consumed in the last minute and whose names start with
+    /// `prefix`: the first 1,000, in order of their names.
     ///
     /// Errors: `InvalidArgument`.
     pub async fn activity(&self, prefix: &str) -> Result<Vec<MailboxActivity>> {
@@ -71,7 +71,7 @@ impl Mailboxes {
 
     /// The settings of all mailboxes that have none of their own.
     ///
-    /// Errors: those of a read.
+    /// Errors: as for any read.
     pub async fn settings(&self) -> Result<MailboxSettings> {
         self.client.mailbox("").settings().await
     }
@@ -116,9 +116,9 @@ impl Mailbox {
 
     /// Puts the dead letters back into the queue, in as many transactions as that takes. Returns their number.
     ///
-    /// Errors: those of a write.
+    /// Errors: as for any write.
     pub async fn redrive_all(&self) -> Result<u64> {
-        // Consumers may make dead letters of them again at once, so this cannot continue until none is left.
+        // Consumers may dead-letter the messages again immediately, so looping until none is left might never end.
         let dead_letters =
             self.client.clone().with_read(Default::default()).mailbox(&self.name).status().await?.dead_letters;
         let mut total = 0;
@@ -135,10 +135,10 @@ impl Mailbox {
         Ok(self.client.execute(v1::RedriveRequest { attempt: None, mailbox: self.name.clone(), ids }).await?.count)
     }
 
-    /// Deletes all messages, claimed ones and dead letters included, in as many transactions as that takes. Those that arrive
-    /// meanwhile stay. Returns their number.
+    /// Deletes all messages, claimed ones and dead letters included, in as many transactions as that takes. Messages
+    /// that arrive in the meantime are kept. Returns the number of deleted messages.
     ///
-    /// Errors: `InvalidArgument`; those of a write, after which some messages may be deleted.
+    /// Errors: `InvalidArgument`; as for any write, in which case some messages may already have been deleted.
     pub async fn purge(&self) -> Result<u64> {
         self.purge_all(v1::PurgeMailboxRequest { mailbox: self.name.clone(), ..Default::default() }).await
     }
@@ -179,14 +179,14 @@ impl Mailbox {
 
     /// The settings that apply: the mailbox's own, or else those of all mailboxes.
     ///
-    /// Errors: those of a read.
+    /// Errors: as for any read.
     pub async fn settings(&self) -> Result<MailboxSettings> {
         expected("settings", self.show().await?.settings)?.try_into()
     }
 
     /// How many messages the mailbox has, and how old they are.
     ///
-    /// Errors: those of a read.
+    /// Errors: as for any read.
     pub async fn status(&self) -> Result<MailboxStatus> {
         Ok(self.report().await?.status)
     }

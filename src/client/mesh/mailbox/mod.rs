@@ -24,7 +24,7 @@ pub use meshstore_api::model::{
     },
 };
 
-pub(super) use self::receive::POLL;
+pub(super) use self::receive::MAX_POLL_WAIT;
 pub use self::{
     consumer::Consumer,
     delivery::Delivery,
@@ -66,13 +66,14 @@ impl Mailbox {
         &self.name
     }
 
-    /// Returns this handle with claims that last this long, instead of as long as the mailbox's settings say.
+    /// Returns this handle with claims that last this long, overriding the mailbox's settings.
     #[must_use]
     pub fn with_claim_time(self, claim_time: Duration) -> Self {
         Self { claim_time: Some(claim_time), ..self }
     }
 
-    /// Returns this handle with claims that also end when a lease does, so that a dead consumer's messages do not wait.
+    /// Returns this handle with claims that also end when a lease does, so that a dead consumer's messages are
+    /// redelivered without waiting for the claim to expire.
     #[must_use]
     pub fn with_lease(self, lease: u64) -> Self {
         Self { lease, ..self }

@@ -1,4 +1,4 @@
-//! Receiving messages, and giving them back.
+//! Receiving messages, and returning them to the queue.
 //!
 //! A node may have claimed messages for a call whose response never reaches the caller. So each call has a request id, and a
 //! [`PendingReceive`] that releases whatever was claimed under this id unless the response arrives.
@@ -15,10 +15,10 @@ use tokio::time::Instant;
 use super::{Claim, Delivery, Mailbox, Nack};
 use crate::{Written, transport::endpoints::Preference};
 
-/// The longest time that one request waits for messages. A node that has frozen is noticed only after it.
-pub(in crate::mesh) const POLL: Duration = Duration::from_secs(5);
+/// The longest time that one long poll waits for messages. A frozen node is detected only after this time.
+pub(in crate::mesh) const MAX_POLL_WAIT: Duration = Duration::from_secs(5);
 
-/// The length of a claim on the wire, where 0 stands for that of the mailbox.
+/// The claim duration as sent on the wire, where 0 means the mailbox's setting.
 pub(super) fn claim_ms(claim_time: Option<Duration>) -> u64 {
     claim_time.map_or(0, |time| millis(time).max(1))
 }
@@ -29,14 +29,15 @@ impl Mailbox {
     /// Errors: as for [`receive`](Self::receive).
     pub async fn next(&self) -> Result<Delivery> {
         loop {
-            if let Some(delivery) = self.poll(1, POLL).await?.pop() {
+            if let Some(delivery) = self.poll(1, MAX_POLL_WAIT).await?.pop() {
                 return Ok(delivery);
             }
         }
     }
 
-    /// Claims up to `max_messages` (1 to 1,000) of the next messages. Returns as soon as there is one, or with none after `wait`. If
-    /// the future is dropped, what it may have claimed is [released](Self::release) in the background.
+    /// Claims up to `max_messages` (1 to 1,000) of the next messages. Returns as soon as there is one, or with none
+    /// after `wait`. If the future is dropped, any messages that it claimed are [released](Self::release) in the
+    /// background.
     ///
     /// Errors: `InvalidArgument`; `NotFound` if the [lease](Self::with_lease) has ended; `DeadlineExceeded` if no leader responds.
     pub async fn receive(&self, max_messages: u32, wait: Duration) -> Result<Vec<Delivery>> {
@@ -46,7 +47,7 @@ impl Mailbox {
         let started_at = Instant::now();
         loop {
             let remaining = wait.saturating_sub(started_at.elapsed());
-            let deliveries = self.poll(max_messages, remaining.min(POLL)).await?;
+            let deliveries = self.poll(max_messages, remaining.min(MAX_POLL_WAIT)).await?;
             if !deliveries.is_empty() || millis(wait.saturating_sub(started_at.elapsed())) == 0 {
                 return Ok(deliveries);
             }
@@ -74,7 +75,7 @@ impl Mailbox {
         received.into_iter().map(|delivery| Ok(Delivery::new(Arc::clone(&mailbox), delivery.try_into()?))).collect()
     }
 
-    /// Gives claimed messages back.
+    /// Returns claimed messages to the queue, or makes them dead letters, as `nack` specifies.
     ///
     /// Errors: `InvalidArgument`; `NotFound` of the kind `claim` if one of the claims is lost.
     pub async fn nack(&self, claims: impl IntoIterator<Item = Claim>, nack: Nack) -> Result<Written> {
@@ -84,7 +85,7 @@ impl Mailbox {
         self.client.write(v1::NackRequest { attempt: None, mailbox, claims, delay_ms, dead_letter, reason }).await
     }
 
-    /// Lets claims last for `claim_time` from now; `None`: as long as a new claim would.
+    /// Extends claims to `claim_time` from now; `None` means the duration of a new claim.
     ///
     /// Errors: as for [`nack`](Self::nack).
     pub async fn extend(
@@ -97,16 +98,17 @@ impl Mailbox {
         self.client.write(v1::ExtendRequest { attempt: None, mailbox: self.name.clone(), claims, claim_ms }).await
     }
 
-    /// Gives back up to 1,000 messages that no handler has seen. Unlike [`nack`](Self::nack) it does not count the delivery, and
-    /// skips claims that are lost. With a node of an earlier release it does nothing, and the claims expire.
+    /// Releases up to 1,000 messages that no handler has seen. Unlike [`nack`](Self::nack) it does not count the
+    /// delivery, and skips claims that are lost. With a node of an earlier release it does nothing, and the claims
+    /// expire.
     ///
     /// Errors: `InvalidArgument`.
     pub async fn release(&self, claims: impl IntoIterator<Item = Claim>) -> Result<()> {
         self.send_release(claims.into_iter().collect(), 0).await
     }
 
-    /// Forwards or parks the messages of an engine that are for other nodes: the claimed ones, and optionally those that are next.
-    /// Returns whether there were any.
+    /// Forwards or parks the messages in an engine's mailbox that are addressed to other nodes: those in `claims`, and
+    /// with `include_ready` also unclaimed ones at the head of the queue. Returns whether there were any.
     pub(in crate::mesh) async fn route(&self, claims: Vec<Claim>, include_ready: bool) -> Result<bool> {
         let request = v1::RouteMailRequest { mailbox: self.name.clone(), claims: list::convert(claims), include_ready };
         Ok(self.client.call(Preference::Leader, request).await?.routed)
@@ -125,7 +127,7 @@ impl Mailbox {
     async fn send_release(&self, claims: Vec<Claim>, request_id: u64) -> Result<()> {
         let request =
             v1::ReleaseClaimsRequest { mailbox: self.name.clone(), claims: list::convert(claims), request_id };
-        // A consumer that has lost its lock should give its messages back all the more.
+        // Unfenced, so that a consumer that has lost its lock can still release its messages.
         self.client.without_fence().call_if_implemented(request).await.map(drop)
     }
 }

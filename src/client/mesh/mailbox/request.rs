@@ -67,9 +67,9 @@ impl Mailbox {
     /// Sends a request from this mailbox's owner, and waits up to `timeout` (at most 5 minutes) for the reply. It is sent once, even
     /// if the leader changes. This mailbox needs no consumer.
     ///
-    /// Errors: `NotFound` of the kind `consumer` or `service` if nobody serves the recipient; `Refused` if the handler has failed;
-    /// `DeadlineExceeded`. After that the request is no longer delivered, and unless the error
-    /// [may have applied](Error::may_have_applied), no transaction with a reply to it has succeeded.
+    /// Errors: `NotFound` of the kind `consumer` or `service` if the recipient has no consumer or instance; `Refused`
+    /// if the handler has failed; `DeadlineExceeded`. After a timeout the request is no longer delivered, and unless
+    /// the error [may have applied](Error::may_have_applied), no transaction with a reply to it has succeeded.
     pub async fn request(
         &self,
         to: impl Into<Recipient>,

@@ -60,8 +60,8 @@ impl Mailboxes {
         Ok(Sent { revision: response.revision, messages: list::convert(response.sent) })
     }
 
-    /// Sends and publishes mail of any senders, and changes records, in one transaction. To acknowledge messages in it, too, use
-    /// [`Mailbox::commit_mail`].
+    /// Sends and publishes mail from any number of senders, and changes records, in one transaction. To acknowledge
+    /// messages in it, too, use [`Mailbox::commit_mail`].
     ///
     /// Errors: as for [`Mailbox::commit_mail`].
     pub async fn commit_mail(&self, transaction: impl Into<MailTransaction>) -> Result<Committed> {

@@ -1,4 +1,4 @@
-//! The cache file of an engine: `GraphCache` in `presence.proto`, after its checksum.
+//! The cache file of an engine: a CRC-32C checksum, followed by a `GraphCache` message (`presence.proto`).
 //!
 //! It is replaced by a rename, and not synced: after a crash of the machine it may be stale or corrupt, and both cases are handled.
 
@@ -29,7 +29,7 @@ pub(super) struct CacheFile {
 }
 
 impl CacheFile {
-    /// `None` if there is no file.
+    /// Reads and verifies the file; `None` if it does not exist.
     pub(super) fn read(&self) -> io::Result<Option<Snapshot>> {
         let bytes = match fs::read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -17,9 +17,9 @@ use tokio::{
 use crate::Client;
 
 /// A run is degraded if the store is this late with a response.
-const OVERDUE: Duration = Duration::from_secs(2);
+const RESPONSE_GRACE: Duration = Duration::from_secs(2);
 /// A loop pauses for one to two times this duration after an error.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Why a run has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub(super) struct Control {
     pub(super) client: Client,
     state: Mutex<State>,
     status: watch::Sender<RunStatus>,
-    /// Whether joins or renewals fail.
+    /// Whether joins or lease renewals are currently failing.
     is_disconnected: watch::Sender<bool>,
     /// Set when the run begins to end.
     outcome: watch::Sender<Option<Result<StopReason>>>,
@@ -120,7 +120,8 @@ impl Control {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins the run, which is connected once all of these activities have succeeded. Errors: `Refused` the second time.
+    /// Begins the run, which counts as connected once all of these activities have succeeded. Errors: `Refused` if the
+    /// run was already begun.
     pub(super) fn begin(&self, activities: &[Activity]) -> Result<Running<'_>> {
         let mut state = self.state();
         if std::mem::replace(&mut state.has_begun, true) {
@@ -150,7 +151,8 @@ impl Control {
         outcome.unwrap_or(Ok(StopReason::Stopped))
     }
 
-    /// Waits for something, unless the run ends first. Errors: that of the run; `Refused` if it has ended without one.
+    /// Awaits `future`, unless the run ends first. Errors: the error that ended the run; `Refused` if it ended without
+    /// an error.
     pub(super) async fn unless_ending<T>(&self, future: impl Future<Output = T>) -> Result<T> {
         tokio::select! {
             biased;
@@ -165,10 +167,10 @@ impl Control {
         let _ = self.status().wait_for(|status| *status == RunStatus::Connected).await;
     }
 
-    /// Makes a call that the store may hold for `wait`. The run is degraded as soon as the response is overdue.
+    /// Awaits a call that may long-poll for `wait`. The run is degraded as soon as the response is overdue.
     pub(super) async fn monitor<T>(&self, activity: Activity, wait: Duration, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
-        if let Ok(response) = timeout(wait + OVERDUE, &mut call).await {
+        if let Ok(response) = timeout(wait + RESPONSE_GRACE, &mut call).await {
             return response;
         }
         self.update(|state| {
@@ -188,10 +190,12 @@ impl Control {
         self.update(|state| drop(state.problems.insert(activity, reason)));
     }
 
-    /// Records an error, and pauses. A non-transient error of an activity that has never succeeded is a mistake in the program or
-    /// its permissions, and ends the run. Any other may be fixed while the run waits.
+    /// Records an error, and pauses. A non-transient error of an activity that has never succeeded is a mistake in the
+    /// program or its permissions, and ends the run. Any other error only degrades the run, since its cause may be
+    /// fixed while the run retries.
     ///
-    /// While joins or renewals fail, only they are retried, so that a recovering store is not flooded with the engines' other calls.
+    /// While joins or renewals fail, no other activity is retried, so that a recovering store is not flooded with the
+    /// engines' other calls.
     pub(super) async fn fail(&self, activity: Activity, error: Error) {
         if !is_transient(&error) && self.state().starting.contains(&activity) {
             self.end(Err(error));
@@ -206,7 +210,7 @@ impl Control {
     }
 
     pub(super) async fn pause(&self) {
-        sleep(self.client.shared.jitter.spread(PAUSE)).await;
+        sleep(self.client.shared.jitter.spread(RETRY_PAUSE)).await;
     }
 
     fn update(&self, change: impl FnOnce(&mut State)) {
@@ -238,6 +242,6 @@ pub(super) fn is_transient(error: &Error) -> bool {
 }
 
 /// Whether this error says that the presence, lock or lease of the caller has ended.
-pub(super) fn is_loss(error: &Error) -> bool {
+pub(super) fn is_ownership_lost(error: &Error) -> bool {
     matches!(error, Error::Fenced { .. } | Error::NotFound { kind: kind::LEASE, .. })
 }

@@ -1,7 +1,8 @@
 //! The desired state that an application has declared for its engine, and the loops that reconcile the store with it.
 //!
-//! Declaring is local, so it neither blocks nor fails during an outage. Each presence begins with the latest declarations. The store
-//! puts links and services ahead of bulk writes, so they do not wait for the state and the subscriptions here, either.
+//! Declaring is local, so it neither blocks nor fails during an outage. Each presence begins with the latest
+//! declarations. The store prioritizes links and services over bulk writes, so they have their own loop here too, and
+//! do not wait for the node state and the subscriptions.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +13,14 @@ use meshstore_api::{
 use tokio::sync::watch;
 
 use super::{
-    control::{Activity, Control, is_loss},
+    control::{Activity, Control, is_ownership_lost},
     membership::Joined,
 };
 use crate::{mailbox::Subscription, mesh::presence::report_links};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Declared {
-    /// Grows with each declaration.
+    /// Incremented by each declaration.
     pub(super) version: u64,
     pub(super) links: Links,
     pub(super) services: Vec<Service>,
@@ -29,24 +30,25 @@ pub(super) struct Declared {
 
 /// The versions of the declarations that have been written for the current presence.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Written {
+pub(super) struct WrittenVersions {
     reports: Option<u64>,
     records: Option<u64>,
 }
 
-impl Written {
+impl WrittenVersions {
     pub(super) fn includes(self, version: u64) -> bool {
         self.reports.min(self.records) >= Some(version)
     }
 }
 
-/// Writes each change for one presence, and publishes the versions that the store has. Returns when the presence has ended.
+/// Writes each change of the declarations during one presence, and publishes the written versions to `written`. Returns
+/// when the presence has ended.
 pub(super) async fn write(
     control: &Control,
     joined: &Joined,
     joined_with: Declared,
     declared: &watch::Sender<Declared>,
-    written: &watch::Sender<Written>,
+    written: &watch::Sender<WrittenVersions>,
 ) {
     let Declared { version, services, state_json, .. } = joined_with;
     let reports = Reports { joined, services: Some(services), links_version: version };
@@ -62,10 +64,10 @@ pub(super) async fn write(
 trait Writer: Sized {
     const ACTIVITY: Activity;
 
-    /// A write that the store refuses does not block the others.
+    /// Writes this loop's part of the declarations. If the store refuses one write, the others are still attempted.
     async fn write(&mut self, declared: &Declared) -> Result<()>;
 
-    /// Calls `publish` with each version that the store has. Returns when the presence has ended.
+    /// Calls `publish` with each version once it is written. Returns when the presence has ended.
     async fn run(mut self, control: &Control, declared: &watch::Sender<Declared>, publish: impl Fn(u64)) {
         let mut declared = declared.subscribe();
         loop {
@@ -77,7 +79,7 @@ trait Writer: Sized {
                     // The sender outlives the run.
                     let _ = declared.changed().await;
                 }
-                Err(error) if is_loss(&error) => return,
+                Err(error) if is_ownership_lost(&error) => return,
                 Err(error) => control.fail(Self::ACTIVITY, error).await,
             }
         }
@@ -87,9 +89,10 @@ trait Writer: Sized {
 /// Writes links and services.
 struct Reports<'a> {
     joined: &'a Joined,
-    /// The stored state; `None` after a write whose outcome is unknown.
+    /// The value in the store; `None` after a write whose outcome is unknown.
     services: Option<Vec<Service>>,
-    /// The version whose links were reported. Equal reports are repeated, since their peer may have joined the mesh meanwhile.
+    /// The version whose links were reported. Unchanged reports are sent again with each version, since their peer may
+    /// have joined the mesh meanwhile.
     links_version: u64,
 }
 
@@ -126,9 +129,9 @@ impl Reports<'_> {
 /// Writes the node state and the subscriptions.
 struct Records<'a> {
     joined: &'a Joined,
-    /// The stored state; `None` after a write whose outcome is unknown.
+    /// The value in the store; `None` after a write whose outcome is unknown.
     state_json: Option<String>,
-    /// The subjects that the store may have, and those that it is known to have.
+    /// The subjects that may be subscribed in the store. `subjects` holds the ones that are known to be.
     attempted_subjects: BTreeSet<String>,
     subjects: BTreeSet<String>,
 }

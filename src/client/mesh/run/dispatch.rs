@@ -9,12 +9,13 @@ use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
 use tracing::instrument::WithSubscriber;
 
 use super::{
-    control::{Activity, is_loss, is_transient},
+    control::{Activity, is_ownership_lost, is_transient},
     handling::{Slot, Worker},
 };
-use crate::{Delivery, Mailbox, mailbox::POLL};
+use crate::{Delivery, Mailbox, mailbox::MAX_POLL_WAIT};
 
-/// How often mail for other nodes is forwarded while all handlers are busy. The interval doubles each time that there is none.
+/// How often mail for other nodes is forwarded while all handlers are busy. The interval doubles whenever there is
+/// nothing to forward.
 const MIN_TRANSIT_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_TRANSIT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a stopping run waits for each of its final calls.
@@ -49,8 +50,8 @@ impl Dispatcher {
         let mut wait = Duration::ZERO;
         loop {
             match self.step(mailbox, wait).await {
-                Ok(()) => wait = POLL,
-                Err(error) if is_loss(&error) => return error,
+                Ok(()) => wait = MAX_POLL_WAIT,
+                Err(error) if is_ownership_lost(&error) => return error,
                 Err(error) => {
                     wait = Duration::ZERO;
                     self.worker.control.fail(Activity::Receiving, error).await;
@@ -86,7 +87,8 @@ impl Dispatcher {
         while !claims.is_empty()
             && let Err(error) = mailbox.route(claims.clone(), true).await
         {
-            // On a full disk the claims expire, and the mail behind them gets its turn meanwhile.
+            // If the disk is full, give up and let the claims expire, so that later messages can be processed in the
+            // meantime.
             if !is_transient(&error) || error.is_full() {
                 return Err(error);
             }

@@ -19,7 +19,7 @@ use super::{
     EngineOptions, HandlerError, Resolved, RunStatus, Service, StopReason,
     cache::CacheFile,
     control::{Activity, Control},
-    declarations::{self, Declared, Written},
+    declarations::{self, Declared, WrittenVersions},
     dispatch::{Dispatcher, FINAL_CALL_TIMEOUT},
     handling::{Handler, Worker},
     membership::{Joined, Membership},
@@ -53,7 +53,7 @@ impl EngineBuilder {
             control: Arc::new(Control::new(presence.client.without_fence())),
             declared: watch::Sender::new(Declared { state_json: presence.state_json.clone(), ..Declared::default() }),
             declaring: Mutex::default(),
-            written: watch::Sender::new(Written::default()),
+            written: watch::Sender::new(WrittenVersions::default()),
             joined: watch::Sender::new(None),
             replica: Replica::new(&name, options.cache.clone().map(cache)),
             name,
@@ -80,12 +80,12 @@ struct Shared {
     declared: watch::Sender<Declared>,
     /// Held while the declarations are changed.
     declaring: Mutex<()>,
-    written: watch::Sender<Written>,
+    written: watch::Sender<WrittenVersions>,
     joined: watch::Sender<Option<Joined>>,
     replica: Replica,
 }
 
-/// Ties records and writes to the current presence of a running engine.
+/// The lease and fence of a running engine's current presence, for tying records and writes to that presence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PresenceLease {
@@ -116,7 +116,7 @@ impl EngineRunner {
         Box::pin(self.0.run(Some(handler))).await
     }
 
-    /// Like [`run`](Self::run), but leaves the mailbox alone.
+    /// Like [`run`](Self::run), but does not consume the mailbox.
     #[doc(hidden)] // For `meshstore mesh up`.
     pub async fn stay_present(&self) -> Result<StopReason> {
         Box::pin(self.0.run(None)).await
@@ -142,9 +142,9 @@ impl EngineRunner {
         self.0.control.status()
     }
 
-    /// Waits until the engine is connected, and the store has all that was declared before this call.
+    /// Waits until the engine is connected, and everything declared before this call is written to the store.
     ///
-    /// Errors: that of the run; `Refused` if it has ended without one.
+    /// Errors: the error that ended the run; `Refused` if it ended without an error.
     pub async fn ready(&self) -> Result<()> {
         let Shared { control, declared, written, .. } = self.0.as_ref();
         let version = declared.borrow().version;
@@ -158,7 +158,7 @@ impl EngineRunner {
 
     /// Advertises a service, or replaces the one with its name.
     ///
-    /// Errors: `InvalidArgument`, also for more than 32.
+    /// Errors: `InvalidArgument`, also if there would be more than 32 services.
     pub fn advertise(&self, service: Service) -> Result<()> {
         self.0.declare(|declared| {
             let others = declared.services.iter().filter(|other| other.name != service.name);
@@ -340,7 +340,7 @@ impl Shared {
             biased;
             _ = control.ending() => {}
             () = self.stay_joined(&membership, &mut dispatcher) => {}
-            never = replica.keep_cache() => match never {},
+            never = replica.save_on_change() => match never {},
             never = follow => match never {},
         }
         self.leave(&membership, dispatcher).await;
@@ -371,13 +371,14 @@ impl Shared {
                 _ = consume => {}
             }
             self.joined.send_replace(None);
-            self.written.send_replace(Written::default());
+            self.written.send_replace(WrittenVersions::default());
             previous = Some(joined);
             membership.wait_before_rejoin().await;
         }
     }
 
-    /// Stays present, but without services, until the handlers have ended.
+    /// Withdraws the services and stays present until the handlers have finished. Then saves the cache file and revokes
+    /// the lease.
     async fn leave(&self, membership: &Membership<'_>, dispatcher: Option<Dispatcher>) {
         let joined = self.joined.borrow().clone();
         let linger = async {

@@ -30,7 +30,7 @@ pub struct Slot {
     pub(super) _permit: Arc<OwnedSemaphorePermit>,
 }
 
-/// A handler of any type, so that the loops are compiled only once.
+/// A type-erased handler, so that the loops are compiled only once.
 pub struct Handler(Box<dyn Fn(Delivery, Slot) -> HandlerFuture + Send + Sync>);
 
 impl Handler {
@@ -41,7 +41,8 @@ impl Handler {
         Self::with_slot(move |delivery, _| handler(delivery))
     }
 
-    /// A handler whose work goes on when its future is dropped, such as that of a thread. It keeps the slot until that work ends.
+    /// Creates a handler whose work continues after its future is dropped, for example on a thread. The handler holds
+    /// the slot until that work ends.
     pub fn with_slot<F>(handler: impl Fn(Delivery, Slot) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<(), HandlerError>> + Send + 'static,
@@ -86,7 +87,7 @@ impl Undeliverable {
 }
 
 /// How the handler has ended.
-enum Verdict {
+enum HandlerOutcome {
     Handled,
     Failed(String),
     /// It was cancelled because the run ends.
@@ -111,19 +112,20 @@ impl Worker {
 
     pub(super) async fn handle(self: Arc<Self>, delivery: Delivery, slot: Slot) {
         let handling = async {
-            let verdict = self.run_handler(&delivery, slot.clone()).await;
-            self.settle(&delivery, &verdict).await;
+            let outcome = self.run_handler(&delivery, slot.clone()).await;
+            self.settle(&delivery, &outcome).await;
         };
         tokio::select! {
             biased;
             () = handling => {}
-            () = keep_claim(&delivery) => {}
+            () = extend_claim_periodically(&delivery) => {}
         }
     }
 
-    async fn run_handler(self: &Arc<Self>, delivery: &Delivery, slot: Slot) -> Verdict {
+    async fn run_handler(self: &Arc<Self>, delivery: &Delivery, slot: Slot) -> HandlerOutcome {
         let RunOptions { handler_timeout, shutdown_timeout, .. } = self.options;
-        // A task of its own turns a panic into an error. It is aborted with the set.
+        // Running the handler in its own task turns a panic into an error. The task is aborted when the `JoinSet` is
+        // dropped.
         let mut task = JoinSet::new();
         task.spawn(Arc::clone(self).call(delivery.clone(), slot).with_context(delivery.trace_context()));
         let shutdown = async {
@@ -133,15 +135,15 @@ impl Worker {
         let reason = tokio::select! {
             biased;
             Some(result) = task.join_next() => match result {
-                Ok(Ok(())) => return Verdict::Handled,
+                Ok(Ok(())) => return HandlerOutcome::Handled,
                 Ok(Err(error)) => error.to_string(),
                 Err(panic) => panic.to_string(),
             },
             () = sleep(handler_timeout) => format!("it took longer than {handler_timeout:?}"),
-            () = shutdown => return Verdict::Interrupted,
+            () = shutdown => return HandlerOutcome::Interrupted,
         };
         tracing::warn!(id = delivery.message().id, attempt = delivery.delivery_count(), reason, "a handler has failed");
-        Verdict::Failed(truncate_reason(reason))
+        HandlerOutcome::Failed(truncate_reason(reason))
     }
 
     async fn call(self: Arc<Self>, delivery: Delivery, slot: Slot) -> Result<(), HandlerError> {
@@ -150,10 +152,11 @@ impl Worker {
         Ok(())
     }
 
-    /// Retries through an outage, during which the claim does not expire.
-    async fn settle(&self, delivery: &Delivery, verdict: &Verdict) {
+    /// Settles a message according to the handler's outcome. Retries throughout an outage, during which the claim does
+    /// not expire.
+    async fn settle(&self, delivery: &Delivery, outcome: &HandlerOutcome) {
         while !delivery.is_settled() {
-            match self.try_settle(delivery, verdict).await {
+            match self.try_settle(delivery, outcome).await {
                 Ok(()) => return,
                 Err(error) if is_transient(&error) && !error.is_full() => self.control.pause().await,
                 // The handler may have settled it through the mailbox.
@@ -165,32 +168,32 @@ impl Worker {
         }
     }
 
-    async fn try_settle(&self, delivery: &Delivery, verdict: &Verdict) -> Result<()> {
+    async fn try_settle(&self, delivery: &Delivery, outcome: &HandlerOutcome) -> Result<()> {
         let mailbox = delivery.mailbox();
-        match verdict {
-            Verdict::Handled if self.is_transit(delivery) => {
+        match outcome {
+            HandlerOutcome::Handled if self.is_transit(delivery) => {
                 mailbox.route(vec![delivery.claim()], false).await.map(drop)
             }
-            Verdict::Handled if delivery.is_request() => delivery.reply("").await.map(drop),
-            Verdict::Handled => delivery.ack().await.map(drop),
-            // Its sender is waiting, and decides whether to try again.
-            Verdict::Failed(reason) if delivery.is_request() => {
+            HandlerOutcome::Handled if delivery.is_request() => delivery.reply("").await.map(drop),
+            HandlerOutcome::Handled => delivery.ack().await.map(drop),
+            // The sender of the request is waiting, and decides whether to try again.
+            HandlerOutcome::Failed(reason) if delivery.is_request() => {
                 delivery.commit_mail(vec![delivery.reply_mail("")?.with_header(ERROR_HEADER, reason)]).await.map(drop)
             }
-            Verdict::Failed(reason) => {
+            HandlerOutcome::Failed(reason) => {
                 let dead_letter = delivery.delivery_count() >= self.options.max_attempts;
                 let delay =
                     if dead_letter { Duration::ZERO } else { self.options.delay_after(delivery.delivery_count()) };
                 let nack = Nack { delay_ms: millis(delay), dead_letter, reason: reason.clone() };
                 mailbox.nack([delivery.claim()], nack).await.map(drop)
             }
-            Verdict::Interrupted => mailbox.release([delivery.claim()]).await,
+            HandlerOutcome::Interrupted => mailbox.release([delivery.claim()]).await,
         }
     }
 }
 
 /// Extends a claim for as long as it exists. Never returns: a handler is not cancelled for a lost claim.
-async fn keep_claim(delivery: &Delivery) {
+async fn extend_claim_periodically(delivery: &Delivery) {
     let mut interval = delivery.claim_time() / 3;
     loop {
         sleep(interval).await;

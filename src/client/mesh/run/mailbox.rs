@@ -32,8 +32,8 @@ pub struct MailboxRunner {
 }
 
 impl MailboxRunner {
-    /// Runs until it is [stopped](Self::stop), through any outage. A handler that returns has acknowledged its message. If it fails
-    /// or panics, the message is retried, and finally becomes a dead letter.
+    /// Runs until it is [stopped](Self::stop), through any outage. A message is acknowledged when its handler returns
+    /// `Ok`. If the handler fails or panics, the message is retried, and finally becomes a dead letter.
     ///
     /// Errors: `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start; `Fenced` or `NotFound` if the mailbox has a
     /// fence or a lease, and that has ended; `Refused` if it has run before.
@@ -77,7 +77,7 @@ impl MailboxRunner {
 
     /// Waits until the runner is connected.
     ///
-    /// Errors: that of the run; `Refused` if it has ended without one.
+    /// Errors: the error that ended the run; `Refused` if it ended without an error.
     pub async fn ready(&self) -> Result<()> {
         self.control.unless_ending(self.control.connected()).await
     }

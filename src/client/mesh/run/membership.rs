@@ -1,8 +1,8 @@
 //! Keeps an engine present: joins, renews the lease, and joins again.
 //!
-//! Unlike a [`LeaseHandle`](crate::LeaseHandle), it gives up a presence only when the store says that it has ended. The store ends
-//! none while it has no leader, and the fence protects against one that has ended unnoticed. The store also decides whether joining
-//! again would displace a successor, in the transaction that joins.
+//! Unlike a [`LeaseHandle`](crate::LeaseHandle), it gives up a presence only when the store says that it has ended. No
+//! presence expires while the store has no leader, and the fence protects against a presence that has ended unnoticed.
+//! The store also decides whether joining again would displace a successor, in the transaction that joins.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     Service, StopReason,
-    control::{Activity, Control, is_loss},
+    control::{Activity, Control, is_ownership_lost},
     declarations::Declared,
 };
 use crate::{EngineBuilder, Mailbox, transport::endpoints::Preference};
@@ -58,7 +58,7 @@ pub(super) struct Membership<'a> {
 }
 
 impl<'a> Membership<'a> {
-    /// `template` says whether the engine has a handler, and whether it assumes its links.
+    /// The caller sets `has_handler` and `assume_links` in `template`; the other shared fields are filled in here.
     pub(super) fn new(control: &'a Control, builder: &'a EngineBuilder, template: v1::StartEngineRequest) -> Self {
         let template = v1::StartEngineRequest {
             mesh: builder.presence.mesh.clone(),
@@ -69,7 +69,7 @@ impl<'a> Membership<'a> {
         Self { control, builder, template, started_at: Instant::now() }
     }
 
-    /// Tries once to join. If that fails, it pauses, and may have ended the run.
+    /// Tries once to join. On failure, returns `None` after ending the run or pausing, depending on the error.
     pub(super) async fn join(&self, previous: Option<&Joined>, declared: &Declared) -> Option<Joined> {
         let control = self.control;
         match control.monitor(Activity::Membership, Duration::ZERO, self.try_join(previous, declared)).await {
@@ -113,7 +113,8 @@ impl<'a> Membership<'a> {
     pub(super) async fn renew(&self, lease: u64) {
         let control = self.control;
         let interval = (self.builder.presence.ttl / 3).min(MAX_RENEWAL_INTERVAL);
-        // The lease began before the response to the join, perhaps long before. This also spreads the engines that join together.
+        // The first renewal comes early, at a random time: the lease may have started long before the join response
+        // arrived. This also spreads out the renewals of engines that join together.
         let mut due_at = Instant::now() + control.client.shared.jitter.spread(interval / 2) - interval / 2;
         loop {
             sleep_until(due_at).await;
@@ -125,7 +126,7 @@ impl<'a> Membership<'a> {
                     control.succeed(Activity::Membership);
                     due_at = sent_at + interval;
                 }
-                Err(error) if is_loss(&error) => return,
+                Err(error) if is_ownership_lost(&error) => return,
                 Err(error) => {
                     control.degrade(Activity::Membership, error.to_string());
                     due_at = sent_at + interval / 3;

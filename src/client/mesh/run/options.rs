@@ -58,22 +58,25 @@ impl RunOptions {
         Self { max_attempts, ..self }
     }
 
-    /// The delay before the first retry. It doubles with each further one, up to a minute. Default: 1 second.
+    /// The delay before the first retry. It doubles with each further retry, up to a minute. Default: 1 second.
     pub fn retry_delay(self, retry_delay: Duration) -> Self {
         Self { retry_delay, ..self }
     }
 
-    /// A handler that takes longer is cancelled, and has failed. Until then its claim is extended. Default: 10 minutes.
+    /// A handler that takes longer is cancelled, and counts as failed. Until then its claim is extended. Default: 10
+    /// minutes.
     pub fn handler_timeout(self, handler_timeout: Duration) -> Self {
         Self { handler_timeout, ..self }
     }
 
-    /// How long a stopping runner waits for its handlers. It then cancels them, and returns their messages. Default: 10 seconds.
+    /// How long a stopping runner waits for its handlers. It then cancels them, and releases their messages. Default:
+    /// 10 seconds.
     pub fn shutdown_timeout(self, shutdown_timeout: Duration) -> Self {
         Self { shutdown_timeout, ..self }
     }
 
-    /// Is called instead of the handler with each notice about routed mail from this mailbox. Default: log a warning.
+    /// Sets the callback for notices that routed mail from this mailbox was undeliverable. Such notices bypass the
+    /// handler. Default: log a warning.
     pub fn on_undeliverable(self, callback: impl Fn(Undeliverable) + Send + Sync + 'static) -> Self {
         Self { on_undeliverable: NoticeCallback(Arc::new(callback)), ..self }
     }

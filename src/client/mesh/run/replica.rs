@@ -1,8 +1,9 @@
 //! An engine's copy of the graph and the services of its mesh.
 //!
-//! It follows the store only once the program has asked for it, or has named a cache file. A graph in which the engine itself is
-//! absent has no paths from it, so the copy skips those, and keeps answering from the last one with its age. Changes are applied in
-//! place: the graph is copied only when the engine becomes absent.
+//! It starts to watch the store only once the program first uses it, or if a cache file is configured. A graph in which
+//! the engine itself is absent has no paths from the engine. So the copy skips such graphs, and keeps serving the last
+//! usable one, together with its age. Changes are applied in place: the graph is copied only when the engine becomes
+//! absent.
 
 use std::{
     collections::BTreeMap,
@@ -35,7 +36,7 @@ use super::{
 };
 use crate::{
     Client, Event, Paths, ReadMode,
-    mailbox::POLL,
+    mailbox::MAX_POLL_WAIT,
     mesh::paths::{self, GraphFeed},
 };
 
@@ -84,12 +85,12 @@ pub(super) struct Snapshot {
 
 /// The services as the store has last listed them.
 #[derive(Clone, Debug)]
-struct Listed {
+struct ServiceListing {
     services: ServicesByNode,
     at: SystemTime,
 }
 
-impl Listed {
+impl ServiceListing {
     fn age(&self) -> Duration {
         wall_time().duration_since(self.at).unwrap_or_default()
     }
@@ -99,11 +100,11 @@ impl Listed {
 pub(super) struct Replica {
     cache: Option<CacheFile>,
     /// The services that go with the graph of `paths`. Holds an error only until the first graph has arrived.
-    latest: watch::Sender<Option<Result<Listed>>>,
+    latest: watch::Sender<Option<Result<ServiceListing>>>,
     feed: GraphFeed,
     paths: Paths,
     requested: Notify,
-    /// Held while the cache file is written. Whether the last write has failed.
+    /// Locked while the cache file is written. The value says whether the last write failed.
     saving: Arc<Mutex<bool>>,
 }
 
@@ -124,7 +125,7 @@ impl Replica {
             match cache.read() {
                 Ok(Some(Snapshot { graph, services, confirmed_at })) => {
                     replica.feed.set(graph);
-                    replica.latest.send_replace(Some(Ok(Listed { services, at: confirmed_at })));
+                    replica.latest.send_replace(Some(Ok(ServiceListing { services, at: confirmed_at })));
                 }
                 Ok(None) => {}
                 Err(error) => tracing::warn!(path = %cache.path.display(), %error, "the cache file is ignored"),
@@ -133,7 +134,7 @@ impl Replica {
         replica
     }
 
-    fn listed(&self) -> Option<Listed> {
+    fn listed(&self) -> Option<ServiceListing> {
         self.latest.borrow().clone()?.ok()
     }
 
@@ -144,11 +145,11 @@ impl Replica {
     }
 
     pub(super) fn age(&self) -> Option<Duration> {
-        self.listed().as_ref().map(Listed::age)
+        self.listed().as_ref().map(ServiceListing::age)
     }
 
     /// Waits for the first graph, and reads the latest services.
-    async fn read<T>(&self, control: &Control, read: impl Fn(&Listed) -> T) -> Result<T> {
+    async fn read<T>(&self, control: &Control, read: impl Fn(&ServiceListing) -> T) -> Result<T> {
         self.requested.notify_one();
         let mut latest = self.latest.subscribe();
         let first = async {
@@ -211,13 +212,14 @@ impl Replica {
         client: &Client,
         mesh_id: &str,
         node_id: &str,
-        mut listed: watch::Receiver<Option<Listed>>,
+        mut listed: watch::Receiver<Option<ServiceListing>>,
     ) -> Result<Infallible> {
         let presence_key = format!("{PRESENCE_KEY_PREFIX}{node_id}");
         let ends_presence = |change: &Change| matches!(change, Change::Graph(change) if change.item.is_none() && change.key == presence_key);
         let copy = || Graph::clone(&self.paths.graph());
         let (mut events, graph) = paths::watch_graph(client, mesh_id).await?;
-        // The current graph, until `paths` may show it: the engine must be present in it, and the services must have been listed.
+        // The current graph is withheld from `paths` until the engine is present in it and the services have been
+        // listed.
         let mut withheld = Some(graph);
         loop {
             if let Some(listed) = listed.borrow_and_update().clone()
@@ -250,14 +252,14 @@ impl Replica {
         &self,
         control: &Control,
         mesh_id: &str,
-        listed: &watch::Sender<Option<Listed>>,
+        listed: &watch::Sender<Option<ServiceListing>>,
     ) -> Result<Infallible> {
         let mut services = ServicesByNode::default();
         let mut request = v1::ListServicesRequest { mesh_id: mesh_id.into(), ..Default::default() };
         loop {
             let response = match control.client.long_poll(Duration::from_millis(request.wait_ms), request.clone()).await
             {
-                // After an outage the store may be a restored one, so all services are read again.
+                // After an outage the store may have been restored from a backup, so all services are read again.
                 Err(error) if is_transient(&error) => {
                     services = ServicesByNode::default();
                     request = v1::ListServicesRequest { mesh_id: mesh_id.into(), ..Default::default() };
@@ -272,8 +274,8 @@ impl Replica {
             request.after_revision = response.until_revision;
             request.wait_ms = 0;
             if response.until_revision == expected("header", response.header)?.revision {
-                listed.send_replace(Some(Listed { services: Arc::clone(&services), at: wall_time() }));
-                request.wait_ms = millis(POLL);
+                listed.send_replace(Some(ServiceListing { services: Arc::clone(&services), at: wall_time() }));
+                request.wait_ms = millis(MAX_POLL_WAIT);
                 // The long poll returns at the first change. Pausing lets a burst of changes arrive as one listing.
                 sleep(self.scaled(LISTING_INTERVAL)).await;
             }
@@ -281,7 +283,7 @@ impl Replica {
     }
 
     /// Keeps the cache file current.
-    pub(super) async fn keep_cache(&self) -> Infallible {
+    pub(super) async fn save_on_change(&self) -> Infallible {
         let mut latest = self.latest.subscribe();
         while self.cache.is_some() && latest.changed().await.is_ok() {
             self.save().await;
@@ -295,7 +297,7 @@ impl Replica {
         let Some(cache) = self.cache.clone() else { return };
         // The write keeps the lock even if this future is dropped.
         let mut has_failed = Arc::clone(&self.saving).lock_owned().await;
-        let Some(Listed { services, at }) = self.listed() else { return };
+        let Some(ServiceListing { services, at }) = self.listed() else { return };
         let snapshot = Snapshot { graph: self.paths.graph(), services, confirmed_at: at };
         let path = cache.path.clone();
         let write = move || {

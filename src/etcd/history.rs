@@ -53,13 +53,17 @@ pub fn scopes(values: Option<ScopeId>) -> Vec<ScopeId> {
     [ScopeId::new(keyspace::NAMESPACES, NO_SCOPE)].into_iter().chain(values).collect()
 }
 
-/// The keys that a commit changes; `None` if it clears, replaces or imports into the namespace. `values` is the scope of the keys, and is
-/// updated if the commit creates or replaces the namespace.
-pub(crate) fn changes<'c>(
-    view: &View,
-    commit: &'c Commit,
-    values: &mut Option<ScopeId>,
-) -> Result<Option<Vec<KeyChange<'c>>>> {
+/// The effect of a commit on etcd's keys.
+pub(crate) enum CommitEffect<'c> {
+    /// The commit changes these keys, which may be none.
+    Changed(Vec<KeyChange<'c>>),
+    /// The commit clears, replaces or imports into the namespace, so earlier revisions count as compacted.
+    Replaced,
+}
+
+/// Determines how a commit affects etcd's keys. `values` is the scope of the keys, and is updated if the commit creates
+/// or replaces the namespace.
+pub(crate) fn effect_of<'c>(view: &View, commit: &'c Commit, values: &mut Option<ScopeId>) -> Result<CommitEffect<'c>> {
     let mut changed = Vec::new();
     // A commit lists a namespace's record before its values, so `values` is updated before the keys are matched.
     for change in &commit.changes {
@@ -68,7 +72,7 @@ pub(crate) fn changes<'c>(
         let new = new.as_ref();
         if Some(key.scope()) == *values {
             if new.is_some_and(|new| new.mod_revision != commit.revision) {
-                return Ok(None);
+                return Ok(CommitEffect::Replaced);
             }
             changed.push(KeyChange { key, old, new });
         } else if raw::is_record_of(NAMESPACE, key) {
@@ -76,11 +80,11 @@ pub(crate) fn changes<'c>(
             let before = scope(old).transpose()?;
             *values = scope(new).transpose()?;
             if before.is_some() && before != *values {
-                return Ok(None);
+                return Ok(CommitEffect::Replaced);
             }
         }
     }
-    Ok(Some(changed))
+    Ok(CommitEffect::Changed(changed))
 }
 
 /// Extends `write` to start the history of the keys, unless the history already exists or a member does not support
@@ -163,7 +167,10 @@ pub fn keys_at<'v>(view: &'v View, history: &dyn History, revision: i64, span: &
     }
     let mut values = keys.scope;
     history.replay(revision, view, scopes(values), &mut |commit| {
-        for KeyChange { key, old, .. } in changes(view, commit, &mut values)?.ok_or(COMPACTED)? {
+        let CommitEffect::Changed(changes) = effect_of(view, commit, &mut values)? else {
+            return Err(COMPACTED.into());
+        };
+        for KeyChange { key, old, .. } in changes {
             let name = key.user_bytes();
             if span.contains(&name) && !keys.overlay.contains_key(&name) {
                 keys.overlay.insert(name, old.map(|old| keys::decode(view, key, old)).transpose()?);
@@ -179,7 +186,7 @@ pub fn keys_at<'v>(view: &'v View, history: &dyn History, revision: i64, span: &
 pub fn last_replacement(view: &View, history: &dyn History, revision: u64) -> Result<Option<u64>> {
     let mut last = None;
     history.replay(revision, view, scopes(None), &mut |commit| {
-        if changes(view, commit, &mut None)?.is_none() {
+        if matches!(effect_of(view, commit, &mut None)?, CommitEffect::Replaced) {
             last = Some(commit.revision);
         }
         Ok(())

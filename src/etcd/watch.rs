@@ -21,7 +21,7 @@ use prost::Message as _;
 
 use crate::{
     NAMESPACE, auth,
-    history::{self, KeyChange},
+    history::{self, CommitEffect, KeyChange},
     keys::{self, Span},
     wire::{
         Event, KeyValue, ResponseHeader, WatchCreateRequest, WatchResponse, event::EventType,
@@ -262,7 +262,7 @@ impl Watches {
     /// replaces the namespace. Returns false if the outbox must be emptied first; the call must then be repeated for the remaining
     /// watches.
     pub fn dispatch(&mut self, view: &View, commit: &Commit, values: &mut Option<ScopeId>) -> Result<bool> {
-        let Some(changes) = history::changes(view, commit, values)? else {
+        let CommitEffect::Changed(changes) = history::effect_of(view, commit, values)? else {
             self.end_before(commit.revision, commit.revision + 1);
             return Ok(true);
         };
@@ -332,7 +332,9 @@ impl Watches {
     fn begin_large(&mut self, view: &View, commit: &dyn ChangedRecords, values: &mut Option<ScopeId>) -> Result<bool> {
         let revision = commit.revision();
         let definition = Commit { revision, changes: Vec::from_iter(commit.find(view, &raw::record_key(NAMESPACE))?) };
-        history::changes(view, &definition, values)?.ok_or_else(|| replaced_at(revision))?;
+        if matches!(history::effect_of(view, &definition, values)?, CommitEffect::Replaced) {
+            return Err(replaced_at(revision));
+        }
         let Some(values) = *values else {
             self.advance(revision);
             return Ok(true);

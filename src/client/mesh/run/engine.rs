@@ -70,6 +70,14 @@ impl EngineBuilder {
 #[derive(Clone, Debug)]
 pub struct EngineRunner(Arc<Shared>);
 
+/// Whether a run consumes the engine's mailbox.
+enum RunMode {
+    /// Keeps the node present, and passes its messages to this handler.
+    Consume(Handler),
+    /// Keeps the node present, and leaves its messages in the mailbox.
+    PresenceOnly,
+}
+
 #[derive(Debug)]
 struct Shared {
     /// The name of the node in its mesh.
@@ -113,13 +121,13 @@ impl EngineRunner {
     /// Like [`run`](Self::run).
     #[doc(hidden)] // For the Python package.
     pub async fn run_with(&self, handler: Handler) -> Result<StopReason> {
-        Box::pin(self.0.run(Some(handler))).await
+        Box::pin(self.0.run(RunMode::Consume(handler))).await
     }
 
     /// Like [`run`](Self::run), but does not consume the mailbox.
     #[doc(hidden)] // For `meshstore mesh up`.
     pub async fn stay_present(&self) -> Result<StopReason> {
-        Box::pin(self.0.run(None)).await
+        Box::pin(self.0.run(RunMode::PresenceOnly)).await
     }
 
     /// Makes [`run`](Self::run) withdraw the services, take no more messages, wait for its handlers, leave, and return.
@@ -319,19 +327,23 @@ impl Shared {
         })
     }
 
-    async fn run(&self, handler: Option<Handler>) -> Result<StopReason> {
+    async fn run(&self, mode: RunMode) -> Result<StopReason> {
         let Self { builder, options, control, replica, .. } = self;
+        let has_handler = matches!(mode, RunMode::Consume(_));
         let mut activities = vec![Activity::Membership, Activity::Reports, Activity::Records];
-        activities.extend(handler.as_ref().map(|_| Activity::Receiving));
+        activities.extend(has_handler.then_some(Activity::Receiving));
         let _running = control.begin(&activities)?;
         let assume_links = options.assume_links;
-        let template = v1::StartEngineRequest { has_handler: handler.is_some(), assume_links, ..Default::default() };
+        let template = v1::StartEngineRequest { has_handler, assume_links, ..Default::default() };
         let membership = Membership::new(control, builder, template);
-        let mut dispatcher = handler.map(|handler| {
-            let node = Some(self.name.clone());
-            let worker = Worker { control: Arc::clone(control), options: options.run.clone(), handler, node };
-            Dispatcher::new(worker, !options.handle_transit)
-        });
+        let mut dispatcher = match mode {
+            RunMode::Consume(handler) => {
+                let node = Some(self.name.clone());
+                let worker = Worker { control: Arc::clone(control), options: options.run.clone(), handler, node };
+                Some(Dispatcher::new(worker, !options.handle_transit))
+            }
+            RunMode::PresenceOnly => None,
+        };
         let follow = async {
             let Joined { mesh_id, node_id, .. } = self.next_presence().await;
             replica.follow(control, &mesh_id, &node_id).await

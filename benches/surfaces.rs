@@ -122,7 +122,7 @@ async fn queries(client: &Client) {
         let sets = (first..first + 500).map(|n| Set::new(format!("person/{n:08}"), person(n))).collect();
         people.set_many(sets).await.unwrap();
     }
-    println!("\n{VALUES} values written, 500 at once: {:.0} a second", VALUES as f64 / began.elapsed().as_secs_f64());
+    println!("\n{VALUES} values written, 500 at once: {:.0} per second", VALUES as f64 / began.elapsed().as_secs_f64());
     head("reads, one caller");
     for limit in [100, 1_000] {
         let people = people.clone();
@@ -422,7 +422,7 @@ async fn registry(client: &Client) {
         });
     }
     pushing.join_all().await;
-    println!("\n{CONTRACTS} contracts pushed: {:.0} a second", CONTRACTS as f64 / began.elapsed().as_secs_f64());
+    println!("\n{CONTRACTS} contracts pushed: {:.0} per second", CONTRACTS as f64 / began.elapsed().as_secs_f64());
     head("searches, one caller");
     let mut rare = None;
     for (what, words, found) in [("a word that 10 have", "department", 10), ("a word that all have", "customers", 20)] {

@@ -1,4 +1,4 @@
-"""Calls a second of one Python process: meshstore beside etcd3 and pymongo, on three local nodes each.
+"""Requests per second from one Python process: meshstore compared with etcd3 and pymongo, on three local nodes each.
 
     pip install ./clients/python etcd3==0.12.0 protobuf==3.20.3 pymongo
     python clients/python/bench.py

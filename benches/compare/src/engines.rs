@@ -1,5 +1,5 @@
 //! Many engines at once. Each has a client of its own, is present, waits on its mailbox, and at every interval reports four links and
-//! sends a message to a neighbour. The latencies that it reports differ enough to be stored. Halfway the leader is killed.
+//! sends a message to a neighbour. The latencies that it reports differ enough to be stored. The leader is killed halfway through.
 
 use std::{
     fs,
@@ -114,15 +114,15 @@ pub async fn run(shared: &Shared, plan: &Engines) -> Result<()> {
     let lost = counts.lost_presences.load(Relaxed);
 
     let text = format!(
-        "# Engines\n\n`{}`\n\n{}\n\n{} engines for {} minutes, each with a client of its own. Halfway the leader is killed.\n\n\
+        "# Engines\n\n`{}`\n\n{}\n\n{} engines for {} minutes, each with its own client. The leader is killed halfway through.\n\n\
          | | |\n|---|---:|\n\
-         | presences that the store has ended | {deaths} |\n\
-         | presences that their engine took for lost | {lost} |\n\
+         | presences expired by the store | {deaths} |\n\
+         | presences reported as lost by their engine | {lost} |\n\
          | reports of four links | {} |\n\
          | messages sent; acknowledged | {}; {} |\n\
-         | calls that failed | {} |\n\
-         | the most memory of a node, MiB | {} |\n\
-         | processors that the three nodes used in the first half | {:.2} |\n",
+         | failed requests | {} |\n\
+         | peak memory of a node, MiB | {} |\n\
+         | CPU cores used by the three nodes in the first half | {:.2} |\n",
         report::command(),
         report::machine(),
         plan.engines,

@@ -26,7 +26,7 @@ use crate::{
 /// Number of clients that overwrite keys.
 const CLIENTS: u32 = 64;
 /// How many times the disk space is measured while keys are overwritten.
-const LOOKS: u64 = 4;
+const SAMPLES: u64 = 4;
 /// Pause after filling and after a restart, so that background work can finish.
 const REST: Duration = Duration::from_secs(10);
 
@@ -86,9 +86,9 @@ async fn measure(shared: &Shared, plan: &Footprint, kind: Kind) -> Result<Found>
     let system = System::start(kind, shared, home.path()).await?;
     system.fill(Data::Keys, plan.keys, plan.value_bytes).await?;
     let mut disk_mib = Vec::new();
-    for look in 1..=LOOKS {
-        overwrite(&system, plan, look, plan.overwrites / LOOKS).await?;
-        disk_mib.push((look * plan.overwrites / LOOKS, mib(system.usage().await?.disk_bytes)));
+    for sample in 1..=SAMPLES {
+        overwrite(&system, plan, sample, plan.overwrites / SAMPLES).await?;
+        disk_mib.push((sample * plan.overwrites / SAMPLES, mib(system.usage().await?.disk_bytes)));
     }
     system.stop().await;
 
@@ -114,13 +114,13 @@ async fn measure(shared: &Shared, plan: &Footprint, kind: Kind) -> Result<Found>
     })
 }
 
-async fn overwrite(system: &System, plan: &Footprint, look: u64, times: u64) -> Result<()> {
+async fn overwrite(system: &System, plan: &Footprint, sample: u64, times: u64) -> Result<()> {
     let left = Arc::new(AtomicI64::new(times.try_into()?));
     let mut loops = JoinSet::new();
     for number in 0..CLIENTS {
         let client = system.client(number).await?;
         let left = left.clone();
-        let mut generator = Generator::new(plan.keys, plan.value_bytes, look, number);
+        let mut generator = Generator::new(plan.keys, plan.value_bytes, sample, number);
         loops.spawn(async move {
             while left.fetch_sub(1, Relaxed) > 0 {
                 client.call(Op::Put, &mut generator).await?;
@@ -136,9 +136,9 @@ async fn overwrite(system: &System, plan: &Footprint, look: u64, times: u64) -> 
 
 fn markdown(plan: &Footprint, environment: &str, found: &[Found]) -> String {
     let mut text = format!(
-        "# What it occupies\n\n`{}`\n\n{}\n\nValues of {} bytes. Memory is that of the node which holds most, {} s after it was \
-         filled with {} records; disk is that of three nodes together. Back: from the start of all three processes until a \
-         linearizable read is answered.\n\n| | {} |\n|---|{}\n",
+        "# Memory and disk footprint\n\n`{}`\n\n{}\n\nValues of {} bytes. Memory is that of the largest node, {} s after it was \
+         filled with {} records; disk usage is the total of all three nodes. Restart time runs from the start of all three \
+         processes until a linearizable read succeeds.\n\n| | {} |\n|---|{}\n",
         report::command(),
         environment,
         plan.value_bytes,
@@ -152,15 +152,15 @@ fn markdown(plan: &Footprint, environment: &str, found: &[Found]) -> String {
         let _ = writeln!(text, "| {name} | {} |", values.join(" | "));
     };
     row("memory, MiB".into(), &|one| format!("{:.0}", one.resident_mib));
-    row("the most memory before, MiB".into(), &|one| format!("{:.0}", one.peak_mib));
+    row("peak memory, MiB".into(), &|one| format!("{:.0}", one.peak_mib));
     row("disk with all records, MiB".into(), &|one| format!("{:.0}", one.filled_mib));
-    row("back after a stop, s".into(), &|one| format!("{:.2}", one.after_stop));
-    row("back after a kill, s".into(), &|one| format!("{:.2}", one.after_kill));
-    let looks = found.first().map(|one| one.disk_mib.len()).unwrap_or_default();
-    for look in 0..looks {
-        let times = found.first().and_then(|one| one.disk_mib.get(look)).map_or(0, |(times, _)| *times);
+    row("restart after a shutdown, s".into(), &|one| format!("{:.2}", one.after_stop));
+    row("restart after SIGKILL, s".into(), &|one| format!("{:.2}", one.after_kill));
+    let samples = found.first().map(|one| one.disk_mib.len()).unwrap_or_default();
+    for sample in 0..samples {
+        let times = found.first().and_then(|one| one.disk_mib.get(sample)).map_or(0, |(times, _)| *times);
         let name = format!("disk after {times} overwrites of {} keys, MiB", plan.keys);
-        row(name, &|one| one.disk_mib.get(look).map_or(String::new(), |(_, mib)| format!("{mib:.0}")));
+        row(name, &|one| one.disk_mib.get(sample).map_or(String::new(), |(_, mib)| format!("{mib:.0}")));
     }
     text
 }

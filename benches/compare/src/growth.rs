@@ -64,7 +64,7 @@ pub async fn run(shared: &Shared, plan: &Growth) -> Result<()> {
     let records = plan.records.iter().map(|records| Point { records: *records, ..USUAL });
     let things: [Thing; 5] = [
         (
-            "bytes of a value",
+            "value size, bytes",
             |point| point.value_bytes.into(),
             numbers(&plan.value_bytes, |value_bytes| Point { value_bytes, ..USUAL }),
         ),
@@ -78,7 +78,7 @@ pub async fn run(shared: &Shared, plan: &Growth) -> Result<()> {
     for (thing, number, points) in things {
         let _ = write!(
             tables,
-            "\n| {thing} | puts a second | p50 ms | p99 ms | servers µs | load µs | gets a second | p50 ms | p99 ms | servers µs | load µs |\n{}\n",
+            "\n| {thing} | puts per second | p50 ms | p99 ms | server CPU µs | client CPU µs | gets per second | p50 ms | p99 ms | server CPU µs | client CPU µs |\n{}\n",
             "|---:".repeat(11) + "|"
         );
         for point in points {
@@ -97,9 +97,9 @@ pub async fn run(shared: &Shared, plan: &Growth) -> Result<()> {
     fs::create_dir_all(&shared.out)?;
     fs::write(shared.out.join("growth.json"), serde_json::to_string_pretty(&all)?)?;
     let text = format!(
-        "# How the cost grows\n\n`{}`\n\n{}\n\nMeshstore alone, calls in a stream, gets linearizable. What does not grow is {} bytes, {} \
-         clients, {} nodes, {} records, and no watcher. Each line is a cluster of its own. Processor time is for one call: *servers* \
-         of all nodes together, *load* of the clients and the watchers.\n\n{}\n{tables}",
+        "# Scaling\n\n`{}`\n\n{}\n\nmeshstore only, with multiplexed requests and linearizable gets. The baseline is {} bytes, {} \
+         clients, {} nodes, {} records, and no watchers. Each row uses a new cluster. CPU time is per request, summed over all \
+         nodes (server) or over the clients and watchers (client).\n\n{}\n{tables}",
         report::command(),
         report::machine(),
         USUAL.value_bytes,

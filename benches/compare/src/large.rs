@@ -58,8 +58,8 @@ impl Subject {
 
 pub async fn run(shared: &Shared, plan: &Large) -> Result<()> {
     let mut text = format!(
-        "# Ten times the size\n\n`{}`\n\n{}\n\nOne node, one caller, in milliseconds. Steps that touch all records are timed once; the \
-         others are medians of {REPEATS} calls.\n",
+        "# Ten times the size\n\n`{}`\n\n{}\n\nOne node and one client, with times in milliseconds. Steps that touch all records \
+         are timed once; the others are medians of {REPEATS} calls.\n",
         report::command(),
         shared.environment(&[Kind::Stream])?,
     );

@@ -91,7 +91,7 @@ pub async fn run(shared: &Shared, plan: &Outages) -> Result<()> {
     let mut mesh = Mesh { home: home.path().into(), cluster, admin, engines: Vec::new(), runs: JoinSet::new() };
     let outage = Duration::from_secs(plan.seconds);
     let mut text = format!(
-        "# Outages\n\n`{}`\n\n{}\n\n{} running engines, each with a client of its own, and three nodes. One in {ENGINES_PER_CACHE} has a cache file.\n\n| | measured | target |\n|---|---|---|\n",
+        "# Outages\n\n`{}`\n\n{}\n\n{} running engines, each with its own client, and three nodes. One in {ENGINES_PER_CACHE} has a cache file.\n\n| | measured | target |\n|---|---|---|\n",
         report::command(),
         report::machine(),
         plan.engines
@@ -211,7 +211,7 @@ impl Mesh {
         let rejoined = self.count_ended(&before).await?;
         Ok(Finding {
             what: format!("{what} for {duration:?}"),
-            measured: format!("no engine ended; all were present after {recovery:.1?}, {rejoined} by joining again"),
+            measured: format!("no engine ended; all were present after {recovery:.1?}, {rejoined} by rejoining"),
             is_met: recovery <= RECOVERY_TARGET,
         })
     }

@@ -13,9 +13,9 @@ use crate::{
 };
 
 /// How rates and processor times are measured.
-pub const METHOD: &str = "Each measurement begins once the nodes have settled: nothing is left to flush or merge, and they are idle. \
-    It lasts until they have settled again. The processor time of the servers includes that background work, and a rate is charged \
-    the time that it takes on all processors. meshstore's `flush_after_s` is lowered to just outlast a load of less than 30 s. \
+pub const METHOD: &str = "Each measurement begins once the nodes have settled: nothing is left to flush or compact, and they are idle. \
+    It lasts until they have settled again. Server CPU time includes this background work, and throughput is reduced by the time \
+    that it would take on all cores. meshstore's `flush_after_s` is lowered to just outlast a load of less than 30 s. \
     PostgreSQL's next checkpoint is not waited for.";
 
 /// One measurement.
@@ -55,7 +55,7 @@ impl Row {
     }
 }
 
-/// What the systems are compared by: bytes of a value, operation, number of clients.
+/// What the systems are compared by: value size, operation, number of clients.
 type Case = (usize, Op, u32);
 
 /// Medians over the rounds.
@@ -159,15 +159,15 @@ fn plot(cases: &BTreeMap<Case, BTreeMap<Kind, Median>>, bytes: usize, op: Op) ->
         all.into_iter().map(|(kind, points)| Line { name: kind.name(), points }).collect::<Vec<_>>()
     };
     let title = format!("{}, values of {bytes} bytes", op.name());
-    chart::draw(&title, Scale::Logarithmic, &[("a second", lines(rates)), ("p99, ms", lines(tails))], "clients")
+    chart::draw(&title, Scale::Logarithmic, &[("per second", lines(rates)), ("p99, ms", lines(tails))], "clients")
 }
 
 fn markdown(environment: &str, cases: &BTreeMap<Case, BTreeMap<Kind, Median>>) -> String {
     let mut text = format!(
-        "# meshstore beside others\n\n`{}`\n\n{}\n\nThree nodes of each as processes, the load beside them on the same \
-         processors, the same disk, one system at a time. Medians of the rounds; in brackets the slowest and the fastest. \
-         *Times* is against etcd, and PostgreSQL where etcd is not asked. Processor time and syncs are for one call, of all \
-         nodes together. Memory is the most that one node has held until then, disk that of all nodes.\n\n{METHOD}\n",
+        "# meshstore compared with other systems\n\n`{}`\n\n{}\n\nEach system runs alone as three processes, which share the CPUs \
+         and the disk with the load generator. Figures are medians of the rounds, with the range in brackets. *Ratio* is relative \
+         to etcd, or to PostgreSQL if etcd is not measured. CPU time and syncs are per request, summed over all nodes. Memory is \
+         the peak of any node so far, and disk usage is the total of all nodes.\n\n{METHOD}\n",
         command(),
         environment
     );
@@ -176,7 +176,7 @@ fn markdown(environment: &str, cases: &BTreeMap<Case, BTreeMap<Kind, Median>>) -
         if before != Some((*bytes, *op)) {
             let _ = write!(
                 text,
-                "\n## {op}, {bytes} bytes\n\n| clients | system | a second | times | p50 ms | p99 ms | p99.9 ms | servers µs | load µs | syncs | memory MiB | disk MiB | errors |\n|---:|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n"
+                "\n## {op}, {bytes} bytes\n\n| clients | system | per second | ratio | p50 ms | p99 ms | p99.9 ms | server CPU µs | client CPU µs | syncs | memory MiB | disk MiB | errors |\n|---:|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n"
             );
             before = Some((*bytes, *op));
         }

@@ -33,7 +33,7 @@ const CLIENTS: u32 = 64;
 const CONSUMERS: u32 = 8;
 const WATCHERS: u64 = 5_000;
 
-const HEAD: &str = "| row | case | meshstore | beside | ratio | notes |\n|---|---|---:|---:|---:|---|";
+const HEAD: &str = "| row | case | meshstore | reference | ratio | notes |\n|---|---|---:|---:|---:|---|";
 
 /// Which rows, and how long.
 #[derive(Debug, clap::Args)]
@@ -71,17 +71,17 @@ enum Topic {
     PutTls,
     /// The same for linearizable gets
     GetTls,
-    /// 1 and 64 clients store messages, beside PostgreSQL
+    /// 1 and 64 clients store messages, compared with PostgreSQL
     Message,
-    /// 1 and 64 clients insert documents, beside PostgreSQL
+    /// 1 and 64 clients insert documents, compared with PostgreSQL
     Insert,
-    /// 1 and 64 clients find 10 of 100,000 documents, also with lease reads, beside PostgreSQL
+    /// 1 and 64 clients find 10 of 100,000 documents, also with lease reads, compared with PostgreSQL
     Find,
     /// The instructions that the nodes execute for these requests
     Instructions,
-    /// 64 clients send, and 8 receive and acknowledge, beside the better of NATS and PostgreSQL
+    /// 64 clients send, and 8 receive and acknowledge, compared with the better of NATS and PostgreSQL
     Queue,
-    /// The time of a scan of 100,000 values, beside PostgreSQL
+    /// The time of a scan of 100,000 values, compared with PostgreSQL
     Scan,
     /// The time of a count of 200,000 among a million documents by an index, on a single node
     Count,
@@ -91,11 +91,11 @@ enum Topic {
     Disk,
     /// Memory of a single node with ten million values in a namespace, after random reads; one round
     Memory,
-    /// Processor time of a put among a million values of a namespace, beside one among 100,000
+    /// CPU time of a put among a million values of a namespace, compared with one among 100,000
     RecordsNamespace,
     /// The same in the state
     RecordsState,
-    /// Processor time of a put beside 5,000 watchers of one other key each, and without them
+    /// CPU time of a put with 5,000 watchers, each on a different key, and without them
     Watchers,
 }
 
@@ -134,8 +134,8 @@ impl Topic {
             _ if self.requests().is_some() => format!("## Requests\n\n{}", requests::head()),
             Self::Instructions => format!("## Instructions\n\n{}", instructions::head()),
             _ => format!(
-                "## Queues, scans and size\n\nA scan and a count read documents of about 110 bytes. Medians of {} rounds; in \
-                 brackets the least and the most. The ratio is meshstore's figure divided by the one beside it. In the notes, \
+                "## Queues, scans and size\n\nA scan and a count read documents of about 110 bytes. Medians of {} rounds; the \
+                 range is in brackets. The ratio is meshstore's figure divided by the reference. In the notes, \
                  *unpaid* is the rate without the background work, *servers* the CPU time of all nodes per request, and *load* that \
                  of the clients and watchers. {}\n\n{HEAD}",
                 plan.rounds,
@@ -282,8 +282,8 @@ impl Table<'_> {
         self.line(Line {
             case: format!("{} values", self.scaled(RECORDS)),
             figure: Some(latency(&ours)),
-            beside: Some((Kind::Postgres.to_string(), latency(&peer))),
-            notes: format!("servers {} beside {}", servers(&rates(&ours)).text, servers(&rates(&peer)).text),
+            reference: Some((Kind::Postgres.to_string(), latency(&peer))),
+            notes: format!("servers {} against {}", servers(&rates(&ours)).text, servers(&rates(&peer)).text),
         })
     }
 
@@ -299,7 +299,7 @@ impl Table<'_> {
         self.import().await?;
         let rates: Vec<Rate> = self.imports.iter().map(|import| import.rate).collect();
         let case = format!("import of {} values", self.scaled(MILLION));
-        self.line(Line { case, figure: Some(per_second(&rates)), beside: None, notes: costs(&rates) })
+        self.line(Line { case, figure: Some(per_second(&rates)), reference: None, notes: costs(&rates) })
     }
 
     async fn disk(&mut self) -> Result<()> {
@@ -338,7 +338,7 @@ impl Table<'_> {
         self.line(Line {
             case: format!("{} values, one node", cluster.records),
             figure: Some(Figure::of([mib(read.resident_bytes)], 0, "MiB")),
-            beside: None,
+            reference: None,
             notes: format!(
                 "before the reads {:.0} MiB, peak {:.0} MiB",
                 mib(filled.resident_bytes),
@@ -367,7 +367,7 @@ impl Table<'_> {
         let [watched, alone] = pair(self.rounds(&clusters, Op::Put, CLIENTS).await?)?;
         let served = system.meshstore()?.watchers().await?;
         ensure!(served >= count, "only {served} of {count} watches have lasted");
-        let case = format!("a put beside {count} watchers of one other key each");
+        let case = format!("a put with {count} watchers, each on a different key");
         self.line(Line::of_costs(case, &rates(&watched), "without:".into(), &rates(&alone)))
     }
 
@@ -420,12 +420,12 @@ impl Table<'_> {
     }
 
     fn line(&mut self, line: Line) -> Result<()> {
-        let Line { case, figure, beside, notes } = line;
-        let ratio = figure.as_ref().zip(beside.as_ref()).map(|(ours, (_, other))| ours.median / other.median);
+        let Line { case, figure, reference, notes } = line;
+        let ratio = figure.as_ref().zip(reference.as_ref()).map(|(ours, (_, other))| ours.median / other.median);
         let ratio = ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default();
         let figure = figure.map(|figure| figure.text).unwrap_or_default();
-        let beside = beside.map(|(name, other)| format!("{name} {}", other.text)).unwrap_or_default();
-        self.print(&format!("| {} | {case} | {figure} | {beside} | {ratio} | {notes} |", self.topic.name()))
+        let reference = reference.map(|(name, other)| format!("{name} {}", other.text)).unwrap_or_default();
+        self.print(&format!("| {} | {case} | {figure} | {reference} | {ratio} | {notes} |", self.topic.name()))
     }
 
     /// Prints at once, and keeps the file up to date, so that an interrupted run loses nothing.
@@ -443,17 +443,17 @@ struct Line {
     case: String,
     figure: Option<Figure>,
     /// What the figure is compared with, after its name.
-    beside: Option<(String, Figure)>,
+    reference: Option<(String, Figure)>,
     notes: String,
 }
 
 impl Line {
-    /// Compares calls a second.
+    /// Compares requests per second.
     fn of_rates(case: String, ours: &[Rate], peer_kind: Kind, peer: &[Rate]) -> Self {
         Self {
             case,
             figure: Some(per_second(ours)),
-            beside: Some((peer_kind.to_string(), per_second(peer))),
+            reference: Some((peer_kind.to_string(), per_second(peer))),
             notes: format!("{}; {peer_kind}: {}", costs(ours), costs(peer)),
         }
     }
@@ -467,13 +467,13 @@ impl Line {
             case,
             figure: Some(servers(ours)),
             notes: format!("{}; {other_name} {}", note(ours), note(other)),
-            beside: Some((other_name, servers(other))),
+            reference: Some((other_name, servers(other))),
         }
     }
 }
 
 fn per_second(rates: &[Rate]) -> Figure {
-    Figure::of(rates.iter().map(|rate| rate.per_second), 0, "a second")
+    Figure::of(rates.iter().map(|rate| rate.per_second), 0, "per second")
 }
 
 fn servers(rates: &[Rate]) -> Figure {

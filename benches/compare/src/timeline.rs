@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Time between two measurements.
-const LOOK: Duration = Duration::from_secs(10);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long, and of what.
 #[derive(Debug, clap::Args)]
@@ -103,20 +103,20 @@ pub async fn run(shared: &Shared, plan: &Timeline) -> Result<()> {
             anyhow::Ok(())
         });
     }
-    let looks = look(shared, &system, &all, end, home.path()).await?;
+    let samples = collect_samples(shared, &system, &all, end, home.path()).await?;
     while let Some(ended) = loops.join_next().await {
         ended??;
     }
     system.stop().await;
     fs::create_dir_all(&shared.out)?;
-    fs::write(shared.out.join("timeline.json"), serde_json::to_string_pretty(&looks)?)?;
-    fs::write(shared.out.join("timeline.svg"), plot(plan, &looks))?;
-    fs::write(shared.out.join("timeline.md"), markdown(plan, &looks))?;
+    fs::write(shared.out.join("timeline.json"), serde_json::to_string_pretty(&samples)?)?;
+    fs::write(shared.out.join("timeline.svg"), plot(plan, &samples))?;
+    fs::write(shared.out.join("timeline.md"), markdown(plan, &samples))?;
     eprintln!("written: {}", shared.out.join("timeline.md").display());
     Ok(())
 }
 
-async fn look(
+async fn collect_samples(
     shared: &Shared,
     system: &System,
     all: &[Arc<Latencies>],
@@ -124,8 +124,8 @@ async fn look(
     home: &Path,
 ) -> Result<Vec<Sample>> {
     let began = Instant::now();
-    let mut looks = Vec::<Sample>::new();
-    let mut ticks = interval(LOOK);
+    let mut samples = Vec::<Sample>::new();
+    let mut ticks = interval(SAMPLE_INTERVAL);
     let mut backup = None;
     let mut last = Instant::now();
     ticks.tick().await;
@@ -155,16 +155,16 @@ async fn look(
             backup: was_made,
         };
         eprintln!("  {}", serde_json::to_string(&now)?);
-        looks.push(now);
-        if last + LOOK > end {
-            return Ok(looks);
+        samples.push(now);
+        if last + SAMPLE_INTERVAL > end {
+            return Ok(samples);
         }
         if let Some(status) = backup.as_mut().map(Child::try_wait).transpose()?.flatten() {
             if !status.success() {
                 bail!("the backup failed with {status}");
             }
             backup = None;
-        } else if backup.is_none() && !looks.iter().any(|look| look.backup) && last >= end - (end - began) / 2 {
+        } else if backup.is_none() && !samples.iter().any(|sample| sample.backup) && last >= end - (end - began) / 2 {
             backup = Some(begin_backup(shared, system, home).context("cannot make a backup")?);
         }
     }
@@ -176,54 +176,59 @@ fn begin_backup(shared: &Shared, system: &System, home: &Path) -> Result<Child> 
     Ok(command.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true).spawn()?)
 }
 
-fn plot(plan: &Timeline, looks: &[Sample]) -> String {
+fn plot(plan: &Timeline, samples: &[Sample]) -> String {
     let line = |name, value: fn(&Sample) -> f64| Line {
         name,
-        points: looks.iter().map(|look| (look.second as f64 / 60.0, value(look))).collect(),
+        points: samples.iter().map(|sample| (sample.second as f64 / 60.0, value(sample))).collect(),
     };
     let panels = [
-        ("calls a second", vec![line("puts", |look| look.puts), line("gets", |look| look.gets)]),
-        ("p99, ms", vec![line("puts", |look| look.put_p99_ms), line("gets", |look| look.get_p99_ms)]),
-        ("MiB", vec![line("memory of a node", |look| look.resident_mib), line("all disks", |look| look.disk_mib)]),
+        ("requests per second", vec![line("puts", |sample| sample.puts), line("gets", |sample| sample.gets)]),
+        ("p99, ms", vec![line("puts", |sample| sample.put_p99_ms), line("gets", |sample| sample.get_p99_ms)]),
+        (
+            "MiB",
+            vec![line("memory of a node", |sample| sample.resident_mib), line("all disks", |sample| sample.disk_mib)],
+        ),
     ];
     let title = format!("{} clients, {} records of {} bytes", plan.clients, plan.keys, plan.value_bytes);
     chart::draw(&title, Scale::Even, &panels, "minutes")
 }
 
-fn markdown(plan: &Timeline, looks: &[Sample]) -> String {
+fn markdown(plan: &Timeline, samples: &[Sample]) -> String {
     let mut text = format!(
-        "# A long run\n\n`{}`\n\n{}\n\n{} clients, of which every fourth overwrites and the others read, linearizable; {} records of {} \
-         bytes on three nodes. Medians of looks every {} s; memory is that of the node that holds most, disk that of all three.\n\n\
-         ![over time](timeline.svg)\n\n| | puts a second | gets a second | put p50 ms | put p99 ms | get p99 ms | memory MiB | disk MiB |\n\
+        "# A long run\n\n`{}`\n\n{}\n\n{} clients, a quarter of which overwrite while the rest do linearizable reads; {} records of {} \
+         bytes on three nodes. Medians of samples taken every {} s; memory is that of the largest node, and disk usage is the \
+         total of all three.\n\n\
+         ![over time](timeline.svg)\n\n| | puts per second | gets per second | put p50 ms | put p99 ms | get p99 ms | memory MiB | disk MiB |\n\
          |---|---:|---:|---:|---:|---:|---:|---:|\n",
         report::command(),
         report::machine(),
         plan.clients,
         plan.keys,
         plan.value_bytes,
-        LOOK.as_secs()
+        SAMPLE_INTERVAL.as_secs()
     );
-    let plain: Vec<&Sample> = looks.iter().filter(|look| !look.backup).collect();
+    let plain: Vec<&Sample> = samples.iter().filter(|sample| !sample.backup).collect();
     let third = plain.len() / 3;
     let parts: [(&str, Vec<&Sample>); 4] = [
         ("the first third", plain.iter().take(third).copied().collect()),
         ("the second", plain.iter().skip(third).take(third).copied().collect()),
         ("the last", plain.iter().skip(2 * third).copied().collect()),
-        ("while a backup is made", looks.iter().filter(|look| look.backup).collect()),
+        ("during a backup", samples.iter().filter(|sample| sample.backup).collect()),
     ];
     for (name, part) in parts {
-        let of = |value: fn(&Sample) -> f64| report::median(part.iter().map(|look| value(look))).unwrap_or_default();
+        let of =
+            |value: fn(&Sample) -> f64| report::median(part.iter().map(|sample| value(sample))).unwrap_or_default();
         let _ = writeln!(
             text,
-            "| {name} ({} looks) | {:.0} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {:.0} |",
+            "| {name} ({} samples) | {:.0} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {:.0} |",
             part.len(),
-            of(|look| look.puts),
-            of(|look| look.gets),
-            of(|look| look.put_p50_ms),
-            of(|look| look.put_p99_ms),
-            of(|look| look.get_p99_ms),
-            of(|look| look.resident_mib),
-            of(|look| look.disk_mib)
+            of(|sample| sample.puts),
+            of(|sample| sample.gets),
+            of(|sample| sample.put_p50_ms),
+            of(|sample| sample.put_p99_ms),
+            of(|sample| sample.get_p99_ms),
+            of(|sample| sample.resident_mib),
+            of(|sample| sample.disk_mib)
         );
     }
     text

@@ -32,9 +32,9 @@ const T_95: f64 = 2.365;
 
 /// How the results are measured.
 pub const METHOD: &str = "The systems of a row run at the same time, and take turns of 250 ms in shuffled order. Each is charged \
-    its flushes, merges and heartbeats, also those after the last turn. A ratio is of the totals, with a 95% confidence interval \
-    from eight batches of rounds, which share the background work evenly. The p99 latency of many clients is measured in further turns, in which all systems are offered \
-    the same load: half the rate of the slowest.";
+    for its flushes, compactions and heartbeats, including those after the last turn. A ratio is of the totals, with a 95% \
+    confidence interval from eight batches of rounds, which share the background work evenly. The p99 latency of many clients is \
+    measured in further turns, in which all systems are offered the same load: half the rate of the slowest.";
 
 /// What the clients do.
 #[derive(Clone, Copy)]

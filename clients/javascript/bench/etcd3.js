@@ -1,4 +1,4 @@
-// Measures puts and gets a second of this process, on three nodes each of meshstore and etcd, in alternating rounds.
+// Measures puts and gets per second of this process, on three nodes each of meshstore and etcd, in alternating rounds.
 //
 //   MESHSTORE_BINARY=target/release/meshstore [ETCD_BINARY=etcd] node clients/javascript/bench/etcd3.js [SECONDS_PER_ROUND]
 //
@@ -104,7 +104,7 @@ try {
   console.log(
     `Node.js ${process.version}, etcd ${/[\d.]{3,}/.exec(version.stdout)}; medians of ${ROUNDS} rounds of ${ROUND_MS} ms\n`,
   );
-  console.log('| calls a second, 256 bytes | meshstore | etcd3 | ratio |\n|---|---:|---:|---:|');
+  console.log('| requests per second, 256 bytes | meshstore | etcd3 | ratio |\n|---|---:|---:|---:|');
   for (const { operation, callers } of CASES) {
     const [ours, theirs] = await compare(clients, { operation, callers });
     const figures = [ours, theirs].map((rate) => Math.round(rate).toLocaleString('en'));

@@ -120,10 +120,10 @@ class Watches:
         self._same_answer(request, {name: refusal.get(name) for name in ("header", "watch_id")}, self._ours.answer())
 
     def prepare_compaction(self) -> None:
-        """Lets all watches catch up, or it would be a matter of timing which of them are compacted.
+        """Waits for all watches to catch up, so that timing does not decide which of them are compacted.
 
-        etcd serves those that are behind ten times a second, all at once, and one without events shows no sign of that. So we
-        wait for the event of yet another one.
+        etcd syncs all lagging watches together, ten times per second, and a watch without events gives no sign of being synced.
+        So we open one more watch, and wait for its event.
         """
         self.settle()
         now = self._pair.revisions.now

@@ -34,8 +34,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         fs::write(directory.join(file), code)?;
     }
     let mut files = compiler.file_descriptor_set();
-    // Released programs set `last_index` to a number, so its Rust field is no `Option`. An absent value decodes as the largest
-    // index.
+    // Released programs assign a plain number to `last_index`, so its Rust field must not be an `Option`. An absent
+    // value decodes as the largest index.
     let mut messages = files.file.iter_mut().flat_map(|file| &mut file.message_type);
     let delete = messages.find(|message| message.name() == "DeleteEntriesRequest").ok_or("no DeleteEntriesRequest")?;
     let last = delete.field.iter_mut().find(|field| field.name() == "last_index").ok_or("no last_index")?;
@@ -45,7 +45,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     delete.oneof_decl.clear();
     let builder = tonic_prost_build::configure()
         .bytes(".")
-        // Ordered, so that all attempts of a request have the same hash.
+        // Ordered maps encode deterministically, so all attempts of a request have the same hash.
         .btree_map(".meshstore.v1.Envelope.headers")
         .btree_map(".meshstore.v1.RequestReplyResponse.headers")
         .build_server(env::var_os("CARGO_FEATURE_SERVER").is_some());
@@ -63,8 +63,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     add_default_methods(&directory.join(GENERATED))
 }
 
-/// Gives each method of tonic's service traits a default body, so that a new call does not break their implementations. tonic's
-/// own `generate_default_stubs` would remove the associated stream types, which those implementations name.
+/// Gives each method of tonic's service traits a default body, so that adding an RPC does not break existing
+/// implementations. tonic's own `generate_default_stubs` would remove the associated stream types, which those
+/// implementations name.
 fn add_default_methods(file: &Path) -> Result<(), Box<dyn Error>> {
     // The methods of clients are `pub`, so this matches only those of traits.
     const METHOD: &str = "\n        async fn ";

@@ -1,6 +1,6 @@
-//! Generates code from the option that each `rpc` in `proto/` has. `options.proto` defines what it can say: who may make the
-//! call, whether only the leader serves it, whether it may be part of a transaction, and whether it is idempotent
-//! (`repeatable`).
+//! Generates code from the `call` option of each `rpc` in `proto/`. The option, defined in `options.proto`, specifies
+//! who may make the call, whether only the leader serves it, whether it may be part of a transaction, and whether it is
+//! idempotent (`repeatable`).
 //!
 //! * `methods.rs`, for `src/server/protocol/methods.rs`: a table of all calls.
 //! * `needs.rs`, for `src/server/middleware/required_permissions.rs`: the permissions that each request needs.
@@ -24,7 +24,7 @@ pub(crate) const PACKAGE: &str = "meshstore.v1";
 /// They consist mostly of streams, and tonic's own code serves them.
 const SERVED_BY_TONIC: [&str; 2] = ["Calls", "Peer"];
 
-/// A call with the content of its option.
+/// An RPC method and the value of its `call` option.
 struct Call {
     method: MethodDescriptor,
     options: DynamicMessage,
@@ -56,7 +56,7 @@ impl Call {
         value.as_str().filter(|text| !text.is_empty()).map(Into::into)
     }
 
-    /// An enum value under its name in the model, for example `NodeState` for `NODE_STATE`. `None` for the unspecified value.
+    /// The model's name for an enum value, for example `NodeState` for `NODE_STATE`. `None` for the unspecified value.
     fn enum_value(&self, field: &str) -> Option<String> {
         let value = self.options.get_field_by_name(field)?.as_enum_number().filter(|number| *number != 0)?;
         let kind = self.options.descriptor().get_field_by_name(field)?.kind();
@@ -91,7 +91,7 @@ impl Call {
         self.method.is_client_streaming() || self.method.is_server_streaming()
     }
 
-    /// The signature of the call's handler, with the messages of this module.
+    /// The signature of the call's handler, using the message types in `module`.
     fn handler_signature(&self, module: &str) -> String {
         let function = self.function_name();
         let mut request = format!("{module}::{}", self.method.input().name());
@@ -108,7 +108,7 @@ impl Call {
     }
 }
 
-/// The result of a default method, as an expression.
+/// The Rust expression that a default method returns: an `Unimplemented` status.
 pub(crate) fn unimplemented(function: &str) -> String {
     format!("Err(tonic::Status::unimplemented(\"this service does not implement {function}\"))")
 }
@@ -182,7 +182,7 @@ fn write_method(call: &Call, code: &mut String) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The permissions that a request needs. Generates nothing if `src/server/middleware/required_permissions.rs` defines them.
+/// Generates the permissions that a request needs, unless `src/server/middleware/required_permissions.rs` defines them.
 fn write_permissions(call: &Call, code: &mut String) -> Result<(), Box<dyn Error>> {
     let request = call.method.input();
     let name = request.name();
@@ -222,7 +222,7 @@ fn write_permissions(call: &Call, code: &mut String) -> Result<(), Box<dyn Error
     Ok(())
 }
 
-/// How a client makes a call. Generates nothing for streams, which `src/client/transport/rpc.rs` defines.
+/// Generates the client's description of a call. Skips streaming calls, which `src/client/transport/rpc.rs` defines.
 fn write_client_call(call: &Call, code: &mut String, paths: &mut String) -> Result<(), Box<dyn Error>> {
     if call.is_streaming() {
         return Ok(());
@@ -256,7 +256,7 @@ fn write_client_call(call: &Call, code: &mut String, paths: &mut String) -> Resu
     Ok(())
 }
 
-/// Checks that a response has these fields under the numbers from 1 on. A client reads them without knowing its type.
+/// Checks that `names` are the fields 1, 2, ... of a response. Clients read these fields without knowing its type.
 fn check_first_fields(response: &MessageDescriptor, names: &[&str]) -> Result<(), Box<dyn Error>> {
     for (number, name) in (1..).zip(names) {
         if response.get_field(number).is_none_or(|field| field.name() != *name) {
@@ -266,8 +266,8 @@ fn check_first_fields(response: &MessageDescriptor, names: &[&str]) -> Result<()
     Ok(())
 }
 
-/// The trait of a service, and a function that registers its handlers. It has no default methods, so the server does not compile
-/// if it lacks a handler.
+/// Generates the trait of a service, and a function that registers its handlers. The trait has no default methods, so
+/// the server does not compile if it lacks a handler.
 fn write_service_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut String) -> Result<(), Box<dyn Error>> {
     let name = service.name();
     writeln!(code, "/// The calls of `{name}`.\npub trait {name}: Send + Sync + 'static {{")?;
@@ -290,7 +290,8 @@ fn write_service_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut S
     Ok(())
 }
 
-/// The trait of a service as it is exported. A new call must not break its implementations, so each method has a default.
+/// Generates the exported trait of a service. Each method has a default, so that adding an RPC does not break existing
+/// implementations.
 fn write_released_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut String) -> Result<(), Box<dyn Error>> {
     writeln!(code, "pub trait {}: Send + Sync + 'static {{", service.name())?;
     for call in calls {
@@ -300,7 +301,8 @@ fn write_released_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut 
     Ok(writeln!(code, "}}")?)
 }
 
-/// A macro that lists the calls of the service `Storage`, from which client, server and embedded stores derive their dispatch.
+/// Generates a macro that lists the calls of the `Storage` service. The client, the server and embedded stores derive
+/// their dispatch from it.
 fn storage_calls(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
     let service = pool.get_service_by_name("meshstore.v1.Storage").ok_or("no service Storage")?;
     let mut lines = String::new();

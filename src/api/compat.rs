@@ -1,4 +1,4 @@
-//! Released signatures that have a successor. Each forwards to it.
+//! Released signatures that have been superseded. Each forwards to its replacement.
 #![allow(missing_docs, reason = "each deprecation names the documented successor")]
 
 use crate::{
@@ -46,7 +46,7 @@ from_header_and_body! {
     ValidateCollectionResponse, VerifyAuditResponse,
 }
 
-/// `From` a tuple of the arguments of `new`.
+/// Implements `From<(a, b, ...)>` by forwarding to `new(a, b, ...)`.
 macro_rules! from_arguments {
     ($($message:ident($($name:ident: $type:ty),*);)*) => {$(
         impl From<($($type),*)> for v1::$message {
@@ -137,7 +137,7 @@ impl Digits {
 }
 
 impl Modified {
-    // The successor is in a crate above this one, so this cannot forward to it.
+    // The replacement is in a crate that depends on this one, so this function cannot forward to it.
     #[doc(hidden)]
     #[deprecated(note = "use `layers::documents::write::modified_from_outcome`")]
     pub fn before(outcome: Option<&Outcome>) -> Self {

@@ -11,17 +11,18 @@ use crate::{limits, model::lookalike};
 /// The result of a user's call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The failure of a call. [`Error::is_retryable`] and [`Error::may_have_applied`] tell what the caller may do next.
+/// The failure of a call. [`Error::is_retryable`] and [`Error::may_have_applied`] determine what the caller may do
+/// next.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The request breaks a rule, and will do so again if repeated. Nothing changed.
+    /// The request is invalid, so retrying it cannot help. Nothing changed.
     #[error("invalid {field}: {rule}{}", describe_value(value))]
     InvalidArgument {
         /// The field, as it is named in the API.
         field: String,
         /// The given value, shortened; empty if it is missing or secret.
         value: String,
-        /// The rule.
+        /// The rule that the value violates.
         rule: String,
     },
     /// The named item does not exist. Nothing changed.
@@ -32,7 +33,7 @@ pub enum Error {
         /// Its name.
         name: String,
     },
-    /// An item with this name exists, and was not to be overwritten. Nothing changed.
+    /// An item with this name exists, and the request does not allow overwriting it. Nothing changed.
     #[error("{kind} exists already: {name}")]
     AlreadyExists {
         /// The kind of item, as in [`Error::NotFound`].
@@ -60,8 +61,8 @@ pub enum Error {
         /// The token with which the lock is held now; 0 if nobody holds it.
         newest: u64,
     },
-    /// The session is unknown or has expired, or no longer remembers the call. This attempt was not executed, but an earlier one
-    /// with the same sequence number may have been.
+    /// The session is unknown or has expired, or has discarded the result of this call. This attempt was not executed,
+    /// but an earlier one with the same sequence number may have been.
     #[error("session {session} has expired or is unknown; open a new one")]
     SessionExpired {
         /// The session's id.
@@ -90,7 +91,7 @@ pub enum Error {
         "this node's data is {age_ms} ms old, more than the {max_age_ms} ms allowed; ask another node or the leader"
     )]
     TooStale {
-        /// How old the data may be, in milliseconds; `u64::MAX` if unknown.
+        /// An upper bound on the age of the node's data, in milliseconds; `u64::MAX` if unknown.
         age_ms: u64,
         /// The allowed age, in milliseconds.
         max_age_ms: u64,
@@ -160,7 +161,7 @@ fn describe_value(value: &str) -> String {
     }
 }
 
-/// The advice on when to retry, unless that is later than any call can wait.
+/// The retry hint for an error message; empty if the delay is at least the maximum deadline of a call.
 fn retry_advice(retry_after_ms: u64) -> String {
     if retry_after_ms >= limits::DEADLINE_MAX_MS {
         return String::new();
@@ -179,8 +180,8 @@ impl Error {
         Self::InvalidArgument { field: field.into(), value: truncated, rule: rule.into() }
     }
 
-    /// Whether the same call may succeed if it is repeated unchanged. A write without a session may be repeated only if it is
-    /// also not [`Error::may_have_applied`].
+    /// Whether the same call may succeed if it is retried unchanged. A write without a session is safe to retry only if
+    /// [`Error::may_have_applied`] is false.
     pub fn is_retryable(&self) -> bool {
         matches!(
             self,
@@ -225,10 +226,10 @@ pub struct Fault {
     kind: FaultKind,
 }
 
-/// What must happen before the node is started again.
+/// What must happen before the node can be restarted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FaultKind {
-    /// It needs an operator.
+    /// An operator must intervene.
     Broken,
     /// The files are damaged and must be replaced by copies from other nodes.
     Damage,
@@ -238,7 +239,7 @@ enum FaultKind {
     Closed,
     /// The disk needs more free space.
     Full,
-    /// It cannot be started again: the node was removed from its cluster.
+    /// The node was removed from its cluster, and cannot be restarted.
     Removed,
 }
 
@@ -248,22 +249,23 @@ impl Fault {
         Self { reason: Arc::from(reason.into()), kind: FaultKind::Broken }
     }
 
-    /// Damaged files, which the reason must name.
+    /// A fault caused by damaged files. `reason` must name them.
     pub fn damage(reason: impl Into<String>) -> Self {
         Self { kind: FaultKind::Damage, ..Self::new(reason) }
     }
 
-    /// Whether files are damaged. Then copies from other nodes may help.
+    /// Whether files are damaged, in which case copies from other nodes may repair the node.
     pub fn is_damage(&self) -> bool {
         matches!(self.kind, FaultKind::Damage | FaultKind::Rebuild)
     }
 
-    /// The state is known to be wrong, and marked as such. The node must be started again to get it from a peer.
+    /// The node's state is known to be wrong, and is marked as such. The node must restart to fetch the state from a
+    /// peer.
     pub fn rebuild(reason: impl Into<String>) -> Self {
         Self { kind: FaultKind::Rebuild, ..Self::new(reason) }
     }
 
-    /// Whether the process should start the node again itself.
+    /// Whether the process should restart the node automatically.
     pub fn asks_for_rebuild(&self) -> bool {
         self.kind == FaultKind::Rebuild
     }
@@ -278,8 +280,8 @@ impl Fault {
         self.kind == FaultKind::Closed
     }
 
-    /// Whether the disk was full. If it is certain that nothing was changed, the operation may be repeated instead of stopping
-    /// the node.
+    /// Whether the disk was full. If the operation certainly changed nothing, the caller may retry it instead of
+    /// stopping the node.
     pub fn is_full(&self) -> bool {
         self.kind == FaultKind::Full
     }
@@ -299,7 +301,7 @@ impl Fault {
         self.kind == FaultKind::Removed
     }
 
-    /// Adds what to do about the fault.
+    /// Appends a remediation hint to the reason.
     #[must_use]
     pub fn with_advice(&self, advice: impl fmt::Display) -> Self {
         Self { reason: Arc::from(format!("{}; {advice}", self.reason)), kind: self.kind }

@@ -1,5 +1,6 @@
-//! All limits on what a node accepts, in one place. The compiler checks the relations between them. Limits that *apply* depends
-//! on are in `core/constants.rs` instead: the limits here may change with any release, those may not.
+//! All limits on what a node accepts, in one place. The compiler checks the relations between them. These limits may
+//! change with any release. Limits that affect how log entries are applied must never change, and are in
+//! `core/constants.rs` instead.
 
 /// Largest value of one record, in bytes.
 pub const VALUE_BYTES: usize = 1 << 20;
@@ -9,8 +10,8 @@ pub const LARGE_MESSAGE_BYTES: usize = 64 << 20;
 pub const MESSAGE_CHUNKS: usize = 4_096;
 /// Largest chunk of a message, in bytes.
 pub const MESSAGE_CHUNK_BYTES: usize = VALUE_BYTES;
-/// Most large messages that a leader receives at once from clients. The same limit applies separately to those that other nodes
-/// forward.
+/// Most concurrent uploads of large messages that a leader accepts from clients. The same limit applies separately to
+/// uploads that other nodes forward.
 pub const UPLOADS: usize = 4;
 /// Most chunks of one message that are being stored at once.
 pub const UPLOAD_CHUNKS: usize = 4;
@@ -28,21 +29,21 @@ pub const MAILBOX_CLAIMS: usize = 10_000;
 pub const CLAIM_MIN_MS: u64 = 100;
 /// Longest claim on a message, in milliseconds of log time.
 pub const CLAIM_MAX_MS: u64 = 43_200_000;
-/// Length of a claim unless consumer or mailbox say otherwise, in milliseconds of log time.
+/// Default duration of a claim, in milliseconds of log time. A consumer or mailbox can override it.
 pub const CLAIM_DEFAULT_MS: u64 = 30_000;
 /// Most headers of a message.
 pub const MESSAGE_HEADERS: usize = 64;
-/// Most bytes in the names and values of these headers together.
+/// Largest total size of a message's header names and values, in bytes.
 pub const MESSAGE_HEADER_BYTES: usize = 8 << 10;
-/// How often a message with a destination may be forwarded unless its sender says otherwise.
+/// Default hop limit: how many times a message with a destination may be forwarded. The sender can override it.
 pub const HOP_LIMIT_DEFAULT: u32 = 64;
 /// Most tokens of a subject.
 pub const SUBJECT_TOKENS: usize = 16;
 /// Most subscriptions of one mailbox, and of one lease.
 pub const SUBSCRIPTIONS: usize = 256;
-/// The number of messages at which a mailbox misses publications unless its subscription says otherwise.
+/// Default number of pending messages at which a mailbox starts to miss publications. A subscription can override it.
 pub const SUBSCRIPTION_PENDING_DEFAULT: u64 = 100_000;
-/// Most messages that the publications of one call may result in.
+/// Most copies that the publications of one call may fan out to.
 pub const PUBLISHED_COPIES: usize = 10_000;
 /// Longest delay of a message, in milliseconds of log time.
 pub const DELAY_MAX_MS: u64 = 2_592_000_000;
@@ -50,7 +51,7 @@ pub const DELAY_MAX_MS: u64 = 2_592_000_000;
 pub const DEDUP_WINDOW_MIN_MS: u64 = 1_000;
 /// Longest time for which a deduplication key is remembered, in milliseconds of log time.
 pub const DEDUP_WINDOW_MAX_MS: u64 = 604_800_000;
-/// For how long a deduplication key is remembered unless the mailbox says otherwise, in milliseconds of log time.
+/// Default time for which a deduplication key is remembered, in milliseconds of log time. A mailbox can override it.
 pub const DEDUP_WINDOW_DEFAULT_MS: u64 = 120_000;
 /// Longest time that one call waits for a message, in milliseconds.
 pub const RECEIVE_WAIT_MAX_MS: u64 = 20_000;
@@ -74,7 +75,7 @@ pub const FILTER_DEPTH: usize = 16;
 pub const FILTER_CONDITIONS: usize = 256;
 /// Most items in a list with which a field is compared.
 pub const FILTER_LIST: usize = 1_000;
-/// Most queries that a node processes at once. More wait for their turn.
+/// Most queries that a node processes concurrently. Excess queries are queued.
 pub const QUERIES: usize = 64;
 /// Most queries of one principal that a node processes at once.
 pub const QUERIES_PER_PRINCIPAL: usize = 16;
@@ -92,17 +93,19 @@ pub const INDEXES: usize = 16;
 pub const INDEX_FIELDS: usize = 4;
 /// Most ranges of an index that a query reads.
 pub const INDEX_RANGES: usize = 256;
-/// Most index entries for which a query does point lookups of the values. If more match, it scans the values.
+/// Most matching index entries for which a query fetches the values by point lookups. If more match, it scans the
+/// values.
 pub const INDEX_PICKED: usize = 16_384;
 /// Largest encoded transaction, in bytes.
 pub const TRANSACTION_BYTES: usize = 4 << 20;
 /// Most changes in a transaction that a client sends as one call.
 pub const CHANGES: usize = 1_024;
-/// Most operations in one branch of a transaction that a layer makes.
+/// Most operations in one branch of a transaction that a layer builds.
 pub const LAYER_OPERATIONS: usize = 20_000;
-/// Most records that one large deletion removes: of a range of etcd's keys or of a group's log, or at the end of a lease.
+/// Most records that one large deletion removes. A large deletion is that of an etcd key range, of a range of a group's
+/// log, or of the keys of a lease that ends.
 pub const LARGE_DELETION_RECORDS: u32 = 500_000;
-/// Most bytes of these records.
+/// Most bytes that one large deletion removes.
 pub const LARGE_DELETION_BYTES: u32 = 256 << 20;
 /// Most compares in one transaction.
 pub const COMPARES: usize = 4_096;
@@ -112,8 +115,8 @@ pub const ENTRY_PROPOSALS: usize = 512;
 pub const ENTRY_BYTES: usize = 1 << 20;
 /// Most bytes of entries in one AppendEntries call.
 pub const APPEND_BYTES: usize = 2 << 20;
-/// Most bytes of entries in one AppendEntries call to a node so far behind that they must be read from disk. A smaller limit
-/// shortens the time that other writes wait behind each such call.
+/// Most bytes of entries in one AppendEntries call to a follower that lags so far that the entries must be read from
+/// disk. A smaller limit shortens the time for which each such call delays other writes.
 pub const CATCH_UP_BYTES: usize = 256 << 10;
 /// Most records that an interactive transaction can write.
 pub const TRANSACTION_RECORDS: usize = 4 * CHANGES;
@@ -133,17 +136,17 @@ pub const PEER_DECODE_BYTES: usize = 16 << 20;
 pub const CLIENT_DECODE_BYTES: usize = TRANSACTION_BYTES + (64 << 10);
 /// Largest message of the Connect protocol, in bytes. JSON needs more space than protobuf for the same message.
 pub const HTTP_MESSAGE_BYTES: usize = 12 << 20;
-/// Largest piece of a snapshot on the wire, in bytes.
+/// Largest snapshot chunk on the wire, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// Most concurrent streams (calls) on one client connection.
 pub const STREAMS_PER_CONNECTION: u32 = 16_384;
-/// Most calls of one multiplexed stream that a node processes at once. More wait for their turn.
+/// Most calls of one multiplexed stream that a node processes concurrently. Excess calls are queued.
 pub const MULTIPLEXED_CALLS: usize = 4_096;
 /// Largest request that the client sends through a multiplexed stream, in bytes. A larger one would delay the others.
 pub const MULTIPLEXED_BYTES: usize = 64 << 10;
 /// Most watches on a node.
 pub const WATCHES: usize = 10_000;
-/// Most watches on one client connection. It must have streams left for other calls.
+/// Most watches on one client connection, so that streams remain available for other calls.
 pub const WATCHES_PER_CONNECTION: usize = 64;
 /// Shortest interval between progress reports of a watch, in milliseconds.
 pub const WATCH_PROGRESS_MIN_MS: u64 = 50;
@@ -161,7 +164,7 @@ pub const MEMORY_BYTES: usize = 1 << 30;
 pub const UNREAD_BYTES: usize = MEMORY_BYTES / 4;
 /// Most bytes of memory that the unauthenticated calls of one connection can reserve.
 pub const STRANGER_BYTES: usize = 128 << 10;
-/// Most unauthenticated connections of a listener. Beyond this, the oldest is closed.
+/// Most unauthenticated connections per listener. Beyond this, the oldest is closed.
 pub const STRANGERS: usize = 1_024;
 /// Longest time that a caller may stay idle in the middle of a request, in milliseconds.
 pub const SILENCE_MS: u64 = 30_000;
@@ -178,15 +181,15 @@ pub const RESULTS_BYTES: u64 = 1 << 30;
 pub const PAGE_DEFAULT: usize = 100;
 /// Most records on a page.
 pub const PAGE_MAX: usize = 1_000;
-/// Bytes of values after which a unit of work is closed, such as a message of a watch or a step of a sweep.
+/// Bytes of values at which a batch is cut off, such as a watch message or a step of a sweep.
 pub const PAGE_BYTES: usize = 1 << 20;
 /// Largest response that gRPC clients accept by default, in bytes.
 pub const ANSWER_BYTES: usize = 4 << 20;
 /// Most bytes of items on a page. The rest of a response is left for the envelope.
 pub const LIST_BYTES: usize = ANSWER_BYTES - (512 << 10);
-/// Most bytes of the values that one call reads by their keys.
+/// Most bytes of values that one multi-key read returns.
 pub const MANY_BYTES: usize = 3 << 20;
-/// Most revisions that a node keeps readable for the next pages of lists.
+/// Most revisions that a node keeps readable for paginated lists that are in progress.
 pub const PAGED_REVISIONS: usize = 65_536;
 /// Longest page cursor, in bytes.
 pub const CURSOR_BYTES: usize = 8_192;
@@ -212,27 +215,28 @@ pub const LEASES: usize = 1_000;
 pub const LEASE_KEYS: usize = 400;
 /// Largest value that can be attached to a lease, in bytes.
 pub const LEASED_VALUE_BYTES: usize = 56 << 10;
-/// The time to live of a presence for which none is given, in milliseconds.
+/// Default time to live of a presence, in milliseconds.
 pub const PRESENCE_TTL_DEFAULT_MS: u64 = 10_000;
-/// The most peers about which a node has link reports.
+/// Most peers for which one node can have link reports.
 pub const LINK_REPORTS: usize = 1_000;
 /// Maximum services of one node.
 pub const NODE_SERVICES: usize = 32;
 /// Maximum tags of a service.
 pub const SERVICE_TAGS: usize = 16;
-/// Maximum bytes of the name of a service, or of a tag: those of a DNS label.
+/// Longest service name or tag, in bytes. It is the limit of a DNS label.
 pub const SERVICE_NAME_BYTES: usize = 63;
 /// The longest time for which a request waits for its reply, in milliseconds.
 pub const REQUEST_TIMEOUT_MAX_MS: u64 = 300_000;
 /// The longest time for which one call waits for the reply to a request, in milliseconds.
 pub const REQUEST_POLL_MS: u64 = 5_000;
-/// The longest reason why a node could not apply a revision, in bytes.
+/// Longest failure reason that a node can report for a revision it could not apply, in bytes.
 pub const FAILURE_BYTES: usize = 1_024;
-/// The most changes of the topology that wait for a confirmation at the same time.
+/// Most topology changes that can await confirmation at the same time.
 pub const PENDING_CHANGES: usize = 64;
 /// Most bytes of a request to etcd's API by default, as in etcd.
 pub const ETCD_REQUEST_BYTES: usize = 1_536 << 10;
-/// The highest limit that can be set for them. A value must fit into a transaction, and on a page of our own API.
+/// Upper bound for the configurable size limit of etcd requests, in bytes. A value must fit into a transaction, and on
+/// a page of the native API.
 pub const ETCD_REQUEST_MAX_BYTES: usize = 3 << 20;
 /// Most operations or compares of an etcd transaction, as in etcd.
 pub const ETCD_OPERATIONS: usize = 128;
@@ -259,13 +263,13 @@ const _: () = assert!(TRANSACTION_RECORDS <= LAYER_OPERATIONS);
 const _: () = assert!(TRANSACTION_BYTES <= OPEN_TRANSACTIONS_BYTES);
 const _: () = assert!(TRANSACTION_TIMEOUT_DEFAULT_MS <= TRANSACTION_TIMEOUT_MAX_MS);
 const _: () = assert!(TRANSACTION_BYTES * 2 <= PEER_DECODE_BYTES);
-// A log entry has a transaction and its result.
+// A log entry can hold both a transaction and its result.
 const _: () = assert!(APPEND_BYTES + TRANSACTION_BYTES + ENTRY_BYTES + ANSWER_BYTES <= PEER_DECODE_BYTES);
 const _: () = assert!(ENTRY_BYTES <= APPEND_BYTES);
 const _: () = assert!(CATCH_UP_BYTES <= APPEND_BYTES);
 const _: () = assert!(WATCHES_PER_CONNECTION < STREAMS_PER_CONNECTION as usize);
-// A message of a watch is closed after the change that exceeds this size. That change may have both the new and the old value,
-// with attributes.
+// A watch message ends after the change that takes it over `PAGE_BYTES`. That change may have both the new and the old
+// value, with attributes.
 const _: () = assert!(PAGE_BYTES + 2 * (VALUE_BYTES + ATTRIBUTES_BYTES + 4 * KEY_BYTES) <= CLIENT_DECODE_BYTES);
 const _: () = assert!(PAGE_DEFAULT <= PAGE_MAX);
 // Each item also carries timestamps, revisions, tags and its owner.

@@ -48,19 +48,20 @@ fn remove(files: &mut FileDescriptorSet, name: &str) -> Option<()> {
     let (outer, nested) = parent.split_once('.').unwrap_or((parent, ""));
     let mut own_files = files.file.iter_mut().filter(|file| file.package() == PACKAGE);
     own_files.find_map(|file| {
-        // The path of a comment consists of field numbers of `descriptor.proto`, each followed by a position.
+        // The path of a source location alternates between field numbers of `descriptor.proto` and indexes into those
+        // fields.
         let message = (0..).zip(&mut file.message_type).find(|(_, message)| message.name() == outer);
         let (siblings, position) = match message {
             Some((at, message)) if nested.is_empty() => {
                 (vec![4, at, 2], remove_first(&mut message.field, |field| field.name() == member)?)
             }
             Some((at, message)) => {
-                let (inner, values) = (0..).zip(&mut message.enum_type).find(|(_, values)| values.name() == nested)?;
-                (vec![4, at, 4, inner, 2], remove_first(&mut values.value, |value| value.name() == member)?)
+                let (inner, enum_proto) = (0..).zip(&mut message.enum_type).find(|(_, enum_proto)| enum_proto.name() == nested)?;
+                (vec![4, at, 4, inner, 2], remove_first(&mut enum_proto.value, |value| value.name() == member)?)
             }
             None => {
-                let (at, values) = (0..).zip(&mut file.enum_type).find(|(_, values)| values.name() == parent)?;
-                (vec![5, at, 2], remove_first(&mut values.value, |value| value.name() == member)?)
+                let (at, enum_proto) = (0..).zip(&mut file.enum_type).find(|(_, enum_proto)| enum_proto.name() == parent)?;
+                (vec![5, at, 2], remove_first(&mut enum_proto.value, |value| value.name() == member)?)
             }
         };
         let comments = &mut file.source_code_info.as_mut()?.location;
@@ -110,7 +111,7 @@ impl Successors {
         let has_successor = |name: &str| self.names.contains(name.trim_start_matches('.'));
         for file in files.file.iter_mut().filter(|file| file.package() == PACKAGE) {
             let messages = file.message_type.iter().map(|message| message.name());
-            for name in messages.chain(file.enum_type.iter().map(|values| values.name())) {
+            for name in messages.chain(file.enum_type.iter().map(|enum_proto| enum_proto.name())) {
                 let full_name = format!(".{PACKAGE}.{name}");
                 if !has_successor(&full_name) {
                     builder = builder.extern_path(full_name, format!("crate::proto::v1::{name}"));
@@ -125,8 +126,8 @@ impl Successors {
         Ok(builder.compile_fds(files)?)
     }
 
-    /// `From` in both directions for each message. Additions start with their defaults, and are dropped when converting back to
-    /// `v1`.
+    /// Generates `From` in both directions for each message. Added fields get their defaults when converting from `v1`,
+    /// and are dropped when converting back.
     pub(crate) fn conversions(&self) -> Result<String, Box<dyn Error>> {
         let mut code = String::new();
         let messages = self.names.iter().filter_map(|name| self.pool.get_message_by_name(name));

@@ -1,8 +1,9 @@
-//! OpenTelemetry: what client, node and command share to record the spans of a call.
+//! OpenTelemetry support that the client, the node and the CLI share to record the spans of a call.
 //!
-//! Only OpenTelemetry's interface is used here. The application installs the exporter, as the CLI does. A span is recorded only
-//! within a trace: [`current`] is `None` unless the client's caller has opened a span, or the node has opened one for the call,
-//! which it does once [`turn_on`] was called. So without traces a call pays for one read of a thread-local variable.
+//! Only the OpenTelemetry API is used here. The application installs the exporter, as the CLI does. A span is recorded
+//! only within a trace: [`current`] is `None` unless the client's caller has opened a span, or the node has opened one
+//! for the call, which it does once [`turn_on`] was called. So without tracing a call costs only one read of a
+//! thread-local variable.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -15,19 +16,19 @@ use crate::model::trace::TraceParent;
 
 /// The maximum length of a `tracestate` header, and the length from which entries are dropped first when it is truncated. Both
 /// come from W3C Trace Context.
-const STATE_BYTES: usize = 512;
+const MAX_TRACESTATE_BYTES: usize = 512;
 const LONG_ENTRY_BYTES: usize = 129;
 
-static ON: AtomicBool = AtomicBool::new(false);
+static ENABLED: AtomicBool = AtomicBool::new(false);
 
 /// Makes the nodes of this process record spans with OpenTelemetry's global tracer provider.
 pub fn turn_on() {
-    ON.store(true, Relaxed);
+    ENABLED.store(true, Relaxed);
 }
 
 /// Whether the nodes of this process record spans.
 pub fn is_on() -> bool {
-    ON.load(Relaxed)
+    ENABLED.load(Relaxed)
 }
 
 /// The context of the running task, if it is within a trace.
@@ -35,7 +36,7 @@ pub fn current() -> Option<Context> {
     Context::map_current(|context| context.span().span_context().is_valid().then(|| context.clone()))
 }
 
-/// Starts a span, and returns its context. The span ends when that is dropped.
+/// Starts a span, and returns its context. The span ends when the context is dropped.
 pub fn start(span: SpanBuilder, parent: &Context) -> Context {
     parent.with_span(global::tracer("meshstore").build_with_context(span, parent))
 }
@@ -45,7 +46,8 @@ pub fn context_of(header: TraceParent) -> Context {
     context_with_state(header, "")
 }
 
-/// Like [`context_of`], with the header `tracestate`. If that is invalid, the span is still the parent.
+/// Like [`context_of`], with a `tracestate` header. An invalid `tracestate` is ignored, and the span is still the
+/// parent.
 pub fn context_with_state(header: TraceParent, tracestate: &str) -> Context {
     let state = parse_state(tracestate).unwrap_or_default();
     let trace = header.trace_id().number().into();
@@ -94,7 +96,7 @@ pub fn header_of(context: &Context) -> Option<TraceParent> {
 pub fn state_of(context: &Context) -> Option<String> {
     let header = context.span().span_context().trace_state().header();
     let mut entries: Vec<&str> = header.split_terminator(',').collect();
-    while entries.join(",").len() > STATE_BYTES {
+    while entries.join(",").len() > MAX_TRACESTATE_BYTES {
         let long_entry = entries.iter().rposition(|entry| entry.len() >= LONG_ENTRY_BYTES);
         entries.remove(long_entry.unwrap_or(entries.len() - 1));
     }

@@ -1,11 +1,11 @@
 //! A monotonic clock that continues while the machine is suspended.
 //!
-//! `Instant` stops during that time on Linux and macOS: after an hour of sleep, nearly no time seems to have passed. So this
-//! clock is used to measure the age of something, or whether a lease is still valid.
+//! On Linux and macOS `Instant` does not advance during suspension: after an hour of sleep, almost no time seems to
+//! have passed. So this clock is used to measure ages, and to decide whether a lease is still valid.
 
 use std::time::Duration;
 
-/// The time since a fixed moment, which is the same until the machine restarts. Never goes back.
+/// The time since a fixed point that changes only when the machine restarts. It never decreases.
 ///
 /// It includes the time in which the machine was suspended on Linux, macOS and Windows. On other systems that time may be
 /// missing. There, a client that was suspended may consider an expired lease valid until its next keep-alive. The store still
@@ -23,7 +23,7 @@ pub fn uptime() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap_or_default(), u32::try_from(time.tv_nsec).unwrap_or_default())
 }
 
-/// The time since the first call. Never goes back.
+/// The time since the first call. It never decreases.
 #[cfg(not(unix))]
 pub fn uptime() -> Duration {
     static START: std::sync::OnceLock<tokio::time::Instant> = std::sync::OnceLock::new();

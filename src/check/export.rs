@@ -1,4 +1,4 @@
-//! Histories in the formats of other checkers, so that nobody has to trust ours: Elle and Knossos (EDN), and Porcupine (JSON).
+//! Exports histories for independent verification by other checkers: Elle and Knossos (EDN), and Porcupine (JSON).
 //!
 //! A register without a value holds 0 here, which no client writes: Knossos accepts a read of `nil` in every state.
 
@@ -11,16 +11,16 @@ use crate::history::{
     linearizable::{Action, Call, Reply},
 };
 
-/// What is added to the number of a process after an unknown outcome. To Jepsen that process's call is still pending.
-const NEXT_PROCESS: u64 = 1_000;
+/// Added to a process id after an unknown outcome, since Jepsen considers that process's call pending forever.
+const PROCESS_ID_STEP: u64 = 1_000;
 
-/// A file, with its path below the directory of the report.
+/// An exported file, with its path relative to the report directory.
 pub struct Export {
     pub path: String,
     pub text: String,
 }
 
-/// For Elle's `list-append`.
+/// Exports a history for Elle's `list-append` model.
 pub fn elle(workload: &str, history: &[Operation<append::Call, append::Reply>]) -> Export {
     let text = edn(history, |event| {
         let actions = event.operation.call.iter().enumerate().map(|(position, action)| match action {
@@ -35,11 +35,11 @@ pub fn elle(workload: &str, history: &[Operation<append::Call, append::Reply>]) 
     Export { path: format!("elle/{workload}.edn"), text }
 }
 
-/// For Knossos' `cas-register`: a file for each key.
+/// Exports a history for Knossos' `cas-register` model, with one file per key.
 pub fn knossos(workload: &str, history: &[Operation<Call, Reply>]) -> Vec<Export> {
     let mut keys = BTreeMap::new();
     for mut operation in history.iter().cloned() {
-        // The model knows only swaps that succeed.
+        // The model has no failed compare-and-set, so it is exported as a failed operation.
         if operation.outcome == Outcome::Ok(Reply::Swapped(false)) {
             operation.outcome = Outcome::Failed;
         }
@@ -68,8 +68,8 @@ fn initial_write(key: u64) -> Operation<Call, Reply> {
     }
 }
 
-/// A `[][]porcupine.Operation`, with a list for each key. Times are positions in the history. A write with an unknown outcome has
-/// no output, and returns last.
+/// Exports a history as a `[][]porcupine.Operation`, with one list per key. Times are positions in the history. A write
+/// with an unknown outcome has no output, and returns last.
 pub fn porcupine(workload: &str, history: &[Operation<Call, Reply>]) -> Export {
     let last = history.iter().map(|operation| operation.end.order + 1).max().unwrap_or_default();
     let mut keys = BTreeMap::<u64, Vec<_>>::new();
@@ -108,7 +108,7 @@ fn edn<C, R>(history: &[Operation<C, R>], fields: impl Fn(&Event<'_, C, R>) -> S
             fields(event)
         );
         if *kind == "info" {
-            *process += NEXT_PROCESS;
+            *process += PROCESS_ID_STEP;
         }
     }
     text + "]\n"

@@ -22,7 +22,7 @@ use crate::{
 
 /// Number of clients of each workload.
 const CLIENTS: u64 = 6;
-/// Deadlines of the clients. Those with a short one often do not learn the outcome of their calls.
+/// Request deadlines of the clients. Clients with a short deadline often do not learn the outcome of their calls.
 const DEADLINES_MS: [u64; 3] = [3_000, 600, 1_500];
 /// Deadline of the calls before and after the faults.
 const HEALTHY_DEADLINE: Duration = Duration::from_secs(20);
@@ -39,7 +39,7 @@ pub fn now_ns() -> u64 {
     u64::try_from(STARTED.elapsed().as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Clients that are making calls.
+/// A run in progress: the workloads and their client tasks.
 pub struct Run {
     workloads: Vec<Arc<dyn Workload>>,
     stage: Arc<Stage>,

@@ -8,7 +8,8 @@
 //!   they would keep the whole entry in memory.
 //! * Numbers keep all their digits: see [`numbers`].
 //!
-//! The folders group the files by subject. Paths leave the private folders out: `state_machine/key.rs` is `model::key`.
+//! The folders group the files by subject. Module paths omit the private folders: `state_machine/key.rs` is
+//! `model::key`.
 
 mod call;
 mod coordination;

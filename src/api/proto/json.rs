@@ -1,4 +1,4 @@
-//! Converts messages between protobuf and JSON, by the descriptors of the protos. So a new call or field needs no code here.
+//! Converts messages between protobuf and JSON using the proto descriptors, so a new call or field needs no code here.
 //!
 //! The mapping is protobuf's own: names are in camel case (the original proto names are also accepted), 64-bit numbers are
 //! strings, and bytes are Base64. Two choices favour human users: an unknown field is refused, since it is most

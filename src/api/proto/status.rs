@@ -19,17 +19,18 @@ use crate::{
 
 /// The `ErrorInfo` domain of all statuses that nodes make.
 pub const DOMAIN: &str = "meshstore";
-/// The field of the `InvalidArgument` for a node whose certificate is not signed by the given CA. Other nodes may be fine,
-/// while certificates are being replaced.
+/// The `field` of the `InvalidArgument` error for a node whose certificate is not signed by the given CA. Other nodes
+/// may still work during a certificate rotation.
 pub const CA: &str = "ca";
-/// The field of the `InvalidArgument` for an address that cannot be called the given way. Another address may work.
+/// The `field` of the `InvalidArgument` error for an address that does not accept this kind of connection or call.
+/// Another address may work.
 pub const ENDPOINT: &str = "endpoint";
 /// The advice for a client that has connected to the wrong port of a node.
 const CALL_CLIENT_ADDRESS: &str = "call the node's client address (by default port 7401 of node 1)";
 /// The `Unavailable` reason for a call that the node does not implement.
 pub const UNKNOWN_CALL: &str =
     "the node does not know this call: it runs an older meshstore, or is not a meshstore node";
-/// The retry delay if an overloaded server names none, in milliseconds.
+/// The retry delay if an overloaded server specifies none, in milliseconds.
 const RETRY_AFTER_MS: u64 = 100;
 /// Longest status message, in bytes.
 const MESSAGE_BYTES: usize = 512;
@@ -161,7 +162,7 @@ fn duplicate_fields(Duplicate { collection, fields, values }: Duplicate) -> Vec<
     if !values.is_empty() {
         entries.push(("values", format!("[{}]", values.join(","))));
     }
-    // A list that was shortened would not be JSON.
+    // Omits lists that are too long, since a truncated list would not be valid JSON.
     entries.retain(|(_, text)| text.len() <= DETAIL_BYTES);
     entries
 }
@@ -201,7 +202,8 @@ pub fn at_http_address() -> Error {
     Error::invalid(ENDPOINT, "", rule)
 }
 
-/// Reads the details made by [`status_from_error`]; `None` if they are different, perhaps from a newer version.
+/// Decodes the details that [`status_from_error`] encodes; `None` if they have an unknown form, perhaps from a newer
+/// version.
 fn from_details(info: &ErrorInfo, details: &ErrorDetails) -> Option<Error> {
     let text = |name: &str| info.metadata.get(name).cloned();
     let number = |name: &str| info.metadata.get(name).and_then(|number| number.parse::<u64>().ok());
@@ -274,7 +276,7 @@ fn from_transport(status: &Status) -> Error {
     }
 }
 
-/// The reason why a TLS handshake failed.
+/// Maps a TLS handshake failure to an error; `None` if it is not a recognised one.
 fn from_handshake(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
     use rustls::{CertificateError as Certificate, Error as Tls};
     // `source` skips the inner error of an `io::Error`.
@@ -329,7 +331,7 @@ fn host_mismatch(presented: &[String]) -> Error {
     Error::invalid(ENDPOINT, "", rule)
 }
 
-/// The reason why a node closed a connection before it read a call. The h2 crate exposes it only as error text.
+/// Works out why a node closed a connection before it read a call. The h2 crate exposes the reason only as error text.
 ///
 /// In TLS 1.3 the client completes its part of the handshake before the node has checked its certificate, so the connection seems
 /// to be established. A node also closes the connection on plain text.

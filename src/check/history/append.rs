@@ -1,5 +1,5 @@
-//! Checks transactions that append to lists and read them concurrently for strict serializability: the order in which they depend
-//! on each other (who read or overwrote whose data) and the order in real time must form no cycle.
+//! Checks that concurrent transactions which read and append to lists are strictly serializable: their dependencies
+//! (who read or overwrote whose data) and their real-time order must together form no cycle.
 //!
 //! The crate `adya` (Elle in Rust) searches for cycles. Every element is appended only once, so each read of a list reveals the
 //! order of all appends to it so far.

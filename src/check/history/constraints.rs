@@ -14,7 +14,7 @@ pub struct Person {
     /// Unique to each call.
     pub person: u64,
     pub team: u64,
-    /// `None` if there is no such team any more.
+    /// `None` if the person is not a guest, or that team no longer exists.
     pub guest_of: Option<u64>,
     pub seat: u64,
 }
@@ -121,8 +121,8 @@ fn check_read(
     }
     let listed: BTreeSet<u64> = people.iter().map(|listed| listed.person).collect();
     for (person, (join, joined)) in joins {
-        let is_due = join.reply() == Some(&Reply::Done) && join.latest() < read.earliest();
-        if is_due && !listed.contains(person) && !removals.possible(joined.team, join, read) {
+        let was_acknowledged_before = join.reply() == Some(&Reply::Done) && join.latest() < read.earliest();
+        if was_acknowledged_before && !listed.contains(person) && !removals.possible(joined.team, join, read) {
             problems.add(|| format!("lost: {person} is not there, {}", describe_timing(read)));
         }
     }

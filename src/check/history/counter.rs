@@ -36,12 +36,12 @@ pub fn check(history: &[Op]) -> Verdict {
         }
     }
     for (read, value) in &reads {
-        let sum = |holds: &dyn Fn(&Op) -> bool| -> u64 {
-            additions.iter().filter(|(add, _)| holds(add)).map(|(_, amount)| amount).sum()
+        let sum = |predicate: &dyn Fn(&Op) -> bool| -> u64 {
+            additions.iter().filter(|(add, _)| predicate(add)).map(|(_, amount)| amount).sum()
         };
         // The value that an addition returns includes the addition itself, which its timestamps alone would not imply.
-        let own = |add: &Op| std::ptr::eq(add, *read);
-        let min = sum(&|add| own(add) || (add.is_ok() && add.latest() < read.earliest()));
+        let is_same_call = |add: &Op| std::ptr::eq(add, *read);
+        let min = sum(&|add| is_same_call(add) || (add.is_ok() && add.latest() < read.earliest()));
         let max = sum(&|add| add.earliest() < read.latest());
         if *value < min {
             problems.add(|| format!("lost: {value} was read, but {min} was acknowledged, {}", describe_timing(read)));

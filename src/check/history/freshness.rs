@@ -1,5 +1,6 @@
-//! Checks reads of all consistency modes. A linearizable read shows every revision that a write or a read had shown before it
-//! began; a stale read every revision that was shown longer ago than the allowed age; a read of at least a revision shows that one.
+//! Checks reads of all consistency modes. A linearizable read must reflect every revision that a write or a read
+//! returned before it began. A stale read must reflect every revision that was returned longer ago than its maximum
+//! age. A read with a minimum revision must reflect that revision.
 
 use serde::Serialize;
 
@@ -56,7 +57,8 @@ fn revision(operation: &Op) -> u64 {
     operation.reply().map_or(0, |reply| reply.revision)
 }
 
-/// The successful calls in order of completion, each with the call that had shown the highest revision until then.
+/// The successful calls in order of completion, each paired with the call that had returned the highest revision so
+/// far.
 struct Newest<'h>(Vec<(&'h Op, &'h Op)>);
 
 impl<'h> Newest<'h> {
@@ -71,7 +73,7 @@ impl<'h> Newest<'h> {
         Self(succeeded.into_iter().map(with_newest).collect())
     }
 
-    /// The call with the highest revision, of those that ended early enough.
+    /// The call with the highest revision among the calls for which `has_ended` is true.
     fn among(&self, has_ended: impl Fn(&Op) -> bool) -> Option<&'h Op> {
         let count = self.0.partition_point(|(operation, _)| has_ended(operation));
         self.0[..count].last().map(|(_, newest)| *newest)

@@ -13,7 +13,7 @@ use super::{Operation, Problems, Verdict, describe_timing};
 pub enum Call {
     /// Adds a job with this number.
     Add(u64),
-    /// Takes any job, under a taker's number that is unique to each call.
+    /// Takes any job. The number identifies the taker, and is unique to each call.
     Take(u64),
     Read,
 }
@@ -121,8 +121,8 @@ fn check_read(
         }
     }
     for (number, attempts) in adds {
-        let before = |add: &&Op| add.reply() == Some(&Reply::Added) && add.end < read.start;
-        if attempts.iter().any(before) && !listed.contains_key(number) {
+        let added_before_read = |add: &&Op| add.reply() == Some(&Reply::Added) && add.end < read.start;
+        if attempts.iter().any(added_before_read) && !listed.contains_key(number) {
             problems.add(|| format!("lost: job {number} is not there, {}", describe_timing(read)));
         }
     }
@@ -136,7 +136,8 @@ fn check_read(
     }
 }
 
-/// Checks a call that found no job: each job certainly added before may have been taken by then.
+/// Checks a take that found no job: every job that was certainly added before it must possibly have been taken by its
+/// end.
 fn check_empty_take(
     empty_take: &Op,
     adds: &BTreeMap<u64, Vec<&Op>>,
@@ -144,14 +145,14 @@ fn check_empty_take(
     takers: &BTreeMap<u64, u64>,
     problems: &mut Problems,
 ) {
-    let unknown = takes.values().any(|take| take.reply().is_none() && take.start < empty_take.end);
+    let has_unknown_take = takes.values().any(|take| take.reply().is_none() && take.start < empty_take.end);
     for (number, attempts) in adds {
         if !attempts.iter().any(|add| add.reply() == Some(&Reply::Added) && add.end < empty_take.start) {
             continue;
         }
         let may_be_taken = match takers.get(number).and_then(|taker| takes.get(taker)) {
             Some(take) => take.start < empty_take.end,
-            None => unknown,
+            None => has_unknown_take,
         };
         if !may_be_taken {
             problems.add(|| format!("overlooked: job {number} was there, {}", describe_timing(empty_take)));

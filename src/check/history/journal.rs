@@ -1,6 +1,6 @@
-//! Checks a journal that is kept in three places at once: the log of a group, messages, and a state value with the last number.
-//! Each append, and each removal of old items, is one transaction over all three places, and so is each read. So every read must
-//! show the same items in log and messages, without a gap, up to the number in the state.
+//! Checks a journal that is stored three ways at once: in the log of a group, as messages, and in a state value with
+//! the last number. Each append, each removal of old items and each read is one transaction over all three. So every
+//! read must show the same items in the log and in the messages, without a gap, up to the number in the state value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,35 +28,35 @@ type Op = Operation<Call, Reply>;
 
 pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
-    let mut known = BTreeMap::new();
+    let mut values_by_number = BTreeMap::new();
     for operation in history {
         match (&operation.call, operation.reply()) {
             (Call::Append(value), Some(Reply::Appended { number, .. })) => {
-                check_same_value(&mut known, *number, *value, operation, &mut problems);
+                check_same_value(&mut values_by_number, *number, *value, operation, &mut problems);
             }
             (Call::Read, Some(Reply::Read { last, log, messages, .. })) => {
                 check_atomic(operation, *last, log, messages, &mut problems);
                 for (number, value) in log {
-                    check_same_value(&mut known, *number, *value, operation, &mut problems);
+                    check_same_value(&mut values_by_number, *number, *value, operation, &mut problems);
                 }
             }
             _ => {}
         }
     }
-    check_origins(history, &known, &mut problems);
+    check_origins(history, &values_by_number, &mut problems);
     check_revisions(history, &mut problems);
     problems.verdict()
 }
 
 /// Checks that a number always has the same value.
-fn check_same_value(known: &mut BTreeMap<u64, u64>, number: u64, value: u64, operation: &Op, problems: &mut Problems) {
-    let first = *known.entry(number).or_insert(value);
+fn check_same_value(values_by_number: &mut BTreeMap<u64, u64>, number: u64, value: u64, operation: &Op, problems: &mut Problems) {
+    let first = *values_by_number.entry(number).or_insert(value);
     if first != value {
         problems.add(|| format!("number {number} is {first} and {value}, {}", describe_timing(operation)));
     }
 }
 
-/// Checks that the three places agree within one read.
+/// Checks that the log, the messages and the state value agree within one read.
 fn check_atomic(operation: &Op, last: u64, log: &Items, messages: &Items, problems: &mut Problems) {
     if log != messages {
         problems
@@ -72,7 +72,7 @@ fn check_atomic(operation: &Op, last: u64, log: &Items, messages: &Items, proble
 }
 
 /// Checks that each value was appended by a call, and only once.
-fn check_origins(history: &[Op], known: &BTreeMap<u64, u64>, problems: &mut Problems) {
+fn check_origins(history: &[Op], values_by_number: &BTreeMap<u64, u64>, problems: &mut Problems) {
     let appended = history.iter().filter(|operation| operation.may_have_applied());
     let appended: BTreeSet<u64> = appended
         .filter_map(|operation| match operation.call {
@@ -81,7 +81,7 @@ fn check_origins(history: &[Op], known: &BTreeMap<u64, u64>, problems: &mut Prob
         })
         .collect();
     let mut seen = BTreeMap::new();
-    for (number, value) in known {
+    for (number, value) in values_by_number {
         if !appended.contains(value) {
             problems.add(|| format!("nobody appended {value}, which is number {number}"));
         }

@@ -1,5 +1,5 @@
-//! Checks leases with keys attached: the keys disappear all at once and together with their lease, never before its TTL is over
-//! unless it is revoked, and neither comes back.
+//! Checks leases with attached keys. The keys disappear atomically with their lease, never before its TTL has elapsed
+//! unless it is revoked, and neither the lease nor its keys reappear.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,12 @@
 //! Checks registers for linearizability: for each key there must be an order of its operations that explains every reply, with
 //! each operation between its start and its end. The algorithm is that of Wing and Gong, with Lowe's cache of visited states.
 //!
-//! Keys are checked one by one, since linearizability is a local property. The search builds the order step by step; an operation
-//! can be next if it starts before the first end among the operations not yet placed. Visited states are cached as (set of
-//! operations placed, value). Two rules keep the search small. If an operation has an unknown outcome, but its value was read,
-//! and nobody else writes that value, then it must have taken effect before that read. And the other operations with an unknown
-//! outcome are tried last. The search ends when all operations known to have taken effect are placed.
+//! Keys are checked one by one, since linearizability is a local property. The search builds the order step by step; an
+//! operation can be next if it starts before the earliest end among the operations not yet linearized. Visited states
+//! are cached as (set of linearized operations, value). Two rules keep the search small. First, if an operation has an
+//! unknown outcome, but its value was read and nobody else writes that value, then it must have taken effect before
+//! that read. Second, all other operations with an unknown outcome are tried last. The search ends when all operations
+//! known to have taken effect are linearized.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -125,7 +126,7 @@ fn step<'a>(operation: &'a Operation<Call, Reply>, all: &[&'a Operation<Call, Re
         Action::Write(written) | Action::Swap { to: written, .. } => written,
     };
     let writers = all.iter().filter(|other| other.may_have_applied() && writes(other) == Some(written)).count();
-    let seen = all.iter().filter(|other| sees(other, written)).map(|other| other.latest()).min();
+    let seen = all.iter().filter(|other| observes(other, written)).map(|other| other.latest()).min();
     if let Some(seen) = seen
         && writers == 1
         && written.is_some()
@@ -150,7 +151,7 @@ fn writes(operation: &Operation<Call, Reply>) -> Option<Value> {
 }
 
 /// Whether the reply proves that the register held this value.
-fn sees(operation: &Operation<Call, Reply>, value: Value) -> bool {
+fn observes(operation: &Operation<Call, Reply>, value: Value) -> bool {
     match (operation.call.action, operation.reply()) {
         (Action::Read, Some(Reply::Read(seen))) => *seen == value,
         (Action::Swap { from, .. }, Some(Reply::Swapped(true))) => from == value,
@@ -170,23 +171,24 @@ struct Frame {
 struct Search<'a> {
     steps: &'a [Step<'a>],
     taken: Vec<u64>,
-    /// How many definite operations are not yet placed.
-    left: usize,
+    /// How many definite operations are not yet linearized.
+    remaining: usize,
     visited: HashSet<(Box<[u64]>, Value)>,
-    /// The deepest node reached, for the explanation: definite operations left, value, and the candidates that did not fit.
-    furthest: (usize, Value, Vec<usize>),
+    /// The deepest node reached, for the error message: the number of remaining definite operations, the value, and the
+    /// candidates that did not fit.
+    deepest: (usize, Value, Vec<usize>),
 }
 
 impl<'a> Search<'a> {
     fn new(steps: &'a [Step<'a>]) -> Self {
-        let left = steps.iter().filter(|step| step.definite).count();
+        let remaining = steps.iter().filter(|step| step.definite).count();
         let taken = vec![0; steps.len().div_ceil(64)];
-        Self { steps, taken, left, visited: HashSet::new(), furthest: (usize::MAX, None, Vec::new()) }
+        Self { steps, taken, remaining, visited: HashSet::new(), deepest: (usize::MAX, None, Vec::new()) }
     }
 
     fn run(mut self) -> Verdict {
         let mut path = vec![self.frame(None, None)];
-        while self.left > 0 {
+        while self.remaining > 0 {
             let Some(frame) = path.last_mut() else { return Verdict::Invalid(self.explain()) };
             let Some(candidate) = frame.candidates.get(frame.next).copied() else {
                 if let Some(taken) = path.pop().and_then(|frame| frame.taken) {
@@ -211,16 +213,16 @@ impl<'a> Search<'a> {
 
     fn take(&mut self, step: usize) {
         self.taken[step / 64] |= 1 << (step % 64);
-        self.left -= usize::from(self.steps[step].definite);
+        self.remaining -= usize::from(self.steps[step].definite);
     }
 
     fn undo(&mut self, step: usize) {
         self.taken[step / 64] &= !(1 << (step % 64));
-        self.left += usize::from(self.steps[step].definite);
+        self.remaining += usize::from(self.steps[step].definite);
     }
 
-    /// Makes the node for the current state. Candidates start before the first end among the operations not yet placed; definite
-    /// operations come first, then those that end first.
+    /// Builds the search node for the current state. Candidates start before the earliest end among the operations not
+    /// yet linearized. Definite operations come first, and ties are ordered by their end.
     fn frame(&mut self, taken: Option<usize>, value: Value) -> Frame {
         let mut candidates = Vec::new();
         let mut first_end = u64::MAX;
@@ -236,8 +238,8 @@ impl<'a> Search<'a> {
         }
         candidates.retain(|candidate| self.steps[*candidate].begin <= first_end);
         candidates.sort_by_key(|candidate| (!self.steps[*candidate].definite, self.steps[*candidate].end));
-        if self.left < self.furthest.0 {
-            self.furthest = (self.left, value, candidates.clone());
+        if self.remaining < self.deepest.0 {
+            self.deepest = (self.remaining, value, candidates.clone());
         }
         Frame { value, candidates, next: 0, taken }
     }
@@ -247,9 +249,9 @@ impl<'a> Search<'a> {
             let lines: String = steps.iter().map(|step| format!("\n    {step}")).collect();
             return format!("a read returned a value that had been replaced. These ran one after the other:{lines}");
         }
-        let (left, value, candidates) = &self.furthest;
+        let (remaining, value, candidates) = &self.deepest;
         let all = self.steps.iter().filter(|step| step.definite).count();
-        let mut text = format!("no order explains its {all} operations; at best {} of them, ", all - left);
+        let mut text = format!("no order explains its {all} operations; at best {} of them, ", all - remaining);
         text += &format!("after which the value is {} and none of these can be next:", format_value(*value));
         for step in candidates.iter().take(12).map(|candidate| &self.steps[*candidate]) {
             text += &format!("\n    {step}");
@@ -258,8 +260,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The smallest contradiction: three operations, one after the other, that show a value, another value, and the first again,
-/// although that was written only once.
+/// Finds a minimal counterexample: three sequential operations that show a value, another value, and the first value
+/// again, although that was written only once.
 fn stale_read<'a>(steps: &'a [Step<'a>]) -> Option<[&'a Step<'a>; 3]> {
     let succeeded = || steps.iter().filter(|step| step.operation.is_ok());
     succeeded().find_map(|read| {

@@ -1,8 +1,10 @@
-//! Mailboxes. Numbered packets are sent to a first mailbox, forwarded from there to a last one, and acknowledged.
+//! Checks mailboxes. Numbered packets are sent to a first mailbox, forwarded from there to a last one, and
+//! acknowledged.
 //!
 //! * *None lost*: a packet that was sent is acknowledged in the last mailbox, or is still in one of the mailboxes.
 //! * *Exactly one hop*: the last mailbox gets at most one message for a packet, and then the first no longer has it.
-//! * *None held by two*: each delivery of a message has a count of its own, and only the last one can be acknowledged.
+//! * *Exclusive claims*: each delivery of a message has its own delivery count, and only the last delivery can be
+//!   acknowledged.
 //! * *Order*: a message's position is the revision that sent it. A response is in that order, and no first delivery overtakes a
 //!   waiting message, unless another consumer was about to claim it.
 
@@ -43,7 +45,7 @@ pub enum Call {
         packet: u64,
     },
     Receive(Stage),
-    /// Acknowledges a message; in the first mailbox that forwards its packet.
+    /// Acknowledges a message. In the first mailbox this also forwards its packet.
     Ack(Delivered),
     Nack(Delivered),
     /// Lists both mailboxes, after all other calls.
@@ -107,7 +109,7 @@ fn check_claims(history: &[Op], problems: &mut Problems) {
 /// What is known of the message of a packet in one mailbox.
 #[derive(Default)]
 struct PacketState {
-    /// Whether a call may have put it there. `arrived_at` is the revision if one certainly did.
+    /// Whether a call may have delivered it to the mailbox. If one certainly did, `arrived_at` is its revision.
     may_have_arrived: bool,
     arrived_at: Option<u64>,
     /// The positions at which it was seen.
@@ -180,13 +182,13 @@ fn check_order(history: &[Op], stage: Stage, problems: &mut Problems) {
                 .add(|| format!("{} got messages out of order: {:?}", describe_timing(receive), delivered(receive)));
         }
         let overlaps = |other: &Op| {
-            let is_over =
+            let ended_before =
                 other.end < receive.start && (other.is_ok() || other.end.ns + ABANDONED_NS < receive.start.ns);
-            other.start < receive.end && !is_over
+            other.start < receive.end && !ended_before
         };
-        let is_alone = receive.end.ns - receive.start.ns < ONE_ATTEMPT_NS
+        let is_uncontended = receive.end.ns - receive.start.ns < ONE_ATTEMPT_NS
             && !receives.iter().enumerate().any(|(other_at, other)| other_at != at && overlaps(other));
-        let Some(highest) = first_positions(receive).pop().filter(|_| is_alone) else { continue };
+        let Some(highest) = first_positions(receive).pop().filter(|_| is_uncontended) else { continue };
         for later in receives.iter().filter(|later| later.start > receive.end) {
             if let Some(passed) = first_positions(later).first().filter(|position| **position < highest) {
                 problems.add(|| format!("{} got position {highest}, and passed {passed}", describe_timing(receive)));

@@ -102,7 +102,7 @@ fn revisions<'a>(
     problems: &mut Problems,
 ) -> BTreeMap<u64, (u64, &'a Message)> {
     let mut known: BTreeMap<u64, (u64, &Message)> = BTreeMap::new();
-    let mut learn = |message: &'a Message, revision: u64, operation: &Op| {
+    let mut record_revision = |message: &'a Message, revision: u64, operation: &Op| {
         let (first, _) = *known.entry(message.id).or_insert((revision, message));
         if first != revision {
             problems.add(|| {
@@ -113,7 +113,7 @@ fn revisions<'a>(
     };
     for operation in stores.values() {
         if let (Call::Store(message), Some(Reply::Stored { revision })) = (&operation.call, operation.reply()) {
-            learn(message, *revision, operation);
+            record_revision(message, *revision, operation);
         }
     }
     for operation in history {
@@ -123,7 +123,7 @@ fn revisions<'a>(
             Some(Reply::Stored { .. }) | None => &[],
         };
         for item in items {
-            learn(&item.message, item.revision, operation);
+            record_revision(&item.message, item.revision, operation);
         }
     }
     known

@@ -5,14 +5,14 @@
 //! operation that certainly was not executed has [`Outcome::Failed`]; one that may have been has [`Outcome::Unknown`], and may
 //! take effect at any time after its start, or never.
 //!
-//! There is a file for each kind of history: `linearizable` (registers, one key at a time), `set`, `append` (transactions over
-//! lists), `bank`, `counter`, `messages`, `mailbox` (claims and hops), `session` (writes that are retried), `expiry` (sessions that end), `freshness` (reads
-//! of all consistency modes), `journal` (transactions over several kinds of records), `topology` (changes and the history that
-//! the store keeps of them), `query` (index queries compared with full scans), `watch` (events of watchers), `lease` (leases and
-//! their keys), `lock` (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (documents that refer to others),
-//! `presence` (processes that replace each other), `topics` (publications and ordering keys). Each holds the calls, the replies, and
-//! `check`. A checker that gives up returns [`Verdict::Unknown`], which counts as a
-//! failure.
+//! Each kind of history has its own file with its calls, its replies and a `check` function: `linearizable` (registers,
+//! one key at a time), `set`, `append` (transactions over lists), `bank`, `counter`, `messages`, `mailbox` (claims and
+//! hops), `session` (retried writes), `expiry` (session expiry), `freshness` (reads of all consistency modes),
+//! `journal` (transactions over several kinds of records), `topology` (changes and their stored history), `query`
+//! (index queries compared with full scans), `watch` (events of watchers), `lease` (leases and their keys), `lock`
+//! (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (references between documents), `past`
+//! (historical reads), `presence` (processes that replace each other), `topics` (publications and ordering keys). A
+//! checker that gives up returns [`Verdict::Unknown`], which counts as a failure.
 
 pub mod append;
 pub mod bank;
@@ -234,13 +234,13 @@ impl Problems {
     }
 }
 
-/// Client and times of an operation, for explanations.
+/// Describes the process and time span of an operation, for error messages.
 pub fn describe_timing<C, R>(operation: &Operation<C, R>) -> String {
     let ms = |moment: Moment| moment.ns as f64 / 1e6;
     format!("process {} from {:.1} to {:.1} ms", operation.process, ms(operation.start), ms(operation.end))
 }
 
-/// When a call began and ended, and how.
+/// The start time, end time and outcome of a call.
 #[derive(Clone, Debug)]
 pub struct Timing {
     pub start_ns: u64,

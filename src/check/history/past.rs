@@ -1,4 +1,5 @@
-//! Checks historical reads and resumed watches: until it is compacted, a revision shows what it showed when it was current.
+//! Checks historical reads and resumed watches: until a revision is compacted, it must show the same values as when it
+//! was current.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ pub enum Reply {
         values: Values,
     },
     TooOld,
-    /// An event did not continue from the value that its key had.
+    /// The previous value in a watch event did not match the key's last known value.
     Gap {
         revision: u64,
     },

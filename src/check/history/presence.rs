@@ -1,6 +1,6 @@
-//! Checks presence. A token is the revision of its join, so the revisions alone say when each presence must have ended: at the next
-//! join of its node, or when it left. From then on nothing is written under its token, its lease is not renewed, and no graph shows
-//! it or its link report. And a graph shows no presence before it began.
+//! Checks presence. A token is the revision of its join, so revisions alone determine when each presence must have
+//! ended: at the next join of its node, or when it left. From then on no write succeeds under its token, its lease is
+//! not renewed, and no graph shows the presence or its link report. Nor may a graph show a presence before it began.
 //!
 //! That a lease does not expire early is checked by [`lease`](super::lease).
 
@@ -65,9 +65,9 @@ type Op = Operation<Call, Reply>;
 /// The calls that are known to have ended presences of one node.
 #[derive(Default)]
 struct Ends<'a> {
-    /// By token.
+    /// The successful joins, by token.
     joins: BTreeMap<u64, &'a Op>,
-    /// By token, with the revision.
+    /// The successful leaves with their revisions, by token.
     leaves: BTreeMap<u64, (u64, &'a Op)>,
 }
 
@@ -145,7 +145,7 @@ fn contradiction(ends: &Ends<'_>, operation: &Op) -> Option<String> {
     }
 }
 
-/// As much of a token as fits into a link report.
+/// The low 32 bits of a token, which fit into the latency field of a link report.
 pub fn low_bits(token: u64) -> u32 {
     token as u32
 }

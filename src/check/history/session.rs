@@ -58,8 +58,8 @@ pub fn check(history: &[Op]) -> Verdict {
     }
     for operation in history {
         if let (Call::Read { session }, Some(Reply::Read { version, .. })) = (&operation.call, operation.reply()) {
-            let attempts = |holds: &dyn Fn(&Op) -> bool| {
-                let attempts_of_session = history.iter().filter(|attempt| holds(attempt));
+            let attempts = |predicate: &dyn Fn(&Op) -> bool| {
+                let attempts_of_session = history.iter().filter(|attempt| predicate(attempt));
                 let sequences: BTreeSet<u64> = attempts_of_session
                     .filter_map(|attempt| match attempt.call {
                         Call::Attempt { session: attempt_session, sequence } if attempt_session == *session => {

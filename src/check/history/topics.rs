@@ -1,4 +1,5 @@
-//! Topics and ordering keys. Numbered packets are published, each with a key, while mailboxes subscribe, consume and unsubscribe.
+//! Checks topics and ordering keys. Numbered packets are published, each with a key, while mailboxes subscribe, consume
+//! and unsubscribe.
 //!
 //! * *Fan-out*: a mailbox gets a packet if and only if it is subscribed at the revision of the publication, and then as one message
 //!   at that position.
@@ -105,7 +106,7 @@ impl Effect {
     }
 
     /// Whether the call took effect at or before `revision`; `None` if that is unknown.
-    fn is_before(self, revision: u64) -> Option<bool> {
+    fn took_effect_by(self, revision: u64) -> Option<bool> {
         match self {
             Self::Never => Some(false),
             Self::At(applied_at) => Some(applied_at <= revision),
@@ -135,12 +136,12 @@ fn check_fan_out(history: &[Op], mailbox: u64, problems: &mut Problems) {
             (Effect::Never, Some(_)) => problem("was never published, but reached"),
             (Effect::At(revision), Some(position)) if position != revision => problem("has a wrong position in"),
             (Effect::At(revision), None)
-                if subscribed.is_before(revision) == Some(true) && unsubscribed.is_before(revision) == Some(false) =>
+                if subscribed.took_effect_by(revision) == Some(true) && unsubscribed.took_effect_by(revision) == Some(false) =>
             {
                 problem("was published during the subscription, but did not reach");
             }
             (_, Some(position))
-                if subscribed.is_before(position) == Some(false) || unsubscribed.is_before(position) == Some(true) =>
+                if subscribed.took_effect_by(position) == Some(false) || unsubscribed.took_effect_by(position) == Some(true) =>
             {
                 problem("was published outside of the subscription, but reached");
             }

@@ -43,7 +43,7 @@ pub enum Event {
         changes: Vec<Change>,
         resynced: bool,
     },
-    /// The changes after this revision are not known one by one; the total difference follows.
+    /// The individual changes after this revision are unavailable; the net difference follows.
     Reset(u64),
     /// Everything up to this revision has been reported.
     Until(u64),
@@ -62,13 +62,14 @@ type Op = Operation<Call, Reply>;
 #[derive(Default)]
 struct Watcher {
     mirror: Values,
-    /// The revision up to which it knows everything.
-    at: u64,
+    /// The revision up to which the mirror is complete.
+    known_revision: u64,
     /// The revision of its initial content.
     initial_revision: Option<u64>,
-    /// Ranges of revisions, from (exclusive) to (inclusive), of which it knows only the total difference, because of a reset.
+    /// The revision ranges (start exclusive, end inclusive) for which it received only the net difference, because of a
+    /// reset.
     gaps: Vec<(u64, u64)>,
-    /// Set between a reset and the end of the difference that follows: the revision that it knew before.
+    /// The value of `known_revision` before a reset. Set until the difference that follows the reset is complete.
     reset_from: Option<u64>,
     seen: BTreeMap<u64, Vec<Change>>,
 }
@@ -77,7 +78,7 @@ impl Watcher {
     /// Whether it must have received this revision.
     fn covers(&self, revision: u64) -> bool {
         let in_gap = self.gaps.iter().any(|(from, until)| (from + 1..=*until).contains(&revision));
-        self.initial_revision.is_some_and(|initial| initial < revision) && revision <= self.at && !in_gap
+        self.initial_revision.is_some_and(|initial| initial < revision) && revision <= self.known_revision && !in_gap
     }
 
     fn handle_event(&mut self, event: &Event, operation: &Op, problems: &mut Problems) {
@@ -88,15 +89,15 @@ impl Watcher {
                     Some(from) if self.initial_revision.is_some() => self.gaps.push((from, *revision)),
                     _ => self.initial_revision = Some(*revision),
                 }
-                self.at = *revision;
+                self.known_revision = *revision;
             }
             Event::Reset(after) => {
-                if *after < self.at {
-                    problems.add(|| format!("a reset to {after}, behind {}, {}", self.at, describe_timing(operation)));
+                if *after < self.known_revision {
+                    problems.add(|| format!("a reset to {after}, behind {}, {}", self.known_revision, describe_timing(operation)));
                 }
-                self.reset_from = Some(self.at);
+                self.reset_from = Some(self.known_revision);
             }
-            Event::Until(revision) => self.at = self.at.max(*revision),
+            Event::Until(revision) => self.known_revision = self.known_revision.max(*revision),
             Event::Changes { changes, resynced: true, .. } => {
                 if self.reset_from.is_none() && self.initial_revision.is_some() {
                     problems.add(|| format!("a difference without a reset, {}", describe_timing(operation)));
@@ -104,8 +105,8 @@ impl Watcher {
                 changes.iter().for_each(|change| self.apply(change));
             }
             Event::Changes { revision, changes, resynced: false } => {
-                if *revision <= self.at {
-                    problems.add(|| format!("{revision} comes after {}, {}", self.at, describe_timing(operation)));
+                if *revision <= self.known_revision {
+                    problems.add(|| format!("{revision} comes after {}, {}", self.known_revision, describe_timing(operation)));
                 }
                 for change in changes {
                     let mirrored = self.mirror.get(&change.key).copied();
@@ -120,7 +121,7 @@ impl Watcher {
                     }
                     self.apply(change);
                 }
-                self.at = *revision;
+                self.known_revision = *revision;
                 self.seen.insert(*revision, changes.clone());
             }
         }
@@ -152,7 +153,7 @@ pub fn check(history: &[Op]) -> Verdict {
                 }
             }
             (Call::Read, Some(Reply::Read { revision, values })) => {
-                for (number, watcher) in watchers.iter().filter(|(_, watcher)| watcher.at == *revision) {
+                for (number, watcher) in watchers.iter().filter(|(_, watcher)| watcher.known_revision == *revision) {
                     if watcher.mirror != *values {
                         let mirror = &watcher.mirror;
                         problems.add(|| format!("watcher {number} knows {mirror:?} at {revision}, it is {values:?}"));

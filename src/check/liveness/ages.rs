@@ -1,6 +1,6 @@
-//! Age limits under a wrong clock: nothing is deleted early, and what is written afterwards still expires.
+//! Checks age limits under clock faults: nothing is deleted early, and data written after the faults still expires.
 //!
-//! One mailbox and one history retain their data for a week, a second pair for two seconds.
+//! One mailbox and one history retain their data for a week; another mailbox and history retain it for two seconds.
 
 use std::time::Duration;
 
@@ -19,19 +19,19 @@ const SHORT_AGE: Duration = Duration::from_secs(2);
 const EARLY_WRITES: u64 = 8;
 /// How many writes are made before the phase, and again after it.
 const WRITES: u64 = 12;
-/// How long after its age limit data may still be there.
+/// How long data may outlive its age limit.
 const EXPIRY_LIMIT: Duration = Duration::from_secs(30);
 
 /// Data with age limits, written before the first fault.
 pub struct AgeLimits {
-    week: Aged,
-    short_lived: Aged,
+    week: AgeLimitedData,
+    short_lived: AgeLimitedData,
     /// The counts of `week` at the start.
     initial_counts: Counts,
 }
 
 /// A mailbox, and a namespace with a history, of the same name.
-struct Aged {
+struct AgeLimitedData {
     client: Client,
     name: &'static str,
 }
@@ -43,10 +43,10 @@ struct Counts {
 }
 
 impl AgeLimits {
-    /// Needs a cluster without faults.
+    /// Writes the initial data. The cluster must have no faults yet.
     pub async fn prepare(client: &Client) -> Result<Self> {
-        let week = Aged::create(client, "liveness-week", WEEK).await?;
-        let short_lived = Aged::create(client, "liveness-moment", SHORT_AGE).await?;
+        let week = AgeLimitedData::create(client, "liveness-week", WEEK).await?;
+        let short_lived = AgeLimitedData::create(client, "liveness-moment", SHORT_AGE).await?;
         for _ in 0..WRITES {
             week.write().await?;
         }
@@ -62,7 +62,7 @@ impl AgeLimits {
     }
 
     pub(super) async fn check(&self, limit: Duration) -> Result<(), String> {
-        let count = async |aged: &Aged| retry("a read has not succeeded", limit, async || aged.counts().await).await;
+        let count = async |aged: &AgeLimitedData| retry("a read has not succeeded", limit, async || aged.counts().await).await;
         let left = count(&self.week).await?;
         if left != self.initial_counts {
             return Err(format!(
@@ -86,7 +86,7 @@ impl AgeLimits {
     }
 }
 
-impl Aged {
+impl AgeLimitedData {
     async fn create(client: &Client, name: &'static str, age: Duration) -> Result<Self> {
         let settings = MailboxSettings { max_age_ms: Some(millis(age)), ..MailboxSettings::default() };
         client.mailbox(name).configure(settings).await?;

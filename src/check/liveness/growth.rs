@@ -1,7 +1,8 @@
-//! Whether memory and disk level off under a load that only overwrites and deletes.
+//! Checks that memory and disk usage level off under a load that only overwrites and deletes.
 //!
-//! Usage rises and falls with flushes and compactions, so the peaks of the two halves of the load are compared. A leak of
-//! written data grows by as much as the second half wrote. Growth by more than half of that is a violation.
+//! Usage rises and falls with flushes and compactions, so the peaks of the two halves of the load are compared. If
+//! written data leaked, usage would grow by as much as the second half wrote. Growth by more than half of that is a
+//! violation.
 
 use std::collections::BTreeMap;
 
@@ -49,9 +50,9 @@ pub(super) fn peaks(samples: &[Sample]) -> String {
         let peak = peaks.entry(usage.resource).or_insert(0);
         *peak = usage.bytes.max(*peak);
     }
-    let words: Vec<_> =
+    let descriptions: Vec<_> =
         peaks.iter().map(|(resource, bytes)| format!("peak {resource} {:.1} MiB", mib(*bytes))).collect();
-    words.join(", ")
+    descriptions.join(", ")
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ const DELETED_RANGE_END: &str = "liveness0";
 /// Timeout of one attempt through etcd's API. These calls bypass the client, so they have no automatic failover.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How much is written.
+/// The size and rate of the write load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     /// The size of the values that each round overwrites, besides the large one.
@@ -39,7 +39,7 @@ pub struct Load {
     pub deleted_keys: u64,
     /// The load ends when it has written this much.
     pub total_bytes: u64,
-    /// Its average rate is at most this. After a stall it catches up in a burst.
+    /// The maximum average write rate. After a stall the load catches up in a burst.
     pub bytes_per_second: u64,
 }
 
@@ -58,22 +58,22 @@ pub(super) struct Writer<'a> {
     written: &'a Cell<u64>,
     started_at: Instant,
     /// Bytes that do not compress.
-    noise: Bytes,
+    random_bytes: Bytes,
     channels: Vec<Channel>,
     attempts: Cell<usize>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(phase: &'a Phase, limit: Duration, written: &'a Cell<u64>) -> Self {
-        let mut noise = vec![0; LARGE_VALUE_BYTES];
-        StdRng::seed_from_u64(0).fill_bytes(&mut noise);
+        let mut random_bytes = vec![0; LARGE_VALUE_BYTES];
+        StdRng::seed_from_u64(0).fill_bytes(&mut random_bytes);
         let channels = phase.healthy.iter().map(|endpoint| (phase.channel)(endpoint)).collect();
         Self {
             phase,
             limit,
             written,
             started_at: Instant::now(),
-            noise: noise.into(),
+            random_bytes: random_bytes.into(),
             channels,
             attempts: Cell::new(0),
         }
@@ -94,17 +94,18 @@ impl<'a> Writer<'a> {
 
     async fn set(&self, key: &str, bytes: usize) -> Result<(), String> {
         let kv = self.phase.client.clone().with_deadline(self.limit).kv(NAMESPACE);
-        let set = async || kv.set(Set::new(key, Value::Bytes(self.noise.slice(..bytes)))).await;
+        let set = async || kv.set(Set::new(key, Value::Bytes(self.random_bytes.slice(..bytes)))).await;
         retry(&format!("a value of {} KiB has not committed", bytes >> 10), self.limit, set).await?;
         self.pace(bytes as u64).await;
         Ok(())
     }
 
-    /// Uses etcd's API, because only there one call deletes any number of keys one by one.
+    /// Writes many keys and deletes them. Uses etcd's API, the only one in which a single call deletes any number of
+    /// individual keys.
     async fn fill_and_delete(&self) -> Result<(), String> {
         let put = |number: u64| {
             let offset = number as usize * SMALL_VALUE_BYTES % (LARGE_VALUE_BYTES - SMALL_VALUE_BYTES);
-            let value = self.noise.slice(offset..offset + SMALL_VALUE_BYTES);
+            let value = self.random_bytes.slice(offset..offset + SMALL_VALUE_BYTES);
             RequestOp::from(PutRequest {
                 key: format!("{DELETED_PREFIX}{number}").into(),
                 value,
@@ -127,7 +128,7 @@ impl<'a> Writer<'a> {
         let delete = async || self.attempt::<DeleteRangeResponse>(path::DELETE_RANGE, range.clone()).await;
         let deleted = retry(&format!("a deletion of {keys} keys has not committed"), self.limit, delete).await?;
 
-        // The deleted values would stay in the history.
+        // Compacts the history, which would otherwise retain the deleted values.
         let revision = deleted.header.map_or(0, |header| header.revision);
         let compact = async || match self.attempt(path::COMPACT, CompactionRequest { revision, physical: false }).await
         {

@@ -1,10 +1,10 @@
 //! Checks that a cluster makes progress. The history checkers alone would accept a cluster that does nothing.
 //!
-//! In a liveness [`Phase`], as in TigerBeetle's simulator, the caller has healed a majority and leaves the other faults on
-//! permanently. Under a [`Load`] of large values and large deletions, writes must commit ([`Probe`]), memory and disk must level off
-//! (`growth`), reachable followers must catch up, and age limits must hold ([`AgeLimits`]).
+//! In a liveness [`Phase`], as in TigerBeetle's simulator, the caller has healed a majority and leaves the other faults
+//! active permanently. Under a [`Load`] of large values and large deletions, writes must commit ([`Probe`]), memory and
+//! disk usage must level off (`growth`), reachable followers must catch up, and age limits must hold ([`AgeLimits`]).
 //!
-//! The limits are those of the product's guarantee, plus the time that the bytes need on a throttled link.
+//! The time limits are the ones that the product guarantees, plus the transfer time on a throttled link.
 
 mod ages;
 mod growth;
@@ -36,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// How often memory and disk usage are measured during the load.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A cluster with lasting faults, and what is required of it.
+/// A cluster with permanent faults, and the progress that it must make.
 pub struct Phase {
     /// A client that knows all nodes.
     pub client: Client,
@@ -48,8 +48,8 @@ pub struct Phase {
     pub healthy: Vec<String>,
     /// The endpoints of the other nodes that must catch up, such as those behind a throttled link.
     pub reachable: Vec<String>,
-    /// The nodes that may be cut off from only some of the others. Raft lets one of them lead while it reaches a quorum, and the
-    /// followers that it does not reach cannot catch up.
+    /// The nodes that may be partitioned from only some of the others. Raft lets such a node stay leader while it
+    /// reaches a quorum, and the followers that it does not reach cannot catch up.
     pub partly_connected: Vec<u64>,
     /// The bandwidth of the slowest link, if any is limited.
     pub bits_per_second: Option<u64>,
@@ -61,7 +61,8 @@ pub struct Phase {
 }
 
 impl Phase {
-    /// Returns a summary. `measure` returns how much memory and disk the nodes use now. Errors: the first violation.
+    /// Runs the phase, and returns a summary. `measure` returns the nodes' current memory and disk usage. Errors: the
+    /// first violation.
     pub async fn run(&self, ages: &AgeLimits, measure: impl AsyncFn() -> Vec<Usage>) -> Result<String, String> {
         // A small write may queue behind a large one, which is forwarded, replicated, and sent again after an election.
         let stall_limit = STALL_LIMIT + 3 * self.transfer_time(load::LARGE_VALUE_BYTES as u64);
@@ -91,7 +92,7 @@ impl Phase {
         let outcome = tokio::select! {
             biased;
             violation = probe.until_stalled(stall_limit, self.recovery) => Err(violation),
-            worked = work => worked,
+            result = work => result,
             violation = sample => Err(violation),
         };
         let progress = format!("{:.1} MiB in {:.1} s", mib(written.get()), started.elapsed().as_secs_f64());
@@ -118,8 +119,8 @@ impl Phase {
         self.bits_per_second.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(bytes as f64 * 8.0 / rate as f64))
     }
 
-    /// A healthy node that is short of disk space, although the load leaves it plenty. Leaders that hand over to each other can keep
-    /// writes going on such disks, so the probe does not notice them.
+    /// Reports a healthy node that is short of disk space, although the live data is small. Leadership transfers can
+    /// keep writes going on such disks, so the probe does not detect this.
     async fn space_shortage(&self) -> Option<String> {
         for endpoint in &self.healthy {
             let client = self.client.clone().with_deadline(SAMPLE_INTERVAL).pin(endpoint).ok()?;

@@ -1,6 +1,7 @@
 //! Small writes at a steady rate, which show when a cluster stops committing.
 //!
-//! A write does not wait for the one before it. Otherwise one that is stuck at a stalled leader would hide that writes have resumed.
+//! The probe is open-loop: a write does not wait for the previous one. Otherwise a write that is stuck at a stalled
+//! leader would hide that writes have resumed.
 
 use std::{
     fmt,
@@ -94,7 +95,7 @@ fn longest_stall(commits_ns: &[u64], from_ns: u64, until_ns: u64) -> Duration {
 
 /// How steadily the writes of a [`Probe`] committed during a run.
 pub struct Progress {
-    /// How many committed.
+    /// The number of committed writes.
     pub writes: usize,
     pub longest_stall: Duration,
     /// The longest stall under a fault that spared a majority.

@@ -79,8 +79,8 @@ fn bands(svg: &mut String, faults: &[Fault], x: &impl Fn(u64) -> f64) {
         let from = x(fault.from_ns);
         let until = x(fault.until_ns);
         // Names of concurrent faults are drawn side by side.
-        let name = f64::max(from + 4.0, next_label_x);
-        next_label_x = name + 13.0;
+        let label_x = f64::max(from + 4.0, next_label_x);
+        next_label_x = label_x + 13.0;
         let width = (until - from).max(1.5);
         let _ = writeln!(
             svg,
@@ -88,7 +88,7 @@ fn bands(svg: &mut String, faults: &[Fault], x: &impl Fn(u64) -> f64) {
              <line x1=\"{from:.1}\" y1=\"{TOP}\" x2=\"{from:.1}\" y2=\"{bottom:.1}\" stroke=\"#d33\" stroke-opacity=\"0.5\"/>\
              <text transform=\"translate({:.1},{:.1}) rotate(-55)\" fill=\"#a22\">{}</text>",
             bottom - TOP,
-            name,
+            label_x,
             TOP - 4.0,
             escape(&fault.name)
         );
@@ -109,8 +109,8 @@ fn frame(svg: &mut String, top: f64, title: &str) {
 fn latency_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
     frame(svg, TOP, "latency: median (dark), 99th percentile (light)");
     let y = |ms: f64| {
-        let part = (ms.max(0.1).log10() - MIN_DECADE) / (MAX_DECADE - MIN_DECADE);
-        TOP + PANEL * (1.0 - part.clamp(0.0, 1.0))
+        let fraction = (ms.max(0.1).log10() - MIN_DECADE) / (MAX_DECADE - MIN_DECADE);
+        TOP + PANEL * (1.0 - fraction.clamp(0.0, 1.0))
     };
     for (ms, label) in [(1.0, "1 ms"), (10.0, "10 ms"), (100.0, "100 ms"), (1_000.0, "1 s"), (10_000.0, "10 s")] {
         let at = y(ms);
@@ -123,12 +123,12 @@ fn latency_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
             at + 4.0
         );
     }
-    for (colour, part) in [("#8fb8de", 0.99), ("#1f4e79", 0.5)] {
+    for (colour, fraction) in [("#8fb8de", 0.99), ("#1f4e79", 0.5)] {
         // The line has a gap where no call succeeded.
         let mut path = String::new();
         let mut path_command = 'M';
         for (number, slot) in slots.iter().enumerate() {
-            match quantile(&slot.latencies_ns, part) {
+            match quantile(&slot.latencies_ns, fraction) {
                 Some(ns) => {
                     let _ = write!(path, "{path_command}{:.1} {:.1}", x(number), y(ns as f64 / 1e6));
                     path_command = 'L';

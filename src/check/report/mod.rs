@@ -23,13 +23,13 @@ pub const PAGE: &str = "report.html";
 /// What happened in a run. Times are those of [`now_ns`](crate::run::now_ns).
 #[derive(Default)]
 pub struct Report {
-    /// The cluster, in a sentence.
+    /// A one-sentence description of the cluster.
     pub setup: String,
-    /// The command that repeats the run with the same choices.
+    /// The command that repeats the run with the same random choices.
     pub command: String,
     pub histories: Vec<History>,
     pub faults: Vec<Fault>,
-    /// What was wrong besides the histories, such as replicas that differ.
+    /// Violations found outside the histories, such as diverged replicas.
     pub violations: Vec<String>,
     /// How steadily writes committed, if that was measured.
     pub progress: Option<Progress>,
@@ -38,7 +38,7 @@ pub struct Report {
     pub end_ns: u64,
 }
 
-/// The history of one workload, checked.
+/// The history of one workload, with its verdict.
 pub struct History {
     pub workload: Arc<dyn Workload>,
     pub verdict: Verdict,

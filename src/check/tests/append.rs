@@ -106,8 +106,8 @@ fn stale(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
             Action::Read { key } => key,
             Action::Append { .. } => continue,
         };
-        // Only transactions that append nothing: one's own append to the list would contradict the read first, which is another
-        // error.
+        // Picks only transactions that append nothing: a transaction's own append would contradict the read first,
+        // which is a different anomaly.
         let reads_only = history[read.0].call.iter().all(|action| matches!(action, Action::Read { .. }));
         let last = *list(&mut history.clone(), read).last()?;
         let wrote = history.iter().find(|other| other.call.contains(&Action::Append { key, element: last }))?;

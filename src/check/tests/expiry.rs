@@ -86,7 +86,7 @@ fn expiry() {
     );
 }
 
-/// Expired right after the session was opened or kept alive.
+/// Reports a session as expired right after it was opened or kept alive.
 fn ended_too_early(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let soon = |history: &[Op], at: usize| {
         let before = &history[at - 1];

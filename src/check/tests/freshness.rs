@@ -49,7 +49,7 @@ fn succeeded(history: &[Op], call: Call) -> Vec<usize> {
     (0..history.len()).filter(|at| history[*at].call == call && history[*at].is_ok()).collect()
 }
 
-/// The highest revision of the writes, or else of the reads, that ended before a read began.
+/// The highest revision among the writes (if `by_writes`) or the reads that ended before a read began.
 fn highest_revision_before(history: &[Op], read: usize, by_writes: bool) -> u64 {
     let earlier = history.iter().filter(|other| (other.call == Call::Write) == by_writes);
     let earlier = earlier.filter(|other| before(other, &history[read]));

@@ -88,7 +88,7 @@ pub fn choose<T: Copy>(candidates: &[T], rng: &mut StdRng) -> Option<T> {
     if candidates.is_empty() { None } else { Some(candidates[rng.random_range(0..candidates.len())]) }
 }
 
-/// The reply of an operation, to change it.
+/// Mutable access to the reply of an operation.
 pub fn reply_mut<C, R>(operation: &mut Operation<C, R>) -> Option<&mut R> {
     match &mut operation.outcome {
         Outcome::Ok(reply) => Some(reply),

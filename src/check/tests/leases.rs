@@ -15,8 +15,8 @@ const MS: u64 = 1_000_000;
 
 type LeaseOp = Operation<lease::Call, lease::Reply>;
 
-/// Makes a history of leases that are granted, kept alive, looked at and revoked, one call after the other. Each call takes up to
-/// 30 ms.
+/// Makes a history of leases that are granted, kept alive, read and revoked, one call after the other. Each call takes
+/// up to 30 ms.
 fn leases(seed: u64) -> Vec<LeaseOp> {
     use lease::{Call, Reply};
     let mut rng = StdRng::seed_from_u64(seed);

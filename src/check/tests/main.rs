@@ -46,8 +46,8 @@ fn seeds() -> std::ops::Range<u64> {
     0..std::env::var("HISTORY_SEEDS").map_or(60, |count| count.parse().unwrap())
 }
 
-/// Checks that every valid history is accepted, and every damaged one rejected. Each kind of damage must have been possible often
-/// enough to prove something.
+/// Checks that every valid history is accepted, and every damaged one rejected. Each kind of damage must be applicable
+/// to at least a quarter of the histories, so that the test is not vacuous.
 fn accepts_and_rejects<C: Clone, R: Clone>(
     make: impl Fn(u64) -> Vec<Operation<C, R>>,
     check: impl Fn(&[Operation<C, R>]) -> Verdict,

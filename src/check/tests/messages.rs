@@ -84,7 +84,7 @@ fn listed(operation: &mut Op) -> &mut Vec<Listed> {
     }
 }
 
-/// A random message of a list, to change it.
+/// Mutable access to a random message in a list.
 fn item<'a>(history: &'a mut [Op], rng: &mut StdRng) -> Option<&'a mut Listed> {
     let list = choose(&lists(history, 1), rng)?;
     let items = listed(&mut history[list]);

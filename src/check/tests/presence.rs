@@ -83,7 +83,7 @@ fn was_replaced(history: &[Op], token: u64, operation: &Op) -> bool {
     history.iter().any(|join| replaces(join) && before(join, operation))
 }
 
-/// Replaces the reply of an operation for which `damage` has another.
+/// Replaces the reply of a random operation for which `damage` returns a replacement.
 fn replace(history: &mut Vec<Op>, rng: &mut StdRng, damage: impl Fn(&[Op], &Op) -> Option<Reply>) -> Option<()> {
     let damaged = |at: usize| Some((at, damage(history, &history[at]).filter(|_| history[at].is_ok())?));
     let (at, reply) = choose(&(0..history.len()).filter_map(damaged).collect::<Vec<_>>(), rng)?;

@@ -93,7 +93,7 @@ fn rows(operation: &mut Op) -> &mut Vec<Row> {
     }
 }
 
-/// A random one of those queries, with at least `min` rows.
+/// A random query that has a scan at the same revision, and at least `min` rows.
 fn one(history: &mut Vec<Op>, rng: &mut StdRng, min: usize) -> Option<usize> {
     let mut candidates = compared(history);
     candidates.retain(|index| rows(&mut history[*index]).len() >= min);

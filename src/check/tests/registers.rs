@@ -213,7 +213,7 @@ fn the_search_agrees_with_trying_all_orders() {
     for seed in 0..crate::seeds().end * 40 {
         let mut rng = StdRng::seed_from_u64(seed);
         let plan = Plan { processes: rng.random_range(2..5), operations: 8, unknown: 150, failed: 50 };
-        // Either few values, so that a value does not tell who wrote it, or unique ones.
+        // Uses either few values, so that a value does not identify its writer, or unique ones.
         let mut history = make(seed, &plan, rng.random_bool(0.5).then_some(3));
         if rng.random_bool(0.6) {
             let reads: Vec<usize> =

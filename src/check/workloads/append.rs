@@ -1,6 +1,7 @@
-//! Transactions that read lists and append to them. There are three workloads, one for each [`Kind`] of transaction. The lists are
-//! stored as state (or values of a namespace), configuration and routes, of which some are read by listing keys, which also tests
-//! the guards on ranges. Or each element is a document, so that every append is a phantom for the readers of its list.
+//! Transactions that read lists and append to them. There are three workloads, one for each [`Kind`] of transaction. In
+//! the first two, lists are stored as state (or values of a namespace), configuration and routes; some are read by
+//! listing keys, which also tests the guards on ranges. In the third, each element is a document, so that every append
+//! is a phantom for the readers of its list.
 
 use std::sync::{
     Arc,
@@ -27,17 +28,18 @@ use crate::{
 
 /// Lists in use at a time.
 const LIVE_LISTS: u64 = 3;
-/// The number of transactions after which new lists replace them, which keeps the checker's work small.
-const TRANSACTIONS: u64 = 150;
+/// The number of transactions after which the live lists are replaced by new ones, which keeps the checker's work
+/// small.
+const TRANSACTIONS_PER_GENERATION: u64 = 150;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The client keeps the transaction until it commits.
+    /// The client buffers the transaction until it commits.
     #[default]
     Buffered,
-    /// The leader holds it open.
+    /// An interactive transaction, which the leader holds open.
     Interactive,
-    /// The leader holds it open, and it finds the elements of a list in a range of an index.
+    /// An interactive transaction that reads the elements of a list by an index range scan.
     Indexed,
 }
 
@@ -53,7 +55,7 @@ fn name(key: u64) -> String {
     format!("append/{key:08}")
 }
 
-/// Namespace for the lists of interactive transactions. The client's own transactions cannot read namespaces.
+/// Namespace for the lists of interactive transactions. Client-buffered transactions cannot read namespaces.
 const NAMESPACE: &str = "append";
 /// Owns the documents of the indexed lists.
 const SERVICE: &str = "phantoms";
@@ -164,7 +166,7 @@ fn put(open: &OpenTransaction, key: u64, list: &[u64]) -> Result<()> {
 }
 
 /// Runs one transaction. `None`: it was aborted because of a conflict.
-async fn perform(client: &Client, kind: Kind, actions: &[Action]) -> Result<Option<Reply>> {
+async fn run_transaction(client: &Client, kind: Kind, actions: &[Action]) -> Result<Option<Reply>> {
     let run = async {
         let open = match kind {
             Kind::Buffered => Open::Buffered(client.begin()),
@@ -200,12 +202,12 @@ impl Append {
 
     async fn transact(&self, worker: &Worker, actions: Call) -> Option<Reply> {
         let client = worker.client.clone();
-        let run = perform(&client, self.kind, &actions);
+        let run = run_transaction(&client, self.kind, &actions);
         worker.record(&self.recorder, actions.clone(), run).await
     }
 
     fn generation(&self) -> u64 {
-        self.started.load(Ordering::SeqCst) / TRANSACTIONS
+        self.started.load(Ordering::SeqCst) / TRANSACTIONS_PER_GENERATION
     }
 }
 

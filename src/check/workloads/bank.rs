@@ -34,14 +34,14 @@ async fn read(client: &Client) -> Result<BTreeMap<u64, (i64, u64)>> {
 
 async fn transfer(client: &Client, from: u64, to: u64, amount: i64) -> Result<Option<Reply>> {
     let balances = read(client).await?;
-    let (source, source_at) = balances[&from];
-    let (target, target_at) = balances[&to];
+    let (source, source_revision) = balances[&from];
+    let (target, target_revision) = balances[&to];
     if source < amount {
         return Ok(Some(Reply::Refused));
     }
     let transfer = Transaction::default()
-        .require(RecordId::State(name(from)), Condition::ModRevision(source_at))
-        .require(RecordId::State(name(to)), Condition::ModRevision(target_at))
+        .require(RecordId::State(name(from)), Condition::ModRevision(source_revision))
+        .require(RecordId::State(name(to)), Condition::ModRevision(target_revision))
         .put_state(name(from), (source - amount).to_string())
         .put_state(name(to), (target + amount).to_string());
     Ok(client.commit(transfer).await?.succeeded.then_some(Reply::Transferred))
@@ -64,10 +64,10 @@ impl Workload for Bank {
 
     fn prepare(self: Arc<Self>, client: Client) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let open = Transaction::default().require(RecordId::State(name(0)), Condition::Missing);
-            let open =
-                (0..ACCOUNTS).fold(open, |open, account| open.put_state(name(account), INITIAL_BALANCE.to_string()));
-            client.commit(open).await.map(drop)
+            let create_accounts = Transaction::default().require(RecordId::State(name(0)), Condition::Missing);
+            let create_accounts =
+                (0..ACCOUNTS).fold(create_accounts, |transaction, account| transaction.put_state(name(account), INITIAL_BALANCE.to_string()));
+            client.commit(create_accounts).await.map(drop)
         })
     }
 

@@ -1,4 +1,5 @@
-//! Documents that refer to others, written from both sides: references that cascade or are set to null, and a unique field.
+//! Concurrent writes to documents and to the documents they reference, with cascading and set-null references and a
+//! unique field.
 
 use std::{
     collections::BTreeSet,
@@ -82,10 +83,10 @@ impl Constraints {
             30..70 => {
                 let guest_of = worker.rng.random_bool(0.7).then(|| worker.rng.random_range(0..TEAMS));
                 let person = self.people.fetch_add(1, Ordering::SeqCst);
-                let joins = Person { person, team, guest_of, seat: worker.rng.random_range(0..SEATS) };
-                let Person { seat, .. } = joins;
+                let joining = Person { person, team, guest_of, seat: worker.rng.random_range(0..SEATS) };
+                let Person { seat, .. } = joining;
                 let document = json!({"person": person, "team": id(team), "guest_of": guest_of.map(id), "seat": seat});
-                (Call::Join(joins), Box::pin(async move { write_reply(people(&client).insert(&document).await) }))
+                (Call::Join(joining), Box::pin(async move { write_reply(people(&client).insert(&document).await) }))
             }
             _ => return drop(self.read(worker).await),
         };

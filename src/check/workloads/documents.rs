@@ -64,7 +64,7 @@ fn row(document: Document) -> Result<Row> {
     Ok(Row { key: document.id, written: document.revision, group, number })
 }
 
-/// All matching documents fit on one page.
+/// Converts a page of documents to a reply. All matching documents fit on one page.
 fn found(page: Page<Document>) -> Result<Option<Reply>> {
     assert!(page.next_cursor.is_empty(), "there are {IDS} documents");
     let rows = page.items.into_iter().map(row).collect::<Result<_>>()?;

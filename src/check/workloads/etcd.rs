@@ -40,15 +40,15 @@ async fn call<A: Message + Default + 'static>(
     }
 }
 
-/// Like [`call`], but a node that cannot be reached is not sent the write. Otherwise all writes to a dead node would have an unknown
-/// outcome, and the checker could not search through so many.
+/// Like [`call`], but first checks that the node is reachable, and does not send the write if not. Otherwise all writes
+/// to a dead node would have an unknown outcome, which would make the checker's search space too large.
 async fn send<A: Message + Default + 'static>(
     channel: Channel,
     path: &'static str,
     write: impl Message + 'static,
 ) -> Result<A> {
-    let reached = call::<()>(channel.clone(), path::AUTH_STATUS, ()).await;
-    reached.map_err(|error| Error::Unavailable { reason: error.to_string(), leader: None })?;
+    let ping = call::<()>(channel.clone(), path::AUTH_STATUS, ()).await;
+    ping.map_err(|error| Error::Unavailable { reason: error.to_string(), leader: None })?;
     call(channel, path, write).await
 }
 

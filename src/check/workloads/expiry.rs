@@ -11,7 +11,7 @@ use rand::Rng;
 
 use super::{
     Worker, Workload,
-    wire::{opened, request},
+    wire::{attempt_result, request},
 };
 use crate::history::{
     Recorded, Recorder, Verdict,
@@ -35,7 +35,7 @@ impl Expiry {
         let ttl_ms = worker.rng.random_range(TTL_MS);
         let mut client = Self::client(worker);
         let open = async {
-            let opened = opened(client.open_session(request(OpenSessionRequest { ttl_ms }))).await?;
+            let opened = attempt_result(client.open_session(request(OpenSessionRequest { ttl_ms }))).await?;
             Ok(Some(Reply::Opened { session: opened.session, ttl_ms: opened.ttl_ms }))
         };
         worker.record(&self.recorder, Call::Open, open).await
@@ -44,7 +44,7 @@ impl Expiry {
     async fn keep_alive(&self, worker: &mut Worker, session: u64) -> Option<Reply> {
         let mut client = Self::client(worker);
         let keep_alive = async {
-            match opened(client.keep_session(request(KeepSessionRequest { session }))).await {
+            match attempt_result(client.keep_session(request(KeepSessionRequest { session }))).await {
                 Ok(_) => Ok(Some(Reply::Kept)),
                 Err(Error::SessionExpired { .. }) => Ok(Some(Reply::Expired)),
                 Err(error) => Err(error),

@@ -1,4 +1,5 @@
-//! Reads of all consistency modes, from one node after the other without a pause: none may be staler than its mode allows.
+//! Reads in all consistency modes, sent to each node in turn without a pause. No read may be staler than its mode
+//! allows.
 
 use std::{
     sync::{
@@ -46,7 +47,7 @@ impl Freshness {
 
     /// Reads at each node, until one does not respond.
     async fn read_at_each_node(&self, worker: &mut Worker) {
-        for client in worker.each_node() {
+        for client in worker.pinned_clients() {
             let call = match worker.rng.random_range(0..4) {
                 0 => Call::AtLeast(self.acknowledged.load(Ordering::SeqCst)),
                 1 => Call::Stale { max_age_ms: worker.rng.random_range(10..2_000) },

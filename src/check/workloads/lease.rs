@@ -19,7 +19,7 @@ use crate::history::{
 /// Lifetimes, in milliseconds; the server allows none shorter than a second.
 const TTL_MS: std::ops::Range<u64> = 1_000..2_500;
 /// Clients use only this many of the newest leases.
-const NEWEST: usize = 6;
+const RECENT_LEASES: usize = 6;
 
 #[derive(Default)]
 pub(super) struct Leases {
@@ -63,7 +63,7 @@ impl Leases {
 
     fn random_lease(&self, worker: &mut Worker) -> Option<u64> {
         let granted = self.granted.lock().unwrap();
-        let newest = &granted[granted.len().saturating_sub(NEWEST)..];
+        let newest = &granted[granted.len().saturating_sub(RECENT_LEASES)..];
         (!newest.is_empty()).then(|| newest[worker.rng.random_range(0..newest.len())])
     }
 

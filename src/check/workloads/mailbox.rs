@@ -1,5 +1,5 @@
-//! Mailboxes. Clients send packets, forward them one hop and acknowledge them. Some nack messages, some overrun their claims
-//! and acknowledge late, some never do.
+//! Mailboxes. Clients send packets, forward them one hop and acknowledge them. Some deliveries are nacked, some are
+//! acknowledged after their claim has expired, and some are never acknowledged.
 
 use std::{
     sync::{
@@ -60,7 +60,8 @@ async fn list(client: &Client) -> Result<Option<Reply>> {
 }
 
 impl Mailboxes {
-    /// Every other packet is stored as a plain message, which needs no queues yet.
+    /// Sends a packet. Every other one is stored as a plain message, which works even before the cluster supports
+    /// queues.
     async fn send(&self, worker: &Worker) {
         let packet = self.packets.fetch_add(1, Ordering::SeqCst);
         let outgoing = OutgoingMessage::new(SENDER, name(Stage::First), packet.to_string());

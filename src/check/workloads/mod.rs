@@ -49,7 +49,7 @@ use crate::{
     history::{Outcome, Recorded, Recorder, Verdict},
 };
 
-/// Shared by all clients of a run.
+/// The state that all clients of a run share: clock, endpoints, rate limit and stop flag.
 pub struct Stage {
     /// The clock of the run, in nanoseconds.
     pub now_ns: fn() -> u64,
@@ -61,7 +61,7 @@ pub struct Stage {
     pub pause: Duration,
     /// How many calls of all clients together may begin in each [`TURN`].
     pub calls: u64,
-    /// Number of the current turn, and how many calls have begun in it.
+    /// The number of the current rate limit window, and how many calls have begun in it.
     started: Mutex<(u64, u64)>,
     closed: AtomicBool,
 }
@@ -86,21 +86,21 @@ impl Stage {
     }
 
     /// Waits until the rate limit admits another call.
-    async fn turn(&self) {
-        let length = u64::try_from(TURN.as_nanos()).unwrap();
+    async fn wait_for_rate_limit(&self) {
+        let window_ns = u64::try_from(TURN.as_nanos()).unwrap();
         loop {
             let now = (self.now_ns)();
             {
                 let mut started = self.started.lock().unwrap();
-                if started.0 != now / length {
-                    *started = (now / length, 0);
+                if started.0 != now / window_ns {
+                    *started = (now / window_ns, 0);
                 }
                 if started.1 < self.calls {
                     started.1 += 1;
                     return;
                 }
             }
-            tokio::time::sleep(Duration::from_nanos(length - now % length)).await;
+            tokio::time::sleep(Duration::from_nanos(window_ns - now % window_ns)).await;
         }
     }
 
@@ -123,7 +123,7 @@ impl Worker {
     async fn next(&mut self) -> bool {
         let max_us = u64::try_from(self.stage.pause.as_micros()).unwrap().max(1);
         tokio::time::sleep(Duration::from_micros(self.rng.random_range(0..max_us))).await;
-        self.stage.turn().await;
+        self.stage.wait_for_rate_limit().await;
         !self.stage.closed.load(Ordering::SeqCst)
     }
 
@@ -133,9 +133,9 @@ impl Worker {
         self.stage.endpoints[at].clone()
     }
 
-    /// A client for one read at each node, in a random order. Otherwise linearizable reads go to the leader, and a node that
+    /// One client pinned to each node, in random order. Unpinned linearizable reads go to the leader, so a node that
     /// returns older data than another has just returned would go unnoticed.
-    fn each_node(&mut self) -> Vec<Client> {
+    fn pinned_clients(&mut self) -> Vec<Client> {
         let mut endpoints = self.stage.endpoints.clone();
         endpoints.shuffle(&mut self.rng);
         let pinned = |endpoint: &String| self.client.clone().with_deadline(PINNED_READ_TIMEOUT).pin(endpoint).unwrap();
@@ -175,7 +175,7 @@ pub trait Workload: Send + Sync + 'static {
     }
     /// Makes one client's calls, until the stage closes.
     fn work(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, ()>;
-    /// Makes the last reads, after all faults are over. Repeated until it succeeds.
+    /// Makes the final reads, after all faults are healed.
     fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>>;
     /// Checks the history.
     fn verdict(&self) -> Verdict;
@@ -202,7 +202,7 @@ pub fn named(name: &str) -> Option<Arc<dyn Workload>> {
     all().into_iter().find(|workload| workload.name() == name)
 }
 
-/// All workloads, by name.
+/// A new instance of each workload.
 pub fn all() -> Vec<Arc<dyn Workload>> {
     vec![
         Arc::<register::Register>::default(),
@@ -235,6 +235,6 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
 
 /// Parses a number that a workload stored as text.
 fn number(value: &[u8]) -> u64 {
-    let read = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-    read.unwrap_or_else(|| panic!("{:?} is no number that was written", String::from_utf8_lossy(value)))
+    let parsed = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+    parsed.unwrap_or_else(|| panic!("{:?} is no number that was written", String::from_utf8_lossy(value)))
 }

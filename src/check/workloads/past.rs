@@ -1,5 +1,5 @@
-//! A table with a history. Clients record its states, and later reread them at each node: at their revision, or by watching
-//! from one to another. Now and then the oldest are compacted.
+//! A table with a history. Clients record its states, and later reread them at each node, either by a read at the
+//! recorded revision or by a watch from one recorded state to another. The oldest states are occasionally compacted.
 
 use std::{
     sync::{Arc, Mutex},
@@ -21,8 +21,8 @@ const PREFIX: &str = "past/";
 const KEYS: u64 = 12;
 /// The maximum number of recorded states that one watch spans.
 const WATCHED_STATES: usize = 20;
-const PROGRESS: Duration = Duration::from_millis(50);
-/// A watch of a node that is down never ends by itself.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
+/// A timeout is needed because a watch on a node that is down never ends by itself.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
@@ -49,7 +49,7 @@ async fn read(client: Client) -> Result<Option<Reply>> {
 /// Applies the events of a watch to `from`, and returns the state at revision `until`.
 async fn replay(client: Client, from: State, until: u64) -> Result<Reply> {
     let target = Target::Routes(Keys::Prefix(PREFIX.into()));
-    let mut watch = client.watch(target).after(from.revision).progress(PROGRESS).start().await?;
+    let mut watch = client.watch(target).after(from.revision).progress(PROGRESS_INTERVAL).start().await?;
     let mut values = from.values;
     loop {
         match watch.next().await? {
@@ -109,7 +109,7 @@ impl Past {
     async fn read_past(&self, worker: &mut Worker) {
         let Some((from, until)) = self.choose(worker) else { return };
         let call = Call::Recall(from.revision);
-        for client in worker.each_node() {
+        for client in worker.pinned_clients() {
             if worker
                 .record(&self.recorder, call.clone(), read(client.clone().at_revision(from.revision)))
                 .await

@@ -51,7 +51,7 @@ fn row(entry: Entry) -> Result<Row> {
     Ok(Row { key: entry.key, written: entry.metadata.mod_revision, group, number: number as u64 })
 }
 
-/// All matching values fit on one page.
+/// Converts a page of values to a reply. All matching values fit on one page.
 fn found(page: Page<Entry>) -> Result<Option<Reply>> {
     assert!(page.next_cursor.is_empty(), "there are {KEYS} keys");
     let rows = page.items.into_iter().map(row).collect::<Result<_>>()?;

@@ -24,8 +24,9 @@ use crate::{
 
 /// Keys in use at a time.
 const LIVE_KEYS: u64 = 5;
-/// Approximate number of operations on a key until another replaces it. More would be too much for the checker.
-const OPERATIONS: u64 = 200;
+/// Approximate number of operations on a key before another key replaces it. More would make the checker's search too
+/// large.
+const OPERATIONS_PER_KEY: u64 = 200;
 
 #[derive(Default)]
 pub(super) struct Register {
@@ -57,8 +58,8 @@ impl Register {
     }
 
     async fn step(&self, worker: &mut Worker) {
-        let live = self.started.fetch_add(1, Ordering::SeqCst) / (LIVE_KEYS * OPERATIONS) * LIVE_KEYS;
-        let key = live + worker.rng.random_range(0..LIVE_KEYS);
+        let first_live_key = self.started.fetch_add(1, Ordering::SeqCst) / (LIVE_KEYS * OPERATIONS_PER_KEY) * LIVE_KEYS;
+        let key = first_live_key + worker.rng.random_range(0..LIVE_KEYS);
         let client = worker.client.clone();
         let to = self.written.fetch_add(1, Ordering::SeqCst) + 1;
         match worker.rng.random_range(0..10) {
@@ -100,14 +101,14 @@ impl Register {
 
     /// Reads once per node, without a pause, until one does not respond.
     async fn read_at_each_node(&self, worker: &mut Worker, key: u64) {
-        for client in worker.each_node() {
+        for client in worker.pinned_clients() {
             if self.read(worker, &client, key).await.is_none() {
                 return;
             }
         }
     }
 
-    /// Through etcd's API each read goes to a random node, and `client` is not used.
+    /// Reads a key. Through etcd's API each read goes to a random node, and `client` is not used.
     async fn read(&self, worker: &mut Worker, client: &Client, key: u64) -> Option<Reply> {
         let read = match self.through_etcd {
             true => etcd::read(random_channel(worker), name(key)).left_future(),
@@ -134,7 +135,7 @@ impl Workload for Register {
 
     fn conclude(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let keys = self.started.load(Ordering::SeqCst) / (LIVE_KEYS * OPERATIONS) * LIVE_KEYS + LIVE_KEYS;
+            let keys = self.started.load(Ordering::SeqCst) / (LIVE_KEYS * OPERATIONS_PER_KEY) * LIVE_KEYS + LIVE_KEYS;
             let client = worker.client.clone();
             for key in 0..keys {
                 while self.read(&mut worker, &client, key).await.is_none() {

@@ -1,5 +1,5 @@
-//! Sessions, at the level of the protocol: each write is attempted several times under one sequence number, at several nodes at
-//! once, and again later.
+//! Sessions at the protocol level: each write is attempted several times under one sequence number, at several nodes
+//! concurrently, and again later.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use rand::Rng;
 
 use super::{
     Worker, Workload,
-    wire::{opened, request},
+    wire::{attempt_result, request},
 };
 use crate::history::{
     Recorded, Recorder, Verdict,
@@ -31,7 +31,7 @@ impl Sessions {
     async fn open(&self, worker: &mut Worker) -> Option<u64> {
         let mut client = SessionClient::new((worker.stage.channel)(&worker.random_endpoint()));
         let open = request(OpenSessionRequest { ttl_ms: 86_400_000 });
-        opened(client.open_session(open)).await.ok().map(|opened| opened.session)
+        attempt_result(client.open_session(open)).await.ok().map(|opened| opened.session)
     }
 
     async fn attempt(&self, worker: &Worker, endpoint: &str, session: u64, sequence: u64, answered_below: u64) -> bool {
@@ -41,7 +41,7 @@ impl Sessions {
         let value = sequence.to_string().into();
         let put = PutStateRequest { attempt, key, value, lease: 0 };
         let write = async {
-            opened(client.put_state(request(put)))
+            attempt_result(client.put_state(request(put)))
                 .await
                 .map(|written| Some(Reply::Written { revision: written.revision }))
         };
@@ -80,7 +80,7 @@ impl Sessions {
         let mut client = MeshClient::new((worker.stage.channel)(&worker.random_endpoint()));
         let get = GetStateRequest { read: None, key: format!("session/{session}") };
         let read = async {
-            match opened(client.get_state(request(get))).await {
+            match attempt_result(client.get_state(request(get))).await {
                 Ok(found) => {
                     let version = found.version.unwrap_or_default();
                     Ok(Some(Reply::Read { version: version.version, revision: version.mod_revision }))

@@ -24,7 +24,7 @@ use crate::history::{
 const CLAIM_TIME: Duration = Duration::from_millis(400);
 /// The claim time for draining the mailboxes at the end. It must be long enough for a slow machine.
 const FINAL_CLAIM_TIME: Duration = Duration::from_secs(3);
-/// A mailbox that delivers nothing for this long will not deliver the rest.
+/// A mailbox that delivers nothing for this long is considered stuck.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const KEYS: u64 = 4;
 /// The first mailboxes stay subscribed. The others subscribe and unsubscribe.
@@ -98,7 +98,7 @@ impl Topics {
         }
     }
 
-    /// `None` if the call has failed.
+    /// Records a receive, and returns its deliveries; `None` if the call failed.
     async fn receive(
         &self,
         worker: &Worker,

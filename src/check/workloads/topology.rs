@@ -87,7 +87,8 @@ impl Topology {
                 _ => {
                     let applied = by.apply_to_confirm(ring(tag, count), None, Duration::from_secs(1)).await?;
                     if confirms {
-                        // Confirms without a reason, so the checker does not take it for a change. It may come too late.
+                        // Confirms without a reason, so that the checker does not count it as a change. The
+                        // confirmation may come too late.
                         let _ = by.clone().by("confirms", "").confirm(applied.revision).await;
                     }
                     applied.revision
@@ -111,7 +112,7 @@ impl Topology {
         let topology = worker.client.topology();
         let read = async {
             let (entries, current) = read_history_and_topology(&topology).await?;
-            let problem = problem(&entries, &current);
+            let problem = find_contradiction(&entries, &current);
             let mut changes: Vec<(u64, String)> = Vec::new();
             for entry in entries.into_iter().filter(|entry| !entry.change.reason.is_empty()) {
                 if changes.last().is_none_or(|(revision, _)| *revision != entry.revision) {
@@ -145,9 +146,9 @@ async fn read_history_and_topology(topology: &Handle) -> Result<(Vec<HistoryEntr
     }
 }
 
-/// Looks for a contradiction: an edit that does not follow from the one before, a mesh that differs from its history, a route to
-/// a missing node, or a change while another one waited for its confirmation.
-fn problem(entries: &[HistoryEntry], current: &MeshTopology) -> Option<String> {
+/// Finds a contradiction: an edit that does not follow from the previous one, a mesh that differs from its history, a
+/// route to a missing node, or a change that was made while another one awaited confirmation.
+fn find_contradiction(entries: &[HistoryEntry], current: &MeshTopology) -> Option<String> {
     let mut items: BTreeMap<&str, &Item> = BTreeMap::new();
     let mut unconfirmed_revision = None;
     let own = entries.iter().filter(|entry| entry.change.author != super::presence::AUTHOR);

@@ -21,8 +21,9 @@ use crate::history::{
 
 /// Keys of a namespace.
 const KEYS: u64 = 4;
-/// Approximate number of operations on a namespace until another replaces it. More would be too much for the checker.
-const OPERATIONS: u64 = 400;
+/// Approximate number of operations on a namespace before another replaces it. More would make the checker's search too
+/// large.
+const OPERATIONS_PER_NAMESPACE: u64 = 400;
 
 #[derive(Default)]
 pub(super) struct Values {
@@ -77,7 +78,7 @@ fn deleted<T>(result: Result<T>) -> Result<Option<Reply>> {
 
 impl Values {
     async fn step(&self, worker: &mut Worker) {
-        let number = self.started.fetch_add(1, Ordering::SeqCst) / OPERATIONS;
+        let number = self.started.fetch_add(1, Ordering::SeqCst) / OPERATIONS_PER_NAMESPACE;
         let key = number * KEYS + worker.rng.random_range(0..KEYS);
         let kv = namespace(&worker.client, number);
         let to = self.written.fetch_add(1, Ordering::SeqCst) + 1;
@@ -158,7 +159,7 @@ impl Workload for Values {
 
     fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let namespaces = self.started.load(Ordering::SeqCst).div_ceil(OPERATIONS);
+            let namespaces = self.started.load(Ordering::SeqCst).div_ceil(OPERATIONS_PER_NAMESPACE);
             for key in 0..namespaces * KEYS {
                 while self.read(&worker, key).await.is_none() {}
             }

@@ -26,7 +26,7 @@ use crate::history::{
 const NAME: &str = "watch";
 const KEYS: u64 = 8;
 /// One in this many clients is a watcher.
-const WATCHERS: u64 = 3;
+const CLIENTS_PER_WATCHER: u64 = 3;
 /// How often a watcher checks whether it should stop.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -41,7 +41,7 @@ enum KeyStore {
 struct WatchedKeys {
     key_store: KeyStore,
     recorder: Recorder<Call, Reply>,
-    /// Stopped watchers, and the revision up to which each knows everything.
+    /// The stopped watchers, each with the revision up to which it has received all changes.
     stopped: Mutex<BTreeMap<u64, u64>>,
 }
 
@@ -74,7 +74,7 @@ fn change(change: Watched) -> Option<Change> {
         Watched::Value { key: name, now, before } => {
             Some(Change { key: key(&name), before: of_value(before), now: of_value(now) })
         }
-        // The first value creates the namespace; that is no change of a value.
+        // The first write creates the namespace; that event is not a change of a value.
         Watched::Namespace(_) => None,
         other => panic!("nobody watches this: {other:?}"),
     }
@@ -188,8 +188,9 @@ impl WatchedKeys {
         while watch.revision() < until {
             match watch.next().await? {
                 client::Event::Progress { .. } => {}
-                // The changes were lost after the start, as when the node installs a snapshot. This watch does not know the keys of
-                // the one that it resumes, and says that it cannot report deletions.
+                // The node lost the changes after the watch started, for example by installing a snapshot. This watch
+                // does not know the keys that the resumed one had seen, so it reports that its reset cannot include
+                // deletions.
                 client::Event::Reset { complete: false, .. } => return Ok(()),
                 received => self.record_event(worker, watcher, event(received)),
             }
@@ -256,7 +257,7 @@ impl Workload for Watch {
     fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let [state, namespace] = &self.targets;
-            if worker.process % WATCHERS == 1 {
+            if worker.process % CLIENTS_PER_WATCHER == 1 {
                 let client = worker.client.clone();
                 let stage = worker.stage.clone();
                 let mut other = Worker { client, stage, rng: StdRng::seed_from_u64(worker.rng.random()), ..worker };

@@ -1,5 +1,5 @@
-//! What accompanies a call of any service: its session, read mode, transaction and trace, its durations, and the kinds of items in
-//! its errors.
+//! Per-call context that all services share: session, read mode, transaction, trace and durations, and the item kinds
+//! that errors name.
 
 pub(super) mod duration;
 pub mod isolation;

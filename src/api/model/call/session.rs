@@ -1,4 +1,4 @@
-//! The numbering of attempts within a client's session, by which retried writes are deduplicated.
+//! Session sequence numbers, which let the server deduplicate retried writes.
 
 /// Identifies an attempt of a call in a client's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

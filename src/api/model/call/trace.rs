@@ -1,19 +1,19 @@
-//! The trace of a call across nodes: the header `traceparent` of the W3C Trace Context.
+//! Trace propagation across nodes, using the W3C Trace Context header `traceparent`.
 //!
 //! A caller creates a trace id for its call. Nodes pass the id on, and include it in their log messages. As the standard
 //! demands, an invalid header is ignored, and the first node creates a new trace id.
 
 use std::fmt;
 
-/// The header.
+/// The name of the header that carries the trace id and the parent span id.
 pub const TRACEPARENT: &str = "traceparent";
 /// An additional header of the standard, which is only valid together with `traceparent`.
 pub const TRACESTATE: &str = "tracestate";
 
-/// The length of the header in version 00. Headers of later versions may be longer, but have the same beginning.
+/// The length of the header in version 00. Later versions may append fields to the same prefix.
 const LENGTH: usize = 55;
 
-/// The trace id and span id of a call. Its text is the header in version 00.
+/// The trace id and span id of a call. It is displayed as a version 00 `traceparent` header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceParent {
     trace: u128,
@@ -22,13 +22,14 @@ pub struct TraceParent {
 }
 
 impl TraceParent {
-    /// Creates it from two random numbers. The "sampled" flag is not set.
+    /// Creates a header from a random trace id and span id. The "sampled" flag is not set.
     pub fn new(trace: u128, parent: u64) -> Self {
         Self { trace: trace.max(1), parent: parent.max(1), flags: 0 }
     }
 
-    /// The header of a caller that records no spans, from a random number. It only identifies the call. Its span id is the lower
-    /// half of the trace id, which tells a node that there is no parent span, and that it must make the sampling decision itself.
+    /// Creates a header from a random trace id, for a caller that records no spans. The header only identifies the
+    /// call. Its span id is the lower half of the trace id, which signals to a node that there is no parent span, and
+    /// that the node must make the sampling decision itself.
     pub fn without_span(trace: u128) -> Self {
         let trace = trace | u128::from(lower_half(trace) == 0);
         Self::new(trace, lower_half(trace))
@@ -77,7 +78,7 @@ impl TraceParent {
     }
 }
 
-/// A trace id. Its text has 32 hexadecimal digits.
+/// A trace id, displayed as 32 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceId(u128);
 

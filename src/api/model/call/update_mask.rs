@@ -1,8 +1,8 @@
 //! Update masks (field masks): which fields of a group of settings a request changes.
 //!
-//! A client that reads settings and writes all of them back undoes what others have changed in between. With a mask the leader
-//! merges the request into the stored settings, under a guard. An older leader ignores the mask, so clients still send the
-//! current values in the other fields.
+//! A client that reads settings and writes all of them back overwrites concurrent changes (a lost update). With a mask
+//! the leader merges the request into the stored settings, under a guard. An older leader ignores the mask, so clients
+//! still send the current values in the other fields.
 
 use crate::{
     Error, Result,

@@ -9,7 +9,7 @@ use crate::{
     model::{policy::Surface, watch::Change},
 };
 
-/// What can keep a history. As text it is written like the resource of a grant: `namespace:NAME`, `route`.
+/// A resource that can keep a history. Its text form is that of a resource in a grant: `namespace:NAME`, `route`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HistoryTarget {
     /// The values of a namespace, and their attributes.
@@ -29,7 +29,7 @@ pub enum HistoryTarget {
 }
 
 impl HistoryTarget {
-    /// The surface whose grants apply to it.
+    /// The resource type whose grants control access to this history.
     pub fn surface(&self) -> Surface {
         match self {
             Self::Namespace(_) => Surface::Namespaces,
@@ -73,18 +73,19 @@ impl FromStr for HistoryTarget {
     }
 }
 
-/// When old changes are dropped: as soon as one limit is exceeded. 0 means no limit. Frozen.
+/// The retention limits of a history. Old changes are dropped as soon as any limit is exceeded; 0 means no limit.
+/// Frozen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryLimits {
-    /// The age of a change, in milliseconds.
+    /// The maximum age of a change, in milliseconds.
     pub max_age_ms: u64,
-    /// The size of all changes before compression.
+    /// The maximum size of all changes before compression.
     pub max_bytes: u64,
-    /// How many revisions the store has made since a change.
+    /// The maximum number of revisions by which a change may trail the store's current revision.
     pub max_revisions: u64,
 }
 
-/// The extent of a history.
+/// The limits, oldest revision and size of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryStatus {
     /// Its limits.

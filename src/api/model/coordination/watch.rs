@@ -106,7 +106,7 @@ pub enum NamespaceEvent {
 /// A change, or an existing record in the initial content of a watch.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// A value was written or deleted. Attributes are included if they are watched, and the same transaction wrote them.
+    /// A value was written or deleted. Attributes are included if they are watched and the same transaction wrote them.
     Value {
         /// The key.
         key: String,
@@ -200,7 +200,8 @@ impl Change {
             }
     }
 
-    /// The revision of the last write of the record; `None` if it no longer exists, or the change concerns more than one.
+    /// The revision of the record's last write; `None` if the record no longer exists, or the change concerns several
+    /// records.
     pub fn mod_revision(&self) -> Option<u64> {
         match self {
             Self::Value { now, .. } => {

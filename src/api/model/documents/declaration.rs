@@ -67,7 +67,7 @@ impl CollectionSettings {
     /// `CollectionSettings { max_bytes: 1 << 30, ..CollectionSettings::UNCHANGED }`.
     pub const UNCHANGED: Self = Self { ttl_ms: UNSET, max_documents: UNSET, max_bytes: UNSET };
 
-    /// Whether some limits are to stay as they are.
+    /// Whether any limit is left unchanged.
     pub fn is_partial(self) -> bool {
         [self.ttl_ms, self.max_documents, self.max_bytes].contains(&UNSET)
     }
@@ -84,7 +84,7 @@ impl CollectionSettings {
     }
 }
 
-/// A limit that the caller has given, which must not be mistaken for [`UNSET`].
+/// Maps a caller's limit that happens to equal [`UNSET`] to `u64::MAX`, so that it is not taken for the sentinel.
 fn explicit_limit(limit: u64) -> u64 {
     if limit == UNSET { u64::MAX } else { limit }
 }

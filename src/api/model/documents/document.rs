@@ -189,7 +189,7 @@ pub struct NewDocument {
     pub id: String,
 }
 
-/// The result for one of several documents.
+/// The result for one document of a batch insert.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inserted {
     /// The id; empty if it has none, because it was not a valid document.
@@ -262,7 +262,7 @@ pub enum Permission {
 }
 
 impl Permission {
-    /// The name in texts, such as `read`.
+    /// The name in text form, such as `read`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -365,7 +365,7 @@ pub struct AppliedManifest {
     pub collections: Vec<DeclaredCollection>,
     /// The results for its access requests, in order.
     pub requests: Vec<RequestedAccess>,
-    /// Things in the manifest that are probably mistakes.
+    /// Warnings about likely mistakes in the manifest.
     pub warnings: Vec<String>,
 }
 

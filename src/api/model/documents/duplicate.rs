@@ -1,7 +1,8 @@
 //! The details of a duplicate-key error: the values that a refused document shares with another.
 //!
-//! [`Error::AlreadyExists`] has only a name, and its shape is released, as is [`Error::duplicate`]. So the name carries the details, in
-//! a form that people and this module can read. On the wire they are also keys of `ErrorInfo`, which other languages use.
+//! [`Error::AlreadyExists`] has only a kind and a name, and neither its fields nor [`Error::duplicate`] can change,
+//! since they are released. So the name carries the details, in a form that is both human-readable and parseable. On
+//! the wire the details are also `ErrorInfo` metadata, which clients in other languages use.
 //!
 //! ```text
 //! o3 in shop.orders
@@ -19,12 +20,12 @@ use crate::{
 };
 
 const ID: &str = "_id";
-/// Longest name that reaches the caller whole, in bytes.
+/// Longest name that is not truncated in a gRPC status, in bytes.
 pub(crate) const MAX_NAME_BYTES: usize = 1_536;
 /// Longer values are left out, so that the name is not truncated on its way to the caller.
 const MAX_VALUE_BYTES: usize = 512;
 
-/// An id, or the values of a unique index, that another document has.
+/// The id, or the unique index values, on which a document collides with another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Duplicate {
     /// `service.collection`.
@@ -41,7 +42,7 @@ impl Duplicate {
         Error::AlreadyExists { kind: kind::DOCUMENT, name: format!("{id} in {collection}") }
     }
 
-    /// The error for these values, which the document `holder` has in a unique index.
+    /// The error for a collision with the document `holder`, which has these values in the unique index `index`.
     pub fn index_error(&self, index: &str, holder: &str) -> Error {
         let Self { collection, fields, values } = self;
         let member = |(field, value): (&String, &String)| format!("{}:{value}", Value::from(field.as_str()));
@@ -57,7 +58,8 @@ impl Duplicate {
         Error::AlreadyExists { kind: kind::DOCUMENT, name }
     }
 
-    /// Reads from the end, since ids and the names of indexes may contain anything.
+    /// Parses the name of an `AlreadyExists` error. It searches from the end, since ids and index names may contain the
+    /// separators.
     fn parse(name: &str) -> Option<Self> {
         if let Some((id, collection)) = name.rsplit_once(" in ").filter(|(_, collection)| is_collection(collection)) {
             let values = vec![Value::from(id).to_string()];
@@ -88,7 +90,7 @@ fn is_collection(name: &str) -> bool {
     name.contains('.') && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-/// The names and the values of an object, in their order.
+/// The member names and raw values of a JSON object, in source order.
 fn members(object: &str) -> Option<(Vec<String>, Vec<String>)> {
     let mut members = Vec::from_iter(serde_json::from_str::<BTreeMap<String, &RawValue>>(object).ok()?);
     // The raw values borrow from the text, so their addresses give the original order.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::model::{document::Collection, query::SortField};
 
-/// The form of a query without its values. Queries that differ only in these have the same shape.
+/// The fingerprint of a query: queries that differ only in their values have the same shape.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Shape {
     /// `service.collection`.
@@ -73,7 +73,7 @@ impl Queries {
             forgotten += statistics.forgotten;
             for usage in statistics.shapes {
                 match shapes.get_mut(&usage.shape) {
-                    Some(known) => known.add(usage),
+                    Some(existing) => existing.add(usage),
                     None => drop(shapes.insert(usage.shape.clone(), usage)),
                 }
             }
@@ -95,7 +95,7 @@ impl Queries {
 
 impl ShapeUse {
     fn add(&mut self, other: Self) {
-        // Keeps the index of the node that had more of these queries.
+        // Reports the index used by the node that served more of these queries.
         if other.times.calls() > self.times.calls() {
             self.index = other.index;
         }
@@ -106,9 +106,9 @@ impl ShapeUse {
     }
 }
 
-/// How many bits after the leading one distinguish durations: 8 steps for each doubling.
+/// The histogram's precision, in bits after the leading one: 8 buckets per power of two.
 const PRECISION_BITS: u32 = 3;
-/// Longer durations are counted as this one, in microseconds (more than an hour).
+/// Longer durations are clamped to this value, in microseconds (more than an hour).
 const MAX_US: u64 = (1 << 32) - 1;
 
 /// A histogram of durations. Sum and maximum are exact; the individual durations have an error of at most an eighth.
@@ -118,7 +118,7 @@ pub struct Times {
     pub total_us: u64,
     /// The maximum, in microseconds.
     pub max_us: u64,
-    /// The number of calls in each bucket, by the number of the bucket, which grows with the duration.
+    /// The number of calls per bucket, keyed by bucket number. Higher numbers stand for longer durations.
     pub about: BTreeMap<u8, u64>,
 }
 
@@ -162,7 +162,8 @@ impl Times {
     }
 }
 
-/// The bucket of a duration. Below 8 it is the duration itself; from there on there are 8 buckets for each doubling.
+/// The bucket number of a duration. Below 8 µs it is the duration itself; from there on each power of two has 8
+/// buckets.
 fn bucket(us: u64) -> u8 {
     let us = us.min(MAX_US);
     let exponent = us.checked_ilog2().unwrap_or_default();
@@ -227,7 +228,7 @@ pub struct DocumentRetention {
     pub archive: bool,
 }
 
-/// What the retention of a collection has done so far.
+/// The retention rule of a collection, and its statistics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionStatus {
     /// `service.collection`.
@@ -240,7 +241,7 @@ pub struct RetentionStatus {
     pub archived: u64,
     /// How many expired documents remain because other documents refer to them.
     pub held: u64,
-    /// One of those documents, and the one that refers to it.
+    /// An example: one such document, and a document that refers to it.
     pub held_by: String,
     /// How many documents remain because the field contains no date.
     pub undated: u64,
@@ -251,7 +252,7 @@ pub struct RetentionStatus {
 /// A file with documents that were removed from a collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Archive {
-    /// The name. Names are in the order of time.
+    /// The name. Names sort chronologically.
     pub name: String,
     /// When it was written, in milliseconds since 1970.
     pub at_ms: u64,

@@ -36,8 +36,8 @@ pub(super) fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + D
 }
 
 impl MigrationFile {
-    /// Whether the JSON of a migration is equivalent to that of a migration which was begun earlier. Older versions rounded
-    /// numbers when they stored it; in that case the numbers are compared after rounding.
+    /// Whether the migration `json` is equivalent to `recorded_json`, which was stored when a migration began. Older
+    /// versions rounded numbers when they stored a migration; in that case the numbers are compared after rounding.
     pub fn is_same(recorded_json: &str, json: &str) -> bool {
         let mut digits = Digits::default();
         let mut read = |text: &str| digits.read::<Self>("migration", text).ok();
@@ -52,9 +52,9 @@ impl MigrationFile {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Down {
-    /// By these changes, in order.
+    /// Apply these changes, in order.
     Changes(Vec<Change>),
-    /// Not at all. The text must be `irreversible`.
+    /// The migration cannot be undone. The text must be `irreversible`.
     Never(String),
 }
 

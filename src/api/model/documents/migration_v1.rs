@@ -1,5 +1,5 @@
-//! The released shapes of migration files, which lack `renameCollection`. Only user programs use them: a migration reaches
-//! the store as text, and is parsed into the successors of the same names in [`migration`](super::migration).
+//! The released types for migration files, which lack `renameCollection`. Only user programs use them: a migration
+//! reaches the store as text, and is parsed into the types of the same names in [`migration`](super::migration).
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -23,8 +23,8 @@ pub struct MigrationFile {
 }
 
 impl MigrationFile {
-    /// Whether the JSON of a migration is equivalent to that of a migration which was begun earlier. Older versions rounded
-    /// numbers when they stored it; in that case the numbers are compared after rounding.
+    /// Whether the migration `json` is equivalent to `recorded_json`, which was stored when a migration began. Older
+    /// versions rounded numbers when they stored a migration; in that case the numbers are compared after rounding.
     pub fn is_same(recorded_json: &str, json: &str) -> bool {
         super::migration::MigrationFile::is_same(recorded_json, json)
     }
@@ -34,9 +34,9 @@ impl MigrationFile {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Down {
-    /// By these changes, in order.
+    /// Apply these changes, in order.
     Changes(Vec<Change>),
-    /// Not at all. The text must be `irreversible`.
+    /// The migration cannot be undone. The text must be `irreversible`.
     Never(String),
 }
 

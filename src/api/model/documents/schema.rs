@@ -74,7 +74,7 @@ pub enum FieldType {
     Uuid,
 }
 
-/// A field whose type JSON does not have: a date, a datetime, a decimal or a UUID.
+/// A field with a type that JSON lacks: a date, a datetime, a decimal or a UUID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypedField {
     /// The path of the field. Where the path reaches a list, it applies to each element.
@@ -103,15 +103,15 @@ impl TypedField {
 pub enum GeneratedDefault {
     /// `now`, for a date or a datetime: when the document is inserted, in UTC.
     Now,
-    /// `random`, for a UUID: one of version 4.
+    /// `random`, for a UUID: a random (version 4) UUID.
     Random,
 }
 
-/// What happens to a document when another, to which it refers, is deleted.
+/// What happens to a document when a document that it references is deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum OnDelete {
-    /// That other document cannot be deleted.
+    /// The referenced document cannot be deleted.
     #[default]
     Restrict,
     /// This document is deleted, too.
@@ -120,7 +120,7 @@ pub enum OnDelete {
     SetNull,
 }
 
-/// The rules for a field. Those that are not set do not apply. Limits have the same meaning as in JSON Schema.
+/// The rules for a field. Unset rules do not apply. Limits have the same meaning as in JSON Schema.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 #[allow(missing_docs, reason = "the others are called as in JSON Schema")]
@@ -164,8 +164,8 @@ pub struct FieldRules {
     /// A JSON Schema for the elements of a list.
     #[serde(skip_serializing_if = "is_default")]
     pub items: Option<Value>,
-    /// The collection to which the field refers: `service.collection`, or the name of one of the same service. It must contain
-    /// a document with this id, or for a list all of these ids.
+    /// The referenced collection: `service.collection`, or the bare name of a collection of the same service. It must
+    /// contain a document whose id is the field's value, or one for each element if the field is a list.
     #[serde(skip_serializing_if = "is_default")]
     pub references: String,
     /// What happens to this document when the one to which it refers is deleted.

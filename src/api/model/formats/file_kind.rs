@@ -1,7 +1,8 @@
-//! Recognises a file that was handed to the wrong reader: an empty one, one for another command, or one of a neighbouring tool.
+//! Recognises a file that was passed to the wrong command: an empty file, a file for another meshstore command, or a
+//! file in the format of a related tool.
 //!
-//! Readers use this only after they have refused a file, so a wrong guess never rejects a valid one. A file is recognised by its
-//! syntax and its top-level members, so its beginning is enough.
+//! Parsers use this only after they have refused a file, so a wrong guess never rejects a valid one. A file is
+//! recognised by its syntax and its top-level members, so its beginning is enough.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -120,7 +121,7 @@ impl Syntax {
             text.starts_with(char::is_alphabetic)
                 && text.chars().all(|char| char.is_alphanumeric() || "_-.".contains(char))
         };
-        let begins_with_name = |sign: char| line.split_once(sign).is_some_and(|(name, _)| is_name(name.trim_end()));
+        let begins_with_name = |separator: char| line.split_once(separator).is_some_and(|(name, _)| is_name(name.trim_end()));
         let bracketed = line.trim_start_matches('[').split(']').next().unwrap_or_default().trim();
         match line.chars().next()? {
             '[' if is_name(bracketed) && !["true", "false", "null", "NaN"].contains(&bracketed) => Some(Self::Toml),
@@ -140,7 +141,7 @@ impl Syntax {
     }
 }
 
-/// A file of another tool.
+/// A file format of another tool, and advice on what to do with such a file.
 struct ForeignFormat {
     name: &'static str,
     advice: &'static str,

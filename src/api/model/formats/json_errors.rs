@@ -6,8 +6,8 @@ use serde::de::IgnoredAny;
 
 use crate::model::lookalike;
 
-/// An error message for the author of the JSON `text`. It contains line and column only for syntax errors: other errors name the
-/// member.
+/// Describes a parse error for the author of the JSON `text`. Only syntax errors include a line and column: other
+/// errors name the member.
 pub fn describe_error_in(text: &str, error: &serde_json::Error) -> String {
     match message_without_position(text, error) {
         message if error.is_data() || error.line() == 0 => message,
@@ -57,13 +57,13 @@ fn message_without_position(text: &str, error: &serde_json::Error) -> String {
 fn token_at<'t>(text: &'t str, error: &serde_json::Error) -> &'t str {
     let line = text.split('\n').nth(error.line().saturating_sub(1)).unwrap_or_default();
     // Columns count bytes, from 1.
-    let Some((before, from)) = line.split_at_checked(error.column().saturating_sub(1)) else { return "" };
+    let Some((before, rest)) = line.split_at_checked(error.column().saturating_sub(1)) else { return "" };
     let is_word_char = |char: char| char.is_ascii_alphanumeric() || "+-.".contains(char);
-    let token = match from.chars().next() {
-        _ if from.starts_with("//") || from.starts_with("/*") => from.get(..2),
-        Some(char) if !is_word_char(char) => from.get(..char.len_utf8()),
+    let token = match rest.chars().next() {
+        _ if rest.starts_with("//") || rest.starts_with("/*") => rest.get(..2),
+        Some(char) if !is_word_char(char) => rest.get(..char.len_utf8()),
         _ => line
-            .get(before.trim_end_matches(is_word_char).len()..line.len() - from.trim_start_matches(is_word_char).len()),
+            .get(before.trim_end_matches(is_word_char).len()..line.len() - rest.trim_start_matches(is_word_char).len()),
     };
     token.unwrap_or_default()
 }

@@ -17,7 +17,7 @@ pub fn is_quote(char: char) -> bool {
     matches!(char, '“' | '”' | '„' | '‘' | '’')
 }
 
-/// Names such a character, and says what to write instead; `None` for any other.
+/// Describes a lookalike character and how to correct it; `None` for any other character.
 pub fn described(char: char) -> Option<String> {
     let code = format!("U+{:04X}", u32::from(char));
     match char {
@@ -29,12 +29,12 @@ pub fn described(char: char) -> Option<String> {
     }
 }
 
-/// Describes the first odd space in a text.
+/// Describes the first non-ASCII or zero-width space in a text.
 pub fn odd_space_in(text: &str) -> Option<String> {
     text.chars().find(|char| is_odd_space(*char)).and_then(described)
 }
 
-/// The text as it looks: with plain spaces instead of odd ones, and without those that have no width.
+/// Replaces non-ASCII spaces with plain ones, and removes zero-width spaces.
 pub fn with_plain_spaces(text: &str) -> String {
     text.chars().filter(|char| !has_no_width(*char)).map(|char| if is_odd_space(char) { ' ' } else { char }).collect()
 }

@@ -109,7 +109,7 @@ fn repair_string(text: &str, repaired: &mut String) -> usize {
     at
 }
 
-/// Serializes a value that is to be stored in `field`, which errors name.
+/// Serializes a value as JSON for storage. Errors name the request field `field`.
 pub fn text(field: &str, value: &(impl Serialize + ?Sized)) -> Result<String> {
     finite::check(value).map_err(|error| Error::invalid(field, "", format!("must be writable as JSON: {error}")))?;
     serde_json::to_string(value)

@@ -23,12 +23,12 @@ pub fn is_control(char: char) -> bool {
 
 /// The text with its control characters escaped, so that it cannot control the terminal.
 pub fn visible(text: &str) -> Cow<'_, str> {
-    let controls = |char: char| is_control(char) && char != '\n' && char != '\t';
-    if !text.contains(controls) {
+    let needs_escape = |char: char| is_control(char) && char != '\n' && char != '\t';
+    if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
     Cow::Owned(
-        text.chars().map(|char| if controls(char) { char.escape_default().to_string() } else { char.into() }).collect(),
+        text.chars().map(|char| if needs_escape(char) { char.escape_default().to_string() } else { char.into() }).collect(),
     )
 }
 

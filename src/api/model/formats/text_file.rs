@@ -1,4 +1,5 @@
-//! Reads text files, however editors, Windows and spreadsheets have saved them. All readers of files start here.
+//! Decodes text files in the encodings that editors, Windows and spreadsheets produce. All text file input goes through
+//! this module.
 //!
 //! [`text`] and [`Utf8`] remove a byte order mark and convert UTF-16 to UTF-8. [`Values`] splits a file into JSON values, which
 //! may follow each other or be in one array, and finds the line of each.
@@ -14,10 +15,10 @@ pub const MARK: char = '\u{feff}';
 /// Most bytes of the [`beginning`] of a file.
 pub const BEGINNING_BYTES: u64 = 16 << 10;
 
-/// Decodes the text of a file. Errors: the line that is not valid text.
+/// Decodes the text of a file. Errors: the bytes are not valid text; for invalid UTF-8 the message names the line.
 pub fn text(bytes: Vec<u8>) -> Result<String, String> {
     let mut utf8 = match Encoding::of(&bytes) {
-        Encoding::Utf8 { mark: 0 } => bytes,
+        Encoding::Utf8 { bom_bytes: 0 } => bytes,
         _ => {
             let mut utf8 = Vec::new();
             Utf8::new(bytes.as_slice()).read_to_end(&mut utf8).map_err(|error| error.to_string())?;
@@ -47,27 +48,27 @@ fn not_utf8(line: u64) -> String {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Encoding {
-    /// `mark` is the length of the byte order mark.
+    /// `bom_bytes` is the length of the byte order mark; 0 if there is none.
     Utf8 {
-        mark: usize,
+        bom_bytes: usize,
     },
     Utf16 {
-        mark: usize,
+        bom_bytes: usize,
         big_endian: bool,
     },
 }
 
 impl Encoding {
-    /// Determines the encoding from the first bytes. Without a mark, UTF-16 is recognized by its zero bytes: no format that is
-    /// read here starts with a zero byte, or has one after its first character.
+    /// Detects the encoding from the first bytes. Without a byte order mark, UTF-16 is recognized by its zero bytes: in
+    /// UTF-8, no supported format has a zero as its first or second byte.
     fn of(head: &[u8]) -> Self {
         match head {
-            [0xef, 0xbb, 0xbf, ..] => Self::Utf8 { mark: 3 },
-            [0xff, 0xfe, ..] => Self::Utf16 { mark: 2, big_endian: false },
-            [0xfe, 0xff, ..] => Self::Utf16 { mark: 2, big_endian: true },
-            [1..=0xff, 0, 1..=0xff, 0, ..] => Self::Utf16 { mark: 0, big_endian: false },
-            [0, 1..=0xff, 0, 1..=0xff, ..] => Self::Utf16 { mark: 0, big_endian: true },
-            _ => Self::Utf8 { mark: 0 },
+            [0xef, 0xbb, 0xbf, ..] => Self::Utf8 { bom_bytes: 3 },
+            [0xff, 0xfe, ..] => Self::Utf16 { bom_bytes: 2, big_endian: false },
+            [0xfe, 0xff, ..] => Self::Utf16 { bom_bytes: 2, big_endian: true },
+            [1..=0xff, 0, 1..=0xff, 0, ..] => Self::Utf16 { bom_bytes: 0, big_endian: false },
+            [0, 1..=0xff, 0, 1..=0xff, ..] => Self::Utf16 { bom_bytes: 0, big_endian: true },
+            _ => Self::Utf8 { bom_bytes: 0 },
         }
     }
 }
@@ -78,7 +79,7 @@ pub struct Utf8<R> {
     from: R,
     encoding: Option<Encoding>,
     /// Converted bytes. The first `consumed` of them have been returned.
-    ready: Vec<u8>,
+    decoded: Vec<u8>,
     consumed: usize,
     /// Bytes of an incomplete UTF-16 character.
     incomplete: Vec<u8>,
@@ -87,17 +88,17 @@ pub struct Utf8<R> {
 impl<R: Read> Utf8<R> {
     /// Converts the text from this reader.
     pub fn new(from: R) -> Self {
-        Self { from, encoding: None, ready: Vec::new(), consumed: 0, incomplete: Vec::new() }
+        Self { from, encoding: None, decoded: Vec::new(), consumed: 0, incomplete: Vec::new() }
     }
 
     fn detect_encoding(&mut self) -> io::Result<Encoding> {
         let mut head = Vec::new();
         self.from.by_ref().take(4).read_to_end(&mut head)?;
         let encoding = Encoding::of(&head);
-        let (Encoding::Utf8 { mark } | Encoding::Utf16 { mark, .. }) = encoding;
-        head.drain(..mark);
+        let (Encoding::Utf8 { bom_bytes } | Encoding::Utf16 { bom_bytes, .. }) = encoding;
+        head.drain(..bom_bytes);
         match encoding {
-            Encoding::Utf8 { .. } => self.ready = head,
+            Encoding::Utf8 { .. } => self.decoded = head,
             Encoding::Utf16 { .. } => self.incomplete = head,
         }
         self.encoding = Some(encoding);
@@ -107,10 +108,10 @@ impl<R: Read> Utf8<R> {
     /// Reads until at least one character is complete, or the file ends.
     fn decode(&mut self, big_endian: bool) -> io::Result<()> {
         let malformed = |problem: &str| io::Error::new(io::ErrorKind::InvalidData, format!("its UTF-16 {problem}"));
-        self.ready = Vec::new();
+        self.decoded = Vec::new();
         self.consumed = 0;
         let mut buffer = [0; 8 << 10];
-        while self.ready.is_empty() {
+        while self.decoded.is_empty() {
             let read = self.from.read(&mut buffer)?;
             self.incomplete.extend(buffer.iter().take(read));
             let (pairs, rest) = self.incomplete.as_chunks::<2>();
@@ -126,7 +127,7 @@ impl<R: Read> Utf8<R> {
                 rest = [pair.as_slice(), &rest].concat();
             }
             let text: Result<String, _> = char::decode_utf16(units).collect();
-            self.ready = text.map_err(|_| malformed("has an incomplete character"))?.into_bytes();
+            self.decoded = text.map_err(|_| malformed("has an incomplete character"))?.into_bytes();
             self.incomplete = rest;
             if read == 0 {
                 return if self.incomplete.is_empty() { Ok(()) } else { Err(malformed("ends within a character")) };
@@ -142,13 +143,13 @@ impl<R: Read> Read for Utf8<R> {
             Some(encoding) => encoding,
             None => self.detect_encoding()?,
         };
-        if self.consumed == self.ready.len() {
+        if self.consumed == self.decoded.len() {
             match encoding {
                 Encoding::Utf8 { .. } => return self.from.read(buffer),
                 Encoding::Utf16 { big_endian, .. } => self.decode(big_endian)?,
             }
         }
-        let read = self.ready.get(self.consumed..).unwrap_or_default().read(buffer)?;
+        let read = self.decoded.get(self.consumed..).unwrap_or_default().read(buffer)?;
         self.consumed += read;
         Ok(read)
     }

@@ -26,7 +26,7 @@ pub struct EntryId {
     pub term: u64,
 }
 
-/// A range of indexes whose `last` is 0 if it reaches to the end of the log. For a bound that is computed and may be 0, such as the
+/// A range of indexes in which `last == 0` means the end of the log. For a computed bound that may be 0, such as the
 /// last acknowledged index, write `first..=last` instead: see [`IndexRange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Indexes {
@@ -37,7 +37,7 @@ pub struct Indexes {
 }
 
 impl Indexes {
-    /// The last index, as a number.
+    /// The last index, inclusive; `u64::MAX` for the end of the log.
     pub fn end(self) -> u64 {
         if self.last == 0 { u64::MAX } else { self.last }
     }
@@ -52,7 +52,8 @@ pub struct IndexRange {
 }
 
 impl IndexRange {
-    /// Every empty range becomes this one, because lists, and nodes of earlier releases, take a last index of 0 for the end of the log.
+    /// The canonical empty range. It avoids a last index of 0, which list requests and nodes of earlier releases
+    /// interpret as the end of the log.
     const EMPTY: Self = Self { first: 2, last: Some(1) };
 
     /// From `first` through `last`, or without `last` to the end of the log.
@@ -70,7 +71,7 @@ impl IndexRange {
         self.last
     }
 
-    /// The last index, as a number.
+    /// The last index, inclusive; `u64::MAX` for the end of the log.
     pub fn end(self) -> u64 {
         self.last.unwrap_or(u64::MAX)
     }

@@ -75,9 +75,9 @@ impl NodeState {
 /// The messages in the mailbox of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// All that are not dead letters.
+    /// The number of messages, excluding dead letters.
     pub messages: u64,
-    /// Those of them that wait for a path.
+    /// How many of these messages are waiting for a path to their destination.
     pub parked: u64,
     /// The dead letters.
     pub dead_letters: u64,
@@ -100,7 +100,7 @@ pub struct NodeHealth {
     pub drained: bool,
     /// Its services.
     pub services: Vec<Service>,
-    /// The peers whose links it reports as up, but which are damped.
+    /// The peers whose links it reports as up, but which flap damping keeps down.
     pub damped_peers: Vec<String>,
     /// `None` if the caller may not read its mailbox.
     pub backlog: Option<Backlog>,
@@ -115,7 +115,7 @@ pub struct MeshHealth {
     pub partitions: u32,
     /// The number of routes between present nodes that are reported as down, and are not drained.
     pub links_down: u32,
-    /// In order of their names.
+    /// The nodes, sorted by name.
     pub nodes: Vec<NodeHealth>,
 }
 

@@ -13,13 +13,13 @@ use crate::model::{
 
 /// The header with the name of the service to which a message was sent.
 pub const SERVICE_HEADER: &str = "meshstore-service";
-/// The header of a reply with the error of the handler.
+/// The reply header that carries the handler's error.
 pub const ERROR_HEADER: &str = "meshstore-error";
-/// The header of a notice with the reason why a message was not delivered: `expired`, `no-such-node` or `hop-limit`.
+/// The header of a non-delivery notice that gives the reason: `expired`, `no-such-node` or `hop-limit`.
 pub const UNDELIVERABLE_HEADER: &str = "meshstore-undeliverable";
-/// The header of a notice with the id of that message.
+/// The header of a non-delivery notice that gives the id of the undelivered message.
 pub const MESSAGE_ID_HEADER: &str = "meshstore-message-id";
-/// The header of a notice with the destination of that message.
+/// The header of a non-delivery notice that gives the destination of the undelivered message.
 pub const DESTINATION_HEADER: &str = "meshstore-destination";
 
 const REPLY_PREFIX: &str = "_reply/";
@@ -35,7 +35,7 @@ pub fn request_of(address: &str) -> Option<u128> {
     (reply_address(request_id) == address).then_some(request_id)
 }
 
-/// What a message carries besides its content. It stays with the message when that is forwarded. Empty texts and zeros are unset.
+/// The metadata of a message, which is preserved when the message is forwarded. Empty strings and zeros mean unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Envelope {
@@ -45,7 +45,8 @@ pub struct Envelope {
     pub origin: String,
     /// The final receiver. The store does not route by it.
     pub destination: String,
-    /// A message that is forwarded more often arrives as a dead letter. With a destination, the default is 64.
+    /// A message that is forwarded more often than this arrives as a dead letter. With a destination, the default is
+    /// 64.
     pub hop_limit: u32,
     /// How often the message was forwarded.
     pub hops: u32,
@@ -86,7 +87,8 @@ pub struct Mail {
     pub forwards: String,
     /// Whether forwarded mail has content and an id of its own.
     pub replaces_content: bool,
-    /// The service to whose nearest instance an engine sends the message, which then names no receiver. Empty: none.
+    /// The target service. An engine sends the message to its nearest instance, so the message names no receiver.
+    /// Empty: none.
     pub service: String,
 }
 
@@ -107,7 +109,7 @@ impl Mail {
         Self { service: service.into(), ..Self::new(from, "", content) }
     }
 
-    /// Passes a received message on, with its id, content and envelope. The same transaction must acknowledge it.
+    /// Forwards a received message with its id, content and envelope. The same transaction must acknowledge it.
     pub fn forwarding(received: &Message, to: impl Into<String>) -> Self {
         Self { forwards: received.id.clone(), ..Self::new(&received.to, to, Bytes::new()) }
     }
@@ -120,7 +122,8 @@ impl Mail {
         self
     }
 
-    /// Sets the id. It overwrites a message with the same id from or to the sender; any other makes the request fail.
+    /// Sets the id. An existing message with this id is overwritten if it is from or to the sender; otherwise the
+    /// request fails.
     #[must_use]
     pub fn with_id(mut self, id: impl Into<String>) -> Self {
         self.message.id = id.into();
@@ -301,7 +304,7 @@ impl DeadMail {
     }
 }
 
-/// A mailbox's interest in subjects.
+/// A mailbox's subscription to a subject pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Subscription {
@@ -352,7 +355,7 @@ pub struct DiscardedMail {
 pub struct MailboxReport {
     /// The messages, counted by their state.
     pub status: MailboxStatus,
-    /// Those of the delayed messages that wait for an earlier one with their ordering key.
+    /// How many of the delayed messages are waiting for an earlier message with the same ordering key.
     pub blocked: u64,
     /// The messages that no consumer will get.
     pub discarded: DiscardedMail,
@@ -368,7 +371,7 @@ pub struct TotalsReport {
     pub discarded: DiscardedMail,
 }
 
-/// How a mailbox is consumed. Rates are moving averages over about ten seconds. A new leader starts from zero.
+/// Consumer statistics of a mailbox. Rates are moving averages over about ten seconds. A new leader starts from zero.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct MailboxActivity {

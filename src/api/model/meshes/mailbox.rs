@@ -20,7 +20,8 @@ impl OutgoingMessage {
         Message { from: from.into(), to: to.into(), content: content.into(), ..Message::default() }.into()
     }
 
-    /// Sets the id. It overwrites a message with the same id from or to the sender; any other makes the request fail.
+    /// Sets the id. An existing message with this id is overwritten if it is from or to the sender; otherwise the
+    /// request fails.
     #[must_use]
     pub fn with_id(mut self, id: impl Into<String>) -> Self {
         self.message.id = id.into();
@@ -63,7 +64,8 @@ pub struct Receive {
     pub claim_ms: u64,
     /// A lease with which the claims end; 0: none.
     pub lease: u64,
-    /// The same random number in all attempts of the call, so that a retry gets what a lost attempt has claimed; 0: none.
+    /// A random number that all attempts of the call share, so that a retry gets the messages claimed by an attempt
+    /// whose response was lost; 0: none.
     pub request_id: u64,
 }
 
@@ -96,7 +98,7 @@ pub struct Claim {
     pub token: u64,
 }
 
-/// An acknowledgement, and what happens in the same transaction.
+/// An acknowledgement, with the sends and changes that commit atomically with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ack {
     /// The claims whose messages are deleted.
@@ -110,11 +112,11 @@ pub struct Ack {
 /// A negative acknowledgement: how claimed messages are released.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Nack {
-    /// They are not delivered for this long, in milliseconds.
+    /// The redelivery delay, in milliseconds.
     pub delay_ms: u64,
     /// Whether they become dead letters immediately.
     pub dead_letter: bool,
-    /// The reason. It is shown with those that become dead letters.
+    /// The reason. It is shown with any messages that become dead letters.
     pub reason: String,
 }
 

@@ -17,7 +17,7 @@ pub struct Message {
     pub content: Bytes,
     /// The sender's time, by which lists are ordered. The unit is up to the application.
     pub timestamp: i64,
-    /// Set in a message that was read if its content is too large to be included; `content` is then empty.
+    /// Set on reads if the content is too large to be returned inline; `content` is then empty.
     pub large: Option<LargeContent>,
 }
 

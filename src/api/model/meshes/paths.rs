@@ -32,7 +32,7 @@ pub enum Metric {
     Latency,
 }
 
-/// Two nodes, by their names, in either order. Stands for the routes between them in both directions.
+/// An unordered pair of node names. It stands for the routes between the two nodes in both directions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodePair {
     /// One node.
@@ -50,7 +50,7 @@ pub struct PathOptions {
     pub without_nodes: Vec<String>,
     /// Routes that count as failed.
     pub without_routes: Vec<NodePair>,
-    /// Whether presence and link reports are ignored, so that all that is configured counts as up.
+    /// Whether to ignore presence and link reports, so that all configured nodes and routes count as up.
     pub assume_up: bool,
 }
 
@@ -63,7 +63,7 @@ pub struct Path {
     pub cost: u64,
     /// All neighbours over which a shortest path leads, in order of their names.
     pub next_hops: Vec<String>,
-    /// The names along the shortest path that comes first by name, with both ends.
+    /// The node names along the lexicographically first shortest path, including both ends.
     pub nodes: Vec<String>,
 }
 
@@ -87,12 +87,12 @@ pub struct PathTree {
     reached: BTreeMap<NodeIndex, Reached>,
 }
 
-/// How a node is reached.
+/// The cost, next hops and predecessor of a reachable node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Reached {
     cost: u64,
     next_hops: BTreeSet<NodeIndex>,
-    /// The node before it on the path that comes first by name; `None` for the origin.
+    /// The predecessor on the lexicographically first shortest path; `None` for the origin.
     previous: Option<NodeIndex>,
 }
 
@@ -115,7 +115,7 @@ impl Graph {
         Ok(tree)
     }
 
-    /// `forwards`: whether hops may begin at a node.
+    /// Builds the graph of usable hops. A node has outgoing hops only if `forwards` returns true for it.
     fn hops(&self, tree: &PathTree, options: &PathOptions, forwards: impl Fn(&Node) -> bool) -> Result<Hops> {
         let failed_nodes: BTreeSet<NodeIndex> =
             options.without_nodes.iter().map(|name| tree.position(name)).collect::<Result<_>>()?;
@@ -180,10 +180,10 @@ fn unordered(a: NodeIndex, b: NodeIndex) -> [NodeIndex; 2] {
     [a.min(b), a.max(b)]
 }
 
-/// The hops of a mesh by cost, prepared once for routing from any of its nodes.
+/// The hops of a mesh, weighted by cost. It is built once, and can then compute the routes from any node.
 #[derive(Debug)]
 pub struct HopTable {
-    /// Only for the positions of the nodes.
+    /// Only maps node names to positions; it holds no paths.
     nodes: PathTree,
     hops: Hops,
     /// The nodes at which paths may begin or end, but which carry no transit traffic.
@@ -298,7 +298,8 @@ impl PathTree {
         }
     }
 
-    /// A depth-first search in the order of names reaches each node first by the path that comes first by name.
+    /// Sets the predecessor of each node. A depth-first search in name order reaches each node first by its
+    /// lexicographically first shortest path.
     fn find_first_paths(&mut self, hops: &Hops, origin: NodeIndex) {
         let mut visited = BTreeSet::new();
         let mut stack = vec![(origin, None)];

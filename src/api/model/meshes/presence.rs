@@ -8,14 +8,14 @@ use crate::model::{
     topology::{Node, Route, Status},
 };
 
-/// The status of a node that carries no transit traffic, or a route that carries none.
+/// The status of a drained node, which carries no transit traffic, or of a drained route, which carries no traffic.
 pub const DRAINED: Status = Status::Stopping;
-/// The prefix of the node id in the key of its presence in a graph.
+/// In a graph, the key of a node's presence is this prefix followed by the node id.
 pub const PRESENCE_KEY_PREFIX: &str = "presence/";
-/// The prefix of the node id in the key of its link reports in a graph.
+/// In a graph, the key of a node's link reports is this prefix followed by the node id.
 pub const LINKS_KEY_PREFIX: &str = "links/";
 
-/// The prefix of the node id in the fence of its presence.
+/// The lock name in the fence of a presence is this prefix followed by the node id.
 const FENCE_PREFIX: &str = "presence:";
 /// The length of `node_` and a ULID.
 const NODE_ID_BYTES: usize = 31;
@@ -25,8 +25,8 @@ pub fn fence(node_id: &str, token: u64) -> Fence {
     Fence { lock: format!("{FENCE_PREFIX}{node_id}"), token }
 }
 
-/// The id of the node, if `lock` is from the fence of a presence. Only a whole id counts, so that locks with names like
-/// `presence:alice` remain locks.
+/// The node id, if `lock` is the lock name in the fence of a presence. Only a full-length node id is recognised, so
+/// that a name like `presence:alice` remains an ordinary lock.
 pub fn fenced_node(lock: &str) -> Option<&str> {
     lock.strip_prefix(FENCE_PREFIX).filter(|id| id.starts_with("node_") && id.len() == NODE_ID_BYTES)
 }
@@ -156,7 +156,7 @@ impl GraphItem {
     pub(crate) fn bytes(&self) -> usize {
         const FIXED_BYTES: usize = 128;
         const LINK_BYTES: usize = 32;
-        let texts = match self {
+        let variable_bytes = match self {
             Self::Node(Node { name, description, platform, version, public_key, ip_address, .. }) => {
                 [name, description, platform, version, public_key, ip_address].map(String::len).iter().sum()
             }
@@ -164,7 +164,7 @@ impl GraphItem {
             Self::Presence(presence) => presence.node_name.len() + presence.principal.len(),
             Self::Links { links, .. } => links.keys().map(|peer| peer.len() + LINK_BYTES).sum(),
         };
-        FIXED_BYTES + texts
+        FIXED_BYTES + variable_bytes
     }
 }
 
@@ -254,9 +254,10 @@ impl Graph {
         names
     }
 
-    /// The link from one node to another, by the reports of both; `None` if one is not present, or neither has reported it. It is
-    /// down if one of them says so, since the end that cannot receive may be the only one to notice. The latency is the one that
-    /// `from` measured, if any, and the loss is the higher of the two.
+    /// The state of the link from one node to another, combined from the reports of both ends; `None` if either node is
+    /// absent, or neither has reported the link. The link is down if either end reports it down, since the end that
+    /// cannot receive may be the only one to notice. The latency is the one that `from` measured, if any, and the loss
+    /// is the higher of the two.
     pub fn link(&self, from: &Node, to: &Node) -> Option<Link> {
         if !self.presences.contains_key(&from.id) || !self.presences.contains_key(&to.id) {
             return None;

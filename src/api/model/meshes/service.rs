@@ -47,9 +47,9 @@ impl Service {
 pub struct NodeServices {
     /// The id of the node.
     pub node_id: String,
-    /// The token of the presence with which they end.
+    /// The token of the node's presence. The services are removed when that presence ends.
     pub token: u64,
-    /// In order of their names.
+    /// The services, sorted by name.
     pub services: Vec<Service>,
 }
 

@@ -223,7 +223,7 @@ pub struct Pending {
     pub before: u64,
     /// Who made the change.
     pub author: String,
-    /// The time for the confirmation, in milliseconds of log time.
+    /// The confirmation timeout, in milliseconds of log time.
     pub confirm_ms: u64,
 }
 
@@ -411,14 +411,14 @@ impl KeepExisting {
     pub fn check(self, edits: &[Edit]) -> Result<()> {
         let deleted = || edits.iter().filter(|edit| edit.after.is_none()).filter_map(|edit| edit.before.as_ref());
         let is_deleted = |id: &String| deleted().any(|item| item.id() == id);
-        let lost = deleted().any(|item| match item {
+        let deletes_kept_item = deleted().any(|item| match item {
             Item::Node(_) => self.nodes,
             Item::Route(route) => {
                 self.routes && !is_deleted(&route.source_node_id) && !is_deleted(&route.target_node_id)
             }
             _ => false,
         });
-        if lost {
+        if deletes_kept_item {
             let text = "the leader runs an older meshstore, which would delete the nodes or routes that are not \
                         named: name them, or upgrade it first";
             return Err(Error::Refused(text.into()));

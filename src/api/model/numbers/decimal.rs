@@ -13,7 +13,7 @@ const MAX_DIVISOR_DIGITS: usize = 37;
 const MAX_PLAIN_DIGITS: i64 = 40;
 const MAX_PLAIN_ZEROS: i64 = 6;
 
-/// `0.digits * 10^exponent`, negative or not. Equal numbers are equal field by field.
+/// The number `±0.digits * 10^exponent`. The representation is canonical, so equal numbers have equal fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decimal {
     negative: bool,
@@ -281,7 +281,7 @@ impl PartialOrd for Decimal {
 impl Ord for Decimal {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        // If one sequence of digits is the beginning of the other, the shorter one is less, since the last digit is never 0.
+        // If one digit sequence is a prefix of the other, the shorter one is less, since the last digit is never 0.
         let by_magnitude = || self.exponent.cmp(&other.exponent).then_with(|| self.digits.cmp(&other.digits));
         self.sign().cmp(&other.sign()).then_with(|| match self.sign() {
             0 => Ordering::Equal,

@@ -15,10 +15,10 @@ use crate::{Result, model::json};
 /// The suffix of all placeholders. A number in the text that has this suffix is replaced by a placeholder, too.
 const PLACEHOLDER_SUFFIX: &str = "e-290";
 
-/// The original numbers behind the placeholders.
+/// The original numbers that the placeholders stand for.
 #[derive(Clone, Debug, Default)]
 pub struct Digits {
-    /// By the index that is part of the placeholder.
+    /// Indexed by the number that each placeholder encodes.
     numbers: Vec<String>,
     indexes: HashMap<String, usize>,
 }

@@ -50,7 +50,7 @@ pub fn number_text(value: &Value) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Converts each number and placeholder in a value, from its text.
+/// Replaces each number and placeholder in a value by the result of calling `convert` on its text.
 pub fn map_numbers(value: &Value, convert: &impl Fn(&str) -> Value) -> Value {
     match (number_text(value), value) {
         (Some(number), _) => convert(&number),
@@ -73,7 +73,8 @@ pub fn restore(text: &str) -> Cow<'_, str> {
     parts.fold(first, |restored, part| restored + &part.replacen("\"}", "", 1)).into()
 }
 
-/// Writes a value with all its digits in a format that has no quotes around words, such as YAML. Errors: those of `write`.
+/// Serializes a value without losing digits, in a format that leaves plain strings unquoted, such as YAML. Errors:
+/// those of `write`.
 pub fn write_unquoted<E>(value: &Value, write: impl FnOnce(&Value) -> Result<String, E>) -> Result<String, E> {
     let with_marks = map_numbers(value, &|number| format!("{}{number}", *MARK).into());
     Ok(write(&with_marks)?.replace(&*MARK, ""))

@@ -62,7 +62,7 @@ pub enum ContractStatus {
 }
 
 impl ContractStatus {
-    /// The name in texts.
+    /// The name in text form.
     pub fn name(self) -> &'static str {
         match self {
             Self::Proposed => "proposed",
@@ -90,14 +90,14 @@ impl ContractStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Compatibility {
-    /// Changes that make valid data invalid, or remove something that is read.
+    /// Forbids changes that make valid data invalid, or remove something that consumers read.
     #[default]
     Backward,
-    /// Changes after which programs that only know the old version cannot read the data.
+    /// Forbids changes after which programs that only know the old version cannot read the data.
     Forward,
-    /// Both.
+    /// Forbids both kinds of change.
     Full,
-    /// None.
+    /// Forbids nothing.
     None,
 }
 
@@ -192,9 +192,9 @@ pub struct Pushed {
     pub before: String,
     /// Whether anything was changed.
     pub changed: bool,
-    /// The changes in what the contract describes.
+    /// The structural changes.
     pub changes: Vec<Change>,
-    /// The other changes in its schemas and fields.
+    /// The non-structural changes to its schemas and fields.
     pub details: Vec<Detail>,
     /// The names of further sections that have changed. Contains `schema` if that has changed in a way that is not listed
     /// above.
@@ -229,7 +229,7 @@ pub struct ContractVersion {
     pub notes: String,
     /// Whether breaking changes were allowed.
     pub is_breaking: bool,
-    /// The changes in what the contract describes.
+    /// The structural changes.
     pub changes: Vec<Change>,
     /// When this version was created.
     pub created_at_ms: u64,

@@ -59,7 +59,7 @@ impl Repository {
         Self::Approvals,
     ];
 
-    /// The name in texts.
+    /// The name in text form.
     pub fn name(self) -> &'static str {
         match self {
             Self::Contracts => "contracts",
@@ -91,7 +91,7 @@ impl FromStr for Repository {
     }
 }
 
-/// A part of a list.
+/// A page of a list, given by limit and offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
     /// The maximum number of items, from 1 to 100.
@@ -106,7 +106,7 @@ impl Default for Part {
     }
 }
 
-/// Some items of a list, as JSON objects.
+/// A page of items, as JSON objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Items {
     /// The items.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// One operation, in the form in which it is stored. Frozen: part of the kind `AuditRecord`, version 1.
 ///
-/// The operation is a text, so that further kinds of calls can be recorded without changing the format.
+/// The operation is a string, so that further kinds of calls can be audited without changing the format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// When the operation ended, in milliseconds since 1970. In stored entries 0 means the time of the record.
@@ -26,7 +26,7 @@ pub struct Entry {
     pub allowed_by: String,
     /// The trace id of the call; 0 if it is unknown.
     pub request: u128,
-    /// The revision that was read. For a change it is the revision of the record, which is stored as 0.
+    /// The revision that was read. For a write it is the revision of the audit record, and is stored as 0.
     pub revision: u64,
     /// The result of the operation.
     pub outcome: Outcome,
@@ -146,7 +146,7 @@ impl Outcome {
     /// All variants, in their order.
     pub const ALL: [Self; 3] = [Self::Done, Self::Denied, Self::Failed];
 
-    /// The name in texts.
+    /// The name in text form.
     pub fn name(self) -> &'static str {
         match self {
             Self::Done => "done",
@@ -173,7 +173,7 @@ pub struct Audited {
     pub ordinal: u32,
     /// The number of the operation within the record, from 0.
     pub part: u32,
-    /// The operation, with the abbreviations of the stored form filled in.
+    /// The operation, including the fields that the stored form omits.
     pub entry: Entry,
 }
 
@@ -228,7 +228,7 @@ pub struct AuditVerification {
     pub revision: u64,
 }
 
-/// Whether and when reads are recorded.
+/// Whether and when reads are audited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reads {
     /// Before the response is sent.
@@ -240,7 +240,7 @@ pub enum Reads {
     Off,
 }
 
-/// What is recorded, and how long it is kept.
+/// The audit settings: what is recorded, and how long it is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// Whether anything is recorded.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{policy::EffectiveRule, principal::Principal};
 
-/// The names of the roles that a caller has by the groups in its token, without a grant.
+/// The names of the roles that a caller has through the groups in its token, without a grant.
 pub type Roles = BTreeSet<String>;
 
 /// An authenticated caller.

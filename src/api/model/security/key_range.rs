@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use crate::model::key::{prefix_end, successor};
 
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'*').add(b'[').add(b',');
-/// The smallest key; as `range_end`, no end.
+/// The smallest key. As `range_end` it means that the range has no upper bound.
 const ZERO: &[u8] = &[0];
 
 /// A range of keys, in the form that etcd's requests use.
@@ -20,7 +20,7 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// An empty key stands for the smallest one.
+    /// Creates a range. An empty `key` stands for the smallest key.
     pub fn new(key: &[u8], range_end: &[u8]) -> Self {
         Self { key: key.max(ZERO).into(), range_end: range_end.into() }
     }

@@ -6,9 +6,10 @@
 //! admin *                         everything, and allow it to others
 //! ```
 //!
-//! The requirements of a call are rules, too, so a refusal can name the rule that would have to be granted. Rules refer to
-//! names and not to contents: otherwise the results of a list would depend on the caller, and no guard could express what a write
-//! relied on. The text of a rule is its only form: it is stored, sent, displayed and typed.
+//! The requirements of a call are rules, too, so a denial can name the rule that would have to be granted. Rules refer
+//! to names and not to contents: otherwise the results of a list would depend on the caller, and no guard could express
+//! what a write relied on. A rule has only a text form, which is used for storage, on the wire, for display and for
+//! input.
 
 use std::{fmt, str::FromStr};
 
@@ -98,7 +99,7 @@ pub struct Resource {
     name: String,
     /// Whether `name` is a prefix.
     is_prefix: bool,
-    /// A part of the namespace [`ETCD_NAMESPACE`].
+    /// If set, the resource is this key range in the namespace [`ETCD_NAMESPACE`].
     key_range: Option<KeyRange>,
     /// Whether these keys may only be written, not read.
     is_write_only: bool,
@@ -130,23 +131,23 @@ impl Resource {
         Self { key_range: Some(range), ..Self::one(Surface::Namespaces, ETCD_NAMESPACE) }
     }
 
-    /// The same range of etcd's keys, only for changes that read nothing.
+    /// Restricts a range of etcd's keys to writes that read nothing. Has no effect on other resources.
     #[must_use]
     pub fn write_only(self) -> Self {
         Self { is_write_only: self.key_range.is_some(), ..self }
     }
 
-    /// The keys, if it is a range of etcd's.
+    /// The key range, if the resource is a range of etcd's keys.
     pub fn key_range(&self) -> Option<&KeyRange> {
         self.key_range.as_ref()
     }
 
-    /// Whether it is [only for changes](Self::write_only).
+    /// Whether the resource is [write-only](Self::write_only).
     pub fn is_write_only(&self) -> bool {
         self.is_write_only
     }
 
-    /// Its range of keys, if that can help to cover `other`: a write-only range covers only write-only resources.
+    /// The key range, if it can count towards covering `other`: a write-only range covers only write-only resources.
     fn key_range_for(&self, other: &Self) -> Option<&KeyRange> {
         self.key_range().filter(|_| !self.is_write_only || other.is_write_only)
     }
@@ -238,7 +239,7 @@ impl Rule {
         self.permission >= needed.permission && self.resource.covers(&needed.resource)
     }
 
-    /// Whether these rules permit everything that this one requires. Several ranges of keys may cover it jointly.
+    /// Whether the rules in `held` permit everything that this rule requires. Several key ranges may cover it jointly.
     pub fn is_covered_by(&self, held: &[Self]) -> bool {
         let strong_enough = held.iter().filter(|rule| rule.permission >= self.permission);
         let ranges = strong_enough.filter_map(|rule| rule.resource.key_range_for(&self.resource));

@@ -41,7 +41,8 @@ pub const LEVELS: &[(u32, &str)] = &[
 ];
 /// Messages with large content, and retention rules for messages.
 pub const LARGE_MESSAGES: u32 = 2;
-/// Scopes that are created and dropped, and keep older versions: the namespaces of the storage contract.
+/// Scopes that can be created and dropped and that keep older versions of records: the namespaces of the storage
+/// contract.
 pub const STORAGE: u32 = 3;
 /// Namespaces with indexes.
 pub const VALUE_INDEXES: u32 = 4;
@@ -85,7 +86,7 @@ pub const ERASURE: u32 = 21;
 pub const RESULTS: u32 = 22;
 /// Migration steps that keep a null when they rename its field.
 pub const NULL_RENAMES: u32 = RESULTS;
-/// Deletions of any size without a reservation of memory for their keys, since every member spills them to disk.
+/// Deletions of any size without reserving memory for their keys, since every member spills the keys to disk.
 pub const BOUNDED_APPLY: u32 = 23;
 /// Messages with envelopes or without list indexes, subscriptions, counters of discarded mail, and nodes whose address is not their
 /// name.
@@ -112,7 +113,7 @@ pub fn end() -> Option<Bytes> {
     prefix_end(&SCOPE.prefix())
 }
 
-/// The level whose record has this key; `None` for any other key.
+/// The feature level that a key encodes; `None` if it is not the key of a level's record.
 pub fn level_at(key: &Key) -> Option<u32> {
     let bytes = (key.scope() == SCOPE).then(|| key.user_bytes())?;
     bytes.as_ref().try_into().ok().map(u32::from_be_bytes)

@@ -64,7 +64,7 @@ impl fmt::Display for ScopeId {
 }
 
 impl Key {
-    /// Makes a key of its complete bytes; `None` if they are shorter than keyspace and scope.
+    /// Wraps the complete bytes of a key; `None` if they are too short to hold the keyspace and scope.
     pub fn from_bytes(bytes: Bytes) -> Option<Self> {
         (bytes.len() >= PREFIX_BYTES).then_some(Self(bytes))
     }

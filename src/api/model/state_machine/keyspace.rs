@@ -14,9 +14,11 @@ pub const NODE_STATE: Keyspace = 0x12;
 pub const ROUTING_TABLE: Keyspace = 0x13;
 /// Runtime configuration (JSON), by key.
 pub const RUNTIME_CONFIG: Keyspace = 0x14;
-/// Meshes, nodes, routes and regions, by id. In addition: `head`, which every change of the topology writes, so that concurrent
-/// changes conflict; `pending`, which expires if a change is not confirmed in time (`pending/` and a number for further ones); and
-/// `identity/` with the id of a storage node, for the mesh node to which it belongs.
+/// Meshes, nodes, routes and regions, by id. Other keys:
+/// * `head`: written by every topology change, so that concurrent changes conflict.
+/// * `pending`: an unconfirmed change, which expires if it is not confirmed in time. Further ones are `pending/` and a
+///   number.
+/// * `identity/` and the id of a storage node: the mesh node to which it belongs.
 pub const TOPOLOGY: Keyspace = 0x15;
 /// The history of [`TOPOLOGY`]: `revision u64 BE | ordinal u32 BE`.
 pub const TOPOLOGY_CHANGES: Keyspace = 0x16;
@@ -33,7 +35,8 @@ pub const UPLOADS: Keyspace = 0x19;
 pub const OPEN_UPLOADS: Keyspace = 0x1A;
 /// The chunks of uploads: `upload id | number u32 BE` (bytes).
 pub const MESSAGE_CHUNKS: Keyspace = 0x1B;
-/// Retention rules and other settings of mailboxes, by receiver. The empty key holds those for receivers without their own.
+/// Retention rules and other mailbox settings, by receiver. The empty key holds the defaults for receivers without
+/// their own.
 pub const RETENTION: Keyspace = 0x1C;
 
 /// The deduplication keys that senders have used: `escaped receiver | escaped sender | key`. They expire.
@@ -41,12 +44,13 @@ pub const DEDUP_KEYS: Keyspace = 0x1D;
 /// Progress of the backfill for messages stored without a queue entry. `next`: the id at which to resume; `done` (empty).
 pub const QUEUE_BACKFILL: Keyspace = 0x1E;
 
-/// Access control: `r` and a role's name; `g`, the grantee (escaped) and what was granted; `q` and the principal of a quota.
-/// Every proposal contains the revision of the last change in this keyspace on which its permission was checked.
+/// Access control. The keys are `r | role name` for a role, `g | escaped grantee | what was granted` for a grant, and
+/// `q | principal` for a quota. Every proposal carries the revision of the last change in this keyspace that its
+/// permission check saw.
 pub const SECURITY: Keyspace = 0x20;
 
-/// The state hash on which a majority of the replicas agreed, with the log index to which it belongs. Key: `agreed`. Also
-/// the marks by which timestamps from the future are aged. Key: `ages`.
+/// Key `agreed`: the state hash on which a majority of the replicas agreed, with its log index. Key `ages`: marks that
+/// pair a revision with a log time, from which the age of writes with timestamps in the future is computed.
 pub const STATE_CHECKS: Keyspace = 0x21;
 
 /// The highest scope number that was used. Key: `last`. Creating a scope writes this record, so concurrent creations
@@ -61,18 +65,20 @@ pub const RESULTS: Keyspace = 0x24;
 /// membership says who can vote.
 pub const MEMBERS: Keyspace = 0x30;
 
-/// The feature levels that all members support: `level u32 BE`. A program that does not know one of them refuses to run.
+/// The feature levels that all members support: `level u32 BE`. A binary that does not know one of them refuses to run.
 pub const FEATURES: Keyspace = 0x31;
 
-/// Scheduled backups: `ledger` with their results, and `claim` with the node that is making one, which expires.
+/// Scheduled backups. Key `ledger`: their results. Key `claim`: the node that is taking a backup; this record expires.
 pub const CLUSTER_BACKUPS: Keyspace = 0x32;
 
-/// `last`: the progress of the last erasure. `floor/` and the prefix of a scope: the revision (u64 BE) before which its history
-/// is erased. `node/` and an id (u64 BE): a revision (u64 BE) such that the node has no file from before it. `mesh/` and an id:
-/// the revision (u64 BE) of its last change in the erased history.
+/// The state of erasure. Ids and revisions are u64 BE, except for mesh ids. Keys:
+/// * `last`: the progress of the last erasure.
+/// * `floor/` and the prefix of a scope: the revision before which the scope's history is erased.
+/// * `node/` and a node id: a revision such that the node has no file from before it.
+/// * `mesh/` and a mesh id: the revision of the mesh's last change in the erased history.
 pub const ERASURE: Keyspace = 0x33;
-/// An empty record for each restore or recovery, by the last revision that it has kept (u64 BE). The record was written at the
-/// first revision of the new cluster.
+/// An empty record for each restore or recovery, keyed by the last revision that survived it (u64 BE). The record is
+/// written at the first revision of the new cluster.
 pub const EPOCHS: Keyspace = 0x34;
 
 /// Namespaces of the storage contract, by name.
@@ -102,8 +108,8 @@ pub const ACCESS_REQUESTS: Keyspace = 0x64;
 /// References between collections: `escaped service.collection | service.collection that refers to it`.
 pub const RELATIONS: Keyspace = 0x65;
 
-/// Migrations: `h` and a service, for its current state; and `m`, the service (escaped) and a version (u64 BE), for each
-/// migration.
+/// Migrations. Key `h | service`: the service's current migration state. Key `m | escaped service | version u64 BE`:
+/// one migration.
 pub const MIGRATIONS: Keyspace = 0x66;
 /// Retention of documents, by `service.collection`: its settings, and how many documents were removed.
 pub const DOCUMENT_RETENTION: Keyspace = 0x67;
@@ -123,7 +129,7 @@ pub const LEASES: Keyspace = 0x50;
 /// Locks. `escaped name` exists while the lock is held. The waiters follow it, in queue order: `escaped name | revision
 /// u64 BE | ordinal u32 BE`. Both reference the lease of the holder or waiter.
 pub const LOCKS: Keyspace = 0x51;
-/// An upper bound for the number of keys that are attached to a lease, by its id (i64).
+/// An upper bound (i64) on the number of keys that are attached to a lease, by lease id.
 pub const LEASE_LOADS: Keyspace = 0x52;
 /// The nodes of meshes that are present, by node id. A record references its node and its lease, and the lease references it.
 pub const PRESENCE: Keyspace = 0x53;
@@ -132,7 +138,8 @@ pub const LINK_REPORTS: Keyspace = 0x54;
 
 /// Subscriptions: `subject | 0x00 | mailbox`. Those that are not durable reference their lease.
 pub const SUBSCRIPTIONS: Keyspace = 0x55;
-/// The content and envelope that the copies of a publication share, by its id. The ids of the copies begin with that.
+/// The content and envelope that the copies of a publication share, by publication id. That id is a prefix of the
+/// copies' ids.
 pub const PUBLICATIONS: Keyspace = 0x56;
 /// Counters of the messages that no consumer will get (i64): `cause u8 | mailbox`. The empty name counts all mailboxes.
 pub const DISCARDED_MAIL: Keyspace = 0x57;
@@ -143,7 +150,8 @@ pub const MAIL_MOVES: Keyspace = 0x58;
 pub const ENGINES: Keyspace = 0x59;
 /// The last presence of a node, and how it has ended, by the id of the node.
 pub const LAST_PRESENCES: Keyspace = 0x5A;
-/// The penalties of the links of a node that have gone down recently, by its id. They reference its presence.
+/// The flap damping penalties of a node's links that went down recently, by node id. They reference the node's
+/// presence.
 pub const LINK_FLAPS: Keyspace = 0x5B;
 /// The state of each request, with its reply, by its id (16 bytes). They expire.
 pub const REQUESTS: Keyspace = 0x5C;
@@ -166,8 +174,8 @@ pub const HISTORY: Keyspace = 0xE4;
 /// The lengths of queues: `queue` -> `index u32 BE | entries u64 BE` for each of the [`QUEUE_INDEXES`] in which it has entries.
 /// Written only by the core.
 pub const QUEUE_LENGTHS: Keyspace = 0xE5;
-/// The history of a scope: `revision u64 BE | key` -> time, principal and the replaced record. It has the number of that scope, or
-/// of the keyspace if that has no scopes. Written only by the core.
+/// The history of a scope: `revision u64 BE | key` -> time, principal and the replaced record. Its scope number is that
+/// of the recorded scope, or the keyspace number if the keyspace has no scopes. Written only by the core.
 pub const CHANGES: Keyspace = 0xE6;
 /// [`CHANGES`] by key: `escaped key | revision u64 BE` -> the revision that wrote the replaced record. Written only by the core.
 pub const REPLACEMENTS: Keyspace = 0xE7;
@@ -207,7 +215,8 @@ pub const INDEX_MESSAGE_UNLISTED: u32 = 10;
 pub const INDEX_MESSAGE_EXPIRY: u32 = 11;
 /// Index: subscriptions by mailbox: `escaped mailbox`.
 pub const INDEX_SUBSCRIPTION_MAILBOX: u32 = 12;
-/// Index: messages that were routed: `escaped id of the node at which they are in transit`, which is empty for the others.
+/// Index: routed messages: `escaped id of the current node | escaped previous hop` while in transit, and one escaped
+/// empty name at the origin and the destination.
 pub const INDEX_MESSAGE_ROUTED: u32 = 13;
 
 /// Indexes that are ordered by arrival like the [`QUEUE_INDEXES`], but not counted. An entry key ends with `ordinal u32 BE`.

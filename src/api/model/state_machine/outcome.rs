@@ -17,7 +17,7 @@ pub enum Outcome {
         /// The results of the operations in the branch that was executed, in order.
         results: Vec<OperationResult>,
     },
-    /// An earlier attempt with the same session and sequence took effect. Its results were too large to be remembered.
+    /// An earlier attempt with the same session and sequence took effect. Its results were too large to be retained.
     AppliedEarlier {
         /// The revision that contains it.
         revision: u64,
@@ -127,7 +127,7 @@ pub enum Refusal {
     /// The scope does not exist, or was dropped.
     #[error("scope {0} does not exist")]
     NoSuchScope(ScopeId),
-    /// The number of a new scope must be higher than all earlier ones, and not reserved.
+    /// The number of a new scope is reserved, or not higher than all earlier ones.
     #[error("scope {0} cannot be created: its number is not new")]
     ScopeNotNew(ScopeId),
     /// A scope that always exists cannot be dropped.

@@ -77,7 +77,7 @@ pub enum Action {
         /// How long the session is kept without a call, in milliseconds of log time.
         ttl_ms: u64,
     },
-    /// Extends the life of a session.
+    /// Renews a session (a keep-alive).
     KeepSession {
         /// Its id.
         session: u64,

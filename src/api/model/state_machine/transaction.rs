@@ -51,7 +51,7 @@ pub enum Compare {
     Number {
         /// The key.
         key: Key,
-        /// The number.
+        /// The field to compare.
         field: NumberField,
         /// The required relation.
         relation: Relation,
@@ -69,7 +69,8 @@ pub enum Compare {
     },
     /// Checks that the records in `start..end` have not changed since `count` of them were read at revision `since`: there are
     /// still as many, and none was written later. If there are more than 1,000, the whole scope must be unchanged.
-    /// From feature level 26 on it can be a range of an index: then its entries are counted, and their records must be unchanged.
+    /// From feature level 26 on the range can be in an index: then the index entries are counted, and their records
+    /// must be unchanged.
     Unchanged {
         /// The first key of the range.
         start: Key,
@@ -84,7 +85,7 @@ pub enum Compare {
     Scope {
         /// The scope.
         scope: ScopeId,
-        /// The number.
+        /// The field to compare.
         field: ScopeField,
         /// The required relation.
         relation: Relation,
@@ -276,7 +277,7 @@ pub enum Operation {
     KeepChanges {
         /// The scope of the records.
         scope: ScopeId,
-        /// Whether it records them.
+        /// True to start recording, false to stop.
         keep: bool,
     },
     /// Drops the oldest recorded changes in a range of revisions, up to the limit for one transaction.
@@ -290,12 +291,13 @@ pub enum Operation {
     },
     /// Lets the following operations delete more than a transaction usually may.
     RaiseLimits {
-        /// The most records, with cascades.
+        /// The maximum number of deleted records, including cascades.
         deleted_records: u32,
         /// The most bytes of the records that are replaced or deleted.
         replaced_bytes: u32,
     },
-    /// Gives the transaction a higher revision than the next one. Skipped if it has changed something already.
+    /// Commits the transaction at a revision higher than the next one. Skipped if the transaction has already changed
+    /// something.
     RaiseRevision {
         /// The revision.
         to: u64,
@@ -310,13 +312,15 @@ pub enum Operation {
         /// Its revisions and version.
         origin: Origin,
     },
-    /// Gives a created scope an index of its keys, for as long as it exists. Skipped if it had records before this transaction.
+    /// Adds a key index to a dynamically created scope, for as long as the scope exists. Skipped if the scope had
+    /// records before this transaction.
     IndexKeys {
         /// The scope of the records.
         scope: ScopeId,
     },
-    /// Like `Put`, for a record that expires at a given time, whenever the operation is applied. Layers use it only to rewrite
-    /// or move a record that exists and has no lease, so code that counts new records or leases can skip it.
+    /// Like `Put`, with an absolute expiry time that does not depend on when the operation is applied. Layers use it
+    /// only to rewrite or move a record that exists and has no lease, so code that counts new records or leases can
+    /// skip it.
     PutUntil {
         /// The key.
         key: Key,
@@ -325,16 +329,16 @@ pub enum Operation {
         /// The log time at which it expires, in milliseconds.
         expires_at_ms: u64,
     },
-    /// Drops older versions of a record, and the markers of its deletions.
+    /// Drops older versions of a record, including its tombstones.
     DropVersions {
         /// The key.
         key: Key,
-        /// The revision of the last one to drop.
+        /// The revision of the last version to drop.
         until: u64,
     },
-    /// Drops expiries and referrers whose records were dropped with their scope.
+    /// Drops the expiry entries and reverse references of records that were dropped with their scope.
     DropOrphans {
-        /// The keys of the derived pairs. Any others are ignored.
+        /// The keys of these derived entries. Keys that are not orphans are ignored.
         pairs: Vec<Bytes>,
     },
 }
@@ -378,7 +382,8 @@ impl Operation {
         match self {
             // Consumers must be able to claim messages, or they could not free space.
             Self::Reindex { key, .. } if key.scope().keyspace == keyspace::MESSAGES => false,
-            // A hop replaces its message, and a notice replaces one that has expired. Neither may block a mailbox.
+            // A routed message replaces its previous hop, and a non-delivery notice replaces an expired message.
+            // Refusing either would block the mailbox.
             Self::Put { key, put }
                 if key.scope().keyspace == keyspace::MESSAGES
                     && put.entries.iter().any(|entry| entry.scope == keyspace::INDEX_MESSAGE_ROUTED) =>

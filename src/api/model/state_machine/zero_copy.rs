@@ -44,8 +44,8 @@ impl<'de> de::Visitor<'de> for BytesVisitor {
         SOURCE.with_borrow(|source| {
             let source_range = source.as_ptr_range();
             let part = bytes.as_ptr_range();
-            let shares = source_range.start <= part.start && part.end <= source_range.end;
-            Ok(if shares { source.slice_ref(bytes) } else { Bytes::copy_from_slice(bytes) })
+            let is_in_source = source_range.start <= part.start && part.end <= source_range.end;
+            Ok(if is_in_source { source.slice_ref(bytes) } else { Bytes::copy_from_slice(bytes) })
         })
     }
 

@@ -42,7 +42,8 @@ pub struct Comparison {
     pub operand: String,
 }
 
-/// Marks the field of a condition that compares like MongoDB. A backend that does not know it refuses it, like any other `$` name.
+/// The field prefix that selects MongoDB semantics. A backend that does not know it refuses it, like any other unknown
+/// `$` name.
 const LIKE_MONGODB: &str = "$mongodb.";
 
 impl Comparison {
@@ -191,17 +192,17 @@ impl Filter {
 
     /// Checks the limits for nesting and for the number of conditions. Errors: `InvalidArgument`, which names the path.
     pub fn check(&self) -> Result<()> {
-        self.count(1).map(drop)
+        self.count_conditions(1).map(drop)
     }
 
-    fn count(&self, depth: usize) -> Result<usize> {
+    fn count_conditions(&self, depth: usize) -> Result<usize> {
         if depth > limits::FILTER_DEPTH {
             return Err(too_deep("filter"));
         }
         let sum = |filters: &[Self]| {
             let mut sum = 1;
             for filter in filters {
-                sum += filter.count(depth + 1)?;
+                sum += filter.count_conditions(depth + 1)?;
                 if sum > limits::FILTER_CONDITIONS {
                     let rule = format!("must have at most {} conditions", limits::FILTER_CONDITIONS);
                     return Err(Error::invalid("filter", "", rule));
@@ -211,7 +212,7 @@ impl Filter {
         };
         match self {
             Self::All(filters) | Self::Any(filters) => sum(filters),
-            Self::Not(filter) => filter.count(depth + 1),
+            Self::Not(filter) => filter.count_conditions(depth + 1),
             Self::Field(_) => Ok(1),
         }
     }
@@ -276,13 +277,13 @@ fn parse_filter(raw: &RawValue, path: &str, depth: usize) -> Result<Filter> {
         return Err(too_deep(path));
     }
     match raw.get().as_bytes().first() {
-        Some(b'[') => list(raw, path, depth).map(Filter::All),
+        Some(b'[') => parse_list(raw, path, depth).map(Filter::All),
         Some(b'{') => parse_object(raw, path, depth),
         _ => Err(Error::invalid(path, raw.get(), "must be an object, or a list of them")),
     }
 }
 
-fn list(raw: &RawValue, path: &str, depth: usize) -> Result<Vec<Filter>> {
+fn parse_list(raw: &RawValue, path: &str, depth: usize) -> Result<Vec<Filter>> {
     let items: Vec<&RawValue> = serde_json::from_str(raw.get())
         .map_err(|error| Error::invalid(path, "", format!("must be a list of filters: {error}")))?;
     items.into_iter().enumerate().map(|(at, item)| parse_filter(item, &format!("{path}[{at}]"), depth + 1)).collect()
@@ -295,9 +296,9 @@ fn parse_object(raw: &RawValue, path: &str, depth: usize) -> Result<Filter> {
         serde_json::from_str(raw.get()).map_err(|error| Error::invalid(path, "", format!("{MEMBERS}: {error}")))?;
     let member_path = |name: &str| format!("{path}.{name}");
     let filter = if let Some(all) = members.remove("and") {
-        Filter::All(list(all, &member_path("and"), depth)?)
+        Filter::All(parse_list(all, &member_path("and"), depth)?)
     } else if let Some(any) = members.remove("or") {
-        Filter::Any(list(any, &member_path("or"), depth)?)
+        Filter::Any(parse_list(any, &member_path("or"), depth)?)
     } else if let Some(not) = members.remove("not") {
         Filter::Not(Box::new(parse_filter(not, &member_path("not"), depth + 1)?))
     } else {

@@ -131,7 +131,7 @@ pub struct Saved {
     pub version: u64,
 }
 
-/// The result for one of several values to write.
+/// The result for one key of a batch write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetResult {
     /// The key.
@@ -157,7 +157,7 @@ impl<T: Into<String>> From<T> for Deletion {
     }
 }
 
-/// The result for one of several values to delete.
+/// The result for one key of a batch deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteResult {
     /// The key.
@@ -258,7 +258,7 @@ impl Value {
 }
 
 impl Set {
-    /// Writes a value, overwrites an existing one, and keeps its attributes.
+    /// A write that overwrites any existing value and keeps its attributes.
     pub fn new(key: impl Into<String>, value: Value) -> Self {
         Self { key: key.into(), value, attributes: None, overwrite: true, condition: None, lease: None }
     }

@@ -12,7 +12,7 @@ use crate::{
 convert_struct!(Flaw <=> AuditFlaw { record, what });
 convert_enum!(Outcome <=> v1::AuditOutcome { Done, Denied, Failed });
 
-/// The outcome by which a client filters; `None` for any.
+/// Decodes the outcome filter of a request; `None` matches any outcome.
 fn outcome(wire: i32) -> Result<Option<Outcome>> {
     let unknown = || Error::invalid("outcome", wire.to_string(), "must be DONE, DENIED or FAILED, or left out");
     (wire != 0).then(|| Outcome::from_wire(wire).ok_or_else(unknown)).transpose()

@@ -48,7 +48,8 @@ impl From<&v1::AppendToRaftResponse> for ProposalPosition {
     }
 }
 
-/// Converts a part of a node's Raft log. `entry_json` finds the application's entry in a proposal, if it is one.
+/// Converts a part of a node's Raft log. `entry_json` extracts the application's entry from a proposal, if it holds
+/// one.
 pub fn raft_part(node_id: u64, part: RaftPart, entry_json: fn(&Proposal) -> Option<&str>) -> v1::ReadRaftResponse {
     let RaftPart { first_index, committed_index, entries } = part;
     let entries = entries.into_iter().map(|entry| raft_entry(entry, entry_json)).collect();
@@ -74,7 +75,7 @@ fn raft_entry(entry: RaftEntry, entry_json: fn(&Proposal) -> Option<&str>) -> v1
 
 fn proposal(ordinal: u32, proposal: &Proposal, entry_json: fn(&Proposal) -> Option<&str>) -> v1::RaftProposal {
     let (session, sequence) = proposal.call.map_or((0, 0), |call| (call.session, call.sequence));
-    let mut response = v1::RaftProposal {
+    let mut wire = v1::RaftProposal {
         ordinal,
         principal: proposal.principal.clone(),
         session,
@@ -84,11 +85,11 @@ fn proposal(ordinal: u32, proposal: &Proposal, entry_json: fn(&Proposal) -> Opti
         ..v1::RaftProposal::default()
     };
     if let Action::Transact(transaction) = &proposal.action {
-        response.compares = u32::try_from(transaction.compares.len()).unwrap_or(u32::MAX);
-        response.operations = transaction.then.iter().map(operation).collect();
-        response.otherwise = transaction.otherwise.iter().map(operation).collect();
+        wire.compares = u32::try_from(transaction.compares.len()).unwrap_or(u32::MAX);
+        wire.operations = transaction.then.iter().map(operation).collect();
+        wire.otherwise = transaction.otherwise.iter().map(operation).collect();
     }
-    response
+    wire
 }
 
 fn action(action: &Action) -> &'static str {

@@ -170,7 +170,7 @@ impl v1::UpdateRequest {
         Self { attempt: None, service, collection, filter_json, update_json, upsert, limit, if_revision }
     }
 
-    /// The modification in the request. If it inserts a document, that gets `new_id`.
+    /// The modification in the request. A document inserted by an upsert gets the id `new_id`.
     pub fn modification(self, new_id: String) -> Modification {
         let Self { filter_json: filter, update_json: update, upsert, limit, if_revision, .. } = self;
         Modification { filter, update, upsert, new_id, limit, if_revision }
@@ -199,7 +199,7 @@ impl v1::FindAndUpdateRequest {
         }
     }
 
-    /// The modification in the request. If it inserts a document, that gets `new_id`.
+    /// The modification in the request. A document inserted by an upsert gets the id `new_id`.
     pub fn into_update(self, new_id: String) -> FindAndUpdate {
         let Self { filter_json: filter, update_json: update, upsert, sort, before, if_revision, .. } = self;
         let modification = Modification { filter, update, upsert, new_id, limit: 1, if_revision };
@@ -244,7 +244,7 @@ try_convert_struct!(AccessRequest <=> AccessRequest {
 convert_page!(ListAccessRequestsResponse, requests, AccessRequest, decode_page_items_first);
 convert_struct!(Misfit <=> Misfit { id, field, rule });
 
-/// The number of checked documents, those that do not conform to the schema, and the position of the next part.
+/// The number of checked documents, the documents that violate the schema, and the cursor for the next page.
 type Misfits = (u64, Vec<Misfit>, String);
 
 read_response!(ValidateCollectionResponse, Misfits, |(checked, misfits, next)| Self {
@@ -259,7 +259,7 @@ impl From<v1::ValidateCollectionResponse> for Misfits {
     }
 }
 
-/// A collection's settings, which are the defaults if they are missing.
+/// Converts a collection's settings. Missing settings decode as the defaults.
 mod default_settings {
     use super::{CollectionSettings, Result, v1};
 

@@ -1,4 +1,4 @@
-//! Macros for plain conversions: a type's fields or variants are listed once, and both directions follow.
+//! Macros for plain conversions: a type's fields or variants are listed once, and both directions are generated.
 //!
 //! ```text
 //! convert_struct!(IndexSpec <=> DocumentIndex {
@@ -90,8 +90,8 @@ macro_rules! read_response {
     };
 }
 
-/// Both directions between a `Page<$item>` and a response that has the items in the field `$items`. `$decode` is
-/// [`decode_page`](super::decode_page) unless another function is named.
+/// Converts in both directions between a `Page<$item>` and a response that has the items in the field `$items`.
+/// `$decode` defaults to [`decode_page`](super::decode_page).
 macro_rules! convert_page {
     ($response:ident, $items:ident, $item:ty) => {
         convert_page!($response, $items, $item, decode_page);

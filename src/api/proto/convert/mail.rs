@@ -63,7 +63,8 @@ impl TryFrom<v1::Mail> for Mail {
 }
 
 impl v1::CommitMailRequest {
-    /// The request for a transaction whose claims are of `mailbox`, and whose receivers are names in `mesh`, if that is not empty.
+    /// Builds the request for a transaction whose claims belong to `mailbox`. If `mesh` is not empty, the receivers are
+    /// node names in that mesh.
     pub fn new(mailbox: String, mesh: String, MailTransaction { claims, mail, transaction }: MailTransaction) -> Self {
         let v1::TransactRequest { attempt, preconditions, changes, unchanged } = transaction.into();
         let claims = list::convert(claims);

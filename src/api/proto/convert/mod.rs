@@ -1,8 +1,8 @@
 //! Conversions between model values and wire messages: a file for each service, and here the basic types and mesh
 //! storage. Plain conversions are lists of fields (`macros.rs`); those with logic are written out.
 //!
-//! Conversions to the wire cannot fail (`From`). Conversions from the wire can (`TryFrom`): invalid data of a client is
-//! `InvalidArgument` and names the field; missing data of a server is `Unexpected`.
+//! Conversions to the wire cannot fail (`From`). Conversions from the wire can (`TryFrom`): an invalid request yields
+//! `InvalidArgument`, which names the field, and an incomplete response yields `Unexpected`.
 //!
 //! The four keyed surfaces (state, node state, routes, configuration) have messages of the same shape with different names, so a
 //! macro generates their conversions. An item is `(key, Stored<value>)`.
@@ -131,7 +131,7 @@ pub fn version_of<T>(stored: &Stored<T>) -> v1::Version {
     }
 }
 
-/// Combines a value with its timestamps, revisions and version. Errors: `Unexpected` if the server left those out.
+/// Combines a value with its timestamps, revisions and version. Errors: `Unexpected` if the response lacks them.
 pub fn stored<T>(value: T, version: Option<v1::Version>) -> Result<Stored<T>> {
     let version = expected("version", version)?;
     Ok(Stored {
@@ -180,7 +180,7 @@ impl From<&v1::ListMessagesRequest> for MessageFilter {
     }
 }
 
-/// For an item of a list, which has no header of its own.
+/// Converts a list item, which has no header of its own.
 impl From<Stored<Message>> for v1::GetMessageResponse {
     fn from(stored: Stored<Message>) -> Self {
         let version = Some(version_of(&stored));
@@ -231,7 +231,7 @@ type Keyed<T> = (String, Stored<T>);
 /// Conversions between the response to a get and a `Keyed<$type>`.
 macro_rules! convert_keyed {
     ($response:ident, $key:ident, $value:ident, $type:ty) => {
-        /// For an item of a list, which has no header of its own.
+        /// Converts a list item, which has no header of its own.
         impl From<Keyed<$type>> for v1::$response {
             fn from(($key, stored): Keyed<$type>) -> Self {
                 let version = Some(version_of(&stored));
@@ -266,7 +266,7 @@ convert_page!(ListNamespacesResponse, namespaces, Namespace);
 
 convert_struct!(Retention <=> Retention { max_age_ms, max_count });
 
-/// For an item of a list, which has no header of its own.
+/// Converts a list item, which has no header of its own.
 impl From<Keyed<Retention>> for v1::GetRetentionResponse {
     fn from((mailbox, stored): Keyed<Retention>) -> Self {
         let version = Some(version_of(&stored));

@@ -70,7 +70,7 @@ impl TryFrom<v1::PolicyGrant> for PolicyGrant {
 }
 
 impl v1::ListPolicyGrantsRequest {
-    /// Requests the grants to `to`; if it is empty, to everybody.
+    /// Requests the grants to the grantee `to`, or all grants if `to` is empty.
     pub fn of(to: &str, page: PageRequest) -> Self {
         Self { read: None, to: to.into(), page: Some(page.into()) }
     }

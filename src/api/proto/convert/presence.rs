@@ -112,7 +112,7 @@ impl TryFrom<v1::GraphChange> for GraphChange {
 }
 
 impl v1::PathsRequest {
-    /// Asks for the paths from a node to these others; to all if there are none.
+    /// Requests the paths from the node `from` to the nodes in `to`, or to all nodes if `to` is empty.
     pub fn new(from: String, to: Vec<String>, options: PathOptions) -> Self {
         let PathOptions { metric, without_nodes, without_routes, assume_up } = options;
         let metric = match metric {

@@ -40,7 +40,7 @@ pub fn filter(wire: Option<v1::Filter>) -> Result<Filter> {
     wire.map_or_else(|| Ok(Filter::default()), |wire| decode_filter(wire, "filter"))
 }
 
-/// Adds a filter in MongoDB's notation to the filter of a request, unless it is empty.
+/// Adds a filter in MongoDB's notation to the filter of a request. An empty `filter_json` adds nothing.
 pub fn with_notation(wire: Option<v1::Filter>, filter_json: &str) -> Option<v1::Filter> {
     if filter_json.is_empty() {
         return wire;
@@ -55,10 +55,11 @@ pub fn with_notation(wire: Option<v1::Filter>, filter_json: &str) -> Option<v1::
     Some(v1::Filter { filter: Some(filter::Filter::All(v1::FilterList { filters })) })
 }
 
-/// Takes the filter in MongoDB's notation out of the filter of a request; it is empty if there is none. Errors: `InvalidArgument`.
+/// Removes the filter in MongoDB's notation from the filter of a request, and returns it; empty if there is none.
+/// Errors: `InvalidArgument`.
 pub fn take_notation(wire: &mut Option<v1::Filter>) -> Result<String> {
     let is_notation =
-        |wire: &mut v1::Filter| matches!(&wire.filter, Some(filter::Filter::Field(condition)) if is_matches(condition));
+        |wire: &mut v1::Filter| matches!(&wire.filter, Some(filter::Filter::Field(condition)) if has_matches_operator(condition));
     let extracted = match wire {
         Some(v1::Filter { filter: Some(filter::Filter::All(list)) }) => list.filters.extract_if(.., is_notation).next(),
         _ => wire.take_if(is_notation),
@@ -75,7 +76,7 @@ pub fn take_notation(wire: &mut Option<v1::Filter>) -> Result<String> {
     }
 }
 
-fn is_matches(condition: &v1::FieldCondition) -> bool {
+fn has_matches_operator(condition: &v1::FieldCondition) -> bool {
     condition.operator == i32::from(latest::FilterOperator::Matches)
 }
 
@@ -89,7 +90,7 @@ fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {
         filter::Filter::All(filters) => Filter::All(list("and", filters)?),
         filter::Filter::Any(filters) => Filter::Any(list("or", filters)?),
         filter::Filter::Not(filter) => Filter::Not(Box::new(decode_filter(*filter, &format!("{path}.not"))?)),
-        filter::Filter::Field(condition) if is_matches(&condition) => {
+        filter::Filter::Field(condition) if has_matches_operator(&condition) => {
             let rule = "can be used only once, as the whole filter or directly in its `all`; combine filters with $and, $or and $nor";
             return Err(Error::invalid(format!("{path}.operator"), "MATCHES", rule));
         }
@@ -109,7 +110,7 @@ fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {
 
 convert_struct!(SortField <=> SortField { field, descending });
 
-/// Works for any repeated field, not only for sort fields.
+/// Converts any repeated field, not only sort fields.
 pub use super::macros::list::convert as fields;
 
 impl v1::StorageQueryRequest {

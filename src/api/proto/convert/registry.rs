@@ -1,4 +1,5 @@
-//! Conversions of the registry's calls. There is a request for each command and each question, with items as JSON.
+//! Conversions of the registry's calls. Each command (write) and each question (read) has its own request, with items
+//! as JSON.
 
 use std::str::FromStr;
 
@@ -39,7 +40,7 @@ fn configure(json: &str) -> Result<Command> {
 
 /// A request that changes the registry.
 pub trait Commands: Sized {
-    /// The attempt, the name under which the change is made, and the command. Errors: `InvalidArgument`.
+    /// The attempt, the name of the change's author, and the command. Errors: `InvalidArgument`.
     fn command(self) -> Result<(Option<v1::Attempt>, String, Command)>;
 }
 

@@ -70,7 +70,7 @@ impl From<RecordId> for v1::RecordId {
     }
 }
 
-/// Converts the name of a record. Errors: `InvalidArgument`, which names the field.
+/// Converts a record id. Errors: `InvalidArgument`, which names the field.
 pub(super) fn record(field: String, record: Option<v1::RecordId>) -> Result<RecordId> {
     use v1::record_id::Record;
     Ok(match required(&field, record.and_then(|record| record.record))? {

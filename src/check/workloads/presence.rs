@@ -30,6 +30,15 @@ pub(super) struct Presences {
     recorder: Recorder<Call, Reply>,
 }
 
+/// Where a client gets the graph that it observes.
+#[derive(Clone, Copy)]
+enum GraphSource<'a> {
+    /// A read from the cluster.
+    Cluster,
+    /// A local copy that a watch keeps current.
+    LocalCopy(&'a Paths),
+}
+
 fn name(node: u64) -> String {
     format!("engine-{}", node % NODES)
 }
@@ -57,11 +66,11 @@ fn observed(graph: &Graph, node: u64) -> Option<Reply> {
 }
 
 impl Presences {
-    async fn observe(&self, worker: &Worker, node: u64, copy: Option<&Paths>) -> Option<Reply> {
+    async fn observe(&self, worker: &Worker, node: u64, source: GraphSource<'_>) -> Option<Reply> {
         let observe = async {
-            Ok(match copy {
-                Some(paths) => observed(&paths.graph(), node),
-                None => observed(&worker.client.topology().graph(MESH).await?, node),
+            Ok(match source {
+                GraphSource::LocalCopy(paths) => observed(&paths.graph(), node),
+                GraphSource::Cluster => observed(&worker.client.topology().graph(MESH).await?, node),
             })
         };
         worker.record(&self.recorder, Call::Observe { node }, observe).await
@@ -132,13 +141,15 @@ impl Workload for Presences {
 
     fn work(self: Arc<Self>, mut worker: Worker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let mut copy = None;
+            let mut copy: Option<Paths> = None;
             while worker.next().await {
                 let node = worker.rng.random_range(0..NODES);
                 match worker.rng.random_range(0..4) {
-                    0 => drop(self.observe(&worker, node, None).await),
-                    1 if copy.is_none() => copy = worker.client.topology().follow_paths(&name(node)).await.ok(),
-                    1 => drop(self.observe(&worker, node, copy.as_ref()).await),
+                    0 => drop(self.observe(&worker, node, GraphSource::Cluster).await),
+                    1 => match &copy {
+                        Some(paths) => drop(self.observe(&worker, node, GraphSource::LocalCopy(paths)).await),
+                        None => copy = worker.client.topology().follow_paths(&name(node)).await.ok(),
+                    },
                     _ => self.act_as_node(&mut worker, node).await,
                 }
             }
@@ -149,7 +160,10 @@ impl Workload for Presences {
         Box::pin(async move {
             // Nobody renews a lease any more, so every presence must end.
             for node in 0..NODES {
-                while !matches!(self.observe(&worker, node, None).await, Some(Reply::Observed { token: None, .. })) {
+                while !matches!(
+                    self.observe(&worker, node, GraphSource::Cluster).await,
+                    Some(Reply::Observed { token: None, .. })
+                ) {
                     tokio::time::sleep(TTL / 4).await;
                 }
             }

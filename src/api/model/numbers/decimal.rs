@@ -171,16 +171,10 @@ impl Decimal {
         }
         let low = self.lowest_place().min(other.lowest_place());
         // Scales both numbers to integers by the lowest decimal place. For `self` only the remainder is computed.
-        let integer = |number: &Self, max_digits: usize, divisor: Option<u128>| {
-            let places = usize::try_from(number.exponent - low).ok().filter(|places| *places <= max_digits)?;
-            let digits = number.digits.iter().copied().chain(std::iter::repeat(0)).take(places);
-            Some(digits.fold(0u128, |integer, digit| {
-                let integer = integer * 10 + u128::from(digit);
-                divisor.map_or(integer, |divisor| integer % divisor)
-            }))
-        };
-        let divisor = integer(other, MAX_DIVISOR_DIGITS, None)?;
-        Some(integer(self, MAX_DIGITS, Some(divisor))? == 0)
+        let divisor = other.scaled_digits(low, MAX_DIVISOR_DIGITS)?.fold(0u128, |integer, digit| integer * 10 + digit);
+        let dividend_digits = self.scaled_digits(low, MAX_DIGITS)?;
+        let remainder = dividend_digits.fold(0u128, |remainder, digit| (remainder * 10 + digit) % divisor);
+        Some(remainder == 0)
     }
 
     /// The number of digits, without leading and trailing zeros.
@@ -240,6 +234,12 @@ impl Decimal {
             text.extend(digits.take(places));
         }
         Some(text)
+    }
+
+    /// The digits of the integer `|self| / 10^low`, most significant first; `None` if there are more than `max_digits`.
+    fn scaled_digits(&self, low: i64, max_digits: usize) -> Option<impl Iterator<Item = u128>> {
+        let places = usize::try_from(self.exponent - low).ok().filter(|places| *places <= max_digits)?;
+        Some(self.digits.iter().copied().chain(std::iter::repeat(0)).take(places).map(u128::from))
     }
 
     /// The power of ten of the last digit.

@@ -31,7 +31,7 @@ pub(super) enum Failure {
     Failed(String),
     /// Fewer nodes responded than were needed.
     Unavailable(String),
-    /// A condition did not hold, or a part could not be done.
+    /// A condition did not hold, or the operation succeeded only in part.
     Unmet(String),
     /// Exit with this code and no message: the result is printed already, or the code is that of a signal or a child process.
     Exit(u8),
@@ -70,7 +70,7 @@ impl Failure {
         }
     }
 
-    /// The exit code, and the `kind` in JSON.
+    /// The exit code, and the value of `kind` in the JSON error.
     fn kind(&self) -> (u8, &'static str) {
         match self {
             Self::OutputClosed => (0, "output_closed"),

@@ -3,7 +3,6 @@
 //! `commands/` has a module for each command. `input/` parses the command line and reads values from arguments, files and
 //! standard input. `output/` prints results as text or JSON, and writes files. `session.rs` gives a command its
 //! [`Client`](meshstore_client::Client), `failure.rs` has messages, hints and exit codes, and `traces/` exports spans.
-//! `csv/` reads and writes tables.
 //!
 //! Invariants: standard output carries results only, standard error everything else; a closed standard
 //! output ends the command quietly; the exit code says what kind of failure it was.
@@ -285,7 +284,7 @@ fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
 /// Runs a command that talks to a cluster.
 async fn run_with_session(command: Command, session: &Session) -> Result<(), Failure> {
     match command {
-        // `run` has dealt with these. They are listed so that the compiler asks where a new command belongs.
+        // `run` handles these. They are listed explicitly so that an unhandled new command is a compile error.
         Command::Serve(_)
         | Command::Dev(_)
         | Command::Follow(_)

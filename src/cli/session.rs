@@ -64,7 +64,7 @@ impl Session {
         })
     }
 
-    /// Closes the client's session, in which the cluster deduplicates retried writes.
+    /// Closes the client session, which the cluster uses to deduplicate retried writes.
     pub(crate) async fn end(&self) {
         if let Some(client) = self.client.get() {
             // Best effort: a session that is not closed expires.

@@ -1,12 +1,13 @@
-//! The messages between a supervisor and a node, as JSON lines: the complete set of the node's faults, and the node's state.
+//! The protocol between the supervisor and a node, as JSON lines. The supervisor sends an `Order` with the complete set
+//! of the node's faults, and the node sends a `Report` of its state.
 //!
-//! The two may be of different versions, so missing fields have defaults.
+//! The supervisor and the node may be different versions, so missing fields have defaults.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-/// The faults inside one node.
+/// The faults injected inside one node's process.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub struct NodeFaults {
@@ -16,19 +17,19 @@ pub struct NodeFaults {
     pub clients: Link,
     /// How far its wall clock is ahead.
     pub skew_ms: i64,
-    /// How its wall clock drifts.
+    /// The drift of its wall clock.
     pub drift: Option<Drift>,
-    /// How much longer each sync takes.
+    /// The delay added to each fsync.
     pub sync_delay: Duration,
     /// Whether its disk reports no free space.
     pub is_disk_full: bool,
     /// Whether every write and sync blocks.
     pub is_disk_hung: bool,
-    /// How large its data directory may get.
+    /// The maximum size of its data directory.
     pub disk_bytes: Option<u64>,
     /// How long committed entries wait before they are applied.
     pub apply_delay: Duration,
-    /// The share of writes whose response is lost.
+    /// The percentage of writes whose response is dropped.
     pub dropped_answers_percent: u8,
 }
 
@@ -45,42 +46,43 @@ pub struct Drift {
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default)]
 pub struct Link {
-    /// Whether nothing that the node sends arrives.
+    /// Whether all traffic from the node is blocked.
     pub cannot_send: bool,
-    /// Whether nothing that the other party sends arrives.
+    /// Whether all traffic to the node is blocked.
     pub cannot_receive: bool,
     /// The delay in each direction.
     pub delay: Duration,
     /// The bandwidth in each direction.
     pub bits_per_second: Option<u64>,
-    /// Larger packets are lost.
+    /// The maximum packet size; larger packets are dropped.
     pub max_packet_bytes: Option<u64>,
 }
 
-/// From the supervisor to a node.
+/// A fault update from the supervisor to a node. It replaces all of the node's faults.
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Order {
-    /// The sequence number among the orders to one process, from 1.
+    /// The sequence number, which starts at 1 for each process.
     pub(crate) number: u64,
     pub(crate) faults: NodeFaults,
     pub(crate) supervisor_url: Option<String>,
 }
 
-/// From a node to the supervisor, whenever something in it changes.
+/// A node's state, sent to the supervisor whenever it changes.
 #[derive(Clone, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default)]
 pub(crate) struct Report {
-    /// The number of the order that is in force. 0 requests the current order: the node is starting, or has restarted itself.
+    /// The number of the last order applied. 0 requests the current order: the node is starting, or has restarted
+    /// itself.
     pub(crate) order: u64,
-    /// Whether it serves calls, and has recently heard from a leader, or as the leader from a quorum.
+    /// Whether the node serves requests, and has recently heard from the leader or, if it is the leader, from a quorum.
     pub(crate) is_ready: bool,
     pub(crate) term: u64,
-    /// `None` also from a leader that reaches no quorum.
+    /// The leader's id; `None` if unknown, or if this node is a leader that cannot reach a quorum.
     pub(crate) leader_id: Option<u64>,
     pub(crate) members: Vec<u64>,
     pub(crate) voters: Vec<u64>,
-    /// Whether it is short of disk space, or refuses writes because others are.
+    /// Whether the node is short of disk space, or refuses writes because other nodes are.
     pub(crate) lacks_space: bool,
 }
 

@@ -1,8 +1,8 @@
 //! The control API of a supervisor: one POST of JSON to a port of 127.0.0.1.
 //!
-//! It is HTTP so that the console can use it, also while every node is down. Each request has to carry a random key, which is stored
-//! in a file that only the supervisor's user can read, and in the console's address. Without it, other users and web pages reach
-//! the port, but can do nothing.
+//! It uses HTTP so that the console can call it, even while every node is down. Each request must carry a random key,
+//! which is stored in a file that only the supervisor's user can read, and in the console's URL. Other users and web
+//! pages can reach the port, but can do nothing without the key.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use crate::{Error, Reply, Request, Result, channel, cluster::Supervisor, directory::Announcement};
 
 const MAX_REQUEST_BYTES: usize = 16 << 10;
-/// Longer than a supervisor waits for anything.
+/// The client's request timeout, longer than any wait in the supervisor.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Deserialize, Serialize)]
@@ -66,7 +66,7 @@ pub(crate) async fn serve(
     stop: impl Future<Output = ()> + Send + 'static,
 ) {
     let router = Router::new().route("/", post(handle_request)).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES));
-    // It never fails: it retries after errors of the listener.
+    // `axum::serve` never fails: it retries after accept errors.
     let _ = axum::serve(listener, router.with_state(supervisor)).with_graceful_shutdown(stop).await;
 }
 
@@ -79,7 +79,7 @@ async fn handle_request(State(supervisor): State<Arc<Supervisor>>, body: Bytes) 
                 "the key is not this cluster's; open the console at the address that `meshstore dev status` prints";
             refuse(StatusCode::FORBIDDEN, Error::Invalid(advice.into()))
         }
-        // In a task, so that a caller who hangs up leaves nothing half done.
+        // Runs in its own task, so that a client disconnect cannot cancel a request halfway.
         Ok(Envelope { request, .. }) => match tokio::spawn(supervisor.handle(request)).await {
             Ok(Ok(reply)) => Json(reply).into_response(),
             Ok(Err(error)) => refuse(StatusCode::CONFLICT, error),

@@ -1,8 +1,9 @@
 //! The directory of a cluster, and how other commands find it.
 //!
-//! The supervisor locks `dev.json` in it, which only its user can read, and which says how to reach it. Each cluster has an entry
-//! `meshstore-dev-*` in the system's temporary directory: its own directory, or a link to it. The next start or search
-//! removes the entries that a killed supervisor left behind.
+//! The supervisor holds a lock on `dev.json` in the directory. That file says how to reach the supervisor, and only its
+//! user can read it. Each cluster also has an entry `meshstore-dev-*` in the system's temporary directory: the cluster
+//! directory itself, or a symlink to it. Entries left by a killed supervisor are removed the next time a cluster is
+//! started or looked up.
 
 use std::{
     collections::BTreeSet,
@@ -27,7 +28,8 @@ const CONTACT: &str = "dev.json";
 pub(crate) struct Contact {
     pub(crate) url: String,
     pub(crate) key: String,
-    /// Its directory, if that is to be deleted after the supervisor exits. A copy at another path is never deleted.
+    /// The cluster directory, if it is temporary and should be deleted after the supervisor exits. The path is recorded
+    /// so that a copy elsewhere is never deleted.
     temporary: Option<PathBuf>,
 }
 
@@ -40,7 +42,7 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Opens `persistent`, or makes a temporary directory, and announces the supervisor in it.
+    /// Opens `persistent`, or creates a temporary directory, and writes the supervisor's contact file into it.
     pub(crate) fn open(persistent: Option<&Path>, url: &str, key: &str) -> Result<Self> {
         sweep();
         let mut temporary = None;
@@ -64,7 +66,7 @@ impl Directory {
         let contact =
             Contact { url: url.into(), key: key.into(), temporary: persistent.is_none().then(|| path.clone()) };
         let lock = announce(&path, &contact)?;
-        // Without the link, commands need --cluster.
+        // Best effort: without the symlink, commands need `--cluster` to find the cluster.
         let link = persistent.and_then(|_| Builder::new().prefix(PREFIX).make(|link| symlink(&path, link)).ok());
         Ok(Self { path, _link: link.map(|link| link.into_temp_path()), _temporary: temporary, _lock: lock })
     }
@@ -74,7 +76,7 @@ fn announce(directory: &Path, contact: &Contact) -> Result<File> {
     let path = directory.join(CONTACT);
     let unwritable = cannot("write", &path);
     let mut file = File::options().append(true).create(true).mode(0o600).open(&path).map_err(&unwritable)?;
-    // A command that looks for clusters holds the lock for a moment.
+    // Retry, because a command that searches for clusters holds the lock briefly.
     let is_locked =
         (0..20).any(|_| file.try_lock().inspect_err(|_| std::thread::sleep(Duration::from_millis(10))).is_ok());
     if !is_locked {
@@ -94,7 +96,7 @@ fn announce(directory: &Path, contact: &Contact) -> Result<File> {
     Ok(file)
 }
 
-/// The announcement of a supervisor, which may have ended.
+/// The contact file of a supervisor, which may have exited.
 pub(crate) struct Announcement {
     pub(crate) contact: Contact,
     file: File,

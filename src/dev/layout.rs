@@ -23,10 +23,10 @@ use crate::{Error, Port, Result, cannot, channel};
 /// The maximum number of nodes in a new cluster.
 pub const MAX_NODES: u8 = 9;
 const DEFAULT_NODES: u8 = 3;
-/// The highest id of a node that is added: beyond it, default ports would collide.
+/// The highest id of an added node. The default ports of higher ids would collide.
 pub(crate) const MAX_ID: u64 = 99;
 
-/// A small reserve and small segments, since temporary files are often in memory.
+/// The default settings. The reserve and the segments are small, since the temporary directory is often in memory.
 const DEFAULTS: &str = "cluster.name = 'dev'\nstorage.reserve_mib = 16\nraft.segment_mib = 4";
 const TLS: &str = "tls = { ca = 'tls/ca.crt', cert = 'tls/node-{node}.crt', key = 'tls/node-{node}.key' }\n\
                    auth.tokens = 'tls/tokens.toml'";
@@ -36,7 +36,7 @@ const TLS: &str = "tls = { ca = 'tls/ca.crt', cert = 'tls/node-{node}.crt', key 
 pub struct Options {
     /// The `meshstore` command that the nodes run.
     pub binary: PathBuf,
-    /// The number of nodes. By default three, or those that `data` has.
+    /// The number of nodes. Defaults to three, or to the size of the existing cluster in `data`.
     pub nodes: Option<u8>,
     /// The directory in which the cluster is kept; by default a temporary one.
     pub data: Option<PathBuf>,
@@ -94,9 +94,9 @@ impl Addresses {
 pub(crate) struct Layout {
     pub(crate) directory: PathBuf,
     pub(crate) config_file: PathBuf,
-    /// The configuration, as its first node reads it.
+    /// The configuration, loaded for the first node.
     pub(crate) config: Config,
-    /// Whether the configuration is the user's.
+    /// Whether the user supplied the configuration file.
     is_user_config: bool,
 }
 
@@ -132,7 +132,7 @@ impl Layout {
     fn read(directory: &Path, file: &Path, options: &Options) -> Result<Self> {
         let invalid = |invalid: config::Invalid| Error::Invalid(invalid.to_string());
         let node = config::Cluster::load(file).map_err(invalid)?.nodes.first().map(|node| node.id);
-        // The nodes decide themselves whether their addresses are allowed.
+        // Address checks are skipped here, because each node performs them at startup.
         let flags = Flags { node, data_dir: Some(directory.into()), insecure: true, ..Flags::default() };
         let config = Settings::load(file, &flags).map_err(invalid)?.config;
         Ok(Self {
@@ -172,7 +172,8 @@ impl Layout {
         Ok(members)
     }
 
-    /// Records a new node. With the user's configuration it takes the default ports of its id, if they are free.
+    /// Allocates and records the addresses of a new node. With a user-supplied configuration these are the default
+    /// ports for its id, if they are free; otherwise random free ports.
     pub(crate) fn add(&self, id: u64, claims: &mut Vec<Port>) -> Result<Addresses> {
         let mut addresses = Addresses::default_for(id);
         let free: Vec<Port> = addresses.claim().filter(|port| self.is_user_config && port.is_free()).collect();
@@ -214,7 +215,7 @@ impl Layout {
         self.file(id, "log")
     }
 
-    /// The directory of certificates, if the supervisor makes them.
+    /// The certificate directory, if the supervisor generates the certificates.
     pub(crate) fn tls(&self) -> Option<PathBuf> {
         (self.config.tls.is_some() && !self.is_user_config).then(|| self.directory.join("tls"))
     }
@@ -229,7 +230,7 @@ fn has_entries(directory: &Path) -> bool {
 }
 
 fn new_table(options: &Options, claims: &mut Vec<Port>) -> Result<Table> {
-    // A backup becomes one node, which the others join.
+    // A backup is restored as a single node, which the others then join.
     let initial_nodes = if options.backup.is_some() { 1 } else { options.size() };
     let mut text = DEFAULTS.to_owned();
     for id in 1..=initial_nodes {
@@ -239,7 +240,8 @@ fn new_table(options: &Options, claims: &mut Vec<Port>) -> Result<Table> {
     table(&text)
 }
 
-/// Writes a configuration with the options' changes, if it is new or there are any, and only if it is valid.
+/// Applies the options to the configuration `before`, validates the result, and writes it to `path`. Does nothing if
+/// the file exists and is unchanged.
 fn configure(path: &Path, before: Table, options: &Options) -> Result<()> {
     let mut config = before.clone();
     if options.tls {
@@ -257,7 +259,7 @@ fn configure(path: &Path, before: Table, options: &Options) -> Result<()> {
     fs::write(&new, text).and_then(|()| fs::rename(&new, path)).map_err(cannot("write", path))
 }
 
-/// Parses `table.key=value`. A value that is not TOML is a string.
+/// Parses `table.key=value`. A value that is not valid TOML is treated as a string.
 fn setting(text: &str) -> Result<Table> {
     let parts = text.split_once('=').filter(|(name, _)| name.contains('.') && !name.trim().starts_with("node"));
     let parsed =

@@ -4,9 +4,10 @@
 //!  `dev partition`, fixtures, console --- control (HTTP, with a key) ---> supervisor --- channel (standard input) ---> each node
 //! ```
 //!
-//! The supervisor ([`Cluster`]) owns the processes, and kills and pauses them by signals. All other faults happen inside a [`node`],
-//! in wrappers around its disk, clock and network. A node has these only if its standard input is the channel from a supervisor, an
-//! unnamed socket. It exits when that closes, so no node outlives its supervisor.
+//! The supervisor ([`Cluster`]) owns the node processes, and kills and pauses them with signals. All other faults are
+//! injected inside a [`node`], by wrappers around its disk, clock and network. The wrappers are installed only if the
+//! node's standard input is the supervisor's channel, an unnamed socket. The node exits when that socket closes, so it
+//! never outlives its supervisor.
 
 pub mod control;
 pub mod node;
@@ -40,7 +41,7 @@ pub use self::{
 #[derive(Debug, Deserialize, Serialize, thiserror::Error)]
 #[serde(tag = "kind", content = "message", rename_all = "snake_case")]
 pub enum Error {
-    /// The request is wrong, and nothing was changed.
+    /// The request is invalid, and nothing was changed.
     #[error("{0}")]
     Invalid(String),
     /// There is no cluster, or no leader.

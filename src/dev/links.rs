@@ -26,7 +26,7 @@ pub struct Links {
     pub(crate) max_packet_bytes: Limits,
 }
 
-/// A limit on the links of some parties. That of a node applies to its links to other nodes, but not to its clients.
+/// Per-party link limits. A node's limit applies to its links to other nodes, but not to its link to the clients.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Limits(BTreeMap<Party, u64>);
 
@@ -47,7 +47,7 @@ impl Limits {
 }
 
 impl Links {
-    /// Nothing that `from` sends reaches `to`.
+    /// Blocks all traffic from `from` to `to`.
     pub fn cut_one_way(&mut self, from: &[Party], to: &[Party]) {
         for from in from {
             self.cuts.extend(to.iter().filter(|to| *to != from).map(|to| (*from, *to)));
@@ -60,7 +60,8 @@ impl Links {
         self.cut_one_way(other, one);
     }
 
-    /// Each node reaches only its two neighbours. Among three nodes all are neighbours, so there the ring is left open.
+    /// Cuts links so that each node reaches only its two neighbours. With three nodes that would cut nothing, so the
+    /// ring is left open.
     pub fn ring(&mut self, nodes: &[Party]) {
         for (position, one) in nodes.iter().enumerate() {
             let closes_ring = position == 0 && nodes.len() > 3;
@@ -68,7 +69,7 @@ impl Links {
         }
     }
 
-    /// Two halves that both reach the node in the middle, but not each other.
+    /// Splits the nodes into two halves that both reach the middle node, but not each other.
     pub fn bridge(&mut self, nodes: &[Party]) {
         let (left, rest) = nodes.split_at(nodes.len() / 2);
         self.cut(left, rest.get(1..).unwrap_or_default());
@@ -81,7 +82,7 @@ impl Links {
         self.cuts.extend(cuts);
     }
 
-    /// Delays what a node sends and receives. Between two such nodes the longer delay counts.
+    /// Delays a node's traffic in both directions. Between two delayed nodes, the longer delay applies.
     pub fn delay(&mut self, node: u64, delay: Duration) {
         self.delays.insert(node, delay);
     }

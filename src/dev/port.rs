@@ -1,8 +1,8 @@
-//! Free ports that stay free while their node is down.
+//! Reserves ports that stay free while their node is down.
 //!
-//! They lie below the kernel's ephemeral port range. Other clusters avoid them because each is claimed by binding a
-//! UDP socket with the same number, a claim that needs no file and ends with its process. Python's `LocalCluster` chooses and
-//! claims its ports in the same way.
+//! The ports are below the kernel's ephemeral range. Each is claimed by binding a UDP socket with the same number, so
+//! that other clusters skip it. Such a claim needs no lock file, and is released when its process exits. Python's
+//! `LocalCluster` chooses and claims its ports in the same way.
 
 use std::{
     net::{Ipv4Addr, TcpListener, UdpSocket},
@@ -16,7 +16,7 @@ use crate::{Error, Result};
 /// Browsers and `fetch` refuse to connect to port 10080.
 const RANGE: Range<u16> = 10_100..20_000;
 
-/// A TCP port of 127.0.0.1 that no other cluster chooses while this lives.
+/// A claimed TCP port on 127.0.0.1. No other cluster chooses it until this is dropped.
 pub struct Port {
     number: u16,
     _claim: UdpSocket,

@@ -41,8 +41,8 @@ impl Process {
         let (supervisor_end, node_end) = unix::net::UnixStream::pair()?;
         supervisor_end.set_nonblocking(true)?;
         let socket = UnixStream::from_std(supervisor_end)?;
-        // In its own process group, it does not get Ctrl-C. And if the supervisor dies, the kernel wakes a paused node in that
-        // orphaned group, which then sees its channel close.
+        // A separate process group keeps Ctrl-C from reaching the node. And if the supervisor dies, the kernel resumes
+        // a paused node in the orphaned group, so that the node sees its channel close.
         let process = Self::of(serve.arg("--supervised").stdin(OwnedFd::from(node_end)).process_group(0).spawn()?);
         process.order.send_replace(Order { number: 1, faults, supervisor_url });
         tokio::spawn(exchange(socket, process.order.subscribe(), process.report.clone()));
@@ -100,7 +100,7 @@ impl Drop for Process {
     }
 }
 
-/// Sends orders and receives reports, until the process exits.
+/// Sends fault updates to the node and receives its reports, until the process exits.
 async fn exchange(
     mut socket: UnixStream,
     mut order: watch::Receiver<Order>,

@@ -81,7 +81,7 @@ impl Fault {
     }
 }
 
-/// As it is typed after `meshstore dev`.
+/// Formats the fault as the arguments of `meshstore dev` that inject it.
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ", self.name())?;
@@ -108,7 +108,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A bandwidth as `tc` writes it, in the largest unit that it is a multiple of.
+/// Formats a bandwidth in the notation of `tc`, in the largest unit that divides it evenly.
 pub(crate) fn rate(bits_per_second: u64) -> String {
     let mut units = [(1_000_000_000, "gbit"), (1_000_000, "mbit"), (1_000, "kbit")].into_iter();
     let fits = |(bits, _): &(u64, &str)| bits_per_second > 0 && bits_per_second.is_multiple_of(*bits);
@@ -116,7 +116,7 @@ pub(crate) fn rate(bits_per_second: u64) -> String {
     format!("{}{unit}", bits_per_second / bits)
 }
 
-/// A duration in the largest unit that it is a multiple of.
+/// Formats a duration in the largest unit that divides it evenly.
 pub(crate) fn time(ms: u64) -> String {
     let mut units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")].into_iter();
     let (unit_ms, unit) = units.find(|(unit_ms, _)| ms > 0 && ms.is_multiple_of(*unit_ms)).unwrap_or((1, "ms"));
@@ -127,22 +127,22 @@ pub(crate) fn time(ms: u64) -> String {
 pub struct Reply {
     /// What was done, in a sentence.
     pub done: String,
-    /// The nodes that the request was about.
+    /// The nodes that the request affected.
     pub nodes: Vec<u64>,
-    /// The cluster afterwards.
+    /// The cluster's status after the request.
     pub status: Status,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Status {
-    /// Where data and logs are. It identifies the cluster.
+    /// The directory with the data and logs. It identifies the cluster.
     pub directory: PathBuf,
     /// The process id of the supervisor.
     pub pid: u32,
     pub endpoints: Vec<String>,
     /// The URL of a console, with the key that its fault controls need.
     pub console: Option<String>,
-    /// The variables by which programs find the cluster; those without a value must be unset.
+    /// The environment variables that point clients at the cluster; those without a value must be unset.
     pub environment: BTreeMap<String, Option<String>>,
     pub leader: Option<u64>,
     /// The seed of the schedule that is running.
@@ -161,21 +161,22 @@ pub struct NodeStatus {
     pub peer: String,
     pub http: String,
     pub log: PathBuf,
-    /// Its faults, in words.
+    /// Human-readable descriptions of its faults.
     pub faults: Vec<String>,
 }
 
-/// Something that was done to the cluster, or happened in it.
+/// A timeline entry: a command run on the cluster, or something observed in it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Event {
     /// The time since the start of the supervisor.
     pub at_ms: u64,
-    /// The command of `meshstore dev` that does this; `None` for what happened by itself, such as an election.
+    /// The `meshstore dev` command that caused the event; `None` for an observed event, such as an election.
     pub command: Option<String>,
     pub what: String,
-    /// Whether no fault explains it, such as a node that has crashed.
+    /// Whether the event is a failure that no injected fault explains, such as a crashed node.
     pub is_problem: bool,
-    /// Whether a majority of the nodes was healthy and connected after it, so that writes had to continue.
+    /// Whether a majority of the nodes was healthy and connected after the event, so that writes were expected to
+    /// succeed.
     #[serde(skip)]
     pub has_healthy_majority: bool,
 }

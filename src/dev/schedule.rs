@@ -1,12 +1,12 @@
 //! The fault schedule that a seed generates.
 //!
-//! A schedule is a series of episodes, each healed before the next. They are shuffled in rounds, so every kind comes up once in each
-//! round of about half a minute. An episode is short compared with a client's default deadline, so that a correct program gets
-//! through. Roles, such as the leader, are looked up only when the fault is injected.
+//! A schedule is a series of episodes, each healed before the next. Episodes are shuffled in rounds, so every kind
+//! occurs once per round of about half a minute. An episode is short compared with a client's default deadline, so that
+//! a correct program's requests still succeed. Roles, such as the leader, are resolved only when the fault is injected.
 //!
-//! With an *outage*, episodes last as long as the user says, to outlast leases. Such a schedule also has the faults that matter
-//! only if they last. Users keep seeds in their tests, so a schedule without an outage draws no random numbers for these unless
-//! it names them.
+//! With an *outage*, episodes last as long as the user specifies, so that they can outlast leases. Such a schedule also
+//! includes the faults that matter only when they last long. Users keep seeds in their tests, so a schedule without an
+//! outage draws no random numbers for those faults, unless the user names them.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(crate) struct Episode {
     pub(crate) calm: Duration,
     /// The faults, which are cumulative.
     pub(crate) faults: Vec<Fault>,
-    /// The time after each fault.
+    /// The wait after each fault.
     pub(crate) hold: Duration,
 }
 
@@ -64,7 +64,7 @@ impl Schedule {
         let skew_ms = self.rng.random_range(1..=30) * if self.rng.random() { 60_000 } else { -60_000 };
         self.round = vec![
             vec![partition(&[if self.nodes.len() > 1 { "leader" } else { "clients" }], false)],
-            vec![self.any_partition()],
+            vec![self.random_partition()],
             vec![Fault::Kill { nodes: self.victim() }],
             // This loses any write that was acknowledged before it reached the disk.
             vec![Fault::SlowDisk { nodes: all(), ms: 400 }, Fault::Kill { nodes: all() }],
@@ -78,7 +78,8 @@ impl Schedule {
             vec![Fault::DropAnswers { nodes: all(), percent: self.rng.random_range(20..=80) }],
         ];
         if self.outage.is_some() {
-            // Log time stands still without a leader, so leases expire only if the cluster continues without their holders.
+            // Log time does not advance without a leader, so leases expire only if the cluster keeps running while
+            // their holders are cut off.
             self.round.push(vec![partition(&["all", "clients"], false)]);
             self.round.push(vec![Fault::Skew { nodes: leader(), ms: YEAR_MS }]);
         }
@@ -112,13 +113,13 @@ impl Schedule {
         }
     }
 
-    /// The leader, or any node.
+    /// Picks a fault's target: the leader or a random node, with equal probability.
     fn victim(&mut self) -> String {
         let any = self.nodes.choose(&mut self.rng);
         any.filter(|_| self.rng.random()).map_or("leader".into(), u64::to_string)
     }
 
-    fn any_partition(&mut self) -> Fault {
+    fn random_partition(&mut self) -> Fault {
         let shapes = match self.nodes.len() {
             0..=1 => 2,
             2 => 4,

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// How often progress is polled. Nodes do not stream it.
-const POLL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 #[derive(Args, Debug)]
 #[command(
@@ -54,7 +54,7 @@ pub(crate) struct Erase {
 #[derive(Default)]
 struct Copies {
     backups: BTreeSet<String>,
-    /// Why that list may be incomplete.
+    /// The reasons why `backups` may be incomplete.
     problems: Vec<String>,
     removed_nodes: Vec<u64>,
 }
@@ -94,11 +94,11 @@ async fn wait(session: &Session, client: &Client) -> Result<Erasure, Failure> {
             Ok(erasure) => waiting.note(&session.out, stages(client, &erasure).await),
             Err(error) => waiting.note_outage(&session.out, error)?,
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The current stage of the cluster, or that of each node that has not finished.
+/// The erasure's cluster-wide stage or, once the nodes are cleaning up individually, the stage of each pending node.
 async fn stages(client: &Client, erasure: &Erasure) -> Vec<String> {
     if erasure.clean_revision.is_none() {
         return vec![erasure.stage.clone()];
@@ -116,7 +116,7 @@ async fn find_copies(client: &Client, erasure: &Erasure, locations: &[Location])
     let cluster = client.cluster();
     let status = cluster.status(false).await?;
     let mut copies = Copies::default();
-    // Every node is asked, since a backup directory may be local to each machine.
+    // Every node is queried, since a backup directory may be local to each machine.
     let mut responses = cluster.erasure_of_all(true).await;
     for node in status.members.iter().map(|member| member.node_id) {
         match responses.remove(&node) {

@@ -1,5 +1,5 @@
-//! Starts a user's command so that it does not outlive this process. The hidden command `follow` asks to be killed with its
-//! parent, and then execs the user's command.
+//! Starts a user's command so that it does not outlive this process. The hidden `follow` subcommand arranges to be
+//! killed when its parent exits, and then execs the user's command.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -13,7 +13,7 @@ use meshstore_platform::os;
 
 use crate::failure::Failure;
 
-/// A command that is killed when the thread that starts it ends.
+/// Builds a command that is killed when the thread that spawns it exits.
 pub(crate) fn command(words: &[impl AsRef<OsStr>]) -> io::Result<Command> {
     let mut command = Command::new(os::running_program()?);
     command.arg(FOLLOW).arg(std::process::id().to_string()).arg("--").args(words);

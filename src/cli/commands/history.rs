@@ -1,4 +1,4 @@
-//! `meshstore history`: the changes that a namespace, a collection or a table of the mesh keeps on disk.
+//! `meshstore history`: manages and reads the on-disk change history of a namespace, a collection or a mesh table.
 
 use std::time::Duration;
 

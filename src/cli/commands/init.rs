@@ -24,7 +24,7 @@ use crate::{
 };
 
 const LOOPBACK: &str = "127.0.0.1";
-/// The directory of the certificates, next to the file.
+/// The certificate directory, next to `cluster.toml`.
 const TLS: &str = "tls";
 const MAX_NODES: u8 = 9;
 
@@ -114,13 +114,13 @@ impl Init {
     }
 }
 
-/// The data directories that nodes without a configuration file have left in a directory, by node.
+/// The non-empty data directories in `dir` left by nodes that ran without a configuration file, by node id.
 fn leftover_data_dirs(dir: &Path) -> BTreeMap<u64, PathBuf> {
     let has_data = |path: &Path| fs::read_dir(path).is_ok_and(|mut files| files.next().is_some());
     (1..=LAST_ID).map(|id| (id, join_path(dir, built_in_data_dir(id)))).filter(|(_, path)| has_data(path)).collect()
 }
 
-/// A path in a directory, as a user would type it.
+/// Joins `name` to `dir`, omitting a leading `./`.
 fn join_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
     if dir == Path::new(".") { name.as_ref().into() } else { dir.join(name) }
 }

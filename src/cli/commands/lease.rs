@@ -112,10 +112,10 @@ impl Command {
     }
 }
 
-/// The pause after a renewal that has failed.
+/// The delay before a failed renewal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Renews leases at a third of the shortest TTL. Returns when one has expired, or on an error that is not transient.
+/// Renews leases every third of the shortest TTL. Returns when one has expired, or on an error that is not transient.
 async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
     loop {
         let started = Instant::now();

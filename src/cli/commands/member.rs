@@ -168,7 +168,8 @@ fn text(members: &Members) -> String {
     parts.join("\n\n")
 }
 
-/// A leader that still runs the old binary knows of no higher feature level, and would report the upgrade as finished.
+/// Rejects `finish-upgrade` while the leader runs an older binary than another node. Such a leader does not know the
+/// higher feature level, and would report the upgrade as finished.
 fn check_leader_is_upgraded(nodes: &[Status]) -> Result<(), Error> {
     let Some(leader) = nodes.iter().find(|node| node.role == "leader") else { return Ok(()) };
     let is_newer =

@@ -283,11 +283,11 @@ fn row(grant: &PolicyGrant) -> Vec<String> {
 struct Explanation {
     allowed: bool,
     held: Vec<Held>,
-    /// The rules that would allow it if the principal's token had a certain group.
+    /// The rules that would allow the request if the principal's token had a certain group.
     by_groups: Vec<v1::HeldRule>,
 }
 
-/// Sends the raw request, because the result of the client's own method has no field for the groups.
+/// Calls `Policy/Explain` directly, because the client method's result has no field for the groups.
 async fn explain(client: &Client, principal: &Principal, needed: &Rule) -> Result<Explanation, Failure> {
     let request = v1::ExplainPolicyRequest { read: None, principal: principal.to_string(), needed: needed.to_string() };
     let response = client.call_encoded("/meshstore.v1.Policy/Explain", request.encode_to_vec().into()).await?;

@@ -14,7 +14,7 @@ pub(crate) struct At {
     at: Option<Moment>,
 }
 
-/// A point in a history.
+/// A point in history: a revision or a time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Moment {
     Revision(u64),
@@ -36,7 +36,7 @@ impl Moment {
 }
 
 impl At {
-    /// The client for a command that reads this target.
+    /// A client that reads `target` as of `--at`, or its current state if the option is absent.
     pub(crate) async fn reader(self, session: &Session, target: HistoryTarget) -> Result<Client, Failure> {
         let client = session.reader()?;
         let Some(moment) = self.at else { return Ok(client) };

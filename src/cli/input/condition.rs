@@ -1,7 +1,7 @@
 //! Parses the filter conditions of `--where`: `age>=18`, `status != 'done'`, `name startsWith A`.
 //!
-//! Forms of other languages that would be misread, such as `=>` and `!==`, are refused, and the error shows the right form. So is
-//! an unquoted text that may contain another condition.
+//! Operators from other query languages that would be misparsed, such as `=>` and `!==`, are rejected with an error
+//! that shows the correct form. Unquoted text that may contain a second condition is rejected too.
 
 use meshstore_api::model::lookalike;
 use meshstore_client::{Filter, Operator};

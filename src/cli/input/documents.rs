@@ -1,4 +1,4 @@
-//! The documents of an argument: JSON, the notation of mongosh, or the rows of a table.
+//! Reads documents from an argument or file: JSON, mongosh notation, or CSV and TSV rows.
 
 use std::{
     fs::File,
@@ -14,27 +14,28 @@ use meshstore_notation::{Document, csv, mongosh};
 use super::{file_argument, object, read, unreadable};
 use crate::{failure::Failure, output::Output};
 
-/// Largest table, in bytes. It is held in memory, since the type of a column depends on all its cells.
+/// Maximum size of a CSV or TSV input, in bytes. It is held in memory, since a column's type depends on all its cells.
 const TABLE_BYTES: usize = 512 << 20;
 
 /// An opened argument, whose first bytes were read to detect its format.
 pub(crate) struct DocumentInput<'a> {
-    /// `None` if the argument itself has the documents.
+    /// `None` if the documents are given inline in the argument.
     path: Option<&'a str>,
     reader: Box<dyn Read>,
-    /// Its size; `None` unless it is a regular file.
+    /// The size of the input; `None` unless it is a regular file.
     pub(crate) bytes: Option<u64>,
     pub(crate) is_table: bool,
 }
 
-/// Documents that are read one after the other.
+/// A stream of documents.
 pub(crate) enum Source {
     Json(Values<BufReader<Utf8<Box<dyn Read>>>>),
     Table(csv::Reader),
 }
 
 impl<'a> DocumentInput<'a> {
-    /// Errors: `Usage` if it is recognisably another kind of file, or JSON with options for tables.
+    /// Opens the input and detects its format. Errors: `Usage` if it is recognisably another kind of file, or if it is
+    /// JSON and CSV options were given.
     pub(crate) fn open(argument: &'a str, options: &csv::ReadOptions) -> Result<Self, Failure> {
         let path = file_argument(argument)?;
         let mut bytes = None;
@@ -61,8 +62,8 @@ impl<'a> DocumentInput<'a> {
         Ok(Self { path, reader: Box::new(Cursor::new(head).chain(rest)), bytes, is_table })
     }
 
-    /// All documents of an input that is not a table: one, several in sequence, or an array of them. With `each`, malformed
-    /// ones are returned as they are, so that they are refused one by one.
+    /// Reads all documents of a non-tabular input: one document, a sequence, or an array. If `each` is set, malformed
+    /// documents are passed through unchanged, so that they are rejected individually.
     pub(crate) fn read_all(self, each: bool) -> Result<Vec<String>, Failure> {
         let path = self.path.unwrap_or("the argument");
         let text = text_file::text(read(path, self.reader, limits::VALUE_BYTES)?);
@@ -83,7 +84,8 @@ impl<'a> DocumentInput<'a> {
         })
     }
 
-    /// Checks a table as a whole, and prints what was assumed about it.
+    /// Converts the input into a document stream. A table is first validated as a whole, and the assumptions made in
+    /// parsing it are printed.
     pub(crate) fn into_source(
         self,
         declared: &csv::Types,
@@ -102,8 +104,8 @@ impl<'a> DocumentInput<'a> {
     }
 }
 
-/// Reads the first bytes of an input, and returns them and the rest. A shorter input is closed: there may be more arguments than a
-/// process can have open files, and a terminal reports EOF only once.
+/// Reads the first bytes of an input, and returns them and a reader for the rest. An input that is already exhausted is
+/// closed: there may be more arguments than the open file limit allows, and a terminal reports EOF only once.
 fn split_head(reader: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
     let mut head = Vec::new();
     let mut beginning = reader.take(text_file::BEGINNING_BYTES);

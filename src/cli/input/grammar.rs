@@ -11,8 +11,8 @@ use meshstore_api::model::lookalike;
 use super::{command_groups::with_grouped_help, pipe, trailing_options};
 use crate::{Cli, output::lists};
 
-/// The names that people know from shells, `etcdctl` and `consul`, and the commands that they alias. In each group a name
-/// goes to the first of these commands that exists, unless the group has a command of that name.
+/// Aliases familiar from shells, `etcdctl` and `consul`, each with its candidate commands. In each command group an
+/// alias is attached to the first candidate that exists, unless the group already has a command with the alias's name.
 const ALIASES: [(&str, &[&str]); 5] = [
     ("ls", &["list"]),
     ("rm", &["delete", "remove", "drop"]),
@@ -32,7 +32,7 @@ const EQUIVALENTS: [(&[&str], &str); 7] = [
     (&["--ttl"], "`meshstore kv set` takes --ttl; other keys expire with a lease (`meshstore lease grant`, --lease)"),
 ];
 
-/// All commands, with their aliases and the options for tables.
+/// The full command tree, including aliases and the CSV and TSV options.
 pub(crate) fn command() -> Command {
     with_aliases(lists::with_table_options(Cli::command(), "meshstore"))
 }
@@ -64,7 +64,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arg
         let plain = without_environment(command()).try_get_matches_from(&arguments).err();
         plain.filter(|plain| plain.kind() == error.kind()).unwrap_or(error)
     })?;
-    // Building the grammar again takes time, and most command lines have no pipe.
+    // The check rebuilds the command tree, which is slow, so it is skipped unless an argument may be `-`.
     if arguments.iter().any(|argument| argument.as_encoded_bytes().ends_with(b"-")) {
         pipe::check(&command(), &matches)?;
     }
@@ -75,14 +75,14 @@ fn without_environment(command: Command) -> Command {
     command.mut_args(|argument| argument.env(None)).mut_subcommands(without_environment)
 }
 
-/// The names of the commands that were given, such as `meshstore state put`.
+/// The full name of the invoked command, such as `meshstore state put`.
 pub(crate) fn name(matches: &ArgMatches) -> String {
     let inner = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
     inner.fold("meshstore".into(), |outer, (name, _)| format!("{outer} {name}"))
 }
 
-/// A tip for a mistake that the error does not show: a no-break space in a command that was pasted, a program without `--`
-/// before it, a name from `etcdctl`, or a missing value that was taken for an option because it begins with `--`.
+/// A tip for a mistake that clap's error does not explain: a no-break space in a pasted command, a program without `--`
+/// before it, a name from `etcdctl`, or a value that was parsed as an option because it begins with `--`.
 pub(crate) fn usage_tip(error: &clap::Error) -> String {
     if let Some(space) = std::env::args_os().find_map(|argument| lookalike::odd_space_in(&argument.to_string_lossy())) {
         return format!("\n  tip: the command line has {space}\n");
@@ -103,7 +103,7 @@ pub(crate) fn usage_tip(error: &clap::Error) -> String {
     }
 }
 
-/// What to use instead of an unknown option, or of an unknown first command.
+/// The equivalent of an unknown option or top-level command, if it is one from `etcdctl`.
 fn equivalent(error: &clap::Error) -> Option<&'static str> {
     let usage = error.get(ContextKind::Usage)?.to_string();
     let unknown = match error.kind() {
@@ -117,7 +117,7 @@ fn equivalent(error: &clap::Error) -> Option<&'static str> {
     (is_option || error.kind() == ErrorKind::InvalidSubcommand).then_some(equivalent)
 }
 
-/// The unexpected word of a command that takes either a command of its own or `-- PROGRAM`.
+/// The unexpected argument, if the command takes either a subcommand or `-- PROGRAM`.
 fn stray_program(error: &clap::Error) -> Option<String> {
     let takes_program = error.get(ContextKind::Usage)?.to_string().contains("[-- <PROGRAM>...] [COMMAND]");
     let word = error.get(ContextKind::InvalidArg)?.to_string();

@@ -1,4 +1,4 @@
-//! Options of several commands: to print only the keys of a list, and to delete keys by prefix or pattern.
+//! Options shared by several commands: printing only the keys of a list, and deleting keys by prefix or pattern.
 
 use std::io::{self, Write};
 
@@ -77,10 +77,10 @@ pub(crate) struct DeleteArgs {
     matching: Option<String>,
 }
 
-/// What is deleted, as a key or a pattern.
+/// The keys to delete.
 pub(crate) enum KeySelector {
     Key(String),
-    /// All that match this pattern.
+    /// All keys that match this glob pattern.
     Matching(String),
 }
 

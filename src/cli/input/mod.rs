@@ -1,7 +1,8 @@
 //! Reads values from an argument, a file, or standard input.
 //!
-//! All commands read text through [`text_file`], which accepts what common editors write (UTF-16, byte order marks). Bytes stay
-//! unchanged. If a file is refused, [`FileKind`] tells whether it was meant for another reader.
+//! All commands read text through [`text_file`], which accepts what common editors write (UTF-16, byte order marks).
+//! Binary values are read unchanged. If a file fails to parse, [`FileKind`] detects whether it is a different kind of
+//! file.
 
 pub(crate) mod at;
 mod command_groups;
@@ -173,7 +174,8 @@ pub(crate) fn deserialize_argument<T: DeserializeOwned>(kind: FileKind, argument
     }
 }
 
-/// Deserializes YAML or JSON. Errors name the line and the field path, such as `nodes[3].port`, or say what else the text is.
+/// Deserializes YAML or JSON. Errors name the line and the field path, such as `nodes[3].port`, or say which other kind
+/// of file the text appears to be.
 pub(crate) fn deserialize<T: DeserializeOwned>(kind: FileKind, text: &str) -> Result<T, Failure> {
     parse_yaml_or_json(text).map_err(|failure| explain_wrong_kind(kind, text, failure))
 }
@@ -194,10 +196,10 @@ fn parse_yaml_or_json<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
     deserialize_with_location(text, &document.json(text))
 }
 
-/// Deserializes `json`. `original` is the original text, in which errors are located.
+/// Deserializes `json`, which was converted from `original`. Errors report positions in `original`.
 fn deserialize_with_location<T: DeserializeOwned>(original: &str, json: &str) -> Result<T, Failure> {
-    let read = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(json));
-    read.map_err(|error| {
+    let result = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(json));
+    result.map_err(|error| {
         use serde_path_to_error::Segment;
         let path = error.path().iter().filter_map(|segment| match segment {
             Segment::Seq { index } => Some(index.to_string()),

@@ -169,7 +169,7 @@ impl Options {
     }
 }
 
-/// A file with certificates or a key, which the client reads again when it changes.
+/// Loads a certificate or key file as a source that the client reloads when the file changes.
 fn source(flag: &str, path: &Path) -> Result<CredentialSource, Failure> {
     Ok(CredentialSource::preloaded(file(flag, path)?, (!pipe::is_dash(path)).then(|| path.into())))
 }
@@ -215,7 +215,7 @@ pub(crate) fn point_in_time(text: &str) -> Result<u64, &'static str> {
     })
 }
 
-/// `LOCK:TOKEN`.
+/// Parses a fence given as `LOCK:TOKEN`.
 fn fence(text: &str) -> Result<Fence, String> {
     let parsed = text.rsplit_once(':').and_then(|(lock, token)| Some((lock, token.parse().ok()?)));
     match parsed {
@@ -224,7 +224,7 @@ fn fence(text: &str) -> Result<Fence, String> {
     }
 }
 
-/// `linearizable`, `stale`, `stale:5s`, `at-least:42`.
+/// Parses a read mode: `linearizable`, `stale`, `stale:5s` or `at-least:42`.
 pub(crate) fn read_mode(text: &str) -> Result<ReadMode, String> {
     match text.split_once(':') {
         None if text == "linearizable" => Ok(ReadMode::Linearizable),

@@ -1,4 +1,4 @@
-//! `-` in place of a file: standard input or standard output, and never a file or directory of that name.
+//! Handles `-` as a file name: it always means standard input or standard output, never a file or directory named `-`.
 //!
 //! Values and the files that hold them are read by `mod.rs`. This module handles the rest: keys, certificates,
 //! `cluster.toml`, and the check that refuses `-` where it cannot be a pipe.
@@ -23,11 +23,11 @@ pub(crate) fn is_dash(path: impl AsRef<Path>) -> bool {
 /// All of standard input, as keys, certificates or a configuration. It is cached, since a command may read its settings repeatedly.
 pub(crate) fn settings() -> Result<Vec<u8>, Failure> {
     static CACHE: OnceLock<Vec<u8>> = OnceLock::new();
-    if let Some(read) = CACHE.get() {
-        return Ok(read.clone());
+    if let Some(content) = CACHE.get() {
+        return Ok(content.clone());
     }
-    let read = input::file("-", SETTINGS_BYTES)?;
-    Ok(CACHE.get_or_init(|| read).clone())
+    let content = input::file("-", SETTINGS_BYTES)?;
+    Ok(CACHE.get_or_init(|| content).clone())
 }
 
 /// Standard input as text, cached like [`settings`].
@@ -35,7 +35,8 @@ pub(crate) fn settings_text() -> Result<String, Failure> {
     text_file::text(settings()?).map_err(|reason| Failure::usage(reason).in_file("-"))
 }
 
-/// Errors: `-` is given for a directory; or for the file of an option and for another argument, which would find the pipe empty.
+/// Validates the arguments given as `-`. Errors: if `-` is given for a directory, or for both a file option and another
+/// argument (the second reader would find standard input empty).
 pub(crate) fn check(command: &Command, matches: &ArgMatches) -> Result<(), clap::Error> {
     let dashes = dashes(command, matches);
     let has_value_name =

@@ -6,11 +6,11 @@ use serde_json::Value as Json;
 
 use crate::failure::Failure;
 
-/// Words for an order, and whether it is descending.
+/// The keywords for a sort direction, and whether each means descending.
 const ORDERS: [(&str, bool); 6] =
     [("desc", true), ("descending", true), ("-1", true), ("asc", false), ("ascending", false), ("1", false)];
-/// Words that people write for an order, but that are not accepted. Without this list they would count as part of the
-/// field name.
+/// Plausible direction keywords that are not supported. Without this list they would be parsed as part of the field
+/// name.
 const REJECTED_ORDERS: [&str; 7] = ["down", "up", "reverse", "reversed", "dsc", "decreasing", "increasing"];
 
 /// Parses fields that are separated by commas. A leading minus or a trailing `desc` means descending order. Errors: the
@@ -52,7 +52,7 @@ fn field(text: &str) -> Result<SortField, Failure> {
     })
 }
 
-/// Parses an order in JSON, as drivers of document databases write it: an object, or a list of fields or pairs.
+/// Parses a sort order in the JSON form of document database drivers: an object, or a list of fields or pairs.
 fn parse_json(text: &str) -> Option<Vec<SortField>> {
     let convert = |field: &str, order: &Json| {
         let descending = match order {
@@ -80,7 +80,7 @@ fn parse_json(text: &str) -> Option<Vec<SortField>> {
     items.iter().map(item).collect()
 }
 
-/// The text form of an order.
+/// Formats a sort order as text, such as `item,-at`.
 pub(crate) fn format_fields(fields: &[SortField]) -> String {
     let convert =
         |SortField { field, descending }: &SortField| format!("{}{field}", if *descending { "-" } else { "" });

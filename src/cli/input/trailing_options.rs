@@ -1,14 +1,14 @@
-//! Recognises options after words that may begin with a minus.
+//! Recognises options that follow positional arguments which may begin with a hyphen.
 //!
-//! In a list like the words of a search (`orders -archive`) or the fields of an index (`-age`), clap takes everything after the first
-//! word as more words, even options. So this module moves the options in front of the list before clap parses the command line.
-//! Everything after `--` is a word.
+//! In a variadic argument such as search terms (`orders -archive`) or index fields (`-age`), clap treats everything
+//! after the first value as more values, even options. This module therefore moves the options in front of the values
+//! before clap parses the command line. Everything after `--` is a value.
 
 use std::ffi::OsString;
 
 use clap::{Arg, Command};
 
-/// Returns the command line with the options in front of such a list.
+/// Returns the command line with the options moved in front of the variadic argument, if the command has one.
 pub(crate) fn move_to_front(command: &Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments = arguments.into_iter();
     let mut arranged: Vec<OsString> = arguments.by_ref().take(1).collect();
@@ -29,7 +29,7 @@ pub(crate) fn move_to_front(command: &Command, arguments: impl IntoIterator<Item
             _ if takes_next(&path, &text) => arranged.extend(arguments.next()),
             Some(subcommand) => path.push(subcommand),
             None if is_option && text != "--" => {}
-            // The rest belongs to a command without such a list.
+            // The command has no such variadic argument, so the rest stays as it is.
             None => {
                 arranged.extend(arguments);
                 return arranged;
@@ -55,7 +55,7 @@ pub(crate) fn move_to_front(command: &Command, arguments: impl IntoIterator<Item
     arranged
 }
 
-/// The option that an argument names, also if it belongs to an outer command.
+/// Looks up the option that `text` names, in the current command and its parents.
 fn option<'c>(path: &[&'c Command], text: &str) -> Option<&'c Arg> {
     let long = text.strip_prefix("--");
     let short = text.strip_prefix('-').filter(|short| short.chars().count() == 1);

@@ -29,7 +29,8 @@ impl AtomicFile {
         Self::begin(file)
     }
 
-    /// Creates the temporary file for an existing one, with the same owner and permissions. A symbolic link to it is preserved.
+    /// Creates a temporary file that will replace `file`, with the same owner and permissions. If `file` is a symbolic
+    /// link, its target is replaced.
     pub(crate) fn replace(file: &Path) -> Result<Self, Failure> {
         let failed = |error| file_error(&error, file);
         let old = fs::metadata(file).map_err(failed)?;
@@ -46,7 +47,8 @@ impl AtomicFile {
         // The file contains data of the cluster, so only its owner may read it.
         let out = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
         let out = out.map_err(|error| file_error(&error, &temporary))?;
-        // A file that an interrupted run has left keeps its old permissions. Some file systems have none, so errors do not matter.
+        // A leftover from an interrupted run keeps its old permissions, so reset them. Errors are ignored because some
+        // file systems do not support permissions.
         let _ = out.set_permissions(Permissions::from_mode(0o600));
         Ok(Self { out, temporary, file: file.into(), committed: false })
     }

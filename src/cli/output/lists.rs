@@ -21,7 +21,7 @@ const OTHER_FORMATS: [&str; 4] = ["raw", "explain", "keys", "null"];
 /// Members that identify an item. They are the first columns.
 const FIRST_COLUMNS: [&str; 7] = ["key", "id", "node_id", "name", "mailbox", "index", "value"];
 
-/// Where the JSON result of a command has its list, as a JSON Pointer; `None` if it prints no list.
+/// The JSON Pointer to the list in a command's JSON result; `None` if the command prints no list.
 fn list_pointer(command: &str) -> Option<&'static str> {
     Some(match command.strip_prefix("meshstore ")? {
         "backup list" | "data archive read" | "policy quota list" | "policy role list" | "registry search" => "",
@@ -49,7 +49,8 @@ fn list_pointer(command: &str) -> Option<&'static str> {
     })
 }
 
-/// The members that the items of a command have gained since its release. They are the last columns, so that no other column moves.
+/// Fields that were added to a command's items after its release. They become the last columns, so that existing
+/// columns keep their positions.
 fn last_columns(command: &str) -> &'static [&'static str] {
     match command {
         "meshstore mailbox dead-letters" => &["envelope"],
@@ -89,7 +90,7 @@ pub(crate) fn with_table_options(command: Command, name: &str) -> Command {
         .mut_arg("tsv", |option| option.conflicts_with_all(&others))
 }
 
-/// The table that the user has asked for.
+/// The table format selected by `--csv` or `--tsv`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TableFormat {
     dialect: Dialect,
@@ -116,7 +117,7 @@ impl TableFormat {
         })
     }
 
-    /// Prints the list in a result, and notes on standard error what is missing from it.
+    /// Prints the list in `result` as a table. Notes about further pages and missing items go to standard error.
     pub(super) fn print(self, out: &Output, result: &Value) -> Result<(), Failure> {
         let items = result.pointer(self.list_pointer).and_then(Value::as_array);
         let items = items.ok_or_else(|| Failure::usage("this result is not a list: leave out --csv and --tsv"))?;
@@ -197,7 +198,7 @@ impl DocumentPrinter {
     }
 }
 
-/// The header of a table depends on all its rows, so they are spooled to a temporary file.
+/// A table whose rows are spooled to a temporary file, because the header depends on all of them.
 pub(crate) struct SpooledTable {
     writer: Writer,
     rows: BufWriter<SpooledTempFile>,

@@ -31,7 +31,7 @@ impl Output {
         Self { json, table: None, in_transaction: false }
     }
 
-    /// The output that the options choose.
+    /// The output format selected by the global options.
     pub(crate) fn chosen(options: &Options) -> Self {
         Self { table: options.table, ..Self::new(options.json) }
     }
@@ -111,7 +111,7 @@ impl Output {
     }
 }
 
-/// The line below a page that is not the last.
+/// The hint printed below a page when more pages follow.
 pub(crate) fn more(cursor: &str) -> String {
     format!("more with --cursor {cursor} (or all with --all)")
 }
@@ -122,11 +122,11 @@ pub(crate) struct List {
     pub(crate) items: Vec<Value>,
     pub(crate) rows: Vec<Vec<String>>,
     pub(crate) next_cursor: String,
-    /// `None` if all pages were fetched together, which reports no revision.
+    /// `None` if all pages were fetched, in which case no revision is reported.
     pub(crate) revision: Option<u64>,
 }
 
-/// A table, as wide as the terminal at most.
+/// Renders a table, no wider than the terminal.
 pub(crate) fn table(columns: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
@@ -150,7 +150,7 @@ fn terminal_width() -> Option<u16> {
     (size.ws_col > 0).then_some(size.ws_col)
 }
 
-/// Lines of `name  value`, the values in one column.
+/// Renders `name  value` lines, with the values aligned.
 pub(crate) fn fields(fields: &[(&str, String)]) -> String {
     let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines: Vec<String> = fields.iter().map(|(name, value)| format!("{name:width$}  {value}")).collect();

@@ -1,7 +1,7 @@
 //! Changes the owner (chown) of the files that root writes into a data directory to the owner of that directory.
 //!
-//! Operators restore with `sudo`, but the node runs as a user of its own, who could not open root's files. A directory that does
-//! not exist yet gets the owner of the one in which it is created.
+//! Operators restore with `sudo`, but the node runs as a dedicated user, who could not open root's files. If the data
+//! directory does not exist yet, the owner of its nearest existing ancestor is used.
 
 use std::{
     collections::BTreeSet,

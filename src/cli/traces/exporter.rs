@@ -85,7 +85,7 @@ impl Collector {
     }
 }
 
-/// An endpoint without a scheme has TLS, unless it is declared insecure.
+/// The gRPC endpoint URL. An endpoint without a scheme uses TLS, unless the `INSECURE` variable is set.
 fn grpc_url(variables: &mut Variables) -> String {
     let is_insecure = variables.flag(&variables.exporter_variable("INSECURE"));
     match variables.get(&variables.exporter_variable("ENDPOINT")).unwrap_or("http://localhost:4317") {
@@ -95,7 +95,7 @@ fn grpc_url(variables: &mut Variables) -> String {
     }
 }
 
-/// The endpoint for traces is used as it is; the one for all signals is a base URL.
+/// The HTTP endpoint URL. The traces-specific endpoint is used as is; the generic one is a base URL.
 fn http_url(variables: &Variables) -> Result<String, String> {
     let name = variables.exporter_variable("ENDPOINT");
     let url = variables.get(&name).unwrap_or("http://localhost:4318");
@@ -118,7 +118,7 @@ fn headers(variables: &mut Variables) -> HeaderMap {
     headers
 }
 
-/// The time for one export. Two variables limit it, and 0 means no limit.
+/// The export timeout: the lower of the exporter's and the batch processor's timeouts, where 0 means no limit.
 fn timeout(variables: &mut Variables) -> Duration {
     let exporter_variable = variables.exporter_variable("TIMEOUT");
     let mut limit_ms = |name: &str, default_ms| match variables.number(name, 0..=u32::MAX) {

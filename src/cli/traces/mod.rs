@@ -2,7 +2,8 @@
 //!
 //! Tracing never blocks or fails a program: if the variables are wrong or the collector is down, spans are dropped.
 //!
-//! The variables are read here and not left to OpenTelemetry's libraries, which ignore some of them, and most mistakes in the others.
+//! The variables are parsed here rather than by the OpenTelemetry libraries, which ignore some variables altogether and
+//! silently accept most invalid values.
 
 mod exporter;
 mod provider;
@@ -31,8 +32,9 @@ pub(super) struct Traces {
 }
 
 impl Traces {
-    /// Starts to export under a service name and with attributes, unless the variables give others. `None` if traces are off, or
-    /// cannot be sent. `warn` is called with the reason, and for each variable that is ignored.
+    /// Starts exporting with the given service name and attributes, which environment variables may override. Returns
+    /// `None` if tracing is disabled or the exporter cannot be set up. `warn` is called with the setup error, and for
+    /// each ignored variable.
     pub(super) fn start(service: &'static str, attributes: Vec<KeyValue>, warn: fn(&str)) -> Option<Self> {
         let mut variables = Variables::from_env();
         let started = is_enabled(&mut variables).then(|| Self::export(&mut variables, service, attributes));
@@ -83,7 +85,8 @@ pub(super) fn print_warning(warning: &str) {
     Output::new(false).note(&format!("warning: {warning}"));
 }
 
-/// Whether spans are to be exported: an endpoint is named, or the exporter, which then has the standard's default endpoint.
+/// Whether spans are exported: either an endpoint is set, or the `otlp` exporter is selected, which implies the default
+/// OTLP endpoint.
 fn is_enabled(variables: &mut Variables) -> bool {
     for file in ["OTEL_CONFIG_FILE", "OTEL_EXPERIMENTAL_CONFIG_FILE"] {
         variables.ignore_if_set(file, "use the other OTEL_ variables instead of a file");

@@ -27,7 +27,7 @@ const SAMPLERS: [&str; 6] = [
 const QUEUE_MAX: usize = 1 << 20;
 
 pub(super) fn build(variables: &mut Variables, exporter: SpanExporter, resource: Resource) -> SdkTracerProvider {
-    let processor = BatchSpanProcessor::builder(exporter).with_batch_config(batches(variables)).build();
+    let processor = BatchSpanProcessor::builder(exporter).with_batch_config(batch_config(variables)).build();
     // The builder reads the sampler's variables, too, and warns of values that are valid.
     let mut provider = with_default(NoSubscriber::new(), SdkTracerProvider::builder);
     let limit = variables.number("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", 0..=u32::MAX);
@@ -69,8 +69,8 @@ fn sampler(variables: &mut Variables) -> Sampler {
     if root_sampler.is_some() { Sampler::ParentBased(Box::new(sampler)) } else { sampler }
 }
 
-/// The defaults are those of the specification.
-fn batches(variables: &mut Variables) -> BatchConfig {
+/// The batch processor's configuration. The defaults are those of the OpenTelemetry specification.
+fn batch_config(variables: &mut Variables) -> BatchConfig {
     let delay_ms = variables.number("OTEL_BSP_SCHEDULE_DELAY", 0..=u32::MAX).unwrap_or(5_000);
     let queue = variables.number("OTEL_BSP_MAX_QUEUE_SIZE", 1..=QUEUE_MAX).unwrap_or(2_048);
     let batch = variables.number("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 1..=queue).unwrap_or(512);
@@ -82,7 +82,8 @@ fn batches(variables: &mut Variables) -> BatchConfig {
         .build()
 }
 
-/// Random ids, except that a trace that begins at a node reuses the call's existing id, which the logs show.
+/// Generates random ids, except that a trace rooted at a node reuses the request's existing id, which appears in the
+/// logs.
 #[derive(Debug, Default)]
 struct Ids(RandomIdGenerator);
 

@@ -27,7 +27,8 @@ impl Variables {
         self.values.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
 
-    /// The variable with a setting of the exporter: the one for traces if it is set, or else the one for all signals.
+    /// The name of the variable for an exporter setting: the traces-specific one if it is set, otherwise the generic
+    /// one.
     pub(super) fn exporter_variable(&self, setting: &str) -> String {
         let traces_variable = format!("OTEL_EXPORTER_OTLP_TRACES_{setting}");
         if self.get(&traces_variable).is_some() { traces_variable } else { format!("OTEL_EXPORTER_OTLP_{setting}") }

@@ -28,7 +28,7 @@ impl Supervisor {
         let outage = outage_ms.map(|ms| format!(" --outage {}", time(ms))).unwrap_or_default();
         let schedule = Schedule::new(seed, state.ids(), faults, outage_ms.map(Duration::from_millis))?;
         let mut task = JoinSet::new();
-        task.spawn(Arc::clone(self).follow(schedule));
+        task.spawn(Arc::clone(self).run_schedule(schedule));
         state.chaos = Some(Chaos { seed, task });
         let description = format!("began the schedule of seed {seed}");
         state.record(Some(format!("chaos --seed {seed}{choice}{outage}")), description.clone());
@@ -43,7 +43,7 @@ impl Supervisor {
         }
     }
 
-    async fn follow(self: Arc<Self>, schedule: Schedule) {
+    async fn run_schedule(self: Arc<Self>, schedule: Schedule) {
         for episode in schedule {
             sleep(episode.calm).await;
             for fault in &episode.faults {

@@ -1,4 +1,5 @@
-//! The commands that the supervisor runs: the nodes, and what an operator would type to set them up.
+//! The `meshstore` commands that the supervisor runs: `serve` for each node, and the setup commands an operator would
+//! use.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +13,8 @@ use tokio::process::Command;
 use super::Supervisor;
 use crate::{Error, Process, Result, cannot};
 
-/// Variables that are meant for the user's own nodes or transactions.
+/// Environment variables that child processes must not inherit, because they apply to the user's own nodes or
+/// transactions.
 const NOT_INHERITED: [&str; 6] = [
     "MESHSTORE_CLIENT",
     "MESHSTORE_PEER",
@@ -31,7 +33,8 @@ const CREDENTIALS: [&str; 6] = [
 ];
 
 impl Supervisor {
-    /// The variables by which programs find the cluster. Those without a value must be unset, since they belong to another cluster.
+    /// The environment variables that point clients at the cluster. Those without a value must be unset, since they
+    /// belong to another cluster.
     pub(super) fn environment(&self) -> BTreeMap<String, Option<String>> {
         let mut variables = BTreeMap::new();
         if !self.layout.has_users_certificates() {
@@ -86,7 +89,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Issues the certificates that these nodes lack. The first one also creates the CA and the administrator's token.
+    /// Issues certificates for the nodes in `ids` that have none. The first call also creates the CA and the
+    /// administrator's token.
     pub(super) async fn issue_certificates(&self, ids: &[u64]) -> Result<()> {
         let Some(tls) = self.layout.tls() else { return Ok(()) };
         for id in ids.iter().filter(|id| !tls.join(format!("node-{id}.crt")).exists()) {
@@ -109,8 +113,8 @@ impl Supervisor {
         })
     }
 
-    /// Raises the feature level. Otherwise the first lock or mailbox would wait for a node that a test has just killed, since a
-    /// level needs the consent of every member.
+    /// Raises the cluster's feature level up front. Raising it requires every member, so the first use of a lock or
+    /// mailbox would otherwise block on a node that a test has just killed.
     pub(super) async fn raise_feature_level(&self) -> Result<()> {
         if self.layout.has_users_certificates() {
             // The supervisor may have no credentials.
@@ -124,7 +128,7 @@ impl Supervisor {
         self.run(self.command().args([group, "apply", "--"]).arg(file), &[]).await
     }
 
-    /// `meshstore`, as the cluster's administrator.
+    /// A `meshstore` command that connects to the cluster as its administrator.
     pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.binary);
         for name in NOT_INHERITED {
@@ -134,7 +138,8 @@ impl Supervisor {
         command
     }
 
-    /// Runs a command to completion. Errors: its output, unless its exit code is 0 or `tolerated`.
+    /// Runs a command to completion. Errors: if its exit code is neither 0 nor in `tolerated`; the message is its
+    /// output.
     pub(super) async fn run(&self, command: &mut Command, tolerated: &[i32]) -> Result<()> {
         let output =
             command.stdin(Stdio::null()).kill_on_drop(true).output().await.map_err(cannot("run", &self.binary))?;

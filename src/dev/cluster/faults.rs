@@ -1,4 +1,4 @@
-//! Injects and heals faults. A fault is in force when its request returns, and lasts until it is healed.
+//! Injects and heals faults. A fault has taken effect when its request returns, and lasts until it is healed.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -62,7 +62,7 @@ impl Supervisor {
     pub(super) async fn resume(&self, nodes: &str) -> Result<Outcome> {
         let selected = self.select(nodes).await?;
         let mut ids = self.state().running(&selected)?;
-        ids.retain(|id| !self.state().each(&[*id]).any(Member::is_awake));
+        ids.retain(|id| !self.state().members_in(&[*id]).any(Member::is_awake));
         if ids.is_empty() {
             return Err(Error::Invalid(format!(
                 "not paused: {}; `meshstore dev resume all` resumes every paused node",
@@ -87,9 +87,10 @@ impl Supervisor {
         Ok(Outcome { description: "ended all faults; every node is ready".into(), nodes: ids })
     }
 
-    /// Restarts nodes one at a time, as an operator would. Those that are down come first, since the others may need them for a majority.
+    /// Performs a rolling restart. Nodes that are down are started first, since the others may need them for a
+    /// majority.
     async fn restart(&self, ids: &[u64]) -> Result<()> {
-        let (down, running): (Vec<u64>, Vec<u64>) = ids.iter().partition(|id| !self.state().runs(**id));
+        let (down, running): (Vec<u64>, Vec<u64>) = ids.iter().partition(|id| !self.state().is_running(**id));
         self.start_nodes(&down)?;
         self.wait_until_ready(&down).await?;
         for id in running {
@@ -102,20 +103,21 @@ impl Supervisor {
 
     /// Stops nodes with SIGTERM.
     pub(super) async fn terminate(&self, ids: &[u64]) {
-        self.state().each_mut(ids).for_each(|member| member.is_terminating = true);
+        self.state().members_in_mut(ids).for_each(|member| member.is_terminating = true);
         self.state().signal(ids, Signal::TERM);
         self.state().signal(ids, Signal::CONT);
         self.wait_until_terminated(ids).await;
     }
 
-    /// Waits for the nodes among these that were sent SIGTERM, and kills them if they take too long.
+    /// Waits for the nodes in `ids` that were sent SIGTERM to exit, and kills them on timeout.
     async fn wait_until_terminated(&self, ids: &[u64]) {
         let is_still_running = |member: &Member| member.is_terminating && member.process.is_some();
-        self.wait_for(NODE_TIMEOUT, |state| (!state.each(ids).any(is_still_running)).then_some(())).await;
-        self.state().each_mut(ids).filter(|member| is_still_running(member)).for_each(|member| member.process = None);
+        self.wait_for(NODE_TIMEOUT, |state| (!state.members_in(ids).any(is_still_running)).then_some(())).await;
+        self.state().members_in_mut(ids).filter(|member| is_still_running(member)).for_each(|member| member.process = None);
     }
 
-    /// Records a change, and waits until every running, unpaused node has confirmed its faults.
+    /// Records a change in the timeline, sends each node its faults, and waits until every running, unpaused node has
+    /// confirmed them.
     async fn record_and_confirm(&self, command: String, description: &str) -> Result<()> {
         self.state().record(Some(command), description.into());
         self.state().send_faults();
@@ -129,7 +131,7 @@ impl Supervisor {
     /// Waits until the nodes report `lacks_space`. A timeout is not an error: the real disk may be full, too.
     async fn wait_for_space(&self, ids: &[u64], lacks_space: bool) {
         let has_noticed =
-            |state: &State| state.each(ids).filter_map(Member::report).all(|report| report.lacks_space == lacks_space);
+            |state: &State| state.members_in(ids).filter_map(Member::report).all(|report| report.lacks_space == lacks_space);
         self.wait_for(SPACE_CHECK_TIMEOUT, |state| has_noticed(state).then_some(())).await;
     }
 }
@@ -165,7 +167,7 @@ fn apply_fault(state: &mut State, layout: &Layout, fault: &Fault, groups: Vec<Ve
     let ids = &ids_of(&parties);
     let nodes = format_nodes(ids);
     let mut change =
-        |change: &dyn Fn(&mut NodeFaults)| state.each_mut(ids).for_each(|member| change(&mut member.faults));
+        |change: &dyn Fn(&mut NodeFaults)| state.members_in_mut(ids).for_each(|member| change(&mut member.faults));
     Ok(match *fault {
         Fault::Kill { .. } => {
             let ids = state.running(ids)?;

@@ -15,7 +15,7 @@ impl Supervisor {
         let id = self.register_member(id, self.leader().await?)?;
         if let Err(error) = self.join(id).await {
             let mut state = self.state();
-            if !state.runs(id) && state.members.get(&id).is_some_and(|member| !member.has_joined) {
+            if !state.is_running(id) && state.members.get(&id).is_some_and(|member| !member.has_joined) {
                 state.forget(id, &self.layout);
             }
             return Err(error);
@@ -63,13 +63,13 @@ impl Supervisor {
             return Err(Error::Invalid("nodes are removed one at a time; name one".into()));
         };
         self.leader().await?;
-        let set_leaving = |is_leaving| self.state().each_mut(&[id]).for_each(|member| member.is_leaving = is_leaving);
+        let set_leaving = |is_leaving| self.state().members_in_mut(&[id]).for_each(|member| member.is_leaving = is_leaving);
         set_leaving(true);
         let mut command = self.command();
         let is_removed = |state: &State| (!state.members.contains_key(&id)).then_some(());
         let removed = tokio::select! {
             removed = self.run(command.args(["member", "remove", &id.to_string()]), &[NOT_FOUND]) => removed,
-            // The response may be dropped.
+            // An injected fault may drop the command's response, so the membership is watched too.
             Some(()) = self.wait_for(NODE_TIMEOUT, is_removed) => Ok(()),
         };
         set_leaving(false);

@@ -1,7 +1,8 @@
 //! The supervisor: starts and stops a cluster, and serves requests about it.
 //!
-//! Requests run concurrently, so that `heal` never waits for an `add` that a partition holds up. Each changes the [`State`] under
-//! one lock, and then waits without it until the nodes report that the change is in force.
+//! Requests run concurrently, so that `heal` never waits for an `add` that is blocked by a partition. Each request
+//! changes the [`State`] under a single lock, releases it, and then waits until the nodes report that the change has
+//! taken effect.
 
 mod chaos;
 mod commands;
@@ -31,7 +32,7 @@ use crate::{Error, Event, Options, Reply, Request, Result, Status, control, dire
 
 /// How long nodes have to start, stop, join, or catch up.
 const NODE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a request checks whether it is done. It polls, because the exit of a process wakes no task here.
+/// How often a waiting request polls the state. Polling is needed because no task is woken when a process exits.
 const WAIT_INTERVAL: Duration = Duration::from_millis(5);
 /// How often the nodes are polled between requests.
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -40,7 +41,7 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Cluster {
     supervisor: Arc<Supervisor>,
     /// Stops the control server when dropped.
-    serving: Option<oneshot::Sender<()>>,
+    server_shutdown: Option<oneshot::Sender<()>>,
     server: JoinSet<()>,
     is_persistent: bool,
     _directory: Directory,
@@ -55,7 +56,7 @@ pub(crate) struct Supervisor {
     stop_requested: Notify,
 }
 
-/// What a request has done.
+/// The result of a request: a description, and the nodes affected.
 #[derive(Default)]
 struct Outcome {
     description: String,
@@ -75,36 +76,36 @@ impl Cluster {
         let state = Mutex::new(State::new(layout.members()?, claims));
         let binary = options.binary.clone();
         let supervisor = Arc::new(Supervisor { key, url, binary, layout, state, stop_requested: Notify::new() });
-        let (serving, stopped) = oneshot::channel();
+        let (server_shutdown, stopped) = oneshot::channel();
         let mut cluster = Self {
             supervisor: Arc::clone(&supervisor),
-            serving: Some(serving),
+            server_shutdown: Some(server_shutdown),
             server: JoinSet::new(),
             is_persistent: options.data.is_some(),
             _directory: directory,
         };
         supervisor.start_cluster(options).await?;
-        tokio::spawn(Arc::clone(&supervisor).watch());
+        tokio::spawn(Arc::clone(&supervisor).poll_nodes());
         cluster.server.spawn(control::serve(listener, supervisor, async { drop(stopped.await) }));
         Ok(cluster)
     }
 
-    /// Executes a request, and waits until it is in force.
+    /// Executes a request, and waits until it has taken effect.
     pub async fn ask(&self, request: Request) -> Result<Reply> {
         Arc::clone(&self.supervisor).handle(request).await
     }
 
-    /// The cluster as it is now.
+    /// The current status of the cluster.
     pub fn status(&self) -> Status {
         self.supervisor.status()
     }
 
-    /// Removes all events except problems from the timeline, and sets its clock.
+    /// Removes all events except problems from the timeline, and sets its clock to `now`.
     pub fn restart_timeline(&self, now: Duration) {
         self.supervisor.state().restart_timeline(now);
     }
 
-    /// The events of the timeline from now on.
+    /// Subscribes to future timeline events.
     pub fn events(&self) -> broadcast::Receiver<Event> {
         self.supervisor.state().events.subscribe()
     }
@@ -119,15 +120,15 @@ impl Cluster {
         self.supervisor.stop_requested.notified().await;
     }
 
-    /// Stops the cluster. Nodes whose data is kept get SIGTERM first.
+    /// Stops the cluster. If its data is persistent, the nodes are first shut down gracefully with SIGTERM.
     pub async fn stop(mut self) {
-        self.serving = None;
+        self.server_shutdown = None;
         self.supervisor.state().begin_stop();
         if self.is_persistent {
             let ids = self.supervisor.state().ids();
             self.supervisor.terminate(&ids).await;
         }
-        // Lets the response to the request go out.
+        // Gives the control server time to respond to the stop request.
         let _ = timeout(Duration::from_secs(1), self.server.join_next()).await;
     }
 }
@@ -176,7 +177,7 @@ impl Supervisor {
         self.start_nodes(&ids)?;
         let mut starting = ids;
         while let Err(error) = self.wait_until_ready(&starting).await {
-            // A cluster with data continues without a broken node, which can then be replaced.
+            // An existing cluster starts without a broken node, which can then be replaced.
             let healthy: Vec<u64> = starting.iter().copied().filter(|id| self.state().reaches_majority(*id)).collect();
             if is_new || healthy.is_empty() || healthy == starting {
                 return Err(error);
@@ -201,7 +202,7 @@ impl Supervisor {
     }
 
     /// Keeps the timeline current between requests: each call of [`Self::state`] observes the nodes.
-    async fn watch(self: Arc<Self>) {
+    async fn poll_nodes(self: Arc<Self>) {
         while !self.state().is_stopping {
             sleep(IDLE_INTERVAL).await;
         }

@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, time::Duration};
 use super::Supervisor;
 use crate::{Error, Party, Result};
 
-/// How long an election may take.
-const ELECTION_TIME: Duration = Duration::from_secs(30);
+/// How long to wait for a leader to be elected.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Supervisor {
-    /// Waits for a leader. Errors: `Unavailable`, at once if the faults leave no majority.
+    /// Waits for a leader. Errors: `Unavailable` on timeout, or immediately if the faults leave no connected majority.
     pub(super) async fn leader(&self) -> Result<u64> {
-        let outcome = self.wait_for(ELECTION_TIME, |state| match state.quorum() {
+        let outcome = self.wait_for(ELECTION_TIMEOUT, |state| match state.quorum() {
             Some(quorum) => Some(Ok(quorum.leader)),
             None if state.chaos.is_some() || state.members.keys().any(|id| state.reaches_majority(*id)) => None,
             None => Some(Err("no majority of the nodes runs and is connected")),
@@ -22,7 +22,7 @@ impl Supervisor {
         })
     }
 
-    /// The nodes that a list names.
+    /// Resolves a selector list to node ids.
     pub(super) async fn select(&self, list: &str) -> Result<Vec<u64>> {
         let parties = self.select_groups(&[list.to_owned()]).await?.concat();
         if parties.contains(&Party::Clients) {
@@ -31,7 +31,7 @@ impl Supervisor {
         Ok(ids_of(&parties))
     }
 
-    /// The parties that each list names, with `leader` resolved once for all lists.
+    /// Resolves each selector list to its parties. The leader is looked up once, for all lists.
     pub(super) async fn select_groups(&self, lists: &[String]) -> Result<Vec<Vec<Party>>> {
         let has_roles =
             lists.iter().flat_map(|list| words(list)).any(|word| ["leader", "follower", "followers"].contains(&word));
@@ -80,7 +80,7 @@ pub(super) fn ids_of(parties: &[Party]) -> Vec<u64> {
     parties.iter().filter_map(|party| if let Party::Node(id) = party { Some(*id) } else { None }).collect()
 }
 
-/// `node 2`, or `nodes 1, 3`.
+/// Formats ids as `node 2` or `nodes 1, 3`.
 pub(super) fn format_nodes(ids: &[u64]) -> String {
     let list: Vec<_> = ids.iter().map(u64::to_string).collect();
     format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, list.join(", "))

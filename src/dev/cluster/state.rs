@@ -1,4 +1,4 @@
-//! What the supervisor knows: its processes, their faults, and the timeline. Nothing here waits for a node.
+//! The supervisor's state: its processes, their faults, and the timeline. Nothing here waits for a node.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -25,7 +25,7 @@ const MAX_EVENTS: usize = 5_000;
 pub(super) struct Member {
     pub(super) addresses: Addresses,
     pub(super) process: Option<Process>,
-    /// Kept across restarts of its process.
+    /// The node's faults, which persist across restarts of its process.
     pub(super) faults: NodeFaults,
     /// Whether its process was sent SIGTERM.
     pub(super) is_terminating: bool,
@@ -55,23 +55,24 @@ impl Member {
         self.process.as_ref()?.report()
     }
 
-    /// Whether it runs, and is not paused.
+    /// Whether its process is running and not paused.
     pub(super) fn is_awake(&self) -> bool {
         self.process.as_ref().is_some_and(|process| !process.is_paused())
     }
 
-    /// Whether it is awake, and has no in-process fault that may stall writes. A wrong clock must not stall them.
+    /// Whether the node is running, is not paused, and has no in-process fault that may stall writes. Clock faults do
+    /// not count, since they must not stall writes.
     fn is_healthy(&self) -> bool {
         let NodeFaults { peers, clients, skew_ms, drift, .. } = self.faults.clone();
         self.is_awake() && self.faults == NodeFaults { peers, clients, skew_ms, drift, ..NodeFaults::default() }
     }
 }
 
-/// A leader that a majority follows and reaches.
+/// A leader, and the majority that follows it and is connected to it.
 pub(super) struct Quorum {
     pub(super) leader: u64,
     term: u64,
-    /// The reports of the leader and of those that follow it.
+    /// The reports of the leader and its followers.
     pub(super) reports: BTreeMap<u64, Report>,
 }
 
@@ -113,36 +114,36 @@ impl State {
         self.members.values().map(|member| member.addresses.client.clone()).collect()
     }
 
-    pub(super) fn runs(&self, id: u64) -> bool {
+    pub(super) fn is_running(&self, id: u64) -> bool {
         self.members.get(&id).is_some_and(|member| member.process.is_some())
     }
 
     /// The running nodes among `ids`. Errors: `Invalid` if there are none.
     pub(super) fn running(&self, ids: &[u64]) -> Result<Vec<u64>> {
-        let running: Vec<u64> = ids.iter().copied().filter(|id| self.runs(*id)).collect();
+        let running: Vec<u64> = ids.iter().copied().filter(|id| self.is_running(*id)).collect();
         if running.is_empty() {
             return Err(Error::Invalid(format!("not running: {}; see `meshstore dev restart`", format_nodes(ids))));
         }
         Ok(running)
     }
 
-    /// The nodes among `ids` that are still members.
-    pub(super) fn each(&self, ids: &[u64]) -> impl Iterator<Item = &Member> {
+    /// The members with these ids; ids of removed nodes are skipped.
+    pub(super) fn members_in(&self, ids: &[u64]) -> impl Iterator<Item = &Member> {
         ids.iter().filter_map(|id| self.members.get(id))
     }
 
-    pub(super) fn each_mut(&mut self, ids: &[u64]) -> impl Iterator<Item = &mut Member> {
+    pub(super) fn members_in_mut(&mut self, ids: &[u64]) -> impl Iterator<Item = &mut Member> {
         self.members.iter_mut().filter(|(id, _)| ids.contains(id)).map(|(_, member)| member)
     }
 
     pub(super) fn signal(&mut self, ids: &[u64], signal: Signal) {
-        self.each_mut(ids).filter_map(|member| member.process.as_mut()).for_each(|process| process.signal(signal));
+        self.members_in_mut(ids).filter_map(|member| member.process.as_mut()).for_each(|process| process.signal(signal));
     }
 
     /// Kills these nodes. All are signalled before the first is reaped.
     pub(super) fn kill(&mut self, ids: &[u64]) {
         self.signal(ids, Signal::KILL);
-        self.each_mut(ids).for_each(|member| member.process = None);
+        self.members_in_mut(ids).for_each(|member| member.process = None);
     }
 
     /// Sends each node its faults.
@@ -170,7 +171,8 @@ impl State {
         self.clear_faults();
     }
 
-    /// The leader, if there is one that can commit. One that has just been cut off still believes that it leads, and does not count.
+    /// The leader and its quorum, if there is a leader that can commit. A leader that was just partitioned off still
+    /// reports itself as leader, but does not count.
     pub(super) fn quorum(&self) -> Option<Quorum> {
         let quorum_of = |(&leader, member): (&u64, &Member)| {
             let Report { term, voters, .. } = member.report().filter(|report| report.leader_id == Some(leader))?;
@@ -184,14 +186,15 @@ impl State {
         self.members.iter().filter_map(quorum_of).max_by_key(|quorum| quorum.term)
     }
 
-    /// Whether this node and those that it reaches are a majority.
+    /// Whether this node and the running, unpaused nodes connected to it form a majority.
     pub(super) fn reaches_majority(&self, id: u64) -> bool {
         let reached =
             self.members.iter().filter(|(other, member)| member.is_awake() && self.links.connects(id, **other));
         self.members.get(&id).is_some_and(Member::is_awake) && reached.count() > self.members.len() / 2
     }
 
-    /// Whether a healthy node that clients reach has intact links to enough others to commit. A throttled link counts as intact.
+    /// Whether some healthy node has intact links to the clients, and to enough healthy nodes to commit. A throttled
+    /// link counts as intact.
     fn has_healthy_majority(&self) -> bool {
         let healthy: Vec<u64> =
             self.members.iter().filter(|(_, member)| member.is_healthy()).map(|(id, _)| *id).collect();
@@ -215,17 +218,17 @@ impl State {
     }
 
     pub(super) fn first_crash(&self, ids: &[u64]) -> Option<String> {
-        self.each(ids).find_map(|member| member.crash.clone())
+        self.members_in(ids).find_map(|member| member.crash.clone())
     }
 
-    /// Notices elections, members that were removed, and processes that have ended.
+    /// Updates the state from the nodes: detects elections, removed members, and processes that have exited.
     pub(super) fn observe(&mut self, layout: &Layout) {
         if let Some(quorum) = self.quorum().filter(|_| !self.is_stopping) {
             let election = (quorum.term, quorum.leader);
             if std::mem::replace(&mut self.last_election, election) != election {
                 self.record(None, format!("node {} leads in term {}", quorum.leader, quorum.term));
             }
-            self.follow_membership(&quorum, layout);
+            self.sync_membership(&quorum, layout);
         }
         let mut crashes = Vec::new();
         for (id, member) in &mut self.members {
@@ -239,14 +242,14 @@ impl State {
         crashes.into_iter().for_each(|crash| self.record_problem(crash));
     }
 
-    /// Forgets the nodes that a majority no longer has as members, whoever has removed them.
-    fn follow_membership(&mut self, quorum: &Quorum, layout: &Layout) {
+    /// Forgets the nodes that the quorum no longer lists as members, even if they were removed by another client.
+    fn sync_membership(&mut self, quorum: &Quorum, layout: &Layout) {
         let mut removed = Vec::new();
         for (id, member) in &mut self.members {
-            let mut lists = quorum.reports.iter().filter(|(other, _)| *other != id || *id == quorum.leader);
-            if lists.clone().all(|(_, report)| report.members.contains(id)) {
+            let mut reports = quorum.reports.iter().filter(|(other, _)| *other != id || *id == quorum.leader);
+            if reports.clone().all(|(_, report)| report.members.contains(id)) {
                 member.has_joined = true;
-            } else if member.has_joined && lists.all(|(_, report)| !report.members.contains(id)) {
+            } else if member.has_joined && reports.all(|(_, report)| !report.members.contains(id)) {
                 removed.push(*id);
             }
         }

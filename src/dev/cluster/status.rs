@@ -1,4 +1,4 @@
-//! Describes a cluster for people and scripts.
+//! Builds the status of a cluster, with a description of each node's faults.
 
 use meshstore_api::model::millis;
 
@@ -29,7 +29,7 @@ impl Supervisor {
             };
             let Addresses { client, peer, http } = member.addresses.clone();
             let pid = member.process.as_ref().map(crate::Process::id);
-            let faults = [cuts(&state, id), link_limits(&state, id), in_process_faults(member)].concat();
+            let faults = [partition_faults(&state, id), link_limits(&state, id), in_process_faults(member)].concat();
             NodeStatus { id, state: condition.into(), pid, client, peer, http, log: self.layout.log(id), faults }
         };
         Status {
@@ -53,7 +53,7 @@ impl Supervisor {
     }
 }
 
-fn cuts(state: &State, id: u64) -> Vec<String> {
+fn partition_faults(state: &State, id: u64) -> Vec<String> {
     let describe = |phrase: &str, cannot_send: bool, cannot_receive: bool| {
         let mut others = [parties_of(&state.ids()), vec![Party::Clients]].concat();
         others.retain(|other| {

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::Orders;
 
-/// How long apply runs between two stalls. Long enough to be noticed by the state machine, which polls.
+/// How long apply may run between two stalls: long enough for the state machine, which polls, to notice.
 const RUN_MS: u128 = 30;
 
 pub(super) struct SlowApply {

@@ -1,8 +1,8 @@
 //! A disk that is slow, hung, small or full.
 //!
-//! A full one reports no free space, but accepts writes. That is how a node sees a disk that something else has filled, as long as
-//! its reserve lasts. A small one limits the size of the data directory, and fails writes beyond it. sled's files count towards that
-//! size, but sled writes them itself, so they neither hang nor fail.
+//! A full disk reports no free space, but accepts writes. That is how a node sees a disk that another process has
+//! filled, as long as its reserve lasts. A small disk limits the size of the data directory, and fails writes beyond
+//! it. sled's files count towards that size, but sled does its own I/O, so its writes neither hang nor fail.
 
 use std::{
     fs, io,
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::Orders;
 
 /// A slow or hung disk sleeps in steps of this length, so that `heal` ends the wait.
-const HEAL_CHECK: Duration = Duration::from_millis(20);
+const HEAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct FaultyDisk {
     real: Arc<dyn Disk>,
@@ -34,7 +34,7 @@ impl FaultyDisk {
     }
 }
 
-/// What a disk and its open files share.
+/// The state shared by a disk and its open files.
 struct Device {
     data_dir: PathBuf,
     orders: Orders,
@@ -43,7 +43,7 @@ struct Device {
 impl Device {
     fn block_while_hung(&self) {
         while self.orders.borrow().faults.is_disk_hung {
-            thread::sleep(HEAL_CHECK);
+            thread::sleep(HEAL_POLL_INTERVAL);
         }
     }
 
@@ -55,17 +55,18 @@ impl Device {
             if left.is_zero() {
                 return;
             }
-            thread::sleep(left.min(HEAL_CHECK));
+            thread::sleep(left.min(HEAL_POLL_INTERVAL));
         }
     }
 
-    /// `None` unless the disk is small.
+    /// The free space; `None` unless the disk's size is limited.
     fn free_bytes(&self) -> Option<u64> {
         let size = self.orders.borrow().faults.disk_bytes?;
         Some(size.saturating_sub(used_bytes(&self.data_dir)))
     }
 
-    /// Admits a write after which a file is at least `end` bytes long. Errors: `StorageFull`.
+    /// Checks that a file may grow to `end` bytes, blocking while the disk is hung. `length` returns the file's current
+    /// size. Errors: `StorageFull`.
     fn admit_write(&self, end: u64, length: impl FnOnce() -> io::Result<u64>) -> io::Result<()> {
         self.block_while_hung();
         match self.free_bytes() {
@@ -75,7 +76,7 @@ impl Device {
     }
 }
 
-/// The total size of all files below a directory. Those that are removed meanwhile do not count.
+/// The total size of all files under a directory. Files that are removed during the walk are skipped.
 pub fn used_bytes(directory: &Path) -> u64 {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let bytes_of = |entry: fs::DirEntry| {

@@ -27,22 +27,23 @@ use crate::{
 /// How often the node's state is polled.
 const REPORT_INTERVAL: Duration = Duration::from_millis(25);
 
-/// The supervisor's current order.
+/// Watches the latest fault update from the supervisor.
 type Orders = watch::Receiver<Order>;
 
-/// What to run a supervised node with.
+/// The environment and hooks with which to run a supervised node.
 pub struct Supervised {
     /// Disk, clock and network with faults.
     pub environment: Environment,
-    /// The faults of the server.
+    /// The hooks that inject faults into the server.
     pub hooks: Hooks,
-    /// Lets the supervisor see the node's state.
+    /// The callback that starts reporting the node's state to the supervisor.
     pub when_ready: WhenReady,
 }
 
-/// Takes the first order from standard input, and follows later ones. From now on the process ends with its supervisor.
+/// Connects to the supervisor through standard input: reads the initial faults, and applies later updates in the
+/// background. From then on the process exits when its supervisor does.
 ///
-/// Errors: `Invalid` if standard input is no channel.
+/// Errors: `Invalid` if standard input is not a supervisor's channel.
 pub fn attach(real: Environment, config: &Config) -> Result<Supervised> {
     let node = Arc::new(OnceLock::new());
     let orders = open_channel(Arc::clone(&node), config.cluster.raft.election_max).map_err(|error| {
@@ -84,7 +85,7 @@ fn open_channel(node: Arc<OnceLock<Node>>, election_timeout: Duration) -> io::Re
             sender.send_replace(order);
             reporter.thread().unpark();
         }
-        // The supervisor is gone. For the data this is the same as being killed, which loses nothing.
+        // The supervisor is gone. Exiting abruptly is equivalent to being killed, which loses no data.
         std::process::exit(1);
     })?;
     Ok(orders)

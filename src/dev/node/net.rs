@@ -1,11 +1,11 @@
 //! A network with cut, slow and throttled links, below TLS.
 //!
-//! A cut link is silent, and what was sent meanwhile arrives when it is healed, as with TCP. Between two nodes the one that dials
-//! injects the faults of both directions, since only it knows who the other is. The HTTP listener has no faults,
-//! so that the console and metrics show what happens.
+//! A cut link drops traffic silently, and data sent in the meantime arrives once it is healed, as with TCP. Between two
+//! nodes, the dialling node injects the faults of both directions, since only it knows the other's identity. The HTTP
+//! listener has no faults, so that the console and metrics remain available.
 //!
-//! The connections that a node has dialled to one peer share the bandwidth of that link, and take turns as TCP flows do. A link that
-//! loses large packets stalls a connection at its first large write, because TCP would retransmit that packet for ever.
+//! All connections that a node has dialled to one peer share that link's bandwidth fairly, as TCP flows do. A link that
+//! drops large packets stalls a connection at its first large write, because TCP would retransmit that packet forever.
 
 use std::{
     collections::BTreeMap,
@@ -36,21 +36,22 @@ const WINDOW_BYTES: usize = 4 << 20;
 const MIN_WINDOW_BYTES: usize = 2 * PACKET_BYTES;
 /// The maximum queueing delay of a throttled link.
 const QUEUE_TIME: Duration = Duration::from_millis(250);
-/// How long a connection has a throttled link to itself, but at least for one [`SEGMENT_BYTES`].
+/// How long a connection may transmit per turn on a throttled link. A turn always allows at least [`SEGMENT_BYTES`].
 const TIME_SLICE: Duration = Duration::from_millis(5);
 const SEGMENT_BYTES: usize = 1_460;
 
-/// The faults of a node's links to its peers, for a node that runs in the caller's process. Clones are handles of the same faults.
+/// Injects faults into a node's links to its peers, for a node that runs in the caller's process. Clones share the same
+/// faults.
 #[derive(Clone, Default)]
 pub struct Network(watch::Sender<Order>);
 
 impl Network {
-    /// Replaces the faults, also those of open connections.
+    /// Replaces the faults, including on open connections.
     pub fn set_faults(&self, faults: NodeFaults) {
         self.0.send_modify(|order| order.faults = faults);
     }
 
-    /// Adds the faults to the connections that a node dials.
+    /// Wraps `real` so that the faults apply to the connections that the node dials.
     pub fn wrap(&self, real: Arc<dyn Net>) -> Arc<dyn Net> {
         Arc::new(FaultyNet::new(real, None, self.0.subscribe()))
     }
@@ -58,10 +59,10 @@ impl Network {
 
 pub(super) struct FaultyNet {
     real: Arc<dyn Net>,
-    /// The listener whose connections have the faults of the link to the clients.
+    /// The address of the client listener, whose connections are subject to the faults of the client link.
     client_address: Option<String>,
     orders: Orders,
-    /// By the address of the peer; `None` for the clients.
+    /// The routes, keyed by peer address; the key `None` is the route to the clients.
     routes: Mutex<BTreeMap<Option<String>, Route>>,
 }
 
@@ -135,7 +136,7 @@ struct Route {
     busy_until: Arc<Mutex<BusyUntil>>,
 }
 
-/// When each direction of a throttled link has transmitted all queued bytes.
+/// When each direction of a throttled link will have transmitted all queued bytes.
 struct BusyUntil {
     outgoing: Instant,
     incoming: Instant,
@@ -147,7 +148,7 @@ impl Route {
         Self { orders, peer, busy_until: Arc::new(Mutex::new(BusyUntil { outgoing: now, incoming: now })) }
     }
 
-    /// A connection whose bytes take this route.
+    /// Wraps a connection so that its traffic is subject to this route's faults.
     fn wrap(self, real: Io) -> Io {
         let (local, remote) = duplex(2 * PACKET_BYTES);
         let wrapped = Io::new(local, real.local_address(), real.remote_address());
@@ -158,14 +159,15 @@ impl Route {
             let mut outgoing = std::pin::pin!(self.forward(Direction::Out, from_node, to_other));
             tokio::select! {
                 _ = &mut incoming => drop(outgoing.await),
-                // The node has closed the connection, or the other end has. Bytes that it sent before are still delivered.
+                // Either the node or the other end has closed the connection. In the second case, the bytes that the
+                // other end had already sent are still delivered.
                 sent = &mut outgoing => if sent.is_err() { drop(incoming.await) },
             }
         });
         wrapped
     }
 
-    /// Copies one direction until its end. Errors: the receiver is gone.
+    /// Forwards one direction of a connection until EOF. Errors: if the receiving end is closed.
     async fn forward(
         mut self,
         direction: Direction,
@@ -199,9 +201,10 @@ impl Route {
         let mut buffer = Vec::with_capacity(PACKET_BYTES);
         loop {
             buffer.clear();
-            // A reset has to cross the link like any other end of stream.
+            // A read error is treated as EOF, so that a reset is delayed and blocked by the link like any other close.
             let length = from.read_buf(&mut buffer).await.unwrap_or(0);
-            // The window changes with the link, so the permits stand for shares of it.
+            // The window size changes with the link's faults, so a packet takes permits in proportion to its share of
+            // the window.
             let share = length * (WINDOW_BYTES / window_bytes(self.link()));
             let _window = Arc::clone(&window).acquire_many_owned(share as u32).await.map_err(io::Error::other)?;
             if packets.send(Packet { bytes: buffer.clone(), sent_at: Instant::now(), _window }).is_err() || length == 0
@@ -221,7 +224,8 @@ impl Route {
                 Direction::Out => &mut busy_until.outgoing,
                 Direction::In => &mut busy_until.incoming,
             };
-            // Timers fire late. A turn may begin in the recent past, so that this costs no bandwidth.
+            // Timers fire late, so a turn may start up to one time slice in the past. Otherwise the lateness would cost
+            // bandwidth.
             let now = Instant::now();
             let start = now.checked_sub(TIME_SLICE).unwrap_or(now).max(*busy_until);
             *busy_until = start + Duration::from_secs_f64(bytes as f64 * 8.0 / bits_per_second as f64);
@@ -231,7 +235,7 @@ impl Route {
         bytes
     }
 
-    /// Waits until a packet of this size that was sent at this time arrives.
+    /// Waits until a packet of `bytes` bytes that was sent at `sent_at` arrives.
     async fn wait_for_arrival(&mut self, direction: Direction, sent_at: Instant, bytes: usize) {
         loop {
             let changed = match self.delay(direction, bytes) {

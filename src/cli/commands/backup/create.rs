@@ -32,14 +32,14 @@ pub(super) async fn create(
 ) -> Result<(), Failure> {
     let environment = Environment::real();
     let recipients = Recipients::parse(recipients)?;
-    // Sent only once the destination is known to be usable.
+    // The future is lazy: the request is sent only once the destination is known to be usable.
     let request = async {
         let cluster = session.reader()?.cluster();
         let encryption_is_explicit = unencrypted || !recipients.names().is_empty();
         Ok(if encryption_is_explicit { cluster.unencrypted_backup().await? } else { cluster.backup().await? })
     };
     if pipe::is_dash(to) {
-        return into_pipe(session, request, &recipients).await;
+        return write_to_stdout(session, request, &recipients).await;
     }
     let is_location = to.contains("://") || to.ends_with('/') || backup::is_directory(&environment.disk, Path::new(to));
     if is_location {
@@ -55,7 +55,7 @@ pub(super) async fn create(
         let (contents, pairs, bytes) = out.commit(check)?;
         return inspect::print_contents(&session.out, to, &contents, pairs, bytes);
     }
-    // It cannot be inspected without the private key.
+    // An encrypted backup cannot be inspected without the private key.
     let bytes = out.commit(|file| Ok(std::fs::metadata(file)?.len()))?;
     let recipients = recipients.names();
     let json = json!({ "file": to, "bytes": bytes, "revision": revision, "recipients": recipients });
@@ -69,7 +69,7 @@ pub(super) async fn create(
 }
 
 /// Writes the backup to standard output, and nothing else.
-async fn into_pipe(
+async fn write_to_stdout(
     session: &Session,
     request: impl Future<Output = Result<Backup, Failure>>,
     recipients: &Recipients,

@@ -1,4 +1,4 @@
-//! `meshstore backup extract`: one namespace or collection out of a backup.
+//! `meshstore backup extract`: copies one namespace or collection from a backup into the cluster, or compares the two.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -61,7 +61,7 @@ impl Extract {
         .await
     }
 
-    /// Copies or compares. `from` is a client of the restored backup.
+    /// Copies the data, or compares it with `--diff`. `from` is a client of the restored backup.
     async fn extract(&self, session: &Session, from: Client) -> Result<(), Failure> {
         match (&self.namespace, &self.collection, &self.to) {
             (Some(name), _, None) => {
@@ -72,7 +72,7 @@ impl Extract {
             (Some(name), _, Some(to)) => {
                 let from = Remote::new(from);
                 let live = session.writer()?;
-                check_free(live.namespaces().show(to).await.map(drop), to)?;
+                check_name_unused(live.namespaces().show(to).await.map(drop), to)?;
                 let info = from.client().namespaces().show(name).await?;
                 live.namespaces().create(to, &info.metadata.value, info.settings).await?;
                 for Index { name, fields, .. } in info.indexes {
@@ -119,7 +119,7 @@ impl Extract {
             return print_difference(session, name, &found);
         };
         let live = collection(&session.writer()?, to)?;
-        check_free(live.show().await.map(drop), to)?;
+        check_name_unused(live.show().await.map(drop), to)?;
         let info = source.show().await?;
         let schema: CollectionSchema = parsed("schema", &info.schema)?;
         let declaration = Declaration {
@@ -150,7 +150,7 @@ impl Extract {
 
 /// The `ownerField` of collections whose documents belong to their creator.
 const OWNER: &str = "_owner";
-/// The prefix of the names of persons.
+/// The prefix of principals that are persons.
 const PERSON: &str = "person/";
 
 /// The schema to use while documents are copied. Its rules are turned off, because some documents may be older than
@@ -185,8 +185,9 @@ async fn copy_documents(
     Ok(written)
 }
 
-/// The IDs of documents that belong to persons, by owner. A bare name in the owner field means a person only if that
-/// person inserted the document. After copying, somebody else has inserted it, so the field must get the full name.
+/// Groups the IDs of person-owned documents by owner. A bare name in the owner field denotes a person only if that
+/// person inserted the document. The copies are inserted by someone else, so their field must be set to the full
+/// principal.
 fn ids_by_person(page: &[Document]) -> BTreeMap<String, Vec<String>> {
     let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for Document { id, owner, .. } in page.iter().filter(|document| document.owner.starts_with(PERSON)) {
@@ -201,7 +202,7 @@ fn owner(name: &str) -> &str {
 }
 
 /// Checks that nothing has this name yet. `info` is the result of looking the name up.
-fn check_free(info: Result<(), Error>, name: &str) -> Result<(), Failure> {
+fn check_name_unused(info: Result<(), Error>, name: &str) -> Result<(), Failure> {
     match info {
         Err(Error::NotFound { .. }) => Ok(()),
         Err(error) => Err(error.into()),

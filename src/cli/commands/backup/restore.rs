@@ -1,4 +1,4 @@
-//! `meshstore backup restore`: a backup becomes the first node of a new cluster.
+//! `meshstore backup restore`: creates the first node of a new cluster from a backup.
 
 use clap::Args;
 use meshstore_node::recover::{self, Restored};

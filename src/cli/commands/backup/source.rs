@@ -51,7 +51,7 @@ impl SourceArgs {
         Ok(backup::find_of_cluster(&environment.disk, &self.backup, self.cluster.as_deref()).await?)
     }
 
-    /// Finds the backup and opens it. One from a pipe is copied to a temporary file in `temp_dir`.
+    /// Locates and opens the backup. A piped backup is first copied to a temporary file in `temp_dir`.
     pub(super) async fn open(&self, environment: &Environment, temp_dir: &Path) -> Result<BackupFile, Failure> {
         self.open_found(environment, &self.find(environment).await?, temp_dir)
     }
@@ -68,11 +68,11 @@ impl SourceArgs {
             return Ok(source.open(&environment.disk, key.as_ref(), read_progress())?);
         };
         let name = input::name(&self.backup);
-        // A backup is checked against its length, and decrypting seeks to its end.
+        // A pipe cannot be read directly: validation needs the backup's length, and decryption seeks to its end.
         let mut copy = || {
             let temporary = tempfile::NamedTempFile::new_in(temp_dir)?;
             let file = environment.disk.open(temporary.path(), OpenMode::Read)?;
-            // This unlinks the file before anything is written, so nothing remains however the command ends.
+            // `into_file` unlinks the file before anything is written, so it is cleaned up however the command exits.
             io::copy(&mut pipe, &mut temporary.into_file())?;
             Ok(file)
         };

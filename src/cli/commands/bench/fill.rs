@@ -70,7 +70,7 @@ impl Fill {
     }
 }
 
-/// Writes the keys that a benchmark reads, unless an earlier run did: it then left a marker key.
+/// Writes the keys that a benchmark reads, unless a marker key shows that an earlier run has written them.
 pub(super) async fn ensure_keys(clients: &[Client], keys: u64, value: &Bytes) -> Result<(), Failure> {
     let Some(client) = clients.first() else { return Ok(()) };
     let state = client.clone().with_read(meshstore_client::ReadMode::Linearizable).state();

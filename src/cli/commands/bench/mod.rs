@@ -1,8 +1,8 @@
 //! `meshstore bench`: a closed-loop benchmark of the throughput and latency of a running cluster.
 //!
-//! Each of N clients has one call in flight at any time and begins the next when it has the response. What is
-//! reported is what a caller sees: retries count toward the latency of their call, failed calls are counted
-//! separately. A warm-up before each measurement is discarded.
+//! Each of N clients has one request in flight, and sends the next when the response arrives. Results are end-to-end:
+//! retries count toward a request's latency, and failed requests are counted separately. A warm-up before each
+//! measurement is discarded.
 
 mod fill;
 
@@ -115,7 +115,7 @@ struct Measurement {
     errors: BTreeMap<String, u64>,
 }
 
-/// What all clients of a measurement share.
+/// The state shared by all clients of a measurement.
 struct Workload {
     op: Op,
     keys: u64,
@@ -239,14 +239,14 @@ impl Run {
     }
 }
 
-/// The signals by which a user or a supervisor ends a command.
+/// SIGINT and SIGTERM, with which a user or a supervisor stops the command.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Signals {
-    /// From now on these signals no longer end the process.
+    /// Installs the handlers, after which these signals no longer terminate the process.
     fn catch() -> io::Result<Self> {
         Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
     }
@@ -297,7 +297,7 @@ pub(crate) fn key(number: u64) -> String {
     format!("bench/{number:08}")
 }
 
-/// What one client has measured.
+/// The latencies and errors recorded by one client.
 struct ClientStats {
     latency_us: Histogram<u64>,
     errors: BTreeMap<String, u64>,

@@ -165,8 +165,8 @@ impl Declare {
     }
 }
 
-/// Describes the changes of indexes, by their names. One that was both dropped and added had a different declaration
-/// before: `before` returns it, if it is known.
+/// Describes the added and dropped indexes. A name in both lists is an index whose declaration changed; `before`
+/// returns its previous declaration, if known.
 pub(super) fn index_changes<'s>(
     added: &[String],
     dropped: &[String],
@@ -182,7 +182,7 @@ pub(super) fn index_changes<'s>(
     removed.chain(new).collect()
 }
 
-/// An index in the form of `--index`, without its name and filter.
+/// Formats an index as `--index` takes it, omitting its name and the content of its filter.
 fn format_index(spec: &IndexSpec) -> String {
     let flags = [(spec.unique, " unique"), (spec.text.is_some(), " text"), (!spec.filter.is_empty(), " with a filter")];
     let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag).collect();

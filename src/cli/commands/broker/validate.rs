@@ -1,4 +1,4 @@
-//! `meshstore broker validate`: documents that do not fit the schema of their collection.
+//! `meshstore broker validate`: finds documents that violate their collection's schema.
 
 use indicatif::{ProgressBar, ProgressStyle};
 use meshstore_client::Documents;

@@ -1,4 +1,4 @@
-//! `meshstore config check`: checks offline for mistakes that would keep a node from starting or from being reached.
+//! `meshstore config check`: checks offline for mistakes that would prevent a node from starting or being reachable.
 
 use std::{env, path::PathBuf};
 

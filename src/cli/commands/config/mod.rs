@@ -1,4 +1,4 @@
-//! `meshstore config`: runtime configuration as JSON by key, and the check of `cluster.toml`.
+//! `meshstore config`: reads and writes runtime configuration (JSON by key), and validates `cluster.toml`.
 
 mod check;
 

@@ -1,8 +1,10 @@
-//! What a migration destroys, and what its rollback will not restore. Both are reported before anything is changed.
+//! Forecasts data loss: what a migration destroys, and what its rollback will not restore. Both are reported before
+//! anything is changed.
 //!
-//! Each [`Risk`] is a filter for the documents that a change harms, so the cluster counts them and none is downloaded. The counts
-//! are of the data as it is now: names are traced back through the changes that come first. They may be too high, but if all are
-//! zero, a generated migration followed by its rollback restores the same documents. `generate/round_trip.rs` tests that.
+//! Each [`Risk`] holds a filter for the documents that a change affects, so the cluster can count them without sending
+//! them. The counts refer to the current data: collection and field names are traced back through the preceding
+//! changes. Counts may be too high, but if all are zero, a generated migration followed by its rollback restores the
+//! same documents. `generate/round_trip.rs` tests that.
 
 use std::collections::BTreeSet;
 
@@ -20,15 +22,15 @@ use crate::{output::visible, session::Session};
 
 /// Strings that may be convertible to a number.
 const NUMERIC: &str = r"^\s*[-+]?[0-9.]";
-/// Strings that are the same after they were converted to a number and back.
+/// Strings that survive a round trip through a number unchanged.
 const CANONICAL_NUMBER: &str = r"^(0|-?[1-9][0-9]{0,14}|-?[1-9][0-9]{0,8}\.[0-9]{0,5}[1-9]|-?0\.[0-9]{0,2}[1-9])\z";
 
-/// Whether a field is the same as another, or a part of it.
+/// Whether `name` is `field` or one of its subfields.
 pub(super) fn is_within(name: &str, field: &str) -> bool {
     name == field || name.strip_prefix(field).is_some_and(|rest| rest.starts_with('.'))
 }
 
-/// What a change does to the documents that it harms.
+/// The kind of loss that a change causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Impact {
     DestroysDocuments,
@@ -38,10 +40,10 @@ enum Impact {
     NotUndone,
 }
 
-/// The documents that a change would harm.
+/// A potential loss: a change, and a filter for the documents it would affect.
 #[derive(Debug)]
 pub(super) struct Risk {
-    /// The present name of their collection.
+    /// The name under which the collection is currently stored.
     pub(super) collection: String,
     pub(super) filter: Value,
     /// The change, such as "dropping users.mail".
@@ -49,7 +51,7 @@ pub(super) struct Risk {
     impact: Impact,
 }
 
-/// A risk that applies to some documents.
+/// A risk that matches at least one document, or whose documents could not be counted.
 pub(super) struct Loss {
     risk: Risk,
     /// The number of documents, or why they could not be counted.
@@ -92,7 +94,7 @@ pub(super) async fn report(session: &Session, broker: &Broker, title: &str, risk
     losses
 }
 
-/// Finds the risks of migrations that follow each other, none of which has been applied yet.
+/// Finds the risks of a sequence of pending migrations.
 #[derive(Default)]
 pub(super) struct Forecast {
     earlier: Vec<Change>,
@@ -154,7 +156,7 @@ fn collection_of(change: &Change) -> Option<&str> {
     }
 }
 
-/// A migration may name its collections with or without their service.
+/// Compares collection names without their service prefix, which is optional in a migration.
 fn is_same_collection(one: &str, other: &str) -> bool {
     one.rsplit('.').next() == other.rsplit('.').next()
 }
@@ -190,7 +192,7 @@ fn exists() -> Vec<Value> {
     vec![json!({ "$exists": true })]
 }
 
-/// The field of an update that only gives a value to the documents that lack one.
+/// The field that an update backfills, if all it does is set that field in documents that lack a value.
 fn backfilled_field<'c>(filter: &'c Value, update: &Value) -> Option<&'c str> {
     let only_member = |value: &Value| value.as_object().is_some_and(|members| members.len() == 1);
     let (field, condition) = filter.as_object()?.iter().next()?;
@@ -253,7 +255,8 @@ impl Analysis<'_> {
                     self.add(format!("filling {name}.{field}"), Impact::NotUndone, Some(self.missing_filter(field)))
                 }
                 None => {
-                    // The filter is meant for the documents as the earlier changes leave them.
+                    // The filter applies to the documents after the earlier changes. If any of those touch this
+                    // collection, it cannot be evaluated on the current data, so every document is counted.
                     let follows_changes = self.earlier.iter().any(|earlier| self.affects_collection(earlier));
                     let filter = if follows_changes { json!({}) } else { filter.clone() };
                     self.add(format!("updating {name}"), Impact::MayOverwrite, Some(filter));
@@ -324,7 +327,7 @@ impl Analysis<'_> {
         conditions
     }
 
-    /// Writing `a.b` creates the object `a`, which stays when `a.b` is removed again.
+    /// Adds the risk of a leftover parent: writing `a.b` creates the object `a`, which remains when `a.b` is removed.
     fn add_created_parents(&mut self, action: &str, field: &str, written: &Value) {
         if let Some((parent, _)) = field.rsplit_once('.').filter(|(parent, _)| !self.is_dropped_by_rollback(parent)) {
             let filter = json!({ "$and": [written, self.missing_filter(parent)] });
@@ -347,7 +350,7 @@ impl Analysis<'_> {
         self.down.iter().any(|change| self.affects_collection(change) && drops(change))
     }
 
-    /// The filter for documents in which a field meets one of the conditions; `None` if there can be none.
+    /// A filter for documents in which `field` meets any of the conditions; `None` if no document can match.
     fn filter(&self, field: &str, conditions: &[Value]) -> Option<Value> {
         let origins = self.origins(field);
         let any: Vec<Value> = origins
@@ -361,7 +364,7 @@ impl Analysis<'_> {
         self.filter(field, &not_null()).map_or_else(|| json!({}), |present| json!({ "$nor": [present] }))
     }
 
-    /// The stored fields whose values are in a field after the earlier changes.
+    /// The currently stored fields whose values end up in `field` after the earlier changes.
     fn origins(&self, field: &str) -> Vec<String> {
         let mut origins = vec![field.to_owned()];
         for change in self.earlier.iter().rev().filter(|change| self.affects_collection(change)) {

@@ -49,7 +49,8 @@ fn summary_text(summary: &Summary, verb: &str) -> String {
     text
 }
 
-/// Waits until a migration is complete, and returns the number of its documents. Errors: why it failed.
+/// Waits until a migration or its rollback completes, and returns the number of documents processed. Errors: `Refused`
+/// if it failed or was paused.
 pub(super) async fn wait_for_completion(
     migrations: &Migrations,
     version: u64,

@@ -1,4 +1,4 @@
-//! Migrations as files: `0001_users.yaml` is version 1, called `users`.
+//! Migration files: `0001_users.yaml` is the migration with version 1 and the name `users`.
 
 use std::path::{Path, PathBuf};
 
@@ -67,12 +67,12 @@ pub(super) fn read_all(directory: &Path) -> Result<Vec<File>, Failure> {
 }
 
 impl File {
-    /// The migration for the request; `after` is the version before it.
+    /// Builds the request that starts this migration. `after` is the preceding version.
     pub(super) fn to_new(&self, after: u64) -> NewMigration {
         NewMigration { version: self.version, name: self.name.clone(), after, text: self.json.clone() }
     }
 
-    /// The error of a migration that was refused, with the name of its file.
+    /// Prefixes the error of a rejected migration with its file name.
     pub(super) fn refused(&self, error: meshstore_api::Error) -> Failure {
         use meshstore_api::Error::{AlreadyExists, InvalidArgument, NotFound, Refused};
         match error {

@@ -7,13 +7,13 @@ use serde_json::json;
 
 use crate::input::sort_order::format_fields;
 
-/// Queries that examine fewer documents per call are fast enough.
+/// A query that examines fewer documents per call than this is not considered slow.
 const SLOW_EXAMINED_PER_CALL: u64 = 100;
-/// Queries that examine fewer documents for each result have a suitable index.
+/// A query that examines fewer documents per result than this is considered well indexed.
 const WASTEFUL_EXAMINED_PER_RESULT: u64 = 10;
 /// How long an index must be unused before it is suggested to drop it: some reports run only once a week.
 const UNUSED_MS: u64 = 8 * 86_400_000;
-/// A collection that grows by fewer documents per day needs no retention policy.
+/// A retention policy is suggested for collections that grow by at least this many documents per day.
 const FAST_GROWTH_PER_DAY: i64 = 10_000;
 const DAY_MS: u64 = 86_400_000;
 /// The service that owns the collections of the contract registry.
@@ -48,7 +48,7 @@ pub(super) fn group_digits(number: u64) -> String {
     formatted
 }
 
-/// The indexes that no query has used, except unique ones, which are useful anyway.
+/// The indexes that no query has used, except unique ones, which also enforce a constraint.
 pub(super) fn unused(queries: &Queries, sizes: &[CollectionSize]) -> Vec<UnusedIndex> {
     let mut found = Vec::new();
     for size in sizes.iter().filter(|size| size.collection.owner != REGISTRY_SERVICE) {

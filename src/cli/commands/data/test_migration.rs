@@ -42,7 +42,7 @@ async fn snapshot(broker: &Broker, service: &str) -> Result<Snapshot, Failure> {
     Ok(snapshot)
 }
 
-/// The names of entries that differ, or that only one of them has.
+/// The names of the entries that differ between two snapshots, or that exist in only one.
 fn differences(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     let all = before.keys().chain(after.keys().filter(|name| !before.contains_key(*name)));
     all.filter(|name| before.get(*name) != after.get(*name)).cloned().collect()
@@ -74,7 +74,7 @@ pub(super) async fn run(session: &Session, service: &str, directory: &Path, temp
     .await
 }
 
-/// The error of a step of the test, with the name of the file.
+/// Prefixes the failure of a test step with the file name and the step.
 fn step_failure(file: &File, step: &str, cause: Failure) -> Failure {
     let message = format!("{}: {step} failed: {cause}", file.path.display());
     match cause {

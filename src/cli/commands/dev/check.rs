@@ -1,4 +1,4 @@
-//! `meshstore dev check`: workloads under a schedule of faults, the verdict of the checkers, and a report.
+//! `meshstore dev check`: runs workloads under a fault schedule, checks the recorded histories, and writes a report.
 
 use std::{
     fs,
@@ -29,7 +29,7 @@ use crate::{
 
 /// Frequent flushes and a short log, so that a run has flushes, purges and snapshots.
 const SETTINGS: [&str; 3] = ["storage.flush_mib=1", "storage.flush_after_s=2", "raft.keep_entries=200"];
-/// Histories are held in memory.
+/// The longest run. It is limited because histories are held in memory.
 const MAX_DURATION: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Args, Debug)]
@@ -76,13 +76,14 @@ impl Check {
         let run = self.run_cluster(out, seed, read.unwrap_or(ReadMode::Linearizable), &directory);
         let report = signals.interrupt(run).await.flatten();
         if report.is_err() && self.out.is_none() {
-            // This succeeds only if it is empty.
+            // Removes the directory only if it is empty.
             let _ = fs::remove_dir(&directory);
         }
         print(out, &report?, seed, &directory)
     }
 
-    /// Never reuses the directory of an earlier run, whose files would be mistaken for this one's.
+    /// Creates the report directory. An earlier run's directory is never reused, since its files would be mistaken for
+    /// this run's.
     fn create_directory(&self, seed: u64) -> Result<PathBuf, Failure> {
         if let Some(directory) = &self.out {
             let mut entries =
@@ -179,7 +180,7 @@ fn unwritable(directory: &Path) -> impl Fn(std::io::Error) -> Failure {
     }
 }
 
-/// The faults of a timeline, each until the next `heal`.
+/// The faults in a timeline, each lasting until the next `heal`.
 fn faults_of(timeline: &[Event]) -> Vec<Fault> {
     let mut healed = Vec::new();
     let mut active = Vec::new();
@@ -190,7 +191,7 @@ fn faults_of(timeline: &[Event]) -> Vec<Fault> {
             Some("heal") => healed.extend(active.drain(..).map(|fault| Fault { until_ns: ns, ..fault })),
             Some(name) => {
                 active.push(Fault { name: name.into(), what: what.clone(), from_ns: ns, ..Fault::default() });
-                // Faults accumulate, so the latest one determines this for all active faults.
+                // Faults accumulate, so the latest event decides for all active faults whether a majority is healthy.
                 active.iter_mut().for_each(|fault| fault.spares_majority = *has_healthy_majority);
             }
         }

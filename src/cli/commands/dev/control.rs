@@ -175,7 +175,7 @@ fn offset_ms(text: &str) -> Result<i64, String> {
     Ok(if text.starts_with('-') { -ms } else { ms })
 }
 
-/// Parses a bandwidth as `tc` writes it.
+/// Parses a bandwidth in the notation of `tc`.
 fn bits_per_second(text: &str) -> Result<u64, &'static str> {
     let text = text.to_lowercase();
     let units = [("gbit", 1_000_000_000), ("mbit", 1_000_000), ("kbit", 1_000), ("bit", 1)];

@@ -1,4 +1,4 @@
-//! A cluster of `meshstore dev` as text.
+//! Renders the status and timeline of a `meshstore dev` cluster as text.
 
 use std::path::Path;
 
@@ -31,7 +31,7 @@ pub(super) fn welcome(started: &Status, is_detached: bool) -> String {
     )
 }
 
-/// Commands for a POSIX shell. They unset only variables that are set in this process.
+/// POSIX shell commands that point clients at the cluster. `unset` is emitted only for variables set in this process.
 pub(super) fn environment(status: &Status) -> String {
     let line = |(name, value): (&String, &Option<String>)| match value {
         Some(value) => Some(format!("export {name}={}", shell_quote(Path::new(value)))),

@@ -1,4 +1,5 @@
-//! `meshstore dev` without a command: supervises a cluster in the foreground, in the background, or around a user's program.
+//! `meshstore dev` without a subcommand: supervises a cluster in the foreground, in the background, or for the lifetime
+//! of a user's program.
 
 use std::{
     env,
@@ -30,7 +31,7 @@ use crate::{
     signals::{self, Signals},
 };
 
-/// A larger file is not a mesh or manifest.
+/// Size limit of a mesh file or manifest.
 const MAX_TEXT_BYTES: usize = 64 << 20;
 /// How long a program is given to exit after `meshstore dev stop`.
 const GRACE: Duration = Duration::from_secs(10);
@@ -144,7 +145,7 @@ fn add_load(options: &mut Options, path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs this command line again in the background, and waits for its first result.
+/// Re-runs this command line in the background, and waits until it prints the status of the ready cluster.
 fn detach(out: &Output) -> Result<(), Failure> {
     let mut command = Command::new(env::current_exe()?);
     command.args(env::args_os().skip(1).filter(|argument| argument != "--")).arg("--detached");

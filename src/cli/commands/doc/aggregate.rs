@@ -1,4 +1,4 @@
-//! `meshstore doc aggregate`: the results of a pipeline, one on each line or as a table.
+//! `meshstore doc aggregate`: runs an aggregation pipeline, and prints the results one per line or as a table.
 
 use clap::Args;
 use meshstore_client::Documents;

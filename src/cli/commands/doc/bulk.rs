@@ -1,4 +1,4 @@
-//! Many documents at once: printed line by line, changed and deleted in batches.
+//! Bulk operations on documents: streaming output, and updates and deletes in batches.
 
 use std::path::Path;
 
@@ -76,10 +76,10 @@ impl From<Unreadable> for Failure {
     }
 }
 
-/// Runs a change in batches, and prints its progress and result. `changed` is the verb for the summary, such as "deleted".
+/// Runs a change in batches, and prints its progress and result. `verb` is used in the summary, such as "deleted".
 pub(super) async fn in_batches<F>(
     session: &Session,
-    changed: &str,
+    verb: &str,
     change: impl FnOnce(Box<dyn FnMut(&BatchProgress)>) -> F,
 ) -> Result<(), Failure>
 where
@@ -91,7 +91,7 @@ where
     bar.finish_and_clear();
     let BatchProgress { matched, modified, behind } = result?;
     let json = json!({ "matched": matched, "modified": modified, "behind": behind });
-    session.out.print(&json, || format!("{matched} matched, {modified} {changed}"))
+    session.out.print(&json, || format!("{matched} matched, {modified} {verb}"))
 }
 
 impl From<BatchError> for Failure {

@@ -1,8 +1,9 @@
-//! `meshstore doc insert`: documents from arguments, files and standard input.
+//! `meshstore doc insert`: inserts documents from arguments, files and standard input.
 //!
-//! With `--lines` there may be more documents than fit into memory. So a batch of them is read, sent, reported and dropped
-//! before the next one is read. A mistake in the input is therefore found only after earlier batches were inserted, and the error
-//! says how many. A table is sent in the same way, but all its cells are checked first.
+//! With `--lines` the input may not fit in memory, so it is streamed: each batch is read, sent, reported and dropped
+//! before the next is read. An error in the input is therefore found only after earlier batches were inserted, and the
+//! error message says how many documents that was. CSV and TSV input is sent in the same way, but all its cells are
+//! validated first.
 
 use std::io::{self, Write};
 
@@ -180,7 +181,7 @@ impl Location {
 struct Input<'a> {
     arguments: &'a [String],
     sources: Vec<Source>,
-    /// The source that is being read.
+    /// The index in `sources` of the source being read.
     file: usize,
 }
 
@@ -198,8 +199,8 @@ impl Input<'_> {
         Some(self.next()?).filter(|batch| !batch.texts.is_empty()).ok_or_else(nothing_to_insert)
     }
 
-    /// The next batch, which is empty after the last document. Errors: `Usage`, with the line; the documents before it in the
-    /// same batch are dropped.
+    /// The next batch, which is empty after the last document. Errors: `Usage`, with the line number, for malformed
+    /// input; the documents already read into that batch are discarded.
     fn next(&mut self) -> Result<Batch, Failure> {
         let mut batch = Batch::default();
         while let Some(source) = self.sources.get_mut(self.file) {
@@ -246,7 +247,8 @@ async fn insert_all<W: Write>(
     Ok(())
 }
 
-/// Inserts one part, and reports it. Errors: those of the insertion; if documents were refused, with the location of the first one.
+/// Inserts one part of a batch, and adds the results to the report. Errors: if the insert fails; for rejected
+/// documents, the error names the location of the first one.
 async fn insert_part<W: Write>(
     documents: &Documents,
     each: bool,
@@ -261,7 +263,7 @@ async fn insert_part<W: Write>(
     for (result, location) in results.iter_mut().zip(locations).filter(|(result, _)| !result.error.is_empty()) {
         result.error = format!("{}: {}", location.describe(arguments), result.error);
     }
-    // The bar may be on the same terminal.
+    // The progress bar may share the terminal with the report.
     bar.suspend(|| report.add(&results));
     let Err(error) = inserted else { return Ok(()) };
     let is_refusal = matches!(error, Error::InvalidArgument { .. } | Error::AlreadyExists { .. } | Error::Refused(_));
@@ -282,7 +284,7 @@ mod tests {
 
     use super::*;
 
-    /// Documents on a number of lines, which are made while they are read; the last line is not JSON's.
+    /// A reader that generates lines of documents on demand. The last line is not valid JSON.
     struct Lines {
         left: usize,
         ready: Vec<u8>,

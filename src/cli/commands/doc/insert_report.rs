@@ -1,8 +1,10 @@
-//! Reports which documents were inserted, part by part. Only a bounded number of results is held in memory.
+//! Reports which documents were inserted, one part (insert request) at a time. Only a bounded number of results is held
+//! in memory.
 //!
-//! JSON is one object with a list, to which each part is added as it comes. In text, the ids are shown only if there is a single
-//! part: nobody reads more of them. With several parts, the count is shown, and after it the refused documents. Since the count
-//! is known last, the lines of these documents are spooled to a temporary file.
+//! JSON output is one object with a list, to which each part's results are appended as they arrive. Text output lists
+//! the ids only if there is a single part, since a longer list would not be read. With several parts it shows the
+//! count, followed by the rejected documents. The count is known only at the end, so the lines for those documents are
+//! spooled to a temporary file.
 
 use std::io::{self, Seek, SeekFrom, Write};
 
@@ -22,7 +24,7 @@ pub(super) struct Report<W> {
     parts: usize,
     /// How many documents were inserted.
     inserted: usize,
-    /// How many were refused, while others were inserted.
+    /// How many documents were rejected individually, without failing the insert.
     refused: usize,
     /// Text only: the lines of the first part.
     first_part_lines: String,
@@ -92,8 +94,8 @@ impl<W: Write> Report<W> {
         self.refused_lines.write_all(refused.as_bytes())
     }
 
-    /// Ends the report. Errors: `Unmet` if documents were refused, whether anybody reads the report or not; standard output
-    /// cannot be written.
+    /// Ends the report. Errors: `Unmet` if documents were rejected, even if standard output was closed; otherwise the
+    /// error from writing to standard output.
     pub(super) fn end(mut self) -> Result<(), Failure> {
         let write_error = self.error.take();
         let ended = match &write_error {
@@ -125,8 +127,8 @@ impl<W: Write> Report<W> {
         self.out.flush()
     }
 
-    /// Ends the report of an insertion that failed, and returns the failure with the number of documents before it. JSON that
-    /// was begun is completed, so that it can be parsed; text is printed only for a complete insertion.
+    /// Ends the report of a failed insert, and returns the failure with the number of documents inserted before it.
+    /// Partial JSON output is closed, so that it can be parsed; text output is printed only for a complete insert.
     pub(super) fn abort(mut self, failure: Failure) -> Failure {
         let all = self.count();
         if all == 0 {
@@ -158,7 +160,7 @@ mod tests {
         Inserted { id: id.into(), error: format!("{id} exists") }
     }
 
-    /// What is written for these parts, and how the command ends.
+    /// The report's output for these parts, and its error message, if any.
     fn written(json: bool, parts: &[&[Inserted]]) -> (String, Option<String>) {
         let mut out = Vec::new();
         let mut report = Report::new(&mut out, json);
@@ -214,7 +216,7 @@ mod tests {
         }
     }
 
-    /// Accepts a number of writes, then nobody reads any more.
+    /// Accepts a number of writes, then fails with a broken pipe.
     struct ClosingPipe(usize);
 
     impl Write for ClosingPipe {

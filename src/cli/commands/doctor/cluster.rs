@@ -1,4 +1,4 @@
-//! Examines a running cluster: asks each member, and compares the responses.
+//! Checks a running cluster: queries each member, and compares the responses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +32,7 @@ use crate::{
     session::Session,
 };
 
-/// A node that has responded.
+/// The status and diagnostics of a node that responded.
 struct NodeReport {
     status: Status,
     response: ExamineResponse,
@@ -57,10 +57,11 @@ impl NodeReport {
     }
 }
 
-/// The status of each address that was asked, or why it gave none.
+/// The status returned by each queried address, or the error.
 type Responses = [(String, meshstore_api::Result<Status>)];
 
-/// Errors: `Unavailable` if no node responds; the caller is unknown or unauthorized.
+/// Runs all cluster checks. Errors: `Unavailable` if no node responds; `Unauthenticated` or `PermissionDenied` if the
+/// caller is rejected.
 pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> {
     let client = &session.reader()?;
     let responses = latest_status_of_all(&client.cluster(), false).await;
@@ -129,7 +130,7 @@ async fn examine_node(client: &Client, address: &str, status: &Status) -> meshst
     Ok(NodeReport { status: status.clone(), response, sent_ms, received_ms: RealClock.wall_ms() })
 }
 
-/// An erasure runs in the background, so nobody may notice that it is stalled.
+/// Warns of an unfinished erasure. Erasures run in the background, so a stalled one could go unnoticed.
 async fn unfinished_erasure(client: &Client) -> Option<Finding> {
     let observation = match client.cluster().erasure().await {
         Ok(erasure) if erasure.stage.is_empty() => return None,
@@ -139,14 +140,15 @@ async fn unfinished_erasure(client: &Client) -> Option<Finding> {
     Some(Finding::ok("erasure", observation).warning("`meshstore erase --status` says what it waits for"))
 }
 
-/// The nodes that run, but have not found their cluster yet.
+/// Reports nodes that are running, but have not found their cluster yet.
 fn waiting_nodes(responses: &Responses) -> Vec<Finding> {
     let reasons = responses.iter().filter_map(|(_, response)| waiting_reason(response.as_ref().err()?));
     let advice = "start the nodes that it names and open their peer ports, or correct the addresses in cluster.toml";
     reasons.map(|reason| Finding::ok("members", reason).problem(advice)).collect()
 }
 
-/// The finding for an alarm about something that only a node can see, because it takes time to observe.
+/// Converts a node's clock or catch-up alarm into a finding. Only a node can detect these, because they must be
+/// observed over time.
 fn alarm_finding(alarm: &str) -> Option<Finding> {
     if alarm.starts_with(CLOCK_ALARM) {
         return Some(Finding::ok("clocks", alarm).problem("synchronise the clock of that machine with NTP"));
@@ -167,7 +169,7 @@ fn unreachable_failure(responses: &Responses) -> Failure {
     ))
 }
 
-/// Endpoints that belong to another cluster, and those that are no client address at all.
+/// Reports endpoints that belong to another cluster, or that are not client addresses.
 fn endpoints(responses: &Responses, newest: &Status) -> Vec<Finding> {
     let mut findings = Vec::new();
     if responses.iter().any(|(_, status)| status.as_ref().is_ok_and(|status| status.cluster_id != newest.cluster_id)) {
@@ -251,7 +253,7 @@ fn clocks(nodes: &[NodeReport]) -> Option<Finding> {
     Some(Finding::ok("clocks", format!("at most {} apart", format_duration(time(max_skew_ms + 1)))))
 }
 
-/// The members that cannot reach each other, and the longest round trip.
+/// Reports members that cannot reach each other, and the longest round-trip time.
 fn latencies(nodes: &[NodeReport]) -> Vec<Finding> {
     let trips = || nodes.iter().flat_map(|node| node.response.round_trips.iter().map(move |trip| (node, trip)));
     let is_up = |id| nodes.iter().any(|node| node.status.node_id == id);
@@ -272,12 +274,12 @@ fn latencies(nodes: &[NodeReport]) -> Vec<Finding> {
         let election_ms = node.response.settings.get("election_min_ms").and_then(|ms| ms.parse().ok());
         let between = format!("{} to node {}, the farthest", node.name(), trip.node_id);
         let round_trip = Duration::from_micros(trip.microseconds);
-        findings.extend(election_ms.map(|ms| rules::distance(&between, round_trip, Duration::from_millis(ms))));
+        findings.extend(election_ms.map(|ms| rules::peer_latency(&between, round_trip, Duration::from_millis(ms))));
     }
     findings
 }
 
-/// The members whose existing connection works, but that cannot open a new one.
+/// Reports members whose existing peer connection works, but that cannot open a new one.
 fn reconnections(nodes: &[NodeReport]) -> Vec<Finding> {
     let trips = nodes.iter().flat_map(|node| node.response.round_trips.iter().map(move |trip| (node, trip)));
     let failing = trips.filter(|(_, trip)| !trip.reconnect_problem.is_empty()).map(|(node, trip)| {
@@ -290,7 +292,7 @@ fn reconnections(nodes: &[NodeReport]) -> Vec<Finding> {
     failing.collect()
 }
 
-/// The certificates, CAs and tokens of the nodes, and of the doctor as their client.
+/// Checks the certificates, CAs and tokens of the nodes, and the TLS credentials of this client.
 fn credentials(nodes: &[NodeReport], client: Option<TlsEndpoint>) -> Vec<Finding> {
     let endpoint_of = |node: &NodeReport| TlsEndpoint {
         name: node.name(),
@@ -303,7 +305,7 @@ fn credentials(nodes: &[NodeReport], client: Option<TlsEndpoint>) -> Vec<Finding
     [tls::certificates(&endpoints, now_ms), tls::tokens(&nodes, now_ms), tls::issuers(&nodes)].concat()
 }
 
-/// The disk and limits of each node.
+/// Checks each node's fsync latency, free space and open file limit.
 fn machines(nodes: &[NodeReport]) -> Vec<Finding> {
     let rules: [fn(&NodeReport) -> Option<Finding>; 3] = [
         |node| {
@@ -340,6 +342,6 @@ mod tests {
     fn a_slow_response_is_not_reported_as_clock_skew() {
         assert_eq!(clocks(&[node(1, 0, 1), node(2, 0, 5_000)]).unwrap().level, Level::Ok);
         let found = clocks(&[node(1, 0, 0), node(2, 3_000, 0), node(3, 10, 0)]).unwrap();
-        assert_eq!((found.level, found.seen.as_str()), (Level::Warning, "node 2 is 3000 ms ahead of node 1"));
+        assert_eq!((found.level, found.observation.as_str()), (Level::Warning, "node 2 is 3000 ms ahead of node 1"));
     }
 }

@@ -13,7 +13,7 @@ use crate::commands::encryption::{describe, outdated_bytes};
 
 const TOPIC: &str = "encryption";
 
-/// For a node of a cluster in which at least one has `[encryption]`.
+/// Checks a running node's encryption. Called only if at least one node of the cluster has `[encryption]`.
 pub(super) fn of_node(status: &Status, key_problem: &str) -> Finding {
     if !key_problem.is_empty() {
         let finding = Finding::ok(TOPIC, format!("node {} could not start again: {key_problem}", status.node_id));
@@ -33,7 +33,7 @@ pub(super) fn of_node(status: &Status, key_problem: &str) -> Finding {
     }
 }
 
-/// For a machine whose node does not run; `None` if it does not use encryption.
+/// Checks that a node that is not running could load its keys; `None` if it does not use encryption.
 pub(super) fn of_machine(environment: &Environment, config: &Config) -> Option<Finding> {
     let keyed = environment.with_encryption(config.encryption.as_ref());
     if let Err(fault) = keyed.and_then(|keyed| meshstore_node::check_keys(&*keyed.disk, &config.data_dir)) {

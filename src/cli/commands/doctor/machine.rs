@@ -26,7 +26,7 @@ const BLOCK: [u8; 4096] = [1; 4096];
 /// Time limit of the disk test and of each connection.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Errors: `Usage` if the configuration is wrong.
+/// Runs all preflight checks. Errors: `Usage` if the configuration is invalid.
 pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
     let settings = setup.load_settings(setup.flags())?;
     let environment = setup.environment();
@@ -93,8 +93,9 @@ async fn port(environment: &Environment, purpose: &str, address: &Address) -> Fi
     })
 }
 
-/// Times a connection to another node. A refusal takes a round trip, too, so that node need not run, unless it is to be joined.
-/// If it is running, it is also called through `peers`, the transport that this node will use.
+/// Measures the round-trip time of connecting to another node. A refused connection takes a round trip too, so the
+/// other node need not be running, unless it is a `--join` target. If it is running, it is also sent an RPC over
+/// `peers`, the transport that this node will use.
 async fn check_connection(
     environment: &Environment,
     peers: Option<&Arc<dyn Net>>,
@@ -112,16 +113,16 @@ async fn check_connection(
     let started = Instant::now();
     let reason = match tokio::time::timeout(TIMEOUT, environment.net.connect(&resolved.to_string())).await {
         Ok(Ok(_)) => {
-            let distance = rules::distance(&name, started.elapsed(), election_min);
+            let peer_latency = rules::peer_latency(&name, started.elapsed(), election_min);
             let channel =
                 peers.and_then(|peers| net::channel(peers, &address.to_string(), &ChannelOptions::default()).ok());
-            let Some(channel) = channel else { return distance };
-            let Err(problem) = identify(channel).await else { return distance };
+            let Some(channel) = channel else { return peer_latency };
+            let Err(problem) = identify(channel).await else { return peer_latency };
             return Finding::ok("ports", format!("{name} {problem}"))
                 .problem("name its peer address, and give both nodes the same [tls] and ca.crt");
         }
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused && !must_run => {
-            return rules::distance(&format!("{name}, which does not run yet"), started.elapsed(), election_min);
+            return rules::peer_latency(&format!("{name}, which does not run yet"), started.elapsed(), election_min);
         }
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
@@ -145,7 +146,7 @@ fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> 
     Ok(findings)
 }
 
-/// Why a file system cannot hold a log.
+/// Why a file system is unsuitable for the Raft log, if it is.
 fn unsuitable_reason(file_system: FileSystem) -> Option<&'static str> {
     match file_system {
         FileSystem::Tmpfs => Some("is in memory (tmpfs), so a reboot deletes it"),
@@ -156,7 +157,8 @@ fn unsuitable_reason(file_system: FileSystem) -> Option<&'static str> {
     }
 }
 
-/// Writes as the log does: into blocks that exist already, with `fdatasync`.
+/// Measures fsync latency with the Raft log's write pattern: overwriting preallocated blocks, each followed by
+/// `fdatasync`.
 fn time_syncs(directory: &Path) -> io::Result<SyncLatency> {
     let file = tempfile::tempfile_in(directory)?;
     let offsets = (0..SYNCS).map(|block| block * BLOCK.len() as u64);

@@ -1,8 +1,8 @@
 //! `meshstore doctor`: diagnoses a running cluster, or a machine before its node starts (preflight checks), and says what to change.
 //!
-//! `cluster.rs` and `machine.rs` measure. `rules.rs` has the thresholds that both use, `tls.rs` checks certificates and tokens, and
-//! `quorum.rs` the members that are down. The worst finding comes first, and advice is given only if it can work now. Nothing is
-//! changed.
+//! `cluster.rs` and `machine.rs` take the measurements. `rules.rs` has the thresholds that both use, `tls.rs` checks
+//! certificates and tokens, and `quorum.rs` reports members that are down. Findings are sorted by severity, and advice
+//! is given only if it can be followed in the cluster's current state. The command changes nothing.
 
 mod cluster;
 mod encryption;
@@ -66,16 +66,17 @@ impl Level {
 struct Finding {
     topic: &'static str,
     level: Level,
-    seen: String,
+    observation: String,
     /// Empty if healthy.
     advice: String,
-    /// Whether the advice restarts nodes or needs all members. While a voter is down, that fails or costs the quorum.
+    /// Whether following the advice restarts nodes or needs all members. While a voter is down, that would fail or lose
+    /// the quorum.
     needs_all_voters: bool,
 }
 
 impl Finding {
-    fn ok(topic: &'static str, seen: impl Into<String>) -> Self {
-        Self { topic, level: Level::Ok, seen: seen.into(), advice: String::new(), needs_all_voters: false }
+    fn ok(topic: &'static str, observation: impl Into<String>) -> Self {
+        Self { topic, level: Level::Ok, observation: observation.into(), advice: String::new(), needs_all_voters: false }
     }
 
     fn warning(self, advice: impl Into<String>) -> Self {
@@ -102,7 +103,7 @@ impl Doctor {
         };
         // The sort is stable, so a lost quorum stays in front of the problems that it causes.
         findings.sort_by_key(|finding| Reverse(finding.level));
-        let object = |Finding { topic, level, seen, advice, .. }: &Finding| json!({ "topic": topic, "level": level.name(), "seen": seen, "advice": Some(advice).filter(|it| !it.is_empty()) });
+        let object = |Finding { topic, level, observation, advice, .. }: &Finding| json!({ "topic": topic, "level": level.name(), "seen": observation, "advice": Some(advice).filter(|it| !it.is_empty()) });
         session
             .out
             .print(&json!({ "findings": findings.iter().map(object).collect::<Vec<_>>() }), || text(&findings))?;
@@ -116,8 +117,8 @@ impl Doctor {
 
 fn text(findings: &[Finding]) -> String {
     let mut text = String::new();
-    for Finding { topic, level, seen, advice, .. } in findings {
-        let _ = writeln!(text, "{:8} {topic:12} {}", level.name(), visible(seen));
+    for Finding { topic, level, observation, advice, .. } in findings {
+        let _ = writeln!(text, "{:8} {topic:12} {}", level.name(), visible(observation));
         if !advice.is_empty() {
             let _ = writeln!(text, "{:21} -> {advice}", "");
         }

@@ -10,7 +10,7 @@ use super::{Finding, Level, rules};
 /// Which members are running, as far as the doctor can tell.
 pub(super) struct Quorum {
     pub(super) voters: BTreeSet<u64>,
-    /// The members that respond to the doctor or another node.
+    /// The members that respond to this command or to another node.
     pub(super) running: BTreeSet<u64>,
     /// Whether any node is ready, which requires a leader that a majority follows.
     pub(super) has_ready_node: bool,
@@ -87,7 +87,7 @@ impl Quorum {
         })
     }
 
-    /// Replaces the advice that cannot work until all voters are back.
+    /// Replaces advice that cannot be followed while a voter is down with a note to wait.
     pub(super) fn postpone(&self, findings: &mut [Finding]) {
         if self.has_ready_node && self.down().is_empty() {
             return;
@@ -112,16 +112,16 @@ mod tests {
 
     #[test]
     fn voters_that_are_down_reduce_the_failure_tolerance() {
-        let seen = |running: &[u64], has_ready_node| {
+        let observation = |running: &[u64], has_ready_node| {
             Quorum { voters: (1..=5).collect(), running: running.iter().copied().collect(), has_ready_node }
                 .finding()
-                .seen
+                .observation
         };
-        assert_eq!(seen(&[1, 2, 3, 4, 5], true), "voters: 5, of which 2 may fail");
-        assert_eq!(seen(&[1, 2, 3, 4], true), "voters: 5, of which 4 can be reached: 1 more may fail");
-        assert!(seen(&[1, 2, 3], true).ends_with("one more failure loses the quorum"));
-        assert!(seen(&[1, 2, 3], false).starts_with("no node is ready"));
+        assert_eq!(observation(&[1, 2, 3, 4, 5], true), "voters: 5, of which 2 may fail");
+        assert_eq!(observation(&[1, 2, 3, 4], true), "voters: 5, of which 4 can be reached: 1 more may fail");
+        assert!(observation(&[1, 2, 3], true).ends_with("one more failure loses the quorum"));
+        assert!(observation(&[1, 2, 3], false).starts_with("no node is ready"));
         // Node 6 is a learner.
-        assert!(seen(&[1, 2, 6], true).starts_with("the quorum is lost: 2 of 5"));
+        assert!(observation(&[1, 2, 6], true).starts_with("the quorum is lost: 2 of 5"));
     }
 }

@@ -8,9 +8,9 @@ use super::{Finding, Level};
 const DAY_MS: u64 = 86_400_000;
 /// Each write waits for an fsync on a quorum, so a median above this makes every write slow.
 const SYNC_SLOW: Duration = Duration::from_millis(10);
-/// A sync above this delays responses to the leader by a heartbeat.
+/// An fsync slower than this delays responses to the leader by a heartbeat interval.
 const SYNC_STALLS: Duration = Duration::from_millis(100);
-/// With fewer open files, a listener accepts fewer than 4,096 connections.
+/// With a lower open file limit, a listener accepts fewer than 4,096 connections.
 const MIN_OPEN_FILES: u64 = 16_384;
 /// Clocks that differ by more than this were not set by NTP.
 const CLOCK_SKEW_WARNING: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ pub(super) fn open_files(subject: &str, limit: Option<u64>) -> Finding {
     }
 }
 
-/// Checks two clocks that differ by at least this much.
+/// Rates the skew between two clocks, given its lower bound.
 pub(super) fn clocks(finding: String, skew: Duration) -> Finding {
     let advice = "run NTP (chrony, systemd-timesyncd) on every machine: times of records, retention, tokens and certificates use the clock";
     match skew {
@@ -82,7 +82,7 @@ pub(super) fn clocks(finding: String, skew: Duration) -> Finding {
     }
 }
 
-pub(super) fn distance(between: &str, round_trip: Duration, election_min: Duration) -> Finding {
+pub(super) fn peer_latency(between: &str, round_trip: Duration, election_min: Duration) -> Finding {
     let finding = Finding::ok("distance", format!("{between}: a round trip takes {}", format_duration(round_trip)));
     let min_ms = (round_trip.as_millis() * 3 / 2).next_multiple_of(50);
     let max_ms = (min_ms * 5 / 3).next_multiple_of(50);
@@ -156,7 +156,7 @@ mod tests {
             [Ok, Ok, Warning]
         );
         assert_eq!([1_000, 1_001, 60_001].map(|apart| clocks(String::new(), ms(apart)).level), [Ok, Warning, Problem]);
-        assert_eq!([250, 251, 301].map(|trip| distance("", ms(trip), ms(300)).level), [Ok, Warning, Problem]);
+        assert_eq!([250, 251, 301].map(|trip| peer_latency("", ms(trip), ms(300)).level), [Ok, Warning, Problem]);
         assert_eq!([30, 29, 6].map(|days| certificate("", days * DAY_MS, "").level), [Ok, Warning, Problem]);
         assert_eq!([1, 2, 3].map(|count| voters(count).level), [Warning, Warning, Ok]);
     }
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn the_advised_election_timeout_clears_the_latency_finding() {
         let ms = Duration::from_millis;
-        assert!(distance("", ms(420), ms(300)).advice.contains("election_min_ms = 650 and election_max_ms = 1100"));
-        assert_eq!(distance("", ms(420), ms(650)).level, Ok);
+        assert!(peer_latency("", ms(420), ms(300)).advice.contains("election_min_ms = 650 and election_max_ms = 1100"));
+        assert_eq!(peer_latency("", ms(420), ms(650)).level, Ok);
     }
 }

@@ -36,7 +36,7 @@ pub(super) struct TlsEndpoint {
 }
 
 impl TlsEndpoint {
-    /// The doctor itself as a client; `None` without TLS.
+    /// The credentials with which this command connects; `None` without TLS.
     pub(super) fn of_client(options: &Options) -> Result<Option<Self>, Failure> {
         let Some(ca) = &options.tls_ca else { return Ok(None) };
         let chain = options.tls_cert.as_deref().map(|cert| read_pem("--cert", cert)).transpose()?;
@@ -62,7 +62,7 @@ impl TlsEndpoint {
             return Some(automatic_renewal(&self.name, expires_at_ms, renew_by_ms, now_ms));
         }
         let last_ca_expiry_ms = self.authorities().filter_map(|ca| ca.expires_at_ms).max();
-        // No certificate is issued for longer than its CA lasts.
+        // A certificate's lifetime is capped at that of its CA.
         let advice = if last_ca_expiry_ms.is_some_and(|last_ms| last_ms <= expires_at_ms) {
             "it expires with its CA, so renewing it does not help: replace the CA first"
         } else {
@@ -71,7 +71,7 @@ impl TlsEndpoint {
         Some(rules::certificate(&self.name, expires_at_ms.saturating_sub(now_ms), advice))
     }
 
-    /// Host names that its certificate lacks, and files with which it could not start.
+    /// Reports addresses that the certificate does not cover, and TLS files that would prevent a restart.
     fn misconfigurations(&self) -> Vec<Finding> {
         let Self { name, report: Some(report), .. } = self else { return Vec::new() };
         let mut findings = Vec::new();
@@ -207,7 +207,7 @@ fn issuer(node: &TlsEndpoint, name: &str) -> Finding {
     }
 }
 
-/// The first tokens by name, and the number of the others.
+/// Formats a list of tokens: the first three names, and a count of the rest.
 fn token_list(tokens: &[&str]) -> String {
     match tokens.split_at_checked(3) {
         Some((first, others)) if !others.is_empty() => format!("token {} and {} more", first.join(", "), others.len()),
@@ -247,7 +247,7 @@ mod tests {
         };
         let both = node("node 1", &[100, 200]);
         let finding = nodes_missing_new_ca(&[&both, &node("node 2", &[100])]).unwrap();
-        assert_eq!(finding.seen, "the newest CA is not trusted by node 2");
+        assert_eq!(finding.observation, "the newest CA is not trusted by node 2");
         assert!(nodes_missing_new_ca(&[&both, &node("node 2", &[200]), &node(THIS_CLIENT, &[100])]).is_none());
     }
 }

@@ -1,4 +1,5 @@
-//! Key files: adds a key to one, and reads one for the commands that inspect the directory of a stopped node.
+//! Master key files: adds a key to a file, and loads a file for the commands that inspect a stopped node's data
+//! directory.
 
 use std::{
     fs,

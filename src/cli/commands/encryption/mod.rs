@@ -1,4 +1,4 @@
-//! `meshstore encryption`: creates master keys, and has the nodes rewrite their files under a new one.
+//! `meshstore encryption`: creates master keys, and rotates them by having the nodes re-encrypt their files.
 
 mod key_file;
 
@@ -99,7 +99,7 @@ async fn rotate(session: &Session, only_node: Option<u64>, new_key_ids: &[String
     let responses = client.cluster().status_of_all(false).await;
     let mut rotated = Vec::new();
     for member in members {
-        // The address at which it responded may be the only one reachable from here.
+        // Prefer the address at which the node responded: its advertised address may be unreachable from here.
         let response =
             responses.iter().find(|(_, status)| status.as_ref().is_ok_and(|status| status.node_id == member.node_id));
         let node = client.clone().pin(response.map_or(&member.client_address, |(address, _)| address))?;
@@ -140,8 +140,8 @@ fn refused(reason: String) -> Failure {
     Error::Refused(reason).into()
 }
 
-/// Rotates a node and waits until it has nothing left to rewrite. Repeats the request if needed, since the node may
-/// restart in the meantime.
+/// Rotates a node's key, and waits until it has nothing left to rewrite. Repeats the request if needed, since the node
+/// may restart in the meantime.
 async fn rotate_node(
     session: &Session,
     node: &Client,

@@ -1,7 +1,7 @@
 //! Compares the keys of two clusters page by page, and writes what differs.
 //!
-//! A copy keeps no state of its own: after an interruption the next one finds what is left to do. Each pass reads one revision
-//! of the source.
+//! The copy is stateless: after an interruption, the next run finds the remaining differences. Each pass reads the
+//! source at a single revision.
 
 use std::collections::BTreeMap;
 
@@ -28,14 +28,14 @@ const PAGE: i64 = 2_000;
 /// etcd's key for an unbounded start or end of a range.
 const UNBOUNDED: Bytes = Bytes::from_static(&[0]);
 
-/// What a pass has found.
+/// The result of one pass over both clusters.
 #[derive(Default)]
 pub(super) struct Differences {
-    /// Keys of the source.
+    /// The number of keys in the source.
     pub(super) keys: u64,
-    /// Source keys that the target lacks, or has with another value or lease.
+    /// The number of source keys that the target lacks, or has with another value or lease.
     pub(super) different: u64,
-    /// Keys that only the target has.
+    /// The number of keys that only the target has.
     pub(super) extra: u64,
     /// The first different or extra key, as an example for messages.
     pub(super) first: Option<Bytes>,
@@ -51,13 +51,13 @@ enum Pass {
 pub(super) struct Copier {
     from: Remote,
     to: Remote,
-    /// All keys to be copied.
+    /// The range of all keys to copy.
     all: RangeRequest,
     /// For each lease seen so far, whether it still exists at the source.
     leases: BTreeMap<i64, bool>,
-    /// Operations that are not sent yet.
+    /// Buffered operations, not yet sent.
     batch: TxnRequest,
-    /// Keys that are not sent yet; `None` if the target is etcd, which gives them new revisions.
+    /// Buffered keys to import with their revisions; `None` if the target is etcd, which assigns new revisions.
     import: Option<ImportRequest>,
 }
 
@@ -181,14 +181,16 @@ impl Copier {
         self.push(PutRequest { key, value, lease, ..PutRequest::default() }.into()).await
     }
 
-    /// Even without keys this raises the revision of the target to that of the source.
+    /// Sends the buffered import. Even an empty one is sent, because it raises the target's revision to that of the
+    /// source.
     async fn send_import(&mut self) -> Result<(), Failure> {
         let Some(ImportRequest { kvs, revision }) = &mut self.import else { return Ok(()) };
         let kvs = std::mem::take(kvs);
         send_batch(&mut self.to, path::IMPORT, kvs, |kvs| ImportRequest { kvs, revision: *revision }).await
     }
 
-    /// Grants a lease at the target, or renews it there. Returns false if it has ended at the source, which deleted its keys.
+    /// Grants a lease on the target, or renews it if it exists. Returns false if the lease has expired on the source,
+    /// which has then deleted its keys.
     async fn copy_lease(&mut self, id: i64) -> Result<bool, Failure> {
         if let Some(exists) = self.leases.get(&id) {
             return Ok(*exists);
@@ -228,11 +230,11 @@ impl Copier {
 }
 
 /// Sends writes as one request, or one by one if that is refused.
-async fn send_batch<T: Clone, Q: prost::Message + Clone + 'static>(
+async fn send_batch<T: Clone, Req: prost::Message + Clone + 'static>(
     to: &mut Remote,
     path: &'static str,
     writes: Vec<T>,
-    request: impl Fn(Vec<T>) -> Q,
+    request: impl Fn(Vec<T>) -> Req,
 ) -> Result<(), Failure> {
     let mut batches = vec![writes];
     while let Some(batch) = batches.pop() {
@@ -242,7 +244,7 @@ async fn send_batch<T: Clone, Q: prost::Message + Clone + 'static>(
                 batches.extend(batch.into_iter().map(|write| vec![write]));
             }
             Err(status) if !LEASE_NOT_FOUND.is(&status) => return Err(to.failure(&status)),
-            // Nobody keeps a lease alive at the target yet. If it has ended, the comparison reports its keys.
+            // Nothing renews leases on the target yet, so one may have expired. The final comparison reports its keys.
             _ => {}
         }
     }

@@ -19,9 +19,10 @@ use tonic_prost::ProstCodec;
 
 use crate::{failure::Failure, input::options::file};
 
-/// How many times a call is tried at each address, and the pause after a failure. Together they outlast an election.
+/// How many times a call is tried at each address. With `RETRY_DELAY` between attempts, the retries outlast an
+/// election.
 const ROUNDS: usize = 5;
-const PAUSE: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long one attempt may take without `--timeout`. A page of a large range takes longer than an ordinary call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,14 +38,14 @@ pub(super) struct TlsFiles<'a> {
 /// The connection to one member of the cluster.
 enum Member {
     Etcd(Channel),
-    /// A client that is pinned to the node. It has the credentials, and reloads their files.
+    /// A client pinned to one meshstore node. It holds the credentials, and reloads their files.
     Meshstore(Client),
 }
 
 pub(super) struct Remote {
     /// The name of the cluster in messages.
     name: String,
-    /// The first is the one that is tried next.
+    /// The members in failover order; the first is tried next.
     members: Vec<Member>,
     token: Option<String>,
     /// The credentials with which an expired token is renewed.
@@ -98,10 +99,10 @@ impl Remote {
         self.renew_token().await.map_err(|status| self.failure(&status))
     }
 
-    pub(super) async fn call<Q, A>(&mut self, path: &'static str, request: &Q) -> Result<A, Status>
+    pub(super) async fn call<Req, Resp>(&mut self, path: &'static str, request: &Req) -> Result<Resp, Status>
     where
-        Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
+        Req: Message + Clone + 'static,
+        Resp: Message + Default + 'static,
     {
         match self.call_with_deadline(path, request).await {
             Err(status) if INVALID_TOKEN.is(&status) && self.login.is_some() => self.renew_token().await?,
@@ -110,7 +111,7 @@ impl Remote {
         self.call_with_deadline(path, request).await
     }
 
-    /// The failure of the command for a failed call.
+    /// Converts the status of a failed call into the command's failure.
     pub(super) fn failure(&self, status: &Status) -> Failure {
         let advice = match TOO_LARGE.is(status) {
             true => "raise its limit (`request_kib` under [etcd], or etcd's --max-request-bytes)",
@@ -126,25 +127,25 @@ impl Remote {
         Ok(())
     }
 
-    async fn call_with_deadline<Q, A>(&mut self, path: &'static str, message: &Q) -> Result<A, Status>
+    async fn call_with_deadline<Req, Resp>(&mut self, path: &'static str, message: &Req) -> Result<Resp, Status>
     where
-        Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
+        Req: Message + Clone + 'static,
+        Resp: Message + Default + 'static,
     {
         let Some(timeout) = self.timeout else { return self.call_with_failover(path, message, CALL_TIMEOUT).await };
         let response = tokio::time::timeout(timeout, self.call_with_failover(path, message, timeout)).await;
         response.map_err(|_| Status::deadline_exceeded(format!("no response within {} ms", timeout.as_millis())))?
     }
 
-    async fn call_with_failover<Q, A>(
+    async fn call_with_failover<Req, Resp>(
         &mut self,
         path: &'static str,
-        message: &Q,
+        message: &Req,
         attempt_timeout: Duration,
-    ) -> Result<A, Status>
+    ) -> Result<Resp, Status>
     where
-        Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
+        Req: Message + Clone + 'static,
+        Resp: Message + Default + 'static,
     {
         let mut last_error = Status::unavailable("there is no address");
         for _ in 0..ROUNDS * self.members.len() {
@@ -167,7 +168,7 @@ impl Remote {
                 Err(status) => return Err(status),
             }
             self.members.rotate_left(1);
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         Err(last_error)
     }

@@ -1,4 +1,4 @@
-//! `meshstore kv export` and `import`: a namespace as a file of JSON lines.
+//! `meshstore kv export` and `import`: transfers a namespace to or from a file of JSON lines.
 
 use std::{
     fs::File,
@@ -145,7 +145,7 @@ impl Import {
     }
 }
 
-/// A file that can be read twice; standard input is first copied to a temporary file.
+/// Opens the input so that it can be read twice. Standard input and other pipes are first copied to a temporary file.
 fn source(file: &Path) -> Result<File, Failure> {
     if file == Path::new("-") {
         return spool(io::stdin().lock());

@@ -423,7 +423,7 @@ impl Command {
                 session,
                 target.writer(session)?.restore_version(&key, as_of, precondition.condition()).await?,
             ),
-            // Without a namespace, clap has required --all-namespaces.
+            // clap guarantees that `--all-namespaces` was given if there is no namespace.
             Self::Clear { namespace, .. } => clear(session, namespace).await,
             Self::Export(export) => export.run(session).await,
             Self::Import(import) => import.run(session).await,
@@ -450,7 +450,7 @@ fn time_to_live(text: &str) -> Result<Duration, String> {
 async fn print_time_to_live(out: &Output, kv: &Kv, key: &str) -> Result<(), Failure> {
     let remaining_ms = kv.time_to_live(key).await?.map(millis);
     if remaining_ms.is_none() {
-        // Fails if the value is missing, which `None` does not distinguish from a value without a TTL.
+        // `None` means either no TTL or no value. This call fails in the second case.
         kv.metadata(key).await?;
     }
     out.print(&json!({ "remaining_ms": remaining_ms }), || match remaining_ms {

@@ -49,7 +49,7 @@ impl FilterArgs {
     pub(super) fn query(&self, kv: &Kv) -> Result<KvQuery, Failure> {
         let json = self.filter.as_deref().map(|argument| input::mongosh("filter", argument)).transpose()?;
         let (tree, notation) = match json {
-            Some(json) if is_notation(&json) => (Filter::default(), json),
+            Some(json) if is_mongo_filter(&json) => (Filter::default(), json),
             json => (Filter::parse(&json.unwrap_or_default())?, String::new()),
         };
         let mut all = match tree {
@@ -67,7 +67,7 @@ impl FilterArgs {
 }
 
 /// Whether a filter is in MongoDB's notation, and not a tree of conditions.
-fn is_notation(json: &str) -> bool {
+fn is_mongo_filter(json: &str) -> bool {
     let is_tree_member = |name: &String| ["field", "operator", "and", "or", "not"].contains(&name.as_str());
     serde_json::from_str::<BTreeMap<String, IgnoredAny>>(json).is_ok_and(|members| !members.keys().any(is_tree_member))
 }

@@ -1,4 +1,4 @@
-//! The commands of a consumer: receive, acknowledge, relay, nack, extend. A claim is written `ID:TOKEN`.
+//! The consumer commands: receive, ack, relay, nack and extend. A claim is written as `ID:TOKEN`.
 
 use std::{thread, time::Duration};
 
@@ -133,7 +133,7 @@ async fn print_in_thread(out: Output, deliveries: Vec<Delivery>) -> Result<(), F
     thread::Builder::new().spawn(move || {
         let items: Vec<Value> = deliveries.iter().map(object).collect();
         let as_text = || deliveries.iter().map(text).collect::<Vec<_>>().join("\n\n");
-        // After a signal nobody waits for the outcome.
+        // After a signal the receiver is gone, so sending may fail.
         let _ = sender.send(out.print(&json!({ "items": items }), as_text));
     })?;
     printed.await.map_err(|_| Failure::Failed("the messages could not be printed".into()))?

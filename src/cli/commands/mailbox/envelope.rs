@@ -1,4 +1,4 @@
-//! The envelope of a message: the options that set it, and how it is shown.
+//! The envelope of a message: the options that set it, and its rendering.
 
 use std::time::Duration;
 

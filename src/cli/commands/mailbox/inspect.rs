@@ -1,4 +1,4 @@
-//! The commands of an operator: the status of mailboxes, their settings and dead letters.
+//! The operator commands: mailbox status, settings and dead letters.
 
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ impl Changes {
     }
 }
 
-fn time(ms: u64) -> String {
+fn format_duration(ms: u64) -> String {
     format!("{:?}", Duration::from_millis(ms))
 }
 
@@ -124,7 +124,7 @@ const STATUS_COLUMNS: [&str; 9] =
 
 fn status_row(MailboxReport { status, blocked, discarded, .. }: &MailboxReport) -> Vec<String> {
     let counts = [status.depth(), status.ready, status.claimed, status.delayed, status.dead_letters];
-    let oldest = if status.ready + status.claimed == 0 { "-".into() } else { time(status.oldest_age_ms) };
+    let oldest = if status.ready + status.claimed == 0 { "-".into() } else { format_duration(status.oldest_age_ms) };
     let name = output::cell(&output::key(&status.mailbox));
     let mut row = vec![name];
     row.extend(counts.map(|count| count.to_string()));
@@ -173,10 +173,10 @@ pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure>
         let mut lines: Vec<_> = STATUS_COLUMNS.into_iter().zip(status_row(&report)).collect();
         lines.extend([
             ("max messages", limit(settings.max_messages.map(|max| format!("{max}, then {when_full}")))),
-            ("max age", limit(settings.max_age_ms.map(time))),
+            ("max age", limit(settings.max_age_ms.map(format_duration))),
             ("max deliveries", limit(settings.max_deliveries.map(|max| max.to_string()))),
-            ("claim", time(claim_ms)),
-            ("dedup window", time(dedup_window_ms)),
+            ("claim", format_duration(claim_ms)),
+            ("dedup window", format_duration(dedup_window_ms)),
         ]);
         output::fields(&lines)
     })

@@ -1,4 +1,4 @@
-//! `meshstore mailbox`: the messages to one receiver, as a work queue.
+//! `meshstore mailbox`: treats the messages addressed to one receiver as a work queue.
 
 mod consume;
 mod envelope;
@@ -154,7 +154,8 @@ impl Command {
     }
 }
 
-/// Refuses the empty name, which stands for all other mailboxes on the wire. It usually comes from a variable that is not set.
+/// Rejects an empty name, which in the protocol selects the defaults for all mailboxes. It usually comes from an unset
+/// shell variable.
 fn non_empty_name(mailbox: String) -> Result<String, Failure> {
     if mailbox.is_empty() { Err(Failure::usage("the name of the mailbox must not be empty")) } else { Ok(mailbox) }
 }

@@ -1,4 +1,4 @@
-//! The commands of a sender: send and publish.
+//! The producer commands: send and publish.
 
 use clap::Args;
 use meshstore_api::limits;

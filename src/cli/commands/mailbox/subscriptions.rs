@@ -35,7 +35,7 @@ impl Subscribe {
     }
 }
 
-/// Lists the subscriptions of a mailbox; with an empty name, of all.
+/// Lists the subscriptions of a mailbox, or of all mailboxes if `name` is empty.
 pub(super) async fn list(session: &Session, name: String, paging: &Paging) -> Result<(), Failure> {
     let mailbox = session.reader()?.mailbox(name);
     let Listing { items: found, next_cursor, revision } =

@@ -1,18 +1,18 @@
-//! Finding nodes when several meshes use the same name.
+//! Resolves node names, which are unique only within a mesh.
 //!
-//! The *address* of a node is its name, or `MESH/NAME` if a node of another mesh had that name first. A command that knows the mesh
-//! takes the name. Any other takes the address, or `MESH/NAME` for any node.
+//! The *address* of a node is its name, or `MESH/NAME` if a node of another mesh had that name first. A command that is
+//! given the mesh accepts the plain name. Other commands accept the address, or `MESH/NAME` for any node.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use meshstore_api::{Error, Result, model::mail::qualified_address};
 use meshstore_client::topology::{Node, Topology};
 use serde_json::Value;
 
-/// How many addresses are looked up at a time.
+/// Maximum number of concurrent address lookups.
 const CONCURRENT_LOOKUPS: usize = 32;
 
-/// The node with this name in a mesh. If the mesh has none, the node with this address, which the cluster then refuses with a
-/// reason.
+/// Looks up a node by its name in a mesh. If the mesh has no such node, falls back to the node with that address in
+/// another mesh, so that the cluster can reject the request with a specific reason.
 pub(super) async fn node_in(topology: &Topology, mesh_id: &str, name: &str) -> Result<Node> {
     let by_address = topology.node_by_name(name).await.map(|node| node.value);
     match &by_address {
@@ -43,7 +43,8 @@ pub(super) async fn of_all<'a>(
     lookups.buffered(CONCURRENT_LOOKUPS).try_collect().await
 }
 
-/// The address that an argument stands for. Returns the argument itself if the lookup, which needs its own permission, fails.
+/// Resolves a `MESH/NAME` argument to the node's address. Returns the argument unchanged if the lookup fails, since the
+/// caller may lack permission to read the topology.
 pub(super) async fn resolve(topology: &Topology, argument: String) -> String {
     if !argument.contains('/') {
         return argument;

@@ -183,7 +183,7 @@ pub(crate) enum Change {
     },
 }
 
-/// The ids of a mesh and of a node in it, by their names.
+/// Looks up the ids of a mesh and of one of its nodes by name.
 async fn ids(topology: &Topology, mesh: &str, node: &str) -> Result<(String, String), Failure> {
     let mesh = topology.mesh_by_name(mesh).await?.value.id;
     let node = address::node_in(topology, &mesh, node).await?.id;

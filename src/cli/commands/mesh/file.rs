@@ -123,7 +123,7 @@ pub(super) struct MeshDefinition {
     pub(super) join_key: Option<String>,
 }
 
-/// Parses a file. Errors name the field path, like `nodes[3].port`.
+/// Parses a mesh file. Errors name the field path, like `nodes[3].port`.
 pub(super) fn read(text: &str) -> Result<MeshDefinition, Failure> {
     let file: File = input::deserialize(FileKind::Mesh, text)?;
     let File { mesh, regions, nodes, routes } = file;
@@ -186,7 +186,7 @@ fn unknown(location: &str, word: &str, rule: &str) -> Failure {
     Failure::usage(format!("{location} in the file: {rule}, is {word:?}"))
 }
 
-/// The file for a mesh in its current state, without the join key, of which only the hash is known.
+/// Serializes a mesh's current state as a mesh file. The join key is omitted, since only its hash is stored.
 pub(super) fn write(topology: &MeshTopology) -> Result<String, Failure> {
     let MeshTopology { mesh, nodes, routes, regions, changed: _ } = topology;
     let name_of = |id: &str| nodes.iter().find(|node| node.id == id).map_or(id, |node| node.name.as_str()).to_owned();

@@ -31,7 +31,7 @@ impl MeshStatus {
         nodes.get(nodes.binary_search_by(|other| other.node_name.cmp(&node.name)).ok()?)
     }
 
-    /// The health of a node, if it is absent for a known reason.
+    /// The health report of a node that is absent for a known reason; `None` for any other node.
     fn absence(&self, node: &Node) -> Option<&NodeHealth> {
         let health = self.of(node).filter(|_| !self.graph.presences.contains_key(&node.id));
         health.filter(|health| !matches!(health.state, NodeState::Present | NodeState::Absent))

@@ -28,7 +28,7 @@ pub(crate) struct Attribution {
     reason: String,
 }
 
-/// Parses a number. Whether it is a port is checked by the node, which can also name the position in a file.
+/// Parses a port as a plain number. The node checks its range, as it does for ports in a mesh file.
 fn port(text: &str) -> Result<u32, &'static str> {
     text.parse().map_err(|_| "must be a port from 1 to 65535")
 }
@@ -41,7 +41,7 @@ fn status(text: &str) -> Result<Status, &'static str> {
     Status::named(&to_constant_case(text)).ok_or("must be a status like pending, healthy or disconnected")
 }
 
-/// A word as the API spells it: `key-required` is `KEY_REQUIRED`.
+/// Converts a word to the API's spelling: `key-required` becomes `KEY_REQUIRED`.
 fn to_constant_case(word: &str) -> String {
     word.trim().to_uppercase().replace(['-', ' '], "_")
 }
@@ -71,7 +71,7 @@ fn writer(session: &Session, attribution: Attribution) -> Result<Topology, Failu
     Ok(session.writer()?.topology().by(attribution.author, attribution.reason))
 }
 
-/// The names of the nodes at the ends of changed routes, except those that the edits already contain.
+/// Looks up the names of the endpoints of changed routes, except those that the edits already contain.
 async fn names(topology: &Topology, edits: &[Edit]) -> render::Names {
     let mut names = render::Names::new();
     for id in render::unnamed_nodes(edits) {

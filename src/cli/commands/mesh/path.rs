@@ -1,6 +1,7 @@
-//! `meshstore mesh path`: the shortest paths from a node, and what a failure would do to them.
+//! `meshstore mesh path`: the shortest paths from a node, and how a simulated failure would affect them.
 //!
-//! The command reads the graph once and computes the paths itself. So results with and without a failure are from one revision.
+//! The command reads the graph once and computes the paths locally, so the results with and without the failure refer
+//! to the same revision.
 
 use clap::{Args, ValueEnum};
 use meshstore_api::{Error, model::kind};
@@ -53,7 +54,7 @@ impl PathArgs {
         let topology = session.reader()?.topology();
         let from = topology.node_by_name(&self.from).await?.value;
         let graph = topology.graph(&topology.mesh(&from.mesh_id).await?.value.name).await?;
-        // A graph knows its nodes by their plain names.
+        // The graph identifies nodes by their plain names, not by `MESH/NAME`.
         self.from = from.name;
         let metric = match self.by {
             By::Cost => Metric::Cost,

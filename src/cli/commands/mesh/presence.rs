@@ -168,7 +168,8 @@ pub(super) fn failures_json(failures: &[ApplyFailure]) -> Value {
     failures.iter().map(failure).collect()
 }
 
-/// A paragraph to be appended, with a line for each node that could not apply a revision; empty if there is none.
+/// A paragraph to append to the output, with a line for each node that could not apply a revision; empty if there is
+/// none.
 pub(super) fn failures_text(failures: &[ApplyFailure]) -> String {
     let mut text = String::from(if failures.is_empty() { "" } else { "\n" });
     for ApplyFailure { node_name, revision, reason, .. } in failures {

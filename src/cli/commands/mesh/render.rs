@@ -183,7 +183,7 @@ pub(super) fn edits_text(edits: &[Edit], names: &Names) -> String {
     lines.join("\n")
 }
 
-/// How many items are deleted; `None` if there are none.
+/// A line that counts the deleted items by kind; `None` if there are none.
 fn removal_summary(edits: &[Edit]) -> Option<String> {
     let mut removed = BTreeMap::<&str, usize>::new();
     for item in edits.iter().filter(|edit| edit.after.is_none()).filter_map(|edit| edit.before.as_ref()) {
@@ -230,7 +230,7 @@ fn edit_line(edit: &Edit, names: &Names) -> String {
                 .filter(|(field, value)| old.get(*field) != Some(value))
                 .map(|(field, value)| format!("{field}: {} -> {value}", old.get(field).unwrap_or(&Value::Null)))
                 .collect();
-            // The hash of a join key is not shown.
+            // The join key's hash is not part of the JSON, so if no field differs, the key has changed.
             let changed_fields = if different.is_empty() { "join key".into() } else { different.join(", ") };
             format!("~ {}: {changed_fields}", label(before, names))
         }

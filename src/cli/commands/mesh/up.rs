@@ -1,4 +1,4 @@
-//! `meshstore mesh up`: keeps a node present for a program that has no client.
+//! `meshstore mesh up`: maintains a node's presence on behalf of a program that does not use a client library.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::{
     signals::Signals,
 };
 
-/// How long `up` asks the cluster why its presence has ended. The reason may be that no node responds.
+/// Timeout of the query for why the presence has ended. It is short, because the cause may be that no node responds.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug)]
@@ -91,7 +91,7 @@ impl UpArgs {
         }
     }
 
-    /// Prints each presence as a result, and each outage as a note.
+    /// Prints each new presence to standard output, and each outage to standard error.
     async fn print_changes(&self, session: &Session, engine: &EngineRunner) -> Result<Infallible, Failure> {
         let mut status = engine.watch_status();
         let mut printed = None;

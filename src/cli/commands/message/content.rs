@@ -1,4 +1,4 @@
-//! The content of messages: from a file to the store, and back.
+//! Transfers message content between files and the store.
 
 use std::{
     io::{IsTerminal, Write},
@@ -15,7 +15,7 @@ use crate::{
     output::{self, Output},
 };
 
-/// Stores a message, in chunks if it is too large for one.
+/// Stores a message, in chunks if it exceeds the value size limit.
 pub(super) async fn store(messages: &Messages, message: Message) -> Result<Written, Failure> {
     if message.content.len() <= limits::VALUE_BYTES {
         return Ok(messages.store(message).await?);

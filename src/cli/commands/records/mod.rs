@@ -38,7 +38,7 @@ pub(crate) trait Keyspace: Debug {
 pub(crate) struct Names {
     /// The subcommand that writes a record.
     pub(crate) save: &'static str,
-    /// One record, with its article.
+    /// The name of one record, with its article, such as "a value".
     pub(crate) record: &'static str,
     /// What `list` prints, and in which order.
     pub(crate) list: &'static str,

@@ -13,9 +13,9 @@ use crate::{
 
 /// The value of a record: bytes or JSON.
 pub(crate) trait RecordValue {
-    /// Its name on the command line.
+    /// The argument's name in the help text.
     const ARGUMENT: &str;
-    /// Help on how to pass it.
+    /// The help text on how to pass a value.
     const SOURCES: &str;
 
     fn as_bytes(&self) -> &[u8];

@@ -1,4 +1,5 @@
-//! `meshstore registry check`: checks a file without a cluster. It uses an in-memory registry, so the results match a cluster's.
+//! `meshstore registry check`: checks a contract file offline. It runs an in-memory registry, so the results match a
+//! cluster's.
 
 use clap::Args;
 use meshstore_api::Error;

@@ -9,8 +9,8 @@ use meshstore_client::{
 /// A registry whose responses hold their numbers as [`placeholder`]s, so that they are shown as they were written.
 pub(super) struct Exact<C>(pub(super) C);
 
-/// Replaces the numbers that parsing would change by placeholders. Typed fields are not affected: the registry serializes them
-/// with `serde_json`, so they parse without loss.
+/// Replaces numbers that would lose digits in parsing with placeholders. Typed fields are not affected: the registry
+/// serializes them with `serde_json`, so they parse without loss.
 fn with_placeholders(item: String) -> String {
     placeholder::parse(&item).map_or(item, |value| value.to_string())
 }

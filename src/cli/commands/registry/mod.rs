@@ -1,4 +1,4 @@
-//! `meshstore registry`: data contracts with their versions, and what teams record about them.
+//! `meshstore registry`: manages data contracts, their versions, and related items such as validations and issues.
 
 mod check;
 mod exact;
@@ -228,7 +228,7 @@ impl OffsetPaging {
         Part { limit: self.limit, offset: self.offset }
     }
 
-    /// Prints a part of a list, and the total number.
+    /// Prints one page of a list, and the total count.
     fn print(&self, out: &Output, columns: &[&str], list: List, total: u64) -> Result<(), Failure> {
         let List { items, rows, .. } = list;
         let first = self.offset + 1;

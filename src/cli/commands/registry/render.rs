@@ -20,7 +20,7 @@ fn value(item: &impl Serialize) -> Value {
     serde_json::to_value(item).unwrap_or_default()
 }
 
-/// The text for a value of the registry, such as `active`.
+/// The display name of an enum variant, such as `active`.
 fn name(item: &impl Serialize) -> String {
     value(item).as_str().unwrap_or_default().replace('_', " ")
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::failure::Failure;
 
-/// Members that come first, in this order; the others follow, ordered by name.
+/// The keys that come first, in this order; the others follow, sorted by name.
 const FIRST: [&str; 27] = [
     "apiVersion",
     "kind",
@@ -37,10 +37,10 @@ const FIRST: [&str; 27] = [
     "property",
     "value",
 ];
-/// Members that come last, because they are long.
+/// The keys that come last, because their values are long.
 const LAST: [&str; 5] = ["schema", "items", "properties", "dataset", "columns"];
 
-/// A value whose members are written in that order.
+/// Serializes a value with its object keys ordered by `FIRST` and `LAST`.
 struct Ordered<'v>(&'v Value);
 
 impl Serialize for Ordered<'_> {

@@ -1,6 +1,7 @@
 //! Replaces the certificate authority of a running cluster in three steps: `ca add`, `renew`, `ca retire`.
 //!
-//! `ca.crt` has all trusted CAs; the one whose key is `ca.key` signs. Each step can be repeated after a crash.
+//! `ca.crt` holds all trusted CAs; the one whose key is in `ca.key` signs new certificates. Each step can be repeated
+//! after a crash.
 
 use std::{
     fs,
@@ -48,7 +49,7 @@ impl Command {
     }
 }
 
-/// The CA that signs.
+/// Loads the signing CA.
 pub(super) fn open(dir: &Path) -> Result<Authority, Failure> {
     let ca = Authority::open(&text(&dir.join(CA_CERT))?, &text(&dir.join(CA_KEY))?);
     ca.map_err(|rule| Failure::Failed(format!("{}: {rule}", dir.display())))
@@ -60,7 +61,7 @@ fn add(out: &Output, dir: &Path, now_ms: u64) -> Result<(), Failure> {
     if !is_authority(&old) {
         return Err(Failure::Failed(format!("{} is not a CA certificate; nothing was written", path.display())));
     }
-    // Some libraries find a CA by its name alone.
+    // The name includes the date, because some TLS libraries look up a CA by its name alone.
     let (_, new) = Authority::found(&format!("meshstore, {}", date(now_ms)), now_ms).map_err(Failure::Failed)?;
     let both = new.cert + &old;
     let files =
@@ -75,7 +76,7 @@ fn add(out: &Output, dir: &Path, now_ms: u64) -> Result<(), Failure> {
     })
 }
 
-/// Issues all certificates in the directory again, with new keys.
+/// Reissues all certificates in the directory, with new keys.
 pub(super) fn renew(out: &Output, dir: &Path, validity: Validity, now_ms: u64) -> Result<(), Failure> {
     let ca = open(dir)?;
     let mut renewed = Vec::new();

@@ -1,8 +1,9 @@
 //! `meshstore security`: creates a certificate authority in a directory, and the certificates and tokens that it issues.
 //! It contacts no node; the operator copies the files to the nodes.
 //!
-//! Nothing is overwritten unless `--replace` or the command says so. Each file is replaced atomically, so that a node that
-//! reads it again finds the old one or the new one. Keys and tokens can be read by their owner only.
+//! Nothing is overwritten without `--replace`, except by commands whose purpose is to replace files. Each file is
+//! replaced atomically, so a node that reloads it sees either the old or the new content. Keys and tokens are readable
+//! only by their owner.
 
 mod authority;
 
@@ -37,7 +38,7 @@ const CA_CERT: &str = "ca.crt";
 const CA_KEY: &str = "ca.key";
 const TOKENS: &str = "tokens.toml";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long a certificate or a token lasts by default.
+/// The default lifetime of a certificate or token.
 const DEFAULT_DAYS: u32 = 365;
 
 #[derive(Debug, Subcommand)]
@@ -240,7 +241,7 @@ fn key_pair_files<'a>(dir: &Path, name: &str, issued: &'a Issued) -> [File<'a>; 
     ]
 }
 
-/// A name for the files of a client; those of nodes are `node-ID`, and no client's name has that prefix.
+/// The file name stem for a client's certificate and key. It cannot collide with those of nodes, which are `node-ID`.
 fn file_name(principal: &Principal) -> String {
     principal.to_string().replace('/', "-")
 }

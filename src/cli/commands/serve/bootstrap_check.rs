@@ -1,7 +1,8 @@
 //! Prevents a split brain at bootstrap: without a configuration file, node 1 would form a second cluster if it were started with an
 //! empty data directory.
 //!
-//! With a file, a node asks the others before it forms a cluster. Without one it can only ask at their default ports.
+//! With a configuration file, a node queries its peers before it bootstraps a cluster. Without one, it can only probe
+//! their default ports.
 
 use futures_util::future::join_all;
 use meshstore_node::identity::identify;
@@ -16,7 +17,8 @@ use crate::failure::Failure;
 /// The default peer addresses of nodes 1 to 5.
 const PEERS: [&str; 5] = ["127.0.0.1:7501", "127.0.0.1:7502", "127.0.0.1:7503", "127.0.0.1:7504", "127.0.0.1:7505"];
 
-/// Errors: the node has no data, and a node at a default port lists it as a member.
+/// Probes the default peer ports for an existing cluster. Errors: if this node has no data, but a node at a default
+/// port lists it as a member.
 pub(super) fn refuse_second_cluster(environment: &Environment, config: &Config) -> Result<(), Failure> {
     let [own, others @ ..] = PEERS;
     let has_data = std::fs::read_dir(&config.data_dir).is_ok_and(|mut files| files.next().is_some());

@@ -1,8 +1,8 @@
-//! Keeps a node that has run with a configuration file from running without one.
+//! Prevents a node that has run with a configuration file from starting without one.
 //!
-//! Without its file a node would serve its data without TLS, permissions, audit trail and backups, merely because it was started
-//! in another directory. So only a data directory with a marker file may run without a file, and a start with a file
-//! removes the marker.
+//! Without its file, a node would serve its data without TLS, permissions, audit trail and backups, merely because it
+//! was started in another directory. So an existing data directory may be used without a configuration file only if it
+//! contains a marker file, and starting with a configuration file removes the marker.
 
 use std::path::Path;
 
@@ -13,10 +13,11 @@ use meshstore_platform::{Environment, config::Config, disk::OpenMode};
 use super::FILE;
 use crate::failure::Failure;
 
-/// An empty file in the data directory.
+/// The marker: an empty file in the data directory.
 const MARKER: &str = "NO_CONFIG";
 
-/// Sets or removes the marker before a start. Errors: `Usage` if the node needs a configuration file; those of [`Directory::open`].
+/// Sets or removes the marker at startup. Errors: `Usage` if the node needs a configuration file; any error from
+/// [`Directory::open`].
 pub(super) fn update(environment: &Environment, config: &Config, is_built_in: bool) -> Result<(), Failure> {
     let data = &config.data_dir;
     let marker = data.join(MARKER);

@@ -31,7 +31,7 @@ use crate::{
     traces::Traces,
 };
 
-/// Operators filter logs by target, so it does not follow the module path.
+/// The log target. It is fixed rather than derived from the module path, because operators filter logs by it.
 const LOG_TARGET: &str = "meshstore_cli::serve";
 
 #[derive(Args, Debug)]
@@ -147,8 +147,8 @@ fn restart() -> Failure {
     }
 }
 
-/// These modules log an error for each message that reaches Raft or its state machine while they stop. If they stop because of a
-/// fault, the node logs the fault.
+/// Silences the openraft modules that log an error for each message received while Raft or its state machine shuts
+/// down. If a fault caused the shutdown, the node logs that fault itself.
 const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off,openraft::core::sm::worker=off,\
                      openraft::core::heartbeat::worker=off";
 

@@ -1,7 +1,8 @@
 //! Node setup: the options that `serve` shares with the commands that check or prepare a node, and the configuration
 //! built from them.
 //!
-//! Without a file the configuration is built in: node 1 alone, or a node that joins others, at the default ports of its id.
+//! Without a configuration file, built-in settings apply: the node is either node 1 of a single-node cluster, or joins
+//! an existing cluster, and listens on the default ports for its id.
 
 use std::{
     fmt::Write as _,
@@ -25,11 +26,11 @@ use crate::{
     output::shell_quote,
 };
 
-/// The configuration file, unless another is named.
+/// The default configuration file.
 pub(crate) const FILE: &str = "cluster.toml";
-/// Node N listens at these ports plus N, unless overridden: for clients, for peers, for HTTP.
+/// The base ports for clients, peers and HTTP. By default node N listens on each base port plus N.
 pub(crate) const PORTS: [(&str, u64); 3] = [("client", 7400), ("peer", 7500), ("http", 7600)];
-/// The highest node id whose default ports do not collide with those of another kind.
+/// The highest node id whose default ports do not collide with the next port range.
 pub(crate) const LAST_ID: u64 = 99;
 
 /// Which node is meant, where its data is, and where it is reached.
@@ -73,7 +74,8 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// For the commands that prepare the first node of a new cluster. They open no port, so any address is allowed.
+    /// The setup for commands that prepare the first node of a new cluster. They open no port, so any address is
+    /// allowed.
     pub(crate) fn of_first_node(node_args: NodeArgs) -> Self {
         Self { node_args, insecure: true, listen: None, join: Vec::new() }
     }

@@ -1,4 +1,5 @@
-//! Keeps SIGHUP from ending a node. Operators and their tools send it to ask for a reload, whether there is anything to reload or not.
+//! Prevents SIGHUP from terminating a node. Operators and their tools send it to request a reload, even if there is
+//! nothing to reload.
 
 use std::{io, thread};
 
@@ -7,13 +8,14 @@ use tokio::{
     signal::unix::{Signal, SignalKind, signal},
 };
 
-/// Operators filter logs by target, so it does not follow the module path.
+/// The log target. It is fixed rather than derived from the module path, because operators filter logs by it.
 const LOG_TARGET: &str = "meshstore_cli::serve::hangup";
 
-/// The SIGHUPs received since [`Hangups::catch`]. They stay harmless after this is dropped, since tokio never removes a handler.
+/// The stream of SIGHUPs received since [`Hangups::catch`]. The signal stays harmless after this is dropped, since
+/// tokio never removes a handler.
 pub(super) struct Hangups {
     signal: Signal,
-    /// A runtime of its own, because those of the node start later.
+    /// A dedicated runtime, because the node's runtimes start later.
     runtime: Runtime,
 }
 
@@ -24,7 +26,7 @@ impl Hangups {
         Ok(Self { signal, runtime })
     }
 
-    /// Logs that there is nothing to reload, for earlier signals and all later ones.
+    /// Spawns a thread that logs, for each past and future SIGHUP, that there is nothing to reload.
     pub(super) fn log(self) -> io::Result<()> {
         let Self { mut signal, runtime } = self;
         let log = async move {

@@ -6,7 +6,7 @@ use meshstore_platform::config::Config;
 
 use crate::input::options::DEFAULT_ENDPOINTS;
 
-/// The text for a node whose cluster has this many members.
+/// The welcome message for a node whose cluster has `members` members.
 pub(super) fn text(config: &Config, members: usize) -> String {
     let node = &config.node;
     let data = config.data_dir.display();

@@ -7,14 +7,15 @@ use std::{
 
 use meshstore_client::{Client, latest_status_of_all};
 
-use super::{NodeStatus, Responses, alive, most_current};
+use super::{NodeStatus, Responses, responding, most_current};
 
-/// How often the nodes are polled for hashes at the same log position, which ongoing writes may prevent.
+/// Maximum number of polls for hashes at the same log position. Under ongoing writes the nodes may never be at the same
+/// position.
 const HASH_ROUNDS: u32 = 10;
 
 /// Explains why the cluster accepts no writes: no reachable node leads with a quorum. `None` if one does.
 pub(super) fn without_quorum(responses: &Responses) -> Option<String> {
-    let initialized = || alive(responses).filter(|status| !status.members.is_empty());
+    let initialized = || responding(responses).filter(|status| !status.members.is_empty());
     if initialized().next().is_none() || initialized().any(|status| status.role == "leader" && !status.without_quorum) {
         return None;
     }
@@ -63,14 +64,14 @@ impl Comparison {
 /// Compares the hashes of nodes at the same position of the log.
 pub(super) fn compare(responses: &Responses) -> Comparison {
     let mut hashes_by_position: BTreeMap<(u64, u64), Vec<(u64, &str)>> = BTreeMap::new();
-    for status in alive(responses) {
+    for status in responding(responses) {
         if !status.state_hash.is_empty() {
             let nodes = hashes_by_position.entry((status.applied_index, status.revision)).or_default();
             nodes.push((status.node_id, &status.state_hash));
         }
     }
     let alone = |status: &NodeStatus| status.members.len() == 1 && !status.state_hash.is_empty();
-    let mut comparison = if alive(responses).any(alone) { Comparison::Alone } else { Comparison::TooFew };
+    let mut comparison = if responding(responses).any(alone) { Comparison::Alone } else { Comparison::TooFew };
     for ((applied_index, _), mut nodes) in hashes_by_position {
         nodes.sort_unstable();
         // A node that was reached at two addresses counts once.
@@ -90,11 +91,11 @@ pub(super) fn compare(responses: &Responses) -> Comparison {
 pub(super) async fn poll_until_comparable(client: &Client, mut responses: Responses) -> (Responses, Comparison) {
     for round in 1..=HASH_ROUNDS {
         let comparison = compare(&responses);
-        let alive = alive(&responses).count();
+        let responding = responding(&responses).count();
         let is_final = match comparison {
-            Comparison::Equal { nodes, .. } => nodes >= alive,
+            Comparison::Equal { nodes, .. } => nodes >= responding,
             Comparison::Differ(_) | Comparison::Alone => true,
-            Comparison::TooFew => alive < 2,
+            Comparison::TooFew => responding < 2,
         };
         if is_final || round == HASH_ROUNDS {
             break;

@@ -40,7 +40,7 @@ pub(crate) struct Status {
 type Responses = Vec<(String, meshstore_api::Result<NodeStatus>)>;
 
 /// The statuses of the nodes that responded.
-fn alive(responses: &Responses) -> impl Iterator<Item = &NodeStatus> {
+fn responding(responses: &Responses) -> impl Iterator<Item = &NodeStatus> {
     responses.iter().filter_map(|(_, response)| response.as_ref().ok())
 }
 
@@ -186,7 +186,7 @@ fn node_json((address, response): &(String, meshstore_api::Result<NodeStatus>)) 
     })
 }
 
-/// What a node knows about scheduled backups.
+/// The state of scheduled backups, as JSON.
 pub(crate) fn scheduled_json(backups: &ScheduledBackups) -> Value {
     let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     json!({
@@ -226,21 +226,21 @@ fn disk_cell(disk: Option<&DiskSpace>) -> String {
 /// Problems that need attention: nodes that are short of disk space, refused writes, differing data, failed backups.
 fn alarms(responses: &Responses) -> Vec<String> {
     let mut lines = Vec::new();
-    for status in alive(responses) {
+    for status in responding(responses) {
         let Some(disk) = status.disk.filter(|disk| disk.short) else { continue };
         let free = disk.free_bytes >> 20;
         let needed = disk.needed_bytes.div_ceil(1 << 20);
         let problem = if disk.full { "the disk is full" } else { "short of disk space" };
         lines.push(format!("ALARM node {}: {problem}: {free} MiB free, {needed} MiB needed", status.node_id));
     }
-    for status in alive(responses).filter(|status| !status.writes_refused.is_empty()) {
+    for status in responding(responses).filter(|status| !status.writes_refused.is_empty()) {
         let reason = output::visible(&status.writes_refused);
         lines.push(format!("ALARM writes are refused: {reason}"));
     }
-    for status in alive(responses).filter(|status| !status.divergence.is_empty()) {
+    for status in responding(responses).filter(|status| !status.divergence.is_empty()) {
         lines.push(format!("ALARM {}", output::visible(&status.divergence)));
     }
-    for alarm in alive(responses).flat_map(|status| &status.alarms) {
+    for alarm in responding(responses).flat_map(|status| &status.alarms) {
         // Every node reports a cluster-wide problem, so duplicates are dropped.
         let line = format!("ALARM {}", output::visible(alarm));
         if !lines.contains(&line) {
@@ -261,14 +261,14 @@ fn verifying(responses: &Responses) -> Option<String> {
         let percent = status.verifying_percent?;
         Some(format!("node {node} has verified {percent} % of its storage, and is slower until it is done"))
     };
-    let lines: Vec<String> = alive(responses).filter_map(line).collect();
+    let lines: Vec<String> = responding(responses).filter_map(line).collect();
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 /// The encryption status of each node, if any has `[encryption]`.
 fn encryption_text(responses: &Responses) -> Option<String> {
-    alive(responses).find(|status| status.encryption.is_some())?;
-    let lines = alive(responses).map(|status| encryption::describe(status.node_id, status.encryption.as_ref()));
+    responding(responses).find(|status| status.encryption.is_some())?;
+    let lines = responding(responses).map(|status| encryption::describe(status.node_id, status.encryption.as_ref()));
     Some(lines.collect::<Vec<_>>().join("\n"))
 }
 
@@ -280,12 +280,12 @@ fn erasure_text(responses: &Responses) -> Option<String> {
 
 /// The versions that the nodes run, if these differ because the cluster is being upgraded.
 fn version_mismatch(responses: &Responses) -> Option<String> {
-    let program = |status: &NodeStatus| (status.version.clone(), status.known_feature_level);
-    let first = alive(responses).next().map(program)?;
-    if alive(responses).all(|status| program(status) == first) {
+    let version_of = |status: &NodeStatus| (status.version.clone(), status.known_feature_level);
+    let first = responding(responses).next().map(version_of)?;
+    if responding(responses).all(|status| version_of(status) == first) {
         return None;
     }
-    let lines = alive(responses).map(|status| {
+    let lines = responding(responses).map(|status| {
         let node = status.node_id;
         let version = &status.version;
         let level = status.known_feature_level.max(1);
@@ -357,7 +357,7 @@ fn text(responses: &Responses, hash: Option<&Comparison>) -> String {
 
 /// The status of the leader, or else of the node with the highest term and applied index.
 fn most_current(responses: &Responses) -> Option<&NodeStatus> {
-    alive(responses).max_by_key(|status| (status.role == "leader", status.term, status.applied_index))
+    responding(responses).max_by_key(|status| (status.role == "leader", status.term, status.applied_index))
 }
 
 fn cluster_text(status: &NodeStatus) -> String {

@@ -1,6 +1,7 @@
-//! Parses the file of `meshstore txn` into preconditions and operations.
+//! Parses the transaction file of `meshstore txn` into preconditions and operations.
 //!
-//! serde puts the name of a type into some parse errors. These texts are stable, so the `...Address` types pin them with `expecting`.
+//! serde includes type names in some parse errors. Those messages must stay stable, so the `...Address` types pin them
+//! with `expecting`.
 
 use meshstore_api::model::file_kind::FileKind;
 use meshstore_client::{
@@ -21,7 +22,7 @@ struct File {
     change: Vec<Step>,
 }
 
-/// A record by its kind, and what must be true of it.
+/// A precondition: exactly one record field and one condition field must be set.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Requirement {
@@ -38,7 +39,7 @@ struct Requirement {
     mod_revision: Option<u64>,
 }
 
-/// JSON values are kept as they are written, however many digits their numbers have.
+/// One entry of `change`. JSON values are kept as raw text, so that numbers keep all their digits.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Step {
@@ -104,7 +105,7 @@ enum Step {
     Delete(Record),
 }
 
-/// Deserializes a member that is present, even if it is `null`.
+/// Deserializes a field that is present as `Some`, even if it is `null`.
 fn even_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Box::deserialize(deserializer).map(Some)
 }
@@ -167,7 +168,7 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Operation>,
 }
 
-/// How the transaction of a file is executed.
+/// How a transaction file is executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Request {
     /// Only mesh records are involved, so a single commit call suffices.

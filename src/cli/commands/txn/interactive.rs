@@ -1,4 +1,4 @@
-//! Runs a `txn` file with values or documents as an interactive transaction.
+//! Runs a `txn` file as an interactive transaction, which is required if it involves values or documents.
 
 use meshstore_api::{Error, Result};
 use meshstore_client::{Change, Client, Condition, InteractiveTransaction, Isolation, RecordId, Written};
@@ -46,7 +46,7 @@ async fn attempt(transaction: InteractiveTransaction, plan: &Plan) -> Result<Wri
 
 /// Whether a precondition holds; `current` is the result of [`current_version`].
 fn holds(condition: Condition, current: Option<(u64, u64)>) -> bool {
-    // For a missing record both are 0, as in the store's own guards.
+    // A missing record has version and revision 0, as in the store's own precondition checks.
     let (version, mod_revision) = current.unwrap_or_default();
     match condition {
         Condition::Exists => current.is_some(),

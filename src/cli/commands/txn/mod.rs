@@ -1,6 +1,7 @@
-//! `meshstore txn`: a transaction from a file.
+//! `meshstore txn`: runs a transaction described in a file.
 //!
-//! Changes of mesh records are sent as one call. A file with values or documents needs an interactive transaction.
+//! A file that changes only mesh records is committed in one request. A file with values or documents needs an
+//! interactive transaction.
 
 mod file;
 mod interactive;
@@ -72,7 +73,8 @@ impl Txn {
             let unmet = client.first_unmet(&required, revision).await;
             return Err(Failure::Unmet(match unmet.ok().flatten() {
                 Some(UnmetPrecondition { index, there: current }) => unmet_text(index, revision, current),
-                // For example, that revision is no longer readable.
+                // The failed condition could not be identified, for example because that revision is no longer
+                // readable.
                 None => format!("a condition under `require` did not hold at revision {revision}: nothing was changed"),
             }));
         }
@@ -80,8 +82,8 @@ impl Txn {
     }
 }
 
-/// The message for a condition that was not met. `current` is the version of the record, and the revision that wrote it
-/// last.
+/// The message for a condition that was not met. `current` is the record's version and mod revision; `None` if it does
+/// not exist.
 fn unmet_text(index: usize, revision: u64, current: Option<(u64, u64)>) -> String {
     let current = current.map_or("the record did not exist".into(), |(version, mod_revision)| {
         format!("it had version {version}, last written at revision {mod_revision}")

@@ -1,6 +1,7 @@
 //! `watch ... -- COMMAND`: runs a command for each change, one after the other.
 //!
-//! Keys and values reach it in environment variables and on standard input, never in its arguments, so no shell reads them as code.
+//! Keys and values are passed in environment variables and on standard input, never as arguments, so no shell
+//! interprets them as code.
 
 use std::{
     io::{self, Write},
@@ -13,7 +14,7 @@ use serde_json::Value;
 
 use crate::{commands::follow, failure::Failure, output::Output};
 
-/// Maximum length of an environment variable, in bytes. Linux refuses to start a program with one of 128 KiB.
+/// Maximum length of an environment variable, in bytes. Linux refuses to start a program if one reaches 128 KiB.
 const VARIABLE_BYTES: usize = 64 << 10;
 
 pub(super) const HELP: &str = "\
@@ -26,7 +27,8 @@ COMMAND gets the change as one line of JSON on standard input, and these environ
 If it fails, the watch ends with its exit code. On Ctrl-C the watch waits for the command; if the watch is
 killed, so is the command.";
 
-/// Runs the command, if there is one, for a change as `--json` shows it. Errors: the command cannot be started, or has failed.
+/// Runs the handler command, if there is one. `change` is the event as `--json` prints it. Errors: if the command
+/// cannot be started, or exits with a failure.
 pub(super) async fn run(out: &Output, command: &[String], change: &Value) -> Result<(), Failure> {
     let Some(program) = command.first() else { return Ok(()) };
     let mut child = follow::command(command)?;
@@ -56,10 +58,10 @@ pub(super) async fn run(out: &Output, command: &[String], change: &Value) -> Res
     Err(Failure::Exit(u8::try_from(code).unwrap_or(1)))
 }
 
-/// The option with which a new watch shows this change again.
+/// The option that makes a new watch replay this change.
 fn replay_option(change: &Value, revision: u64) -> String {
     if change.get("resynced").is_some() {
-        // Its revision is that of the comparison. The change itself is older, and no longer kept.
+        // A resynced change carries the revision of the resync. The change itself is older, and no longer retained.
         "--current, which shows all values but no deletions".into()
     } else if change.get("event").is_some_and(|event| event == "there") {
         "--current".into()
@@ -75,7 +77,7 @@ fn text(value: &Value) -> String {
 fn run_with_input(mut command: Command, line: &str) -> io::Result<ExitStatus> {
     let mut child = command.spawn()?;
     if let Some(mut input) = child.stdin.take() {
-        // A command need not read it.
+        // The command may exit without reading its input.
         let _ = input.write_all(line.as_bytes());
     }
     child.wait()

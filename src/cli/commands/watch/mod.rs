@@ -1,6 +1,7 @@
 //! `meshstore watch`: prints a change stream, from now or from an earlier revision.
 //!
-//! A line for each change: `+` is new, `~` is changed, `-` is deleted, `=` is current content. With `--json` each line is an object.
+//! Each change is one line: `+` created, `~` changed, `-` deleted, `=` current content. With `--json` each line is an
+//! object.
 
 mod handler;
 
@@ -43,7 +44,8 @@ pub(crate) struct KeyArgs {
 }
 
 impl KeyArgs {
-    /// A single word after `--` is the key if none was named, as with every other command. So a key is never run as a program.
+    /// Resolves the keys to watch. If no key or prefix was given, a single word after `--` is taken as the key, as in
+    /// every other command, so that a key is never run as a program.
     fn keys(self, args: &mut WatchArgs, out: &Output) -> Keys {
         let is_key = self.only.is_none() && self.prefix.is_none() && args.command.len() == 1;
         let only = if is_key { args.command.pop() } else { self.only };
@@ -234,7 +236,8 @@ impl Command {
     }
 }
 
-/// The collection and the filter, which may also follow `--`. A single word there that looks like a filter is taken as the filter.
+/// Resolves the collection and the filter, either of which may follow `--`. A single word there is taken as the filter
+/// if it looks like one, or if the collection also followed `--`.
 fn arguments_of_documents(collection: Option<String>, filter: String, words: &mut Vec<String>) -> (String, String) {
     let is_escaped = collection.is_none();
     let collection = collection.unwrap_or_else(|| words.drain(..words.len().min(1)).collect());
@@ -291,8 +294,8 @@ async fn show(session: &Session, builder: WatchBuilder, args: &WatchArgs) -> Res
     Ok(())
 }
 
-/// The name of a change in JSON, and its sign. After a resync it is unknown whether a record is new, so it counts as
-/// changed.
+/// The event name of a change in JSON, and its sign in text. After a resync it is unknown whether a record is new, so
+/// it counts as changed.
 pub(super) fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
     let classify = |now: bool, before: bool| match (now, before) {
         (true, false) if !resynced => ("created", '+'),
@@ -315,7 +318,7 @@ pub(super) fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
             stored_kind(changed, classify)
         }
         Watched::Topology(_) => ("topology", '~'),
-        // Whether an item of a graph is new is not known.
+        // Graph events do not say whether an item is new.
         Watched::Graph(change) => classify(change.item.is_some(), true),
         // A document that begins to match the filter counts as new, however often it was written before.
         Watched::Document { now, before, .. } => classify(now.is_some(), before.is_some()),
@@ -370,7 +373,7 @@ fn json(key_name: &'static str, key: &str, stored: &Option<Stored<String>>) -> O
     Some(Value::Object(object))
 }
 
-/// A record after and before a change, each as a cell.
+/// A record's content after and before a change, formatted as table cells.
 pub(super) struct Texts {
     pub(super) now: Option<String>,
     before: Option<String>,

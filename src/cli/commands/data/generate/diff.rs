@@ -1,7 +1,9 @@
-//! Schema diff: the changes of a migration that turn existing collections into the declared ones, and those that undo it.
+//! Schema diff: computes the migration changes that turn the existing collections into the declared ones, and their
+//! rollback.
 //!
-//! A migration that has to check documents cannot create or drop collections. So these are created in a migration before it, and
-//! dropped in one after it. Collections are renamed first, in a migration of their own. Within a migration, indexes and checks are dropped before the fields they use, and added after them.
+//! A migration that has to scan documents cannot also create or drop collections, so the diff yields up to four
+//! migrations, in this order: rename collections, create collections, change collections, drop collections. Within a
+//! migration, indexes and checks are dropped before the fields they use, and added after them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +25,7 @@ pub(super) struct Changes {
     pub(super) down: Vec<Change>,
 }
 
-/// What a schema diff cannot infer, by `collection.field`.
+/// Information that a schema diff cannot infer. Fields are keyed by `collection.field`.
 #[derive(Debug, Default)]
 pub(super) struct Hints {
     /// Preserves the digits of the numbers in schemas, filters and fill values.
@@ -32,19 +34,19 @@ pub(super) struct Hints {
     pub(super) collections: Renames,
     /// The new names of renamed fields.
     pub(super) renames: BTreeMap<String, String>,
-    /// The values for documents that lack a field.
+    /// The backfill values for documents that lack a field.
     pub(super) fills: BTreeMap<String, Value>,
     /// Fields that were not declared before, but which some documents have.
     pub(super) populated: BTreeSet<String>,
 }
 
 impl Hints {
-    /// The full name that a collection has until the migrations are applied.
+    /// The full name under which a collection is stored until the migrations rename it.
     pub(super) fn stored_name<'h>(&'h self, collection: &'h Collection) -> &'h str {
         self.collections.iter().find(|(_, new)| **new == collection.name).map_or(&collection.name, |(old, _)| old)
     }
 
-    /// The collections as they are once they have been renamed.
+    /// The existing collections with the renames applied.
     pub(super) fn renamed(&self, existing: &[Collection]) -> Vec<Collection> {
         let rename = |collection: &Collection| {
             let mut renamed = collection.clone();
@@ -135,7 +137,7 @@ fn without_references(collection: &Collection, targets: &[&Collection]) -> Optio
     has_changed.then(|| Collection { schema: serde_json::json!(stripped).to_string(), ..collection.clone() })
 }
 
-/// Whether a rule uses one of these fields.
+/// Whether a check expression or filter mentions one of these fields.
 fn mentions(text: &str, fields: &[String]) -> bool {
     let mut words = text.split(|char: char| !(char.is_alphanumeric() || matches!(char, '_' | '-' | '.')));
     words.any(|word| fields.iter().any(|field| is_within(word, field)))

@@ -1,5 +1,6 @@
-//! What a comparison of collections cannot show: which new fields documents already have, and the backfill values for documents that
-//! lack a newly required field. The existing collections are passed under their [new names](Hints::renamed).
+//! Hints that a schema diff cannot infer: which new fields already exist in documents, and the backfill values for
+//! documents that lack a newly required field. The existing collections are passed under their [new
+//! names](Hints::renamed).
 
 use meshstore_api::model::document::Collection;
 use meshstore_client::Broker;
@@ -22,7 +23,7 @@ pub(super) fn pairs<'c>(existing: &'c [Collection], declared: &'c [Collection]) 
 
 /// The value of `--rename` or `--fill`, such as `users.mail=email`.
 pub(super) struct Assignment<'t> {
-    /// The name that the collection is declared with.
+    /// The declared (new) name of the collection.
     pub(super) collection: String,
     pub(super) field: &'t str,
     pub(super) value: &'t str,
@@ -76,7 +77,8 @@ pub(super) async fn find_populated(
     Ok(())
 }
 
-/// Collects the backfill values for newly required fields, and returns a message for each that is missing. Errors: `Usage`.
+/// Collects the backfill values for newly required fields, and returns a message for each field that needs one but has
+/// none. Errors: `Usage` for a malformed `--fill`.
 pub(super) async fn find_fills(
     broker: &Broker,
     existing: &[Collection],

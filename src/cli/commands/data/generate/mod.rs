@@ -96,15 +96,15 @@ pub(super) struct Request<'w> {
     pub(super) name: &'w str,
     pub(super) source: Option<Source<'w>>,
     pub(super) directory: &'w Path,
-    /// Like `users.mail=email`, or `users=people`.
+    /// The values of `--rename`, such as `users.mail=email` or `users=people`.
     pub(super) renames: &'w [String],
-    /// Like `users.mail`, or `users`.
+    /// The values of `--drop`, such as `users.mail` or `users`.
     pub(super) drops: &'w [String],
-    /// Like `users.role=user`.
+    /// The values of `--fill`, such as `users.role=user`.
     pub(super) fills: &'w [String],
 }
 
-/// A migration that is to be written.
+/// A generated migration, not yet written to a file.
 struct Generated {
     text: String,
     risks: Vec<Risk>,

@@ -1,5 +1,5 @@
-//! Decides whether a removed collection or field was renamed to an added one. A comparison cannot show
-//! that, so it comes from `--rename` and `--drop`, or from the user at the terminal.
+//! Decides whether a removed collection or field was renamed to an added one. A schema diff cannot infer this, so it is
+//! taken from `--rename` and `--drop`, or from an interactive prompt.
 
 use std::{
     cmp::Reverse,
@@ -18,17 +18,18 @@ use super::{
 };
 use crate::{commands::data::losses::is_within, failure::Failure, output::visible};
 
-/// The drops that look like renames, and that the user has not confirmed as either.
+/// Messages about removals that may be renames, and that the user has not confirmed as either a rename or a drop.
 #[derive(Default)]
 pub(super) struct Undecided {
-    /// Those that would destroy data.
+    /// Removals that would destroy data.
     pub(super) errors: Vec<String>,
-    /// Those of empty collections and fields. Another cluster may have data in them.
+    /// Removals of collections and fields that are empty here, but may hold data in another cluster.
     pub(super) notes: Vec<String>,
 }
 
 impl Undecided {
-    /// `path` is a collection or `COLLECTION.FIELD`, and `candidates` has the likeliest new name first.
+    /// Records an undecided removal. `path` is a collection or `COLLECTION.FIELD`, and `candidates` are its possible
+    /// new names, the likeliest first.
     fn add(&mut self, path: &str, count: u64, noun: &str, candidates: &[String]) {
         let Some(best_match) = candidates.first() else { return };
         let plural = if count == 1 { "" } else { "s" };
@@ -75,17 +76,17 @@ fn similarity(one: &Collection, other: &Collection) -> Option<usize> {
 /// Finds out what was renamed, and records it in the hints.
 pub(super) struct RenameFinder<'f> {
     request: &'f Request<'f>,
-    may_ask: bool,
+    interactive: bool,
     pub(super) undecided: Undecided,
 }
 
 impl<'f> RenameFinder<'f> {
-    pub(super) fn new(request: &'f Request<'f>, may_ask: bool) -> Self {
-        let may_ask = may_ask && std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-        Self { request, may_ask, undecided: Undecided::default() }
+    pub(super) fn new(request: &'f Request<'f>, interactive: bool) -> Self {
+        let interactive = interactive && std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+        Self { request, interactive, undecided: Undecided::default() }
     }
 
-    /// Errors: `Usage` for an option that does not fit the collections.
+    /// Resolves renamed collections. Errors: `Usage` for a `--rename` or `--drop` that does not match the collections.
     pub(super) fn collections(
         &mut self,
         existing: &[Collection],
@@ -121,7 +122,7 @@ impl<'f> RenameFinder<'f> {
             similar.sort();
             let candidates: Vec<String> = similar.into_iter().map(|(_, name)| name).collect();
             let name = without_service(&old.name);
-            if !self.may_ask {
+            if !self.interactive {
                 self.undecided.add(name, old.documents, "document", &candidates);
             } else if let Some(new) = ask(name, &candidates)?.and_then(|new| take(&mut added, new)) {
                 hints.collections.insert(old.name.clone(), new);
@@ -130,7 +131,8 @@ impl<'f> RenameFinder<'f> {
         Ok(())
     }
 
-    /// `existing` has the new names of the collections. Errors: `Usage` for an option that does not fit them.
+    /// Resolves renamed fields. `existing` must already have the collections' new names. Errors: `Usage` for a
+    /// `--rename` or `--drop` that does not match the collections.
     pub(super) async fn fields(
         &mut self,
         broker: &Broker,
@@ -156,7 +158,7 @@ impl<'f> RenameFinder<'f> {
                 let mut candidates: Vec<_> = added.iter().filter(|(to, _)| !is_taken(to)).collect();
                 candidates.sort_by_key(|(_, after)| after.kind != before.kind);
                 let candidates: Vec<String> = candidates.into_iter().map(|(to, _)| to.clone()).collect();
-                if self.may_ask {
+                if self.interactive {
                     hints.renames.extend(ask(&path, &candidates)?.map(|to| (path, to.clone())));
                 } else if !candidates.is_empty() {
                     let filter = json!({ "$or": [{ &from: { "$ne": null } }, { &from: { "$type": "array" } }] });
@@ -169,7 +171,8 @@ impl<'f> RenameFinder<'f> {
         Ok(())
     }
 
-    /// Records the fields that `--rename` names, and returns those of `--drop` as `COLLECTION.FIELD`.
+    /// Records the field renames from `--rename` in `hints`, and returns the fields from `--drop` as
+    /// `COLLECTION.FIELD`.
     fn apply_field_options(&self, pairs: &[Pair<'_>], hints: &mut Hints) -> Result<BTreeSet<String>, Failure> {
         let changed_fields = |name: &str| {
             let pair = pairs.iter().find(|(existing, _)| short_name(existing) == name);

@@ -86,9 +86,9 @@ impl Shop {
 /// How one field changes.
 #[derive(Clone, Debug)]
 struct Field {
-    /// `None`: it is not declared, although documents may have it.
+    /// The field's type before the migration; `None` if it is undeclared, although documents may have it.
     before: Option<&'static str>,
-    /// `None`: it is no longer declared.
+    /// The field's type after the migration; `None` if it is no longer declared.
     after: Option<&'static str>,
     /// The pattern of its new name, in which `*` is the old one.
     new_name: &'static str,
@@ -138,7 +138,7 @@ struct Case {
     stray: Value,
     /// The declared name of the collection, which was `things`.
     name: &'static str,
-    /// Whether a new name is a rename. Otherwise the collection is dropped.
+    /// Whether a changed name is treated as a rename. Otherwise the old collection is dropped.
     is_renamed: bool,
 }
 
@@ -243,7 +243,7 @@ fn a_rollback_restores_the_documents_unless_a_loss_was_forecast() {
         Ok(())
     });
     result.unwrap();
-    // A forecast that always warns would pass, too.
+    // Guards against a forecast that always warns, which would pass trivially.
     let verdicts = verdicts.into_inner();
     assert!(verdicts[&Verdict::Restored] > cases / 10, "{verdicts:?}");
 }

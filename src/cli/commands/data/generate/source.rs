@@ -26,7 +26,7 @@ impl<'p> Source<'p> {
         manifest.map(Self::Manifest).or((!tables.is_empty()).then_some(Self::Tables(tables)))
     }
 
-    /// Its name, for use in a message.
+    /// How messages refer to this source.
     pub(super) fn noun(self) -> &'static str {
         match self {
             Self::Manifest(_) => "the manifest",
@@ -34,11 +34,11 @@ impl<'p> Source<'p> {
         }
     }
 
-    /// Its collections, obtained by declaring them on an empty temporary node.
+    /// The declared collections, obtained by applying the source to an empty temporary node.
     pub(super) async fn collections(self, service: &str) -> Result<Vec<Collection>, Failure> {
         with_private_dir(&Environment::real(), &std::env::temp_dir(), async |directory| {
             let node = Loopback::open(&directory).await?;
-            let read = async {
+            let load = async {
                 let broker = Client::connect([node.endpoint()]).await?.broker(service);
                 match self {
                     Self::Manifest(path) => apply_manifest(&broker, path).await?,
@@ -46,8 +46,8 @@ impl<'p> Source<'p> {
                 }
                 Ok(broker.all_collections(service).await?)
             };
-            let read = read.await;
-            node.close().await.map_err(Failure::from).and(read)
+            let result = load.await;
+            node.close().await.map_err(Failure::from).and(result)
         })
         .await
     }

@@ -1,5 +1,5 @@
-//! Tables that are declared in TypeScript. Node.js loads them with the npm package that is installed for them, which knows how to
-//! translate them into schemas.
+//! Loads tables that are declared in TypeScript. Node.js runs the modules, and the `meshstore` npm package installed in
+//! their project translates the tables into schemas.
 
 use std::{
     path::{Path, PathBuf},
@@ -15,8 +15,8 @@ use serde::Deserialize;
 
 use crate::{failure::Failure, output::visible};
 
-/// The loader script. Its arguments are the file for its [`ScriptOutput`], and the paths. It writes a file and exits explicitly,
-/// because the modules may print, and leave timers or connections behind.
+/// The loader script. Its arguments are the file to write its [`ScriptOutput`] to, and the module paths. It writes to a
+/// file and exits explicitly, because the modules may print to standard output and leave timers or connections open.
 const SCRIPT: &str = r"
 const [answerFile, ...paths] = process.argv.slice(1);
 function answer(content) {

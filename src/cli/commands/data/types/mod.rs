@@ -1,4 +1,4 @@
-//! `meshstore data rust`, `typescript` and `python`: code generation, from the schemas of collections to types.
+//! `meshstore data rust`, `typescript` and `python`: generates types from collection schemas.
 //!
 //! This module reads the schemas, and a module for each language writes them. Names and descriptions are user input, so
 //! they appear in the code only as sanitised identifiers, as quoted strings, or in comments that they cannot terminate.
@@ -75,7 +75,7 @@ impl Print {
 
 /// A collection that has a schema.
 struct DocumentType {
-    /// Its full name, and the name of its type.
+    /// The collection's full name.
     name: String,
     type_name: String,
     description: String,
@@ -83,17 +83,17 @@ struct DocumentType {
     fields: Fields,
 }
 
-/// A field with its rules, if it has any, and the fields below it.
+/// A node in the tree of a document's fields: the field's rules, if any, and its subfields.
 #[derive(Default)]
 struct Fields {
     rules: FieldRules,
-    inner: BTreeMap<String, Fields>,
+    children: BTreeMap<String, Fields>,
 }
 
 impl Fields {
-    /// Whether an insert is refused without this field: it or one below it is required, and has no default.
+    /// Whether an insert is rejected without this field, because it or a subfield is required and has no default.
     fn is_mandatory(&self) -> bool {
-        self.rules.required && self.rules.default.is_none() || self.inner.values().any(Self::is_mandatory)
+        self.rules.required && self.rules.default.is_none() || self.children.values().any(Self::is_mandatory)
     }
 }
 
@@ -108,7 +108,7 @@ impl DocumentType {
             if !rules.references.is_empty() && !rules.references.contains('.') {
                 rules.references = format!("{service}.{}", rules.references);
             }
-            path.split('.').fold(&mut fields, |parent, name| parent.inner.entry(name.into()).or_default()).rules =
+            path.split('.').fold(&mut fields, |parent, name| parent.children.entry(name.into()).or_default()).rules =
                 rules;
         }
         let description = match collection.description.as_str() {
@@ -131,8 +131,8 @@ fn element(rules: &FieldRules) -> FieldRules {
     }
 }
 
-/// The values that a field allows, if they are strings, integers, booleans or null. `null` is left out of a field that is not
-/// required, whose type allows it anyway.
+/// The field's enum values, if all are strings, integers, booleans or null. `null` is omitted for an optional field,
+/// whose type is nullable anyway.
 fn literals(rules: &FieldRules) -> Option<Vec<&Value>> {
     let values: Vec<&Value> =
         rules.values.iter().flatten().filter(|value| rules.required || !value.is_null()).collect();
@@ -140,7 +140,7 @@ fn literals(rules: &FieldRules) -> Option<Vec<&Value>> {
     (!values.is_empty() && values.iter().all(is_literal)).then_some(values)
 }
 
-/// `user_id` and `user-id` as `UserId`.
+/// Converts a name to PascalCase: `user_id` and `user-id` become `UserId`.
 fn type_name(name: &str) -> String {
     let words = name.split(|char: char| !is_identifier_char(char)).filter(|word| !word.is_empty());
     let word = |word: &str| {
@@ -151,7 +151,7 @@ fn type_name(name: &str) -> String {
     if joined.starts_with(|char: char| char.is_alphabetic()) { joined } else { format!("N{joined}") }
 }
 
-/// `userId` and `user-id` as `user_id`.
+/// Converts a name to snake_case: `userId` and `user-id` become `user_id`.
 fn snake_case(name: &str) -> String {
     let mut snake = String::new();
     for char in name.chars() {
@@ -173,7 +173,7 @@ fn comment_lines(text: &str) -> impl Iterator<Item = String> {
     lines.filter(|line| !line.is_empty())
 }
 
-/// The code that was written so far, and the names that are taken in it.
+/// The code generated so far, and the type names in use.
 struct Code {
     text: String,
     names: Vec<String>,
@@ -185,7 +185,7 @@ impl Code {
         Self { text, names: taken.iter().map(|name| (*name).into()).collect() }
     }
 
-    /// Reserves a name for a type: this one, with a number appended if it is in use.
+    /// Reserves and returns a unique type name: `name`, with a number appended if it is taken.
     fn unique_name(&mut self, name: &str) -> String {
         let numbered = (2..).map(|number| format!("{name}{number}"));
         let available = std::iter::once(name.to_owned()).chain(numbered).find(|name| !self.names.contains(name));

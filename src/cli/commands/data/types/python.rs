@@ -1,4 +1,4 @@
-//! Writes the documents of collections as Python dataclasses, for use with the package `meshstore`.
+//! Generates Python dataclasses for collections, for use with the `meshstore` package.
 //!
 //! The metadata of a field tells the package its stored name, and which field collects the undeclared ones.
 
@@ -32,7 +32,7 @@ const RESERVED_FIELDS: [&str; 42] = [
 const OTHER: &str = "    #: All other fields.\n    \
                      other: dict[str, Any] = dc.field(default_factory=dict, metadata={\"rest\": True})\n";
 
-/// The file with the types of some collections. `header` is its first comment.
+/// Generates the source file for `collections`. `header` is its leading comment.
 pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
     let mut code = Code::new(format!("# {header}\n{IMPORTS}"), &RESERVED_TYPES);
     for collection in collections {
@@ -44,7 +44,7 @@ pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
     }
 }
 
-/// Writes the class of a collection's documents, or without `collection` that of an object in them. Returns its name.
+/// Writes the class for a collection's documents, or for a nested object if `collection` is `None`. Returns its name.
 fn class(code: &mut Code, name: &str, fields: &Fields, collection: Option<&DocumentType>) -> String {
     let name = code.unique_name(name);
     let mut text = format!("\n\n@dc.dataclass\nclass {name}:\n");
@@ -53,13 +53,13 @@ fn class(code: &mut Code, name: &str, fields: &Fields, collection: Option<&Docum
         let _ = writeln!(text, "    __collection__: ClassVar[str] = {}\n", json!(collection.name));
     }
     let id = Fields { rules: FieldRules { kind: FieldType::String, ..FieldRules::default() }, ..Fields::default() };
-    let id = collection.filter(|_| !fields.inner.contains_key(ID)).map(|_| (ID, &id));
-    let mut all: Vec<_> = fields.inner.iter().map(|(field, child)| (field.as_str(), child)).chain(id).collect();
+    let id = collection.filter(|_| !fields.children.contains_key(ID)).map(|_| (ID, &id));
+    let mut all: Vec<_> = fields.children.iter().map(|(field, child)| (field.as_str(), child)).chain(id).collect();
     // Fields with a default must follow those without one.
     all.sort_by_key(|(_, child)| !child.is_mandatory());
     let mut taken: Vec<String> = Vec::new();
     for (field, child) in all {
-        let kind = match child.inner.is_empty() {
+        let kind = match child.children.is_empty() {
             true => kind(&child.rules),
             false => class(code, &format!("{name}{}", type_name(field)), child, None),
         };
@@ -114,7 +114,7 @@ fn kind(rules: &FieldRules) -> String {
         FieldType::Any => "Any".into(),
         FieldType::String => "str".into(),
         FieldType::Integer => "int".into(),
-        // As a float alone, a number would lose digits when its document is read and written back.
+        // A plain `float` would lose digits when a document is read and written back.
         FieldType::Number => "Union[int, float, Decimal]".into(),
         FieldType::Boolean => "bool".into(),
         FieldType::Object => "dict[str, Any]".into(),

@@ -1,4 +1,4 @@
-//! Writes the documents of collections as Rust structs, for serde.
+//! Generates Rust structs for collections, for use with serde.
 
 use std::fmt::Write as _;
 
@@ -21,7 +21,7 @@ const KEYWORDS: &[&str] = &[
     "unsafe", "unsized", "use", "virtual", "where", "while", "yield",
 ];
 
-/// The file with the types of some collections. `header` is its first comment.
+/// Generates the source file for `collections`. `header` is its leading comment.
 pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
     let mut code = Code::new(format!("//! {header}\n\n{IMPORTS}"), RESERVED_TYPES);
     for collection in collections {
@@ -30,7 +30,7 @@ pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
     code.text
 }
 
-/// Writes the struct of a collection's documents, or without `collection` that of an object in them. Returns its name.
+/// Writes the struct for a collection's documents, or for a nested object if `collection` is `None`. Returns its name.
 fn write_struct(code: &mut Code, name: &str, fields: &Fields, collection: Option<&DocumentType>) -> String {
     let name = code.unique_name(name);
     let mut text = String::from("\n");
@@ -38,13 +38,13 @@ fn write_struct(code: &mut Code, name: &str, fields: &Fields, collection: Option
     let _ = writeln!(text, "#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]\npub struct {name} {{");
     let is_open = collection.is_none_or(|collection| !collection.is_closed);
     let mut taken = if is_open { vec!["other".to_owned()] } else { Vec::new() };
-    for (field, child) in &fields.inner {
+    for (field, child) in &fields.children {
         let mut identifier = field_name(field);
         while taken.contains(&identifier) {
             identifier = format!("{}_", identifier.trim_start_matches("r#"));
         }
         let nested_name = format!("{name}{}", type_name(field));
-        let kind = match child.inner.is_empty() {
+        let kind = match child.children.is_empty() {
             true => kind(code, &nested_name, &child.rules),
             false => write_struct(code, &nested_name, child, None),
         };
@@ -93,7 +93,7 @@ fn scalar(kind: FieldType) -> &'static str {
     }
 }
 
-/// Writes the enum of a field that allows these words. Returns its name.
+/// Writes the enum for a field that allows only these strings. Returns its name.
 fn write_enum(code: &mut Code, preferred_name: &str, words: &[&str]) -> String {
     let name = code.unique_name(preferred_name);
     let mut text = format!(

@@ -1,4 +1,4 @@
-//! Writes the documents of collections as TypeScript interfaces.
+//! Generates TypeScript interfaces for collections.
 
 use std::fmt::Write as _;
 
@@ -9,13 +9,13 @@ use super::{Code, DocumentType, Fields, ID, comment_lines, element, literals, ty
 
 const DATE: &str = "Date";
 
-/// The optional member lets any string be an id, but not the id of another collection.
+/// A branded id type. The optional brand accepts any plain string, but not the id of another collection.
 const ID_TYPE: &str = "\
 /** The id of a document in a collection. */
 export type Id<Collection extends string, Value = string> = Value & { readonly __collection?: Collection };
 ";
 
-/// The file with the types of some collections. `header` is its first comment.
+/// Generates the source file for `collections`. `header` is its leading comment.
 pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
     file_with(header, collections, "string")
 }
@@ -25,7 +25,7 @@ pub(super) fn file_with_dates(header: &str, collections: &[DocumentType]) -> Str
     file_with(header, collections, DATE)
 }
 
-/// `datetime` is the type that such fields get.
+/// Like `file`, with `datetime` as the TypeScript type of datetime fields.
 fn file_with(header: &str, collections: &[DocumentType], datetime: &str) -> String {
     let mut code = Code::new(format!("// {header}\n\n{ID_TYPE}"), &["Id", "Array", "Record", datetime]);
     for collection in collections {
@@ -34,7 +34,8 @@ fn file_with(header: &str, collections: &[DocumentType], datetime: &str) -> Stri
     code.text
 }
 
-/// Writes the interface of a collection's documents, or without `collection` that of an object in them. Returns its name.
+/// Writes the interface for a collection's documents, or for a nested object if `collection` is `None`. Returns its
+/// name.
 fn interface(
     code: &mut Code,
     name: &str,
@@ -47,11 +48,11 @@ fn interface(
         "\n{}export interface {name} {{\n",
         comment(collection.map_or("", |collection| &collection.description), "")
     );
-    if let Some(collection) = collection.filter(|_| !fields.inner.contains_key(ID)) {
+    if let Some(collection) = collection.filter(|_| !fields.children.contains_key(ID)) {
         let _ = writeln!(text, "  {ID}?: Id<{}>;", json!(collection.name));
     }
-    for (field, child) in &fields.inner {
-        let kind = match child.inner.is_empty() {
+    for (field, child) in &fields.children {
+        let kind = match child.children.is_empty() {
             true => kind(&child.rules, datetime),
             false => interface(code, &format!("{name}{}", type_name(field)), child, None, datetime),
         };

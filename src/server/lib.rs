@@ -108,11 +108,12 @@ pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -
     run_with_hooks(environment, config, Hooks::default(), when_ready)
 }
 
-/// How `meshstore dev` and tests reach into a node, beyond its environment. A node in production has none of these.
+/// Hooks through which `meshstore dev` and tests observe and control a node, in addition to its environment. A
+/// production node has none.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Hooks {
-    /// Sees what is applied, and may hold it up.
+    /// Observes applied entries, and may delay applying them.
     pub observer: Option<Arc<dyn Observer>>,
     /// Called after each client write to decide whether its response is dropped.
     pub drops_answer: Option<DropsAnswer>,
@@ -138,7 +139,7 @@ pub fn run_with_settings(
     when_ready: WhenReady,
 ) -> Result<(), Fault> {
     net::raise_file_limit();
-    // Only a node with a process of its own looks at the machine, so simulations do not depend on it.
+    // Only a node that runs in its own process detects the machine's memory, so simulations do not depend on it.
     let settings = settings.with_detected_memory(os::memory_limit());
     let runtime = |name: &str, threads: usize| {
         tokio::runtime::Builder::new_multi_thread()
@@ -322,7 +323,7 @@ async fn serve_until(
     shut_down(running, trail, raft, drain, clients).await
 }
 
-/// Makes the services for the calls that other nodes forward, once there is a node.
+/// Returns a factory that, given the started node, builds the services for calls that other nodes forward.
 fn forwarded_calls(
     state: services::ServiceState,
     networks: Arc<Networks>,
@@ -338,7 +339,7 @@ fn forwarded_calls(
     }
 }
 
-/// Registers the background work of the layers, which the node does while it leads.
+/// Registers the background jobs of the layers, which run while the node is the leader.
 pub fn start_leader_jobs(node: &Node, audited: Rules) {
     let roll_back_overdue = |view: &View| {
         let Some(rollback) = topology::confirm::overdue(view)? else { return Ok(None) };
@@ -376,9 +377,9 @@ async fn shut_down(
     drain: watch::Sender<bool>,
     clients: JoinHandle<()>,
 ) -> Result<(), Fault> {
-    // Leadership goes first, so that new calls are forwarded to the next leader.
+    // Leadership is transferred first, so that new calls are forwarded to the next leader.
     running.hand_over().await;
-    // Watches have no end of their own. Their clients continue them on other nodes.
+    // Watches never end by themselves. Their clients resume them on other nodes.
     running.node.watches().close();
     drain.send_replace(true);
     if tokio::time::timeout(DRAIN_TIMEOUT, clients).await.is_err() {
@@ -427,7 +428,8 @@ impl Networks {
     }
 }
 
-/// Listens for clients. Returns the task that serves them, and the same checks and services for the console.
+/// Listens for clients. Returns the task that serves them, and the API (middleware and services) for the console to
+/// share.
 async fn serve_clients(
     networks: &Networks,
     config: &Config,
@@ -488,7 +490,7 @@ async fn serve_clients(
     Ok((serving, api))
 }
 
-/// Holds back a call whose JWT is signed with a new key, until the node has tried to fetch that key from the issuer.
+/// Delays a call whose JWT is signed with an unknown key until the node has tried to fetch that key from the issuer.
 fn fetching_missing_keys(api: Api, authenticate: Authenticate) -> Api {
     Api::new(tower::service_fn(move |request: ::http::Request<tonic::body::Body>| {
         let api = api.clone();

@@ -76,7 +76,7 @@ impl Archives {
         Ok(Some(Self { disk: Arc::clone(&environment.disk), location: backup.place.clone(), recipients }))
     }
 
-    /// The location that they share with the backups.
+    /// Opens the location that archives share with the backups.
     pub(crate) fn open(&self) -> Result<Location, Fault> {
         Location::make(&self.disk, &self.location)
     }
@@ -113,7 +113,7 @@ impl Archives {
         Ok(written)
     }
 
-    /// The archives of a collection after this name, in order, a thousand at most.
+    /// The archives of a collection whose names sort after `after`, in order, up to a thousand.
     ///
     /// Errors: `Unavailable` if the location cannot be read. The node itself is healthy.
     pub async fn list(&self, series: Series<'_>, after: &str) -> Result<Vec<Archive>, Error> {
@@ -146,7 +146,7 @@ impl Archives {
         part.await.map_err(|fault| unavailable(&fault))
     }
 
-    /// Removes archives of which no document was deleted. If one cannot be removed it only takes space.
+    /// Removes archives whose documents were all left undeleted. An archive that cannot be removed only wastes space.
     pub(super) async fn remove(&self, cluster: &str, written: &[(String, String)]) {
         for (collection, name) in written {
             let series = Series { cluster, collection };
@@ -163,7 +163,7 @@ fn unavailable(fault: &Fault) -> Error {
     Error::Unavailable { reason: format!("the archives cannot be read: {fault}"), leader: None }
 }
 
-/// The file for these lines.
+/// Compresses these lines into an archive file, and encrypts it if there are recipients.
 fn encode_file(lines: &[String], recipients: &Recipients) -> Result<Bytes, Fault> {
     let compressed = || -> io::Result<Vec<u8>> {
         let mut encoder = zstd::stream::Encoder::new(Vec::new(), LEVEL)?;

@@ -1,7 +1,8 @@
 //! Opens a bucket of an S3-compatible object store: which store it is in, with which credentials and settings.
 //!
-//! The options in the location's URL win over the environment, in which other programs may have a store of their own. Proxies come
-//! from the environment; the HTTP client finds them by itself, but does not name them in its errors.
+//! The options in the location's URL take precedence over the environment, which may be set up for another program's
+//! store. Proxies come from the environment; the HTTP client finds them by itself, but does not name them in its
+//! errors.
 
 use hyper_util::client::proxy::matcher::Matcher;
 use object_store::{

@@ -193,7 +193,7 @@ pub(super) fn open(file: Box<dyn File>, path: &Path, key: Option<&Key>) -> Resul
         DecryptError::Io(error) => unreadable(&error),
         error => Fault::damage(format!("{path} is damaged: {error}")),
     })?;
-    // Seeking to the end also proves that the end is there.
+    // Seeking to the end also proves that the file is not truncated.
     let length = reader.seek(SeekFrom::End(0)).and_then(|length| reader.rewind().map(|()| length));
     let length = length.map_err(|error| unreadable(&error))?;
     Ok(Box::new(ReadOnlyFile(DecryptedFile { cursor: Mutex::new(PlaintextCursor { reader, position: 0 }), length })))

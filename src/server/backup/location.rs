@@ -26,7 +26,8 @@ use super::{
     remote::{ReadOnlyFile, Remote},
 };
 
-/// Size of one part of an upload, in bytes. Parts are larger if there would otherwise be more than an object may have.
+/// Size of one part of an upload, in bytes. Parts are larger if an object would otherwise exceed the maximum number of
+/// parts.
 const PART_BYTES: usize = 8 << 20;
 const MAX_PARTS: u64 = 9_000;
 /// How many parts are uploaded at once.
@@ -38,7 +39,7 @@ pub struct Location {
     store: Arc<dyn ObjectStore>,
     /// Prefix of all names.
     prefix: Key,
-    /// As the user named it, without its options.
+    /// The location as the user named it, without its options.
     text: String,
     /// The directory, if it is one.
     directory: Option<PathBuf>,
@@ -127,7 +128,8 @@ impl Location {
         Ok(complete)
     }
 
-    /// The complete backups, and those of which only the data file is there: they are being written, or were interrupted.
+    /// Lists the complete backups, and the incomplete ones that have only a data file: those are being written, or were
+    /// interrupted.
     pub async fn look(&self) -> Result<(Vec<Name>, Vec<Name>), Fault> {
         let file_names = self.file_names().await?;
         let names = |extension: &str| {

@@ -9,8 +9,8 @@
 //!
 //! Documents with a limited retention are archived there, too, before they are deleted ([`archive`], [`DocumentExpiry`]).
 //!
-//! The name of a backup has its time, its revision and its cluster. Nothing that is read *in* a location says where something
-//! else is. So somebody who can write there cannot make others read or delete anything elsewhere.
+//! The name of a backup has its time, its revision and its cluster. No file *in* a location refers to any other path.
+//! So somebody who can write there cannot make others read or delete anything elsewhere.
 
 pub mod archive;
 mod bucket;

@@ -31,7 +31,7 @@ pub(super) struct Remote {
     prefetch: Mutex<Option<Prefetch>>,
 }
 
-/// The bytes from `position` on: a piece that was fetched, and those on their way.
+/// The bytes from `position` on: the current piece, and the pieces that are being prefetched.
 struct Prefetch {
     position: u64,
     piece: Bytes,
@@ -47,7 +47,7 @@ impl Drop for Prefetch {
 }
 
 impl Remote {
-    /// Has to be called on a runtime.
+    /// Must be called within a tokio runtime.
     pub(super) fn new(length: u64, fetch: Fetch) -> Self {
         Self { runtime: Handle::current(), fetch, length, prefetch: Mutex::default() }
     }
@@ -115,7 +115,7 @@ impl ReadOnly for Remote {
     }
 }
 
-/// What a backup needs of a file.
+/// The part of a file's interface that reading a backup needs.
 pub(super) trait ReadOnly: Send + Sync {
     /// As [`File::read_at`].
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;

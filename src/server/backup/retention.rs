@@ -6,8 +6,8 @@ use time::OffsetDateTime;
 
 use super::Name;
 
-/// How many backups of each cluster are kept: all of the last 24 hours before the newest, the last one of this many days, and
-/// the last one of this many months.
+/// How many backups of each cluster are kept: all of the last 24 hours before the newest, the last one of each of
+/// `daily` days, and the last one of each of `monthly` months.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keep {
     /// The last backup of each of this many days is kept.
@@ -26,7 +26,7 @@ const DAY_MS: u64 = 86_400_000;
 /// How far the clock that dated a backup may be ahead of the one that prunes.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
-/// The backups that need not be kept, oldest first. The newest of each cluster is always kept, however old it is. Days
+/// The backups that may be deleted, oldest first. The newest of each cluster is always kept, however old it is. Days
 /// without a backup do not count, so a cluster that does not run loses none.
 pub fn expendable(names: &[Name], keep: Keep) -> Vec<Name> {
     let mut clusters: BTreeMap<&str, Vec<&Name>> = BTreeMap::new();
@@ -57,7 +57,7 @@ pub fn expendable_at(names: &[Name], keep: Keep, now_ms: u64) -> Vec<Name> {
     [expendable(&past, keep), expendable(&future, keep)].concat()
 }
 
-/// The backups of one cluster that the rules keep. `names`: the latest date first.
+/// The backups of one cluster that the rules keep. `names` must be sorted by date, latest first.
 fn retained_by_date<'a>(names: &[&'a Name], keep: Keep) -> Vec<&'a Name> {
     let latest_ms = names.first().map_or(0, |latest| latest.made_at_ms());
     let mut retained: Vec<&Name> =
@@ -67,7 +67,7 @@ fn retained_by_date<'a>(names: &[&'a Name], keep: Keep) -> Vec<&'a Name> {
     retained
 }
 
-/// The newest backup of each of the last periods that have one. `names`: the newest first.
+/// The newest backup of each of the last `periods` periods that have one. `names` must be sorted newest first.
 fn newest_per_period<'a>(
     names: &[&'a Name],
     periods: usize,

@@ -1,9 +1,10 @@
 //! The backups that a cluster makes of itself: the leader makes one when it is due, deletes those that need not be kept, and
 //! verifies one by a test restore from time to time.
 //!
-//! The state says what is due, and which node is working on it ([`meshstore_domain::backups`]). The leader does
-//! it, since only a leader can propose, and so knows whether its *claim*, a lease on this work, still holds. A leader that loses
-//! its claim, or its leadership, drops what it was writing. The claim expires, and the next leader starts over.
+//! The state says what is due, and which node is working on it ([`meshstore_domain::backups`]). The leader does the
+//! work, since only a leader can propose, and so knows whether its *claim*, a lease on this work, still holds. A leader
+//! that loses its claim, or its leadership, drops what it was writing. The claim expires, and the next leader starts
+//! over.
 
 use std::{
     path::PathBuf,
@@ -45,7 +46,8 @@ use super::{BackupSource, Description, Keep, Key, Location, Name, Recipients, ex
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one proposal may take.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a claim is renewed, and how long it is relied on without a renewal: soon afterwards others may have it.
+/// How often a claim is renewed, and how long it is relied on without a renewal: soon afterwards it expires, and
+/// another node may take it.
 const RENEW_INTERVAL: Duration = Duration::from_millis(CLAIM_MS / 6);
 const CLAIM_VALIDITY: Duration = Duration::from_millis(CLAIM_MS / 2);
 /// An unfinished backup older than this is considered abandoned.
@@ -73,7 +75,7 @@ struct Progress {
 }
 
 impl Backups {
-    /// The ledger in the newest state here; `None` if no backups are to be made, or it cannot be read now.
+    /// The ledger in this node's newest state; `None` if no backups are scheduled, or the ledger cannot be read now.
     pub fn ledger(&self, node: &Node) -> Option<Ledger> {
         let stored = Ledger::read(&node.local_view().ok()?).ok()?;
         let while_blocked = || self.blocked_ledger.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -111,7 +113,7 @@ impl Backups {
     }
 }
 
-/// What a node needs for its scheduled backups.
+/// The backup scheduler of a node.
 pub struct Schedule {
     environment: Environment,
     config: config::Backup,
@@ -185,7 +187,7 @@ impl Schedule {
         let work = async {
             match due {
                 Due::Backup => self.back_up(node, ledger).await,
-                Due::Trial => self.trial_restore(node, ledger).await,
+                Due::Trial => self.test_restore(node, ledger).await,
             }
         };
         let ledger = tokio::select! {
@@ -245,7 +247,8 @@ impl Schedule {
         Ok((location, name, description))
     }
 
-    /// Deletes those of this cluster's backups that need not be kept, but never `newest`.
+    /// Deletes this cluster's backups that the retention policy does not keep, and its abandoned incomplete ones, but
+    /// never `newest`.
     async fn prune(&self, location: &Location, newest: &Name, now_ms: u64) -> Result<(), Fault> {
         let (mut complete, mut unfinished) = location.look().await?;
         complete.retain(|name| name.cluster() == newest.cluster());
@@ -262,7 +265,7 @@ impl Schedule {
     }
 
     /// Test-restores the last backup, and returns the new ledger.
-    async fn trial_restore(&self, node: &Node, mut ledger: Ledger) -> Ledger {
+    async fn test_restore(&self, node: &Node, mut ledger: Ledger) -> Ledger {
         let backup = ledger.last.as_ref().map(|last| last.backup.clone()).unwrap_or_default();
         let restorable = self.recipients.names().is_empty() || self.key.is_some();
         let result = match self.find(&backup).await {

@@ -1,4 +1,5 @@
-//! The steps of the middleware as tower layers, which are released. A node does not use them.
+//! The steps of the middleware as tower layers, kept because they are part of the released API. A node does not use
+//! them.
 //!
 //! Each layer makes a [`Head`] of the request, runs its step, and leaves the result in the request's extensions for the next layer.
 
@@ -48,15 +49,16 @@ pub fn principal_of(extensions: &Extensions) -> Principal {
     origin_of(extensions).principal().clone()
 }
 
-/// When the handler must respond: the caller's deadline less a margin, or the default; never later than the longest time that a
-/// node waits. Errors: `InvalidArgument` if the header is malformed.
+/// When the handler must respond: the caller's deadline minus a margin, or the default timeout, capped at the node's
+/// maximum timeout. Errors: `InvalidArgument` if the header is malformed.
 pub fn deadline<T>(request: &tonic::Request<T>) -> meshstore_api::Result<Instant> {
     let mut plain = Request::new(());
     plain.headers_mut().clone_from(request.metadata().as_ref());
     head_of(&plain).deadline()
 }
 
-/// Unlike a node's listeners, other layers may put a principal into the extensions.
+/// Like `Origin::of`, but also accepts a principal that another layer has put into the extensions, which a node's
+/// listeners never do.
 pub(super) fn origin_of(extensions: &Extensions) -> Origin {
     let mut origin = Origin::of(extensions);
     if extensions.get::<Forwarded>().is_none() {
@@ -68,7 +70,7 @@ pub(super) fn origin_of(extensions: &Extensions) -> Origin {
     origin
 }
 
-/// The head of a request, with what the layers before have found.
+/// The head of a request, including the results that earlier layers stored in its extensions.
 fn head_of<B>(request: &Request<B>) -> Box<Head> {
     let mut plain = Request::new(());
     plain.uri_mut().clone_from(request.uri());
@@ -83,27 +85,27 @@ fn head_of<B>(request: &Request<B>) -> Box<Head> {
     head
 }
 
-fn keep<T: Clone + Send + Sync + 'static>(extensions: &mut Extensions, found: Option<T>) {
+fn insert_extension<T: Clone + Send + Sync + 'static>(extensions: &mut Extensions, found: Option<T>) {
     if let Some(found) = found {
         extensions.insert(found);
     }
 }
 
-pub(super) fn keep_origin(extensions: &mut Extensions, origin: Origin) {
-    keep(extensions, origin.identity.as_ref().map(|identity| identity.principal.clone()));
-    keep(extensions, origin.identity);
-    keep(extensions, origin.credentials);
-    keep(extensions, origin.connection);
+pub(super) fn insert_origin(extensions: &mut Extensions, origin: Origin) {
+    insert_extension(extensions, origin.identity.as_ref().map(|identity| identity.principal.clone()));
+    insert_extension(extensions, origin.identity);
+    insert_extension(extensions, origin.credentials);
+    insert_extension(extensions, origin.connection);
 }
 
-fn keep_trace<B>(request: &mut Request<B>, head: &Head) {
+fn insert_trace<B>(request: &mut Request<B>, head: &Head) {
     request.headers_mut().clone_from(&head.headers);
     if let Some(Ok(trace)) = head.trace.map(|trace| trace.to_string().try_into()) {
         request.headers_mut().insert(TRACEPARENT, trace);
     }
 }
 
-/// An error is in the headers already; without one, the body follows.
+/// The status code in the response headers. If there is none, the call has not failed so far, and the body follows.
 fn code_of<R, E>(response: &Result<Response<R>, E>) -> Code {
     let code =
         |response: &Response<R>| Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
@@ -112,7 +114,7 @@ fn code_of<R, E>(response: &Result<Response<R>, E>) -> Code {
 
 /// A check that every call must pass.
 pub trait Gate {
-    /// Lets a call pass, after adding what was learnt to its extensions; or returns the status for the caller.
+    /// Lets a call pass, after adding the check's results to its extensions; or returns the status for the caller.
     fn check<B>(&self, request: &mut Request<B>) -> Result<(), Status>;
 }
 
@@ -150,7 +152,7 @@ impl Gate for Authenticate {
         let mut head = head_of(request);
         head.origin.identity = None;
         self.check_call(&mut head)?;
-        keep_origin(request.extensions_mut(), head.origin);
+        insert_origin(request.extensions_mut(), head.origin);
         Ok(())
     }
 }
@@ -167,7 +169,7 @@ impl Gate for Authorise {
     fn check<B>(&self, request: &mut Request<B>) -> Result<(), Status> {
         let mut head = head_of(request);
         self.check_call(&mut head)?;
-        keep(request.extensions_mut(), head.access_check);
+        insert_extension(request.extensions_mut(), head.access_check);
         Ok(())
     }
 }
@@ -221,8 +223,8 @@ where
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let mut head = head_of(&request);
         let timer = self.recorder.start(&mut head);
-        keep_trace(&mut request, &head);
-        keep(request.extensions_mut(), head.slow_query);
+        insert_trace(&mut request, &head);
+        insert_extension(request.extensions_mut(), head.slow_query);
         self.inner.call(request).inspect(|response| timer.stop_with(code_of(response))).boxed()
     }
 }
@@ -330,7 +332,7 @@ where
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let mut head = head_of(&request);
         let CallSpan { log, otel } = CallSpan::start(&mut head);
-        keep_trace(&mut request, &head);
+        insert_trace(&mut request, &head);
         let response = log.in_scope(|| self.0.call(request)).instrument(log);
         let Some(otel) = otel else { return Either::Left(response) };
         let response = response.with_context(otel.clone());
@@ -359,8 +361,8 @@ impl TransactionLayer {
 impl Gate for TransactionLayer {
     fn check<B>(&self, request: &mut Request<B>) -> Result<(), Status> {
         let mut head = head_of(request);
-        keep(request.extensions_mut(), transaction::join(&self.0, &mut head)?);
-        keep(request.extensions_mut(), head.transaction);
+        insert_extension(request.extensions_mut(), transaction::join(&self.0, &mut head)?);
+        insert_extension(request.extensions_mut(), head.transaction);
         Ok(())
     }
 }
@@ -404,7 +406,7 @@ where
 
 /// The dependencies of forwarding.
 pub struct Forward {
-    /// Who leads.
+    /// The source of the current leader.
     pub leadership: Arc<dyn Leadership>,
     /// The connections to the other nodes.
     pub peers: Arc<Peers>,
@@ -437,7 +439,7 @@ impl<S> Layer<S> for ForwardLayer {
     }
 }
 
-/// A service in front of which calls are forwarded.
+/// A service that forwards calls to the leader if necessary, and passes the others to the inner service.
 #[derive(Clone)]
 pub struct ForwardService<S> {
     layer: ForwardLayer,

@@ -1,4 +1,5 @@
-//! Multiplexed calls as a service of tonic in front of a tower service, which is released. A node does not use it.
+//! Multiplexed calls as a tonic service in front of a tower service, kept because it is part of the released API. A
+//! node does not use it.
 
 use std::{convert::Infallible, sync::Arc};
 
@@ -15,7 +16,7 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming, body::Body};
 use tower::{ServiceExt as _, util::BoxCloneSyncService};
 
-use super::layers::{keep_origin, origin_of};
+use super::layers::{insert_origin, origin_of};
 use crate::{
     edges::multiplex::{Exchange, Multiplex},
     middleware::request::{Head, Payload, Reply},
@@ -29,7 +30,7 @@ impl Multiplex {
     pub fn new(handlers: Handlers, drain: watch::Receiver<bool>) -> Self {
         let dispatch = move |head: Box<Head>, message: Bytes| {
             let mut request = head.to_http(Payload::Message(message).into_body());
-            keep_origin(request.extensions_mut(), head.origin);
+            insert_origin(request.extensions_mut(), head.origin);
             let response = handlers.clone().oneshot(request);
             async move {
                 let Ok(response) = response.await;

@@ -5,7 +5,8 @@
 //! address [`http`] serves probes and metrics, and passes all else to the [`console`]. Until a new node has found
 //! its cluster, [`waiting`] serves the client address.
 //!
-//! An edge grants nothing: it calls with the credentials of its client, and reserves what it converts from the node's memory budget.
+//! An edge grants nothing: it calls with the credentials of its client, and reserves the memory for its conversions
+//! from the node's budget.
 
 pub(crate) mod console;
 pub mod etcd;
@@ -29,7 +30,7 @@ use tower::Service;
 
 type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
-/// What a listener serves. Cheap to clone, since the HTTP library clones it for each request.
+/// The service behind a listener. Cheap to clone, since the HTTP library clones it for each request.
 #[derive(Clone)]
 pub(crate) struct Api(Arc<dyn Fn(Request<Body>) -> Responding + Send + Sync>);
 

@@ -17,7 +17,8 @@ use super::{
     web::{Web, is_grpc, refusal},
 };
 
-/// The nodes of a new cluster usually find each other within this time, and the port opens only once.
+/// How long to wait before refusing calls. The nodes of a new cluster usually find each other within this time, and
+/// then the port is opened only once.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// Once `waiting` has a reason, refuses calls at `address` until the future is dropped.

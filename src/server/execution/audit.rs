@@ -1,17 +1,17 @@
-//! The audit trail (audit log): gathers what this node has to record about calls, and gets it into the log.
+//! The audit trail (audit log): queues this node's audit entries, and writes them to the Raft log.
 //!
-//! Each audited call carries a [`PendingEntry`]. If the call changes something, its entry is written by the same transaction
-//! (`super::change`). Everything else (reads, calls without effect, refusals) is gathered here by the node that served the
-//! call, and proposed to the leader in batches. Auditing a read this way costs a small part of a write. A batch has a number for
-//! deduplication: its transaction does nothing if a batch with that number was applied already. So it can be proposed again until
-//! a response arrives.
+//! Each audited call carries a [`PendingEntry`]. If the call changes something, its entry is written by the same
+//! transaction (`super::change`). Everything else (reads, calls without effect, refusals) is queued here by the node
+//! that served the call, and proposed to the leader in batches. Auditing a read this way costs a small part of a write.
+//! A batch has a number for deduplication: its transaction does nothing if a batch with that number was applied
+//! already. So it can be proposed again until a response arrives.
 //!
-//! **Reads do not wait for the trail**, unless `reads = "sync"` demands it. Otherwise a follower without a leader would have to
-//! stop serving stale reads. Entries wait in a bounded queue; if it is full, the others are only counted, and the trail shows
-//! their number. A node that is killed loses what it has gathered, about a second of reads.
+//! **Reads do not wait for the trail**, unless `reads = "sync"` demands it. Otherwise a follower without a leader would
+//! have to stop serving stale reads. Entries wait in a bounded queue; if it is full, further entries are only counted,
+//! and the trail shows their number. A node that is killed loses its queued entries, about a second of reads.
 //!
-//! **Refusals** cost the caller nothing, so anybody could flood the trail with them. A few of each caller are recorded one by
-//! one, the others as a number.
+//! **Refusals** cost the caller nothing, so anybody could flood the trail with them. A few per caller are recorded
+//! individually, and the rest only as a count.
 
 use std::{
     collections::BTreeMap,
@@ -39,20 +39,20 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-/// For how long operations are gathered, and how many make a batch that is proposed at once.
+/// How long entries are collected for a batch, and how many entries cause a batch to be proposed immediately.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 const BATCH_ENTRIES: usize = 1_000;
 /// Length of the queue.
 const MAX_QUEUED: usize = 50_000;
-/// How many refusals of one caller are recorded one by one, in each window of time.
+/// How many refusals per caller are recorded individually in each time window.
 const MAX_REFUSALS: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(10);
-/// For how many callers refusals are counted separately.
+/// The maximum number of callers whose refusals are counted separately.
 const MAX_CALLERS: usize = 1_000;
 /// Timeout of one attempt to propose a batch, and the pause after a failed one.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// For how long a stopping node tries to write what it has gathered.
+/// How long a stopping node tries to write its queued entries.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the leader tries to have all members agree on the feature level of the trail.
 const LEVEL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -66,7 +66,7 @@ pub struct PendingEntry(Arc<EntryState>);
 struct EntryState {
     entry: Entry,
     written: AtomicBool,
-    /// Where the entry is gathered if no change writes it.
+    /// The trail on which the entry is queued if no change writes it.
     trail: Trail,
 }
 
@@ -87,7 +87,7 @@ impl PendingEntry {
         self.0.written.store(true, Relaxed);
     }
 
-    /// Gathers the entry as failed, because the transaction that was to write it was abandoned.
+    /// Queues the entry as failed, because the transaction that was to write it was abandoned.
     pub(crate) fn audit_as_failed(&self) {
         let EntryState { entry, trail, .. } = self.0.as_ref();
         trail.enqueue(Entry { outcome: Outcome::Failed, allowed_by: String::new(), ..entry.clone() });
@@ -112,7 +112,7 @@ pub struct Trail(Arc<Shared>);
 struct Shared {
     rules: Rules,
     queue: Mutex<Queue>,
-    /// Signals that something was gathered, and that there is enough for a batch.
+    /// Signals that the queue has become non-empty, and that it holds a full batch.
     not_empty: Notify,
     batch_full: Notify,
     /// How many entries have been written since the start.
@@ -126,10 +126,10 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     entries: Vec<Entry>,
-    /// How many entries were gathered since the start, including those that have left the queue.
+    /// How many entries were queued since the start, including those that have left the queue.
     count: u64,
-    /// Operations that found the queue full.
-    lost: u64,
+    /// The number of entries that were dropped because the queue was full.
+    dropped: u64,
     /// Recent refusals, by service and principal.
     refusals: BTreeMap<(String, String), RefusalWindow>,
 }
@@ -146,7 +146,7 @@ struct BatchNumber {
 struct RefusalWindow {
     since: Instant,
     written: u32,
-    /// How many were only counted, and the last of them.
+    /// The number of refusals that were only counted, and the last of them.
     left_out: u64,
     last: Entry,
 }
@@ -175,8 +175,8 @@ impl Queue {
         false
     }
 
-    /// Adds entries for the refusals that were only counted, once their window is over, and for operations that found the queue
-    /// full.
+    /// Adds summary entries for the refusals that were only counted, once their window is over, and for entries that
+    /// were dropped because the queue was full.
     fn add_summaries(&mut self, node: u64, at_ms: u64, is_final: bool) {
         let is_expired = |window: &RefusalWindow| is_final || window.since.elapsed() >= WINDOW;
         let closed_windows: Vec<RefusalWindow> =
@@ -187,10 +187,10 @@ impl Queue {
             let count = left_out;
             self.push(Entry { at_ms, service, principal, operation, count, outcome, ..Entry::default() });
         }
-        if self.lost > 0 && self.entries.len() < MAX_QUEUED {
+        if self.dropped > 0 && self.entries.len() < MAX_QUEUED {
             let principal = format!("node/{node}");
             let operation = LEFT_OUT.into();
-            let count = mem::take(&mut self.lost);
+            let count = mem::take(&mut self.dropped);
             self.push(Entry { at_ms, principal, operation, count, ..Entry::default() });
         }
     }
@@ -217,7 +217,7 @@ impl Trail {
 
     /// Begins the audit entry of a call; `None` if the call is not audited. `changes`: whether the call may change something.
     ///
-    /// Errors: for such a call, those of a read and of asking the members for their feature level.
+    /// Errors: if `changes` is set, those of a read and of querying the members' feature levels.
     pub async fn begin_entry(
         &self,
         node: &Node,
@@ -246,8 +246,8 @@ impl Trail {
         if node.has_reached(features::AUDIT) {
             return Ok(true);
         }
-        // In a cluster without collections the first one should have a trail from the beginning, unless a member is too old. So
-        // then the members are asked every time, and a failure is reported.
+        // In a cluster that has no collections yet, the first collection should be audited from the start, unless a
+        // member is too old. So in that case the members are queried every time, and a failure is returned.
         let is_new_cluster = !node.has_reached(features::DOCUMENTS);
         {
             let mut last_level_check = lock(&self.0.last_level_check);
@@ -303,7 +303,8 @@ impl Trail {
         written.map_err(|_| unwritten())?.map(drop).map_err(|_| unwritten())
     }
 
-    /// Gathers an entry that belongs to no call. It waits in the queue until the cluster has the feature level of the trail.
+    /// Queues an entry that belongs to no call. It waits in the queue until the cluster has the feature level of the
+    /// trail.
     pub(crate) fn add(&self, entry: Entry) {
         if self.0.rules.on {
             self.enqueue(entry);
@@ -318,7 +319,7 @@ impl Trail {
             if has_capacity {
                 queue.push(entry);
             } else {
-                queue.lost += 1;
+                queue.dropped += 1;
             }
             (has_capacity.then_some(queue.count), queue.entries.len())
         };
@@ -335,12 +336,12 @@ impl Trail {
         lock(&self.0.queue).entries.len()
     }
 
-    /// Writes gathered entries to the trail for as long as the node runs.
+    /// Writes queued entries to the trail for as long as the node runs.
     pub async fn run(self, node: Node) {
         loop {
-            self.gather().await;
+            self.wait_for_batch().await;
             if !node.has_reached(features::AUDIT) {
-                // Nothing announces a new level, and `gather` may return at once.
+                // There is no notification for a new feature level, and `wait_for_batch` may return immediately.
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             }
@@ -350,8 +351,9 @@ impl Trail {
         }
     }
 
-    /// Waits until a batch is due. What has arrived while the last one was proposed waits, too: a busy node always has some.
-    async fn gather(&self) {
+    /// Waits until a batch is due. Entries that arrived while the last batch was being proposed also wait for the batch
+    /// delay, since a busy node always has some.
+    async fn wait_for_batch(&self) {
         // The timeout makes sure that counted refusals are written even if no more calls arrive.
         self.wait_for_entries(1, &self.0.not_empty, WINDOW).await;
         if self.0.rules.reads != Reads::Sync {
@@ -373,7 +375,7 @@ impl Trail {
         }
     }
 
-    /// Writes all gathered entries, and the counts of refusals even if their window is not over.
+    /// Writes all queued entries, and the counts of refusals even if their window is not over.
     async fn flush(&self, node: &Node) {
         let mut numbering = self.0.numbering.lock().await;
         lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), true);
@@ -436,8 +438,8 @@ impl Trail {
     /// A revision greater than any that this node used to number batches before its last start.
     async fn numbering_epoch(node: &Node, deadline: Instant) -> Result<u64> {
         let revision = async || Ok::<_, Error>(node.read(ReadMode::Linearizable, None, deadline).await?.0.revision());
-        // A batch from before the start may still be on its way, numbered with the same revision that is read now. Proposing an
-        // empty batch raises the revision, whichever of the two is applied first.
+        // A batch from before the restart may still be in flight, numbered with the same revision that is read now.
+        // Proposing an empty batch raises the revision, whichever of the two is applied first.
         let empty = audit::record_batch(node.id(), u128::from(revision().await?) << 64, &[]);
         node.propose_at_leader(empty, deadline).await?;
         revision().await
@@ -477,14 +479,14 @@ mod tests {
             queue.admits(&refusal(&format!("person/{n}")));
         }
         assert_eq!(queue.refusals.len(), MAX_CALLERS + 1);
-        queue.lost = 3;
+        queue.dropped = 3;
         queue.add_summaries(7, 5, true);
         let counts: Vec<u64> = queue.entries.iter().map(|entry| entry.count).collect();
         assert_eq!(counts, [MAX_CALLERS as u64 - u64::from(MAX_REFUSALS), 3]);
         assert_eq!((queue.entries[1].principal.as_str(), queue.count), ("node/7", 2));
     }
 
-    /// The sizes of the batches for so many reads, ten in a millisecond, if a proposal takes five.
+    /// The batch sizes for this many reads, at ten reads per millisecond, if a proposal takes 5 ms.
     async fn batches(reads: Reads, count: usize) -> Vec<usize> {
         let trail = Trail::new(Rules { on: true, reads, keep_ms: 0, keep_bytes: 0 });
         let reading = async {
@@ -496,7 +498,7 @@ mod tests {
         let writing = async {
             let mut sizes = Vec::new();
             while sizes.iter().sum::<usize>() < count {
-                trail.gather().await;
+                trail.wait_for_batch().await;
                 let size = trail.next_batch().len();
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 trail.remove_written(size);

@@ -1,7 +1,7 @@
 //! A fair semaphore: shares a limited resource between principals, round robin. A permit is called a *turn*.
 //!
-//! Each principal has a queue, and the queues are served in turn. So a principal who asks for a lot waits behind itself and
-//! holds up nobody else.
+//! Each principal has a queue, and the queues are served in turn. So a principal with many requests delays only its
+//! own.
 
 use std::{
     collections::{HashMap, VecDeque},

@@ -1,12 +1,14 @@
-//! Executes calls that a layer decides on what it reads, whether they come over gRPC or from a program that embeds the store.
+//! Executes calls whose writes a layer computes from the state that it reads, whether they come over gRPC or from a
+//! program that embeds the store.
 //!
-//! [`change`] is optimistic concurrency control: it lets the layer decide on a view, proposes the result guarded by what it
-//! relied on, and decides again if another write was faster. The first decision is made on the local state, without asking a
-//! quorum, which saves every write a ReadIndex round. That state may be stale, but then the guards fail and no harm is done.
-//! Only a refusal, or the finding that there is nothing to change, is checked on the newest state before it is returned.
+//! [`change`] is optimistic concurrency control: it lets the layer decide on a view, proposes the result guarded by
+//! what it relied on, and decides again if a conflicting write was applied first. The first decision is made on the
+//! local state, without asking a quorum, which saves every write a ReadIndex round. That state may be stale, but then
+//! the guards fail and no harm is done. Only a refusal, or the finding that there is nothing to change, is checked on
+//! the newest state before it is returned.
 //!
-//! Guards cannot protect against phantoms: a decision that depends on what a view *lacks* ("change all documents that match"). It
-//! needs a state with every write that any node has shown before the call:
+//! Guards cannot protect against phantoms: a decision that depends on what a view *lacks* ("change all documents that
+//! match"). It needs a state with every write that was visible on any node before the call:
 //!
 //! * A new leader reads linearizably until it has applied an entry of its own term.
 //! * Any leader first applies what it has told its followers is committed, and proposes the change only in that same term. Writes
@@ -72,8 +74,8 @@ pub trait Core: Send + Sync {
     /// Whether the local state contains everything that was acknowledged before. It may not on a node that has just become
     /// leader.
     fn is_current(&self) -> bool;
-    /// Waits until the local state also contains what other nodes may have shown. Returns the term for which that holds, if this
-    /// is the leader of a cluster. Errors: those of a read.
+    /// Waits until the local state also contains every write that may have been visible on another node. Returns the
+    /// term for which that holds, if this is the leader of a cluster. Errors: those of a read.
     fn catch_up(&self, _deadline: Instant) -> impl Future<Output = Result<Option<u64>>> + Send {
         async { Ok(None) }
     }
@@ -100,7 +102,8 @@ pub trait Core: Send + Sync {
     fn keeps_results(&self, _deadline: Instant) -> impl Future<Output = bool> + Send {
         async { false }
     }
-    /// Like [`propose_in`](Self::propose_in), and the outcome of this and every later attempt has the result attached.
+    /// Like [`propose_in`](Self::propose_in), but attaches `result` to the outcome of this attempt and of every later
+    /// one.
     #[doc(hidden)]
     fn propose_with_result(
         &self,
@@ -134,18 +137,19 @@ pub trait Core: Send + Sync {
     }
     /// Whether reads and writes are served.
     fn is_healthy(&self) -> bool;
-    /// Makes sure that all nodes know a feature level. Errors: `Refused`, `Unavailable`.
+    /// Ensures that all nodes support a feature level. Errors: `Refused`, `Unavailable`.
     fn require(&self, level: u32, deadline: Instant) -> impl Future<Output = Result<()>> + Send;
     /// Keeps the revision of a view readable for some seconds, for the next page of a list.
     fn keep_for_pages(&self, view: &View);
-    /// Announces a change that is decided by a filter. It also depends on records that did not match or do not exist, which its
-    /// guards do not mention. So inside a serializable transaction everything that it looks at counts as read.
+    /// Announces a change that is decided by a filter. It also depends on records that did not match or do not exist,
+    /// which its guards do not mention. So inside a serializable transaction everything that it examines is added to
+    /// the read set.
     fn counts_reads(&self) {}
     /// The lock that a change holds while it creates or drops scopes; `None` if such changes do not race with each other.
     fn scope_turn(&self) -> Option<&Mutex<()>> {
         None
     }
-    /// Reports that a change was applied, and its entry in the audit trail with it.
+    /// Reports that a change was applied together with its audit entry.
     fn written_down(&self, audit_entry: &PendingEntry) {
         audit_entry.mark_written();
     }
@@ -321,7 +325,7 @@ pub struct Done<T> {
     pub revision: u64,
     /// The outcome of the transaction, if one was proposed.
     pub outcome: Option<Outcome>,
-    /// What the layer found when it decided; `None` if an earlier attempt did the work, of which only the outcome is known.
+    /// What the layer computed while deciding; `None` if an earlier attempt was executed and only its outcome is known.
     pub found: Option<T>,
 }
 
@@ -343,7 +347,7 @@ pub fn result_lost(revision: u64, error: &Error) -> Error {
     if error.is_retryable() { Error::Unknown(message) } else { Error::Unexpected(message) }
 }
 
-/// What a decision depends on.
+/// The state that a decision depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DependsOn {
     /// Only what its guards and constraints check again when it is applied.
@@ -373,8 +377,8 @@ pub(crate) async fn change_depending<C: Core, T>(
     decide_and_propose(core, caller, depends_on, decide, |_| None).await.map(|(done, _)| done)
 }
 
-/// The loop of [`change`]. `encode` returns what the session is to keep of a decision. Also returns what it has kept of the attempt
-/// that was executed.
+/// The loop of [`change`]. `encode` returns the result of a decision that the session should store. The second return
+/// value is the stored result of the attempt that was executed.
 async fn decide_and_propose<C: Core, T>(
     core: &C,
     caller: Caller,
@@ -419,7 +423,7 @@ struct Change<'c, C> {
 /// A change's state with respect to the lock of [`Core::scope_turn`].
 enum ScopeLock<'c> {
     Unlocked,
-    /// Another change held it, so this one waits for it before it decides again.
+    /// Another change held the lock, so this one waits for the lock before it decides again.
     Contended(&'c Mutex<()>),
     Locked(MutexGuard<'c, ()>),
 }
@@ -498,7 +502,7 @@ impl<'c, C: Core> Change<'c, C> {
             }
             // A refusal or a no-op may be due to a stale state.
             _ if !self.needs_newest => Ok(self.retry_on_newest()),
-            // Such an error decides nothing: the next attempt uses the same sequence number, and may succeed.
+            // Such an error is not final: the next attempt uses the same sequence number, and may succeed.
             Err(error) if error.is_retryable() && !error.is_full() => Err(error),
             // The decision may be due to what an earlier attempt did. If one was executed, its outcome is the result.
             decision => match attempt.filter(|_| self.caller.is_retry()) {
@@ -561,7 +565,7 @@ impl<'c, C: Core> Change<'c, C> {
     }
 }
 
-/// Errors: `DeadlineExceeded`.
+/// Waits for `lock` until the deadline. Errors: `DeadlineExceeded`.
 async fn wait_for_turn<'l>(lock: &'l Mutex<()>, waiting_for: &str, deadline: Instant) -> Result<MutexGuard<'l, ()>> {
     let budget = deadline.saturating_duration_since(Instant::now());
     timeout_at(deadline, lock.lock()).await.map_err(|_| Error::DeadlineExceeded {

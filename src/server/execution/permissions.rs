@@ -1,9 +1,9 @@
 //! Role-based access control (RBAC): whether the roles and grants of a caller allow what a call needs.
 //!
-//! The decision is a pure function of the caller's rules ([`meshstore_api::model::policy`]). A call carries what it relies on as
-//! a [`Permit`], which is checked again before the call proposes or returns something. The proposal is stamped with the
-//! revision of the permissions on which the check was made, and apply refuses it if they have changed since. So revoking a
-//! grant takes effect on in-flight calls, without anybody searching for them.
+//! The decision is a pure function of the caller's rules ([`meshstore_api::model::policy`]). A call carries what it
+//! relies on as a [`Permit`], which is checked again before the call proposes or returns something. The proposal is
+//! stamped with the revision of the permissions on which the check was made, and apply refuses it if they have changed
+//! since. So revoking a grant takes effect on in-flight calls, without having to find and cancel them.
 //!
 //! The rules of each caller are cached for one revision of the permissions, since reading them for every call would cost more
 //! than the call. Before a caller is refused, the rules are read again from the newest state, so that a new grant also works on a
@@ -80,7 +80,7 @@ struct RuleCache {
     callers: HashMap<Grantee, Arc<CallerRules>>,
 }
 
-/// All that the rules of a caller depend on. Two tokens of one principal may bring different roles.
+/// Everything that determines a caller's rules. Two tokens of one principal may carry different roles.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Grantee {
     pub(crate) principal: Principal,
@@ -98,7 +98,7 @@ struct CallerRules {
     rules: Vec<Rule>,
     /// The rate limit in calls per second; 0: unlimited.
     calls_per_second: u32,
-    /// Whether it is anonymous although a login is required.
+    /// Whether the caller is anonymous although a login is required.
     lacks_login: bool,
 }
 
@@ -145,8 +145,8 @@ impl Authority {
         self.has_tls
     }
 
-    /// Whether a call needs a [`Permit`]. One that reaches etcd's keys always does, since a login may be required before it ends.
-    /// Other writes can reach them by their leases.
+    /// Whether a call needs a [`Permit`]. A call that accesses etcd's keys always does, since logins may become
+    /// required before it ends. Other writes can affect those keys through leases.
     pub(crate) fn may_restrict(&self, grantee: &Grantee, needed: &[Rule]) -> Result<bool> {
         if grantee.principal.is_known() || needed.iter().any(Rule::reaches_etcd_keys) {
             return Ok(true);
@@ -187,7 +187,7 @@ impl Authority {
         Ok((revision, caller))
     }
 
-    /// Whether the principal's rules allow this, by this node's local state.
+    /// Whether the principal's rules allow this, according to this node's local state.
     pub fn allows(&self, principal: &Principal, needed: &Rule) -> bool {
         self.allows_grantee(&principal.clone().into(), needed)
     }
@@ -267,7 +267,7 @@ impl meshstore_node::Permit for Permit {
 }
 
 impl Permit {
-    /// Checks the permission. Looks at the newest state before it refuses.
+    /// Checks the permission. Before it refuses, it checks again on the newest state.
     async fn check_on_newest(&self, deadline: Instant) -> Result<()> {
         use meshstore_node::Permit as _;
         let denied = match self.check() {
@@ -288,8 +288,9 @@ impl Permit {
         Ok(self)
     }
 
-    /// Adds what a service needs to use a collection, if its rules allow that, and returns whether they do. A service may also
-    /// use its own collections, and those to which the owner has granted it access; the layer checks that.
+    /// Adds the rule that a service needs to use a collection, if its rules allow that, and returns whether they do. A
+    /// service may also use its own collections, and those to which the owner has granted it access; the layer checks
+    /// that.
     pub async fn or_owner(self, service: &str, needed: Rule, deadline: Instant) -> Result<(Self, bool)> {
         use meshstore_node::Permit as _;
         let covers = |held: &[EffectiveRule]| held.iter().any(|held| held.rule.covers(&needed));
@@ -310,13 +311,13 @@ impl Permit {
         Ok((if by_rule { extended } else { self }, by_rule))
     }
 
-    /// Whether the caller may administer a whole surface, by this node's local state.
+    /// Whether the caller may administer a whole surface, according to this node's local state.
     pub fn administers(&self, surface: Surface) -> bool {
         let needed = Rule { permission: Permission::Admin, resource: Resource::all(surface) };
         self.authority.allows_grantee(&self.grantee, &needed)
     }
 
-    /// Whether the caller has this rule, too, by this node's local state.
+    /// Whether the caller's rules also allow `needed`, according to this node's local state.
     pub(crate) fn allows(&self, needed: &Rule) -> bool {
         self.authority.allows_grantee(&self.grantee, needed)
     }
@@ -339,8 +340,8 @@ impl Permit {
         named.map_or(Ok(()), |lease| self.check_lease_in(view, id, &lease.principal))
     }
 
-    /// Checks that the caller may see or affect a lease. An anonymous lease with keys of etcd belongs to whoever may write them all,
-    /// so that it outlives `auth enable`. Errors: `PermissionDenied`.
+    /// Checks that the caller may see or affect a lease. An anonymous lease with etcd keys attached belongs to whoever
+    /// may write all of those keys, so that it stays usable after `auth enable`. Errors: `PermissionDenied`.
     pub(crate) fn check_lease_in(&self, view: &View, id: u64, owner: &str) -> Result<()> {
         if self.authority.has_tls || owner.parse() != Ok(Principal::Anonymous) {
             return if self.is_of(owner) { Ok(()) } else { self.check_lease(id, owner) };
@@ -385,7 +386,7 @@ impl Permit {
         }
     }
 
-    /// Whether the call was allowed for single mailboxes, and the caller may not change all messages.
+    /// Whether the call was authorised for specific mailboxes only, and the caller may not change all messages.
     pub(crate) fn is_for_some_mailboxes(&self) -> bool {
         let all = Rule { permission: Permission::Write, resource: Resource::all(Surface::Messages) };
         self.needed.iter().any(|rule| rule.resource.is_part_of(Surface::Messages))
@@ -408,7 +409,7 @@ impl Permit {
         )))
     }
 
-    /// Whether the permit belongs to this principal, written as in leases and proposals.
+    /// Whether the permit belongs to `principal`, given in the string form that leases and proposals use.
     pub fn is_of(&self, principal: &str) -> bool {
         self.grantee.principal.to_string() == principal
     }
@@ -432,7 +433,7 @@ impl Permit {
         Ok(Turn { _guard: guard, _last: last })
     }
 
-    /// Adds everything that another permit of the same principal needs, and the roles that have allowed it.
+    /// Merges in the rules that another permit of the same principal needs, and the roles that allowed them.
     pub fn join(&mut self, other: &Self) {
         self.needed.extend(other.needed.iter().cloned());
         self.grantee.roles.extend(other.roles().iter().cloned());

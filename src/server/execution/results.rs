@@ -23,7 +23,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Caller, Core, Decision, DependsOn, Done, decide_and_propose, result_lost};
 
-/// What the response of a change is made of, in addition to its revision and branch.
+/// The data that a change's session stores for the response, in addition to the revision and branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
     /// Nothing extra needs storing: the outcome is always small, or every attempt finds the same result.
@@ -37,11 +37,12 @@ pub(crate) enum Keep {
 /// The result of [`change_with_result`].
 pub(crate) struct Executed<T> {
     pub(crate) done: Done<T>,
-    /// Whether `done.found` may be that of another attempt than `done.outcome`, because the session did not keep it.
+    /// Whether `done.found` may come from a different attempt than `done.outcome`, because the session did not store
+    /// it.
     pub(crate) may_differ: bool,
 }
 
-/// Like [`change`](super::change), and a retry returns what the executed attempt found.
+/// Like [`change`](super::change), but a retry returns the result of the attempt that was executed.
 pub(crate) async fn change_with_result<C: Core, T: Serialize + DeserializeOwned>(
     core: &C,
     caller: Caller,
@@ -69,7 +70,8 @@ pub(crate) async fn earlier_result<C: Core, T: DeserializeOwned>(
     if !caller.is_retry() {
         return Ok(None);
     }
-    // Apply looks into the session before it checks guards. With a false one, the call is neither executed nor closed.
+    // Apply checks the session before the guards. With a guard that always fails, the call is neither executed nor
+    // closed.
     let never = Compare::Scope { scope: results::SCOPE, field: ScopeField::Count, relation: Relation::Less, to: 0 };
     let request = Request {
         principal: caller.principal.clone(),

@@ -61,9 +61,9 @@ pub struct Searches {
 /// Why a search is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// To return what it finds.
+    /// A query, which returns the matching records.
     Read,
-    /// To change what it finds.
+    /// A write, which changes the matching records.
     Change,
 }
 
@@ -233,8 +233,9 @@ impl Source for TimeSlicedView {
 /// How much a search may read and examine before it gets a thread of its own: about as much as a page of a list. Each record
 /// and entry that is read counts, and each check of the view, which a search makes in proportion to the work of its filter.
 const ALLOWANCE: usize = 512;
-/// A search that takes this long within its allowance is waiting for a slow disk, and leaves the thread of its call too. It is much
-/// longer than a thread of a busy machine waits for a CPU, since starting again would only add to the load.
+/// A search that takes this long without using up its allowance is waiting for a slow disk, and also moves to its own
+/// thread. The limit is far above the scheduling delay on a busy machine, where restarting the search would only add
+/// load.
 const STALLED: Duration = Duration::from_millis(100);
 /// The most memory that a search takes within its allowance.
 pub(crate) const INLINE_SEARCH_BYTES: usize = ALLOWANCE << 10;
@@ -294,7 +295,7 @@ impl Search {
 /// A view with a limit on how much is read.
 struct Allowance {
     view: View,
-    /// What is left of [`ALLOWANCE`]. At 0 the result is incomplete and must be dropped.
+    /// The remainder of [`ALLOWANCE`]. At 0 the result is incomplete and must be discarded.
     left: Arc<AtomicUsize>,
     until: Instant,
 }
@@ -421,7 +422,7 @@ mod tests {
                 std::thread::sleep(SHORT);
             }
             threads.spawn(|| read(&bob_search, stop, bob).unwrap());
-            // These are more reads than the first moment allows: bob has had a CPU, and then ada again.
+            // These are more reads than the initial period allows: bob has had a CPU, and then ada again.
             let mut before = (0, 0);
             for _ in 0..5 {
                 while bob.load(Relaxed) <= before.0 || ada.load(Relaxed) <= before.1 {

@@ -27,7 +27,7 @@ pub(crate) struct Auditor {
     trail: Trail,
 }
 
-/// What a call concerns: the service on whose behalf it is made, the collection, and a filter.
+/// The target of a call: the service on whose behalf it is made, the collection, and a filter.
 #[derive(Default)]
 pub(crate) struct Subject {
     service: String,
@@ -40,13 +40,13 @@ impl Subject {
         Self { service: truncate(service), collection: truncate(collection), filter: truncate(filter) }
     }
 
-    /// For a call on etcd's keys, with the first key that it names.
+    /// The subject of a call on etcd's keys. `key` is the first key in the request.
     pub(crate) fn etcd_key(key: &[u8]) -> Self {
         Self::new("", "", &serde_json::json!({ "key": String::from_utf8_lossy(key) }).to_string())
     }
 }
 
-/// What the audit entry says of a response: the revision that was read, and the number of items.
+/// The part of a response that the audit entry records: the revision that was read, and the number of items.
 #[derive(Default)]
 pub(crate) struct Summary {
     pub(crate) revision: u64,
@@ -90,8 +90,8 @@ impl Auditor {
         Ok(entry.map(|entry| PendingAudit { entry, deadline }))
     }
 
-    /// Records how a call ended, unless the change has done so. Errors: that of the response; `Unavailable` if the call must be
-    /// recorded and cannot be.
+    /// Records how a call ended, unless its write already did. Errors: the error in `result`; `Unavailable` if the call
+    /// must be recorded and cannot be.
     pub(crate) async fn end<A>(
         &self,
         pending: Option<PendingAudit>,
@@ -115,8 +115,8 @@ pub(crate) struct Audited<S> {
     pub(crate) auditor: Auditor,
 }
 
-/// Implements a service trait for [`Audited`], given the name of each operation, what a call concerns, and how many items it
-/// shows. Calls under `others` are not recorded, nor are those whose condition after `if` is false.
+/// Implements a service trait for [`Audited`], given the name of each operation, the subject of a call, and how many
+/// items it returns. Calls under `others` are not recorded, nor are those whose condition after `if` is false.
 macro_rules! audited {
     (
         $trait:path, for $service:ident;
@@ -159,8 +159,8 @@ macro_rules! audited {
 }
 pub(crate) use audited;
 
-/// The outcome to record for a failed call. `None` if it may be retried or its outcome is unknown; if it has made a change, that
-/// wrote a record itself.
+/// The outcome to record for a failed call. `None` if the call may be retried or its outcome is unknown; if its write
+/// was applied, that write included the audit record.
 fn outcome(status: &Status) -> Option<Outcome> {
     match status.code() {
         Code::ResourceExhausted if Error::from(status.clone()).is_full() => Some(Outcome::Failed),

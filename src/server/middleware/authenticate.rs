@@ -1,7 +1,7 @@
 //! Authentication: finds the principal of a call from its client certificate or token.
 //!
-//! It comes before forwarding, so nothing of an unknown caller goes beyond this node. A node without TLS knows only users who have
-//! logged in; all others are anonymous.
+//! It runs before forwarding, so an unauthenticated request never leaves this node. A node without TLS knows only users
+//! who have logged in; all others are anonymous.
 //!
 //! A client that speaks plain text to a node with TLS is not disconnected, but gets the reason as the status of each call. Clients of
 //! gRPC show that status, while a closed connection would make them reconnect without end.
@@ -45,32 +45,32 @@ pub struct Authenticate {
 }
 
 impl Authenticate {
-    /// `None` if the node has no TLS.
+    /// Creates the authenticator. `security` is `None` if the node has no TLS.
     pub fn new(security: Option<Arc<Security>>) -> Self {
         Self { security, logins: None, audit: None }
     }
 
-    /// Accepts the tokens of users, too.
+    /// Also accepts the login tokens of users.
     pub(crate) fn with_logins(self, logins: Logins) -> Self {
         Self { logins: Some(Arc::new(logins)), ..self }
     }
 
-    /// Records the identities of other systems that it admits.
+    /// Records the external identities (SPIFFE IDs and JWT subjects) of authenticated callers in the audit trail.
     pub(crate) fn with_audit(self, audit: IdentityAudit) -> Self {
         Self { audit: Some(Arc::new(audit)), ..self }
     }
 
-    /// Whether a call with these headers is anonymous, now and later.
-    fn ignores(&self, headers: &HeaderMap) -> bool {
+    /// Whether authentication can be skipped: a call with these headers is anonymous, and stays so while it runs.
+    fn can_skip(&self, headers: &HeaderMap) -> bool {
         self.security.is_none() && !headers.contains_key(AUTHORIZATION)
     }
 
-    /// Refuses plain text at a node with TLS.
+    /// Rejects a plaintext connection if the node has TLS.
     pub(crate) fn check_transport(&self, proof: &Proof) -> Result<(), Error> {
         if self.security.is_some() && *proof == Proof::Plain { Err(speaks_tls()) } else { Ok(()) }
     }
 
-    /// Finds out who makes a call; everybody may ask for the node's health. Errors: `Unauthenticated`; `Unavailable`.
+    /// Authenticates the caller. Health checks need no credentials. Errors: `Unauthenticated`; `Unavailable`.
     pub(crate) fn check_call(&self, head: &mut Head) -> Result<(), Error> {
         match head.rpc.is_health() {
             true => self.check_transport(head.origin.proof()),
@@ -80,7 +80,7 @@ impl Authenticate {
 
     /// Like [`Self::check_call`], for an edge that must know the caller before it reads the request.
     pub(crate) fn check_origin(&self, origin: &mut Origin, headers: &HeaderMap) -> Result<(), Error> {
-        if !origin.is_authenticated && !self.ignores(headers) {
+        if !origin.is_authenticated && !self.can_skip(headers) {
             let proof = origin.proof().clone();
             self.check_transport(&proof)?;
             origin.identity = Some(self.identify(&proof, headers, false)?);
@@ -95,19 +95,20 @@ impl Authenticate {
         Ok(self.identify(proof, headers, false)?.principal.clone())
     }
 
-    /// Waits for the key of a JWT, if this node does not know it yet. Edges do that first, since the checks never wait.
+    /// Fetches the signing key of a JWT, if this node does not have it yet. Edges call this first, since the checks are
+    /// synchronous.
     pub(crate) async fn fetch_missing_key(&self, headers: &HeaderMap) {
         if let Some(security) = &self.security {
             security.fetch_missing_key(headers).await;
         }
     }
 
-    fn identify(&self, proof: &Proof, headers: &HeaderMap, is_open: bool) -> Result<Arc<Identity>, Error> {
+    fn identify(&self, proof: &Proof, headers: &HeaderMap, is_recheck: bool) -> Result<Arc<Identity>, Error> {
         let is_tls = *proof != Proof::Plain;
         let user = |principal| Arc::new(Identity::new(principal, Method::Password, None));
         match (&self.security, self.logins.as_ref().zip(bearer_token(headers))) {
             (Some(_), Some((logins, token))) if is_tls && token.starts_with(LOGIN_TOKEN_PREFIX) => {
-                logins.authenticate(token, is_open).map(user)
+                logins.authenticate(token, is_recheck).map(user)
             }
             (Some(security), _) => {
                 let identity = security.identify(proof, headers)?;
@@ -116,7 +117,7 @@ impl Authenticate {
                 }
                 Ok(identity)
             }
-            (None, Some((logins, token))) => match logins.authenticate(token, is_open) {
+            (None, Some((logins, token))) => match logins.authenticate(token, is_recheck) {
                 Err(Error::Unauthenticated(_)) if !logins.are_required()? => Ok(Arc::new(Identity::anonymous())),
                 principal => principal.map(user),
             },
@@ -134,19 +135,19 @@ pub(crate) struct Credentials {
 }
 
 struct Presented {
-    gate: Authenticate,
+    authenticator: Authenticate,
     proof: Proof,
     headers: HeaderMap,
 }
 
 impl Credentials {
-    fn new(gate: &Authenticate, proof: Proof, headers: &HeaderMap) -> Self {
+    fn new(authenticator: &Authenticate, proof: Proof, headers: &HeaderMap) -> Self {
         let headers = headers.get_all(AUTHORIZATION).iter().map(|header| (AUTHORIZATION, header.clone())).collect();
-        let presented = Arc::new(Presented { gate: gate.clone(), proof, headers });
-        Self { presented, new_tokens: gate.security.as_deref().map(Security::new_tokens) }
+        let presented = Arc::new(Presented { authenticator: authenticator.clone(), proof, headers });
+        Self { presented, new_tokens: authenticator.security.as_deref().map(Security::new_tokens) }
     }
 
-    /// Whether the node has reloaded its tokens since this was last asked. Resets that flag.
+    /// Whether the node has reloaded its tokens since the last call of this method.
     pub(crate) fn take_token_change(&mut self) -> bool {
         let Some(new_tokens) = &mut self.new_tokens else { return false };
         let has_changed = new_tokens.has_changed().unwrap_or(true);
@@ -156,18 +157,18 @@ impl Credentials {
         has_changed
     }
 
-    /// Resolves with the refusal as soon as the node refuses these credentials.
+    /// Resolves with the error as soon as the node no longer accepts these credentials.
     pub(crate) async fn revoked(mut self) -> Error {
         loop {
             let time_left = match self.authenticate() {
                 Ok(identity) => {
-                    self.presented.gate.security.as_ref().and_then(|security| security.time_left(&identity))
+                    self.presented.authenticator.security.as_ref().and_then(|security| security.time_left(&identity))
                 }
                 Err(refusal) => return refusal,
             };
             let pause = time_left.map_or(EXPIRY_CHECK, |left| left.min(EXPIRY_CHECK));
             match &mut self.new_tokens {
-                // The sender lives as long as the gate does.
+                // The sender lives as long as the authenticator does.
                 Some(new_tokens) => drop(tokio::time::timeout(pause, new_tokens.changed()).await),
                 None => tokio::time::sleep(pause).await,
             }
@@ -176,8 +177,8 @@ impl Credentials {
 
     /// Authenticates the caller again. Errors: `Unauthenticated`.
     pub(crate) fn authenticate(&self) -> Result<Arc<Identity>, Error> {
-        let Presented { gate, proof, headers } = &*self.presented;
-        gate.identify(proof, headers, true)
+        let Presented { authenticator, proof, headers } = &*self.presented;
+        authenticator.identify(proof, headers, true)
     }
 }
 
@@ -190,7 +191,8 @@ pub(crate) struct CredentialsGuard {
 }
 
 impl CredentialsGuard {
-    /// Streams end with their credentials anyway, and the outcome of a write must reach its caller.
+    /// Guards unary calls that wait for an event or do not need the leader. Streams end anyway when their credentials
+    /// become invalid, and the outcome of a write must reach its caller.
     pub(crate) fn of(head: &mut Head) -> Self {
         let waits = head.rpc.waits();
         let is_guarded = head.rpc.is_unary() && (waits || !head.rpc.needs_leader());

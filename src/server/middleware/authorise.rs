@@ -33,7 +33,7 @@ pub(super) static FENCE_HEADER: HeaderName = HeaderName::from_static(FENCE);
 pub struct Authorise(Option<Arc<Authority>>);
 
 impl Authorise {
-    /// `None` if the node does not authenticate callers.
+    /// Creates the authoriser. `authority` is `None` if the node does not authenticate callers.
     pub fn new(authority: Option<Arc<Authority>>) -> Self {
         Self(authority)
     }
@@ -54,7 +54,7 @@ impl Authorise {
     }
 }
 
-/// What access a call needs, and who can check it.
+/// The access that a call needs, and the authoriser that checks it.
 #[derive(Clone)]
 pub(crate) struct AccessCheck {
     pub(crate) access: Access,

@@ -1,11 +1,12 @@
 //! [`Call`]: the context of a decoded request, and the reads, writes and pagination that all handlers share.
 //!
-//! A handler opens its request as a call (principal, deadline, permissions), lets a layer make a [`Write`] or a read of it, and passes
-//! that to one method of the call. Errors become statuses in `proto::status` and nowhere else.
+//! A handler opens its request as a call (principal, deadline, permissions), lets a layer turn it into a [`Write`] or a
+//! read, and passes that to one method of the call. Errors become statuses in `proto::status` and nowhere else.
 //!
-//! A *fence* (fencing token) makes a write depend on holding a lock. It is metadata instead of a field, so that it is read in one
-//! place for all calls. A write gets it as a guard and not as a compare: a false compare would be an outcome that the session
-//! remembers, while here nothing has happened. Calls that would ignore a fence refuse it ([`authorise`](super::authorise)).
+//! A *fence* (fencing token) makes a write depend on holding a lock. It is metadata instead of a field, so that it is
+//! read in one place for all calls. It is added to a write as a guard, not as a compare: the session would record a
+//! failed compare as the call's outcome, whereas a failed guard has no effect at all. Calls that would ignore a fence
+//! refuse it ([`authorise`](super::authorise)).
 
 use meshstore_api::{
     Error, Result, limits,
@@ -73,7 +74,7 @@ impl Call {
     pub(crate) async fn open<T: RequiredPermissions>(request: Request<T>) -> Result<(Self, T)> {
         let Request { head, message } = request;
         let needed = head.access_check.as_ref().map_or_else(Vec::new, |check| message.required_rules(check.access));
-        // Only calls to the leader are numbered in a session.
+        // Only calls that go to the leader have a sequence number in a session.
         let request_hash = head.rpc.needs_leader().then(|| message.request_hash()).flatten();
         Ok((Self::admit(head, needed, request_hash).await?, message))
     }
@@ -178,8 +179,8 @@ impl Call {
         Ok(())
     }
 
-    /// Requires the permission for a message that is named by its id. Returns the check that a read must make of the message.
-    /// Errors: `PermissionDenied`.
+    /// Requires the permission for a message that is identified by its id. Returns the check that a read must apply to
+    /// the message it finds. Errors: `PermissionDenied`.
     pub(crate) async fn require_message(
         &mut self,
         permission: Permission,
@@ -224,7 +225,7 @@ impl Call {
     /// Proposes a write and returns its result. Only the leader gets an outcome for its proposal, so this node was the leader.
     pub(crate) async fn decide(self, node: &Node, attempt: Option<v1::Attempt>, write: Write) -> Result<WriteResult> {
         let target = self.enter(node).await?;
-        // What leases, queues and the owners of messages add to a write depends on the stored state.
+        // The extra guards and operations for leases, queues and message ownership depend on the stored state.
         let has_owners = self.permit.as_ref().is_some_and(Permit::is_for_some_mailboxes);
         if !write.attached.is_empty() || mailbox::stores_messages(&write) || has_owners {
             let depends_on = if write.attached.is_empty() { DependsOn::Guards } else { DependsOn::View };
@@ -255,8 +256,8 @@ impl Call {
         Ok((meshstore_node::Request { principal: self.principal, attempt, guards, transaction, permit }, meaning))
     }
 
-    /// Reads, and responds with a header. `revision` is that of the previous pages, if any. The first page has shown that it was
-    /// applied, so the read mode demands nothing more.
+    /// Runs a read, and returns its result with a read header. `revision` is that of the previous pages, if any. The
+    /// first page proves that this revision was applied, so the read mode imposes no further requirement.
     pub(crate) async fn read<T, A: ReadResponse<Body = T>>(
         self,
         node: &Node,
@@ -270,8 +271,9 @@ impl Call {
         Ok(Response::new(A::with_header(read_header(stamp, node.id()), value)))
     }
 
-    /// Like [`Self::view`], and reserves memory for the response. A view that is held while the call waits for memory keeps memtables
-    /// alive, and may be ended for that. So a call that is free to read a later revision opens another one afterwards.
+    /// Like [`Self::view`], and reserves memory for the response. A view that is held while the call waits for memory
+    /// keeps memtables alive, and may be invalidated for that reason. So a call that may read a later revision drops
+    /// its view while it waits, and then opens a new one.
     async fn view_with_reservation(
         &self,
         target: &impl Core,
@@ -337,7 +339,7 @@ impl Call {
         Ok(Response::new(A::with_header(header, page)))
     }
 
-    /// A read that may examine much data, and so takes turns with other searches.
+    /// Runs a read that may examine a lot of data, and so is scheduled with the other searches.
     pub(crate) async fn scan<T: Send + 'static>(
         &self,
         node: &Node,
@@ -394,7 +396,7 @@ impl Call {
         self.search_within(limits::SORT_BYTES, executor, searches, view, search).await
     }
 
-    /// Like [`search`](Self::search), for one that keeps up to `working_bytes` besides its response.
+    /// Like [`search`](Self::search), for a search that needs up to `working_bytes` in addition to its response.
     pub(crate) async fn search_within<T: Send + 'static>(
         &self,
         working_bytes: usize,
@@ -407,7 +409,7 @@ impl Call {
         if let Some(found) = try_inline(&view, &search) {
             return found;
         }
-        // A search holds nothing while it waits for its turn.
+        // A search holds no response memory while it waits for its turn.
         self.memory.count(Part::Response, 0);
         let turn = searches.begin(Purpose::Read, &self.principal, self.deadline).await?;
         self.reserve_response(working_bytes + limits::ANSWER_BYTES).await?;
@@ -417,7 +419,7 @@ impl Call {
     }
 }
 
-/// Adds to the header whether the page has fewer items than were requested although more follow.
+/// Sets `ended_early` in the header if the page has fewer items than were requested although more follow.
 pub(crate) fn page_header(header: v1::ReadHeader, items: usize, limit: u32, next_cursor: &str) -> v1::ReadHeader {
     let page_size = if limit == 0 { limits::PAGE_DEFAULT } else { limit as usize };
     v1::ReadHeader { ended_early: !next_cursor.is_empty() && items < page_size, ..header }

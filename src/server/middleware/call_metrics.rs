@@ -45,7 +45,7 @@ impl SlowQuery {
 
 /// The metrics of a node's calls.
 pub struct CallMetrics {
-    /// By the index of the method; `None` for those that count as `other`.
+    /// Indexed by method; `None` for methods that are counted under `other`.
     by_method: Vec<Option<Counters>>,
     other: Counters,
     reads: Histogram,
@@ -81,7 +81,7 @@ impl CallMetrics {
         }
     }
 
-    /// The limits whose use the metrics show.
+    /// The load limits whose usage the metrics report.
     pub fn load_limits(&self) -> &Arc<LoadLimits> {
         &self.load_limits
     }

@@ -39,7 +39,7 @@ enum Handler {
     Stream(Arc<StreamHandler>),
 }
 
-/// Gets the call twice: as our head, and as the HTTP request that tonic decodes.
+/// Receives the call in two forms: as our `Head`, and as the HTTP request that tonic decodes.
 type StreamHandler = dyn Fn(Box<Head>, http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> + Send + Sync;
 
 /// The handlers of all calls. Cheap to clone.
@@ -47,7 +47,7 @@ type StreamHandler = dyn Fn(Box<Head>, http::Request<Body>) -> BoxFuture<'static
 pub struct Handlers(Arc<Vec<Option<Handler>>>);
 
 impl Handlers {
-    /// Calls the handler. Errors: there is none; those of the handler.
+    /// Calls the handler. Errors: `Unimplemented` if there is no handler; those of the handler.
     pub(crate) fn call(&self, head: Box<Head>, payload: Payload) -> Replying {
         match (self.0.get(head.rpc.index).and_then(Option::as_ref), payload) {
             (Some(Handler::Unary(handler)), payload) => match plain_message(&head, payload) {
@@ -148,7 +148,7 @@ impl Handlers {
         self.register(path, Handler::Stream(Arc::new(handler)));
     }
 
-    /// Registers a service of tonic's own.
+    /// Registers a service that is implemented with tonic, such as health or reflection.
     pub(crate) fn service<S>(&mut self, path: &str, service: S)
     where
         S: Service<

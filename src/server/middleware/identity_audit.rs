@@ -1,4 +1,4 @@
-//! Records in the audit trail which identities of other systems stand behind a principal.
+//! Records in the audit trail which external identities map to a principal.
 //!
 //! The entry of a call has only the principal, which several SPIFFE IDs or subjects of tokens may share. So each node records the
 //! identities that call it, once an hour. A renewed token counts as the same identity; otherwise a caller could flood the trail.
@@ -36,7 +36,7 @@ struct Recorded {
     hashes: HashSet<u64>,
 }
 
-/// The filter of an entry. A long one is cut, so the subject comes first.
+/// The content of an audit entry's `filter` field. A long filter is truncated, so the subject comes first.
 #[derive(Hash, Serialize)]
 struct Origin<'a> {
     subject: &'a str,

@@ -35,11 +35,12 @@ impl Logins {
         users::is_login_required(&self.node.local_view()?)
     }
 
-    /// The user of a token. As in etcd, a stream that `is_open` outlives the token's TTL. Errors: `Unauthenticated`; `Unavailable`.
-    pub(super) fn authenticate(&self, token: &str, is_open: bool) -> Result<Principal> {
+    /// The user of a token. `is_recheck` means that a call in progress is being rechecked; as in etcd, such a call
+    /// outlives the token's TTL. Errors: `Unauthenticated`; `Unavailable`.
+    pub(super) fn authenticate(&self, token: &str, is_recheck: bool) -> Result<Principal> {
         let invalid = || Error::Unauthenticated("the token is unknown here, or its password was changed".into());
         let Claims { user, issued_at_ms, .. } = self.verify(token)?.ok_or_else(invalid)?;
-        if !is_open && self.token_ttl_ms.is_some_and(|ttl_ms| self.node.wall_ms().saturating_sub(issued_at_ms) > ttl_ms)
+        if !is_recheck && self.token_ttl_ms.is_some_and(|ttl_ms| self.node.wall_ms().saturating_sub(issued_at_ms) > ttl_ms)
         {
             return Err(Error::Unauthenticated("the token has expired; log in again".into()));
         }

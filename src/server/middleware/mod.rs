@@ -8,8 +8,8 @@
 //! 4. [`load_limits`] reserves memory and enforces the timeout.
 //! 5. [`trace`] opens a span.
 //! 6. [`transaction`] finds the interactive transaction that the call belongs to.
-//! 7. [`forward`] sends a call that only the leader can serve to it. There it passes steps 3 to 6 again, as the principal that the
-//!    first node verified.
+//! 7. [`forward`] sends the call to the leader if only the leader can serve it. There the call passes steps 3 to 6
+//!    again, as the principal that the first node verified.
 //! 8. [`dispatch`] calls the handler.
 //!
 //! Two checks need the decoded request, and so run with the handler: [`audit`] records the call, and opening it as a [`call`] checks
@@ -126,7 +126,7 @@ impl Middleware {
         self.metrics.as_ref().map(|metrics| metrics.start(head))
     }
 
-    /// The checks that come before anything of the request is read.
+    /// Runs the checks that precede reading the request body.
     fn admit(&self, head: &mut Head) -> Result<CredentialsGuard, Status> {
         if let Some(authenticate) = &self.authenticate {
             authenticate.check_call(head)?;

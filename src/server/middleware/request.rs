@@ -35,8 +35,8 @@ use crate::{
     },
 };
 
-/// A node responds this long before the caller's deadline, or a tenth of the time if that is less. Its own response says what was
-/// being waited for; a timeout in the transport would not.
+/// A node responds this long before the caller's deadline, or a tenth of the timeout if that is less. The node's error
+/// says what the call was waiting for; a transport timeout would not.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(20);
 
 /// A decoded request.
@@ -51,7 +51,7 @@ impl<T> Request<T> {
     }
 }
 
-/// All of a call but its message. The edge makes it, and each step of the middleware adds what it has found.
+/// Everything about a call except its message. The edge creates it, and each step of the middleware adds its results.
 #[derive(Clone)]
 pub(crate) struct Head {
     pub(crate) rpc: &'static Rpc,
@@ -65,7 +65,7 @@ pub(crate) struct Head {
     pub(crate) origin: Origin,
     /// Whether the response may exceed the size limit of a gRPC message, since the handler and the edge limit it themselves.
     pub(crate) is_response_unlimited: bool,
-    /// Whether the edge can send a range of etcd in chunks.
+    /// Whether the edge can send an etcd range response in chunks.
     pub(crate) accepts_chunks: bool,
 
     /// `None` if the caller may do everything.
@@ -79,11 +79,12 @@ pub(crate) struct Head {
 /// The caller of a call, and its connection.
 #[derive(Clone, Default)]
 pub(crate) struct Origin {
-    /// `None` for a forwarded call, whose connection it shares with other callers.
+    /// `None` for a forwarded call, which shares its connection with other callers.
     pub(crate) connection: Option<Connection>,
     pub(crate) link: Option<Link>,
     pub(crate) hang_up: Option<HangUp>,
-    /// As the node that received the call has verified it: this one, or the one that forwarded it. `None`: anonymous.
+    /// The caller's identity, as verified by the node that received the call: this node, or the one that forwarded it.
+    /// `None` if the caller is anonymous.
     pub(crate) identity: Option<Arc<Identity>>,
     pub(crate) credentials: Option<Credentials>,
     /// Whether the edge has authenticated the caller already.
@@ -91,7 +92,8 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// What the listener, and on the peer listener the forwarding node, know of the caller.
+    /// Builds the origin from the request extensions, which come from the listener and, on the peer listener, from the
+    /// forwarding node.
     pub(crate) fn of(extensions: &Extensions) -> Self {
         let link = extensions.get().cloned();
         let Some(Forwarded { principal }) = extensions.get().cloned() else {
@@ -159,7 +161,7 @@ impl Head {
         head
     }
 
-    /// Makes a gRPC request of the call, with the time that remains.
+    /// Converts the call to a gRPC request, with the remaining time as its timeout.
     pub(crate) fn to_http(&self, body: Body) -> http::Request<Body> {
         let mut request = http::Request::new(body);
         *request.method_mut() = Method::POST;
@@ -186,8 +188,8 @@ impl Head {
         self.origin.principal()
     }
 
-    /// When the handler must respond: the caller's deadline less a margin, or the default from now on; never later than the longest
-    /// time that a node waits. Errors: `InvalidArgument` if the timeout header is malformed.
+    /// When the handler must respond: the caller's deadline minus a margin, or the default timeout from now, capped at
+    /// the node's maximum timeout. Errors: `InvalidArgument` if the timeout header is malformed.
     pub(crate) fn deadline(&self) -> Result<Instant> {
         let timeout = match self.timeout.allowed {
             Some(_) => self.timeout,
@@ -196,7 +198,7 @@ impl Head {
         Ok(timeout.deadline() - DEADLINE_MARGIN.min(timeout.duration() / 10))
     }
 
-    /// Starts a trace with an id from `new_id`, unless the caller has.
+    /// Starts a trace with an id from `new_id`, unless the caller has started one.
     pub(crate) fn ensure_trace(&mut self, new_id: impl FnOnce() -> u128) {
         if self.trace.is_none() {
             self.trace = Some(TraceParent::without_span(new_id()));
@@ -238,7 +240,7 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    /// Errors: the status of a response that has failed at once, and so has it in the headers.
+    /// Errors: the status of a response that failed immediately, and so carries its status in the headers.
     pub(crate) fn from_http(response: http::Response<Body>) -> Result<Self, Status> {
         match Status::from_header_map(response.headers()) {
             Some(status) if status.code() != Code::Ok => Err(status),

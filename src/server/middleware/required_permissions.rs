@@ -26,7 +26,7 @@ pub(crate) trait RequiredPermissions {
     fn request_hash(&self) -> Option<u64>;
 }
 
-/// Stands for a request whose handler has worked out what it needs.
+/// A rule can stand in for a request whose handler has computed the required permission itself.
 impl RequiredPermissions for Rule {
     fn required_rules(&self, _: Access) -> Vec<Rule> {
         vec![self.clone()]
@@ -139,7 +139,7 @@ macro_rules! of_a_service {
 
 of_a_service!(BeginMigrationRequest UndoMigrationRequest SteerMigrationRequest ListMigrationsRequest);
 
-/// What it takes to store a message: the permission to write as its sender.
+/// The permission required to store a message: to write as its sender.
 pub(crate) fn sender_rule(message: Option<&v1::Message>) -> Rule {
     rule(Permission::Write, Surface::Messages, message.map_or("", |message| &message.from))
 }
@@ -148,7 +148,7 @@ fn sender_rules(messages: &[v1::OutgoingMessage]) -> impl Iterator<Item = Rule> 
     messages.iter().map(|outgoing| sender_rule(outgoing.message.as_ref()))
 }
 
-/// The messages to a receiver; without one, those from a sender; without either, all.
+/// The resource for the messages to a receiver or, if none is given, from a sender. All messages if neither is given.
 fn messages_of(to: Option<&String>, from: Option<&String>) -> Resource {
     to.or(from).map_or_else(|| Resource::all(Surface::Messages), |name| Resource::one(Surface::Messages, name))
 }
@@ -173,10 +173,10 @@ needs! {
     AckRequest
 }
 
-/// Grants name a subject as a mailbox with this prefix.
+/// In grants, a subject is written as a mailbox name with this prefix.
 const SUBJECT_PREFIX: &str = "subject/";
 
-/// All subjects that a subject or a pattern of them matches.
+/// The resource for all subjects that match a subject or a subject pattern.
 fn subjects(pattern: &str) -> Resource {
     match pattern.split_once(['*', '>']) {
         Some((beginning, _)) => Resource::beginning(Surface::Messages, &format!("{SUBJECT_PREFIX}{beginning}")),
@@ -195,7 +195,7 @@ needs! {
         let v1::CommitMailRequest { mailbox, claims, mail, preconditions, changes, unchanged, .. } = request;
         // A request without mail must require a permission, too.
         let consuming = (!claims.is_empty() || mail.is_empty()).then(|| rule(Permission::Write, Surface::Messages, mailbox));
-        let unchanged = unchanged.iter().filter_map(|one| extent(one.extent.as_ref()?));
+        let unchanged = unchanged.iter().filter_map(|one| extent_rule(one.extent.as_ref()?));
         let transaction = transaction_rules(preconditions, changes).chain(unchanged);
         consuming.into_iter().chain(mail.iter().flat_map(mail_rules)).chain(transaction).collect()
     };
@@ -249,7 +249,7 @@ needs! {
 
 impl RequiredPermissions for latest::TransactRequest {
     fn required_rules(&self, _: Access) -> Vec<Rule> {
-        let unchanged = self.unchanged.iter().filter_map(|one| extent(one.extent.as_ref()?));
+        let unchanged = self.unchanged.iter().filter_map(|one| extent_rule(one.extent.as_ref()?));
         transaction_rules(&self.preconditions, &self.changes).chain(unchanged).collect()
     }
 
@@ -259,12 +259,12 @@ impl RequiredPermissions for latest::TransactRequest {
 }
 
 fn transaction_rules(preconditions: &[v1::Precondition], changes: &[v1::Change]) -> impl Iterator<Item = Rule> {
-    let conditions = preconditions.iter().filter_map(|one| record(Permission::Read, one.record.as_ref()));
-    conditions.chain(changes.iter().filter_map(|one| change(one.change.as_ref()?)))
+    let conditions = preconditions.iter().filter_map(|one| record_rule(Permission::Read, one.record.as_ref()));
+    conditions.chain(changes.iter().filter_map(|one| change_rule(one.change.as_ref()?)))
 }
 
 /// `None` if no record is named. Such a request is refused later.
-fn record(permission: Permission, record: Option<&v1::RecordId>) -> Option<Rule> {
+fn record_rule(permission: Permission, record: Option<&v1::RecordId>) -> Option<Rule> {
     use v1::record_id::Record;
     Some(match record?.record.as_ref()? {
         Record::Message(_) => Rule { permission, resource: Resource::all(Surface::Messages) },
@@ -276,7 +276,7 @@ fn record(permission: Permission, record: Option<&v1::RecordId>) -> Option<Rule>
     })
 }
 
-fn extent(extent: &v1::Extent) -> Option<Rule> {
+fn extent_rule(extent: &v1::Extent) -> Option<Rule> {
     use v1::extent::Extent;
     let resource = match extent.extent.as_ref()? {
         Extent::StatePrefix(prefix) => Resource::beginning(Surface::State, prefix),
@@ -289,7 +289,7 @@ fn extent(extent: &v1::Extent) -> Option<Rule> {
     Some(Rule { permission: Permission::Read, resource })
 }
 
-fn change(change: &v1::change::Change) -> Option<Rule> {
+fn change_rule(change: &v1::change::Change) -> Option<Rule> {
     use v1::change::Change;
     let write = |surface, name: &str| Some(rule(Permission::Write, surface, name));
     match change {
@@ -298,7 +298,7 @@ fn change(change: &v1::change::Change) -> Option<Rule> {
         Change::SaveNodeState(value) => write(Surface::NodeState, &value.key),
         Change::SaveRoute(value) => write(Surface::Routes, &value.key),
         Change::SaveConfig(value) => write(Surface::Config, &value.key),
-        Change::Delete(deleted) => record(Permission::Write, Some(deleted)),
+        Change::Delete(deleted) => record_rule(Permission::Write, Some(deleted)),
         Change::AppendEntry(entry) => write(Surface::Logs, &entry.group),
     }
 }

@@ -79,7 +79,8 @@ fn state(headers: &HeaderMap) -> String {
     fields.unwrap_or_default().join(",")
 }
 
-/// Records how a call has ended. A caller's mistake is not an error of the node, as OpenTelemetry's conventions have it.
+/// Records how a call has ended. Following OpenTelemetry's conventions, a client error does not mark the server span as
+/// failed.
 pub(crate) fn end_otel_span(call: &opentelemetry::Context, code: Code) {
     let span = call.span();
     span.set_attribute(KeyValue::new("rpc.grpc.status_code", code as i64));

@@ -94,7 +94,7 @@ enum End {
 impl Messages {
     /// Removes the messages that are ready, and joins them into one batch.
     fn drain_ready(&mut self, cx: &mut Context<'_>) -> Bytes {
-        // A single piece is sent as it is, since it is shared.
+        // A single message is sent without copying, since its bytes are shared with other streams.
         let mut first = Bytes::new();
         let mut all = BytesMut::new();
         while matches!(self.end, End::Open) && first.len().max(all.len()) < BATCH_BYTES {

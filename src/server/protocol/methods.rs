@@ -32,7 +32,7 @@ static BY_PATH: LazyLock<HashMap<&str, &Method>> =
 
 /// The stream that carries multiplexed calls.
 pub(crate) const MULTIPLEX_PATH: &str = "/meshstore.v1.Calls/Multiplex";
-/// What the paths of gRPC's health service begin with.
+/// The path prefix of gRPC's health service.
 pub(crate) const HEALTH_PREFIX: &str = "/grpc.health.v1.Health/";
 
 /// gRPC's reflection service, under both its names.

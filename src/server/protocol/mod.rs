@@ -1,5 +1,5 @@
-//! What the middleware, the services and the edges all know about gRPC: the table of [`methods`], the
-//! timeout header, and how messages are framed. Nothing here has state or decides about a call.
+//! The gRPC definitions that the middleware, the services and the edges share: the table of [`methods`], the timeout
+//! header, and how messages are framed. Nothing here has state or decides about a call.
 
 pub(crate) mod encoded;
 pub(crate) mod etcd;

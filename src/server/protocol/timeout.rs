@@ -18,7 +18,7 @@ static HEADER: HeaderName = HeaderName::from_static(TIMEOUT);
 const MAX_NUMBER: u128 = 99_999_999;
 const MAX_TIMEOUT: Duration = Duration::from_millis(limits::DEADLINE_MAX_MS);
 
-/// How long the caller waits, limited to the longest time that a node waits. Errors: `InvalidArgument`.
+/// The caller's timeout, or the default, capped at the node's maximum. Errors: `InvalidArgument`.
 pub(crate) fn time_allowed(headers: &HeaderMap) -> Result<Duration> {
     let Some(value) = headers.get(&HEADER) else { return Ok(Duration::from_millis(limits::DEADLINE_DEFAULT_MS)) };
     let malformed =
@@ -86,13 +86,13 @@ impl Timeout {
         self.allowed.map_or(MAX_TIMEOUT, |allowed| allowed.min(MAX_TIMEOUT))
     }
 
-    /// When the response must have begun; without a timeout, after the longest deadline. The handlers' shorter default begins
-    /// only when the request has arrived.
+    /// When the response must have begun. Without a timeout, the node's maximum applies. The handlers' shorter default
+    /// timeout starts only once the request has arrived.
     pub(crate) fn deadline(self) -> Instant {
         self.began + self.duration()
     }
 
-    /// When a stream that has no end of its own must end.
+    /// When an open-ended stream, such as a watch, must end; `None` if the caller set no timeout.
     pub(crate) fn stream_deadline(self) -> Option<Instant> {
         self.began.checked_add(self.allowed?)
     }

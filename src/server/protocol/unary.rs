@@ -20,7 +20,7 @@ impl Framed {
     /// Frames the `length` bytes that `write` appends.
     pub(crate) fn encode(length: usize, write: impl FnOnce(&mut Vec<u8>)) -> Self {
         let mut buffer = Vec::with_capacity(FRAME_BYTES + length);
-        // The limits of requests and responses are far below that.
+        // Requests and responses are limited to far less than `u32::MAX` bytes.
         buffer.extend_from_slice(&frame_head(u32::try_from(length).unwrap_or(u32::MAX)));
         write(&mut buffer);
         Self(buffer.into())

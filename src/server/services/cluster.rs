@@ -38,9 +38,10 @@ pub(super) struct Cluster {
     node: Arc<Node>,
     backups: Backups,
     console_url: Option<String>,
-    /// A status takes a thread while it waits for apply, and every client requests one periodically and for each slow call.
+    /// Computing a status blocks a thread while it waits for apply, and every client requests one periodically and for
+    /// each slow call. So concurrent requests are coalesced.
     statuses: Coalesced<latest::StatusResponse>,
-    /// The same for a status with the state hash.
+    /// Coalesces the requests for a status that includes the state hash.
     hashed_statuses: Coalesced<latest::StatusResponse>,
 }
 
@@ -50,7 +51,7 @@ impl Cluster {
         Self { node, backups, console_url, statuses: Coalesced::default(), hashed_statuses: Coalesced::default() }
     }
 
-    /// Blocks while an entry is being applied.
+    /// Computes the status. Blocks while an entry is being applied.
     fn read_status(&self, with_hash: bool) -> latest::StatusResponse {
         let mut status = status_message(self.node.status(with_hash));
         let to_message = |ledger| backups_message(ledger, self.backups.running(), self.node.wall_ms());

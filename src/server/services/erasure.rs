@@ -24,10 +24,10 @@ use crate::{
     },
 };
 
-/// How often a node checks whether an erasure needs it.
+/// How often a node checks whether it has work to do for an erasure.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// An erasure that takes longer raises an alarm, in milliseconds.
+/// An erasure that takes longer than this many milliseconds raises an alarm.
 const ALARM_AFTER_MS: u64 = 3_600_000;
 
 /// The `Erasure` service.
@@ -35,7 +35,7 @@ pub(super) struct Erasure {
     pub(super) node: Arc<Node>,
     pub(super) auditor: Auditor,
     pub(super) transactions: Transactions,
-    /// In the backup location, if the node has one.
+    /// The archives in the backup location, if the node has one.
     pub(super) archives: Option<Archives>,
 }
 
@@ -118,21 +118,21 @@ impl Erasure {
 
 /// An erasure that is not complete.
 pub(crate) struct Pending {
-    /// How long ago it began; at least 1.
+    /// The time since the erasure began, in milliseconds; at least 1.
     pub(crate) age_ms: u64,
-    /// What it is doing. It names no data and no principal, since every caller may ask for the status.
+    /// The current stage. It names no data and no principal, since any caller may request the status.
     pub(crate) stage: String,
 }
 
 impl Pending {
-    /// The alarm, if it seems stuck.
+    /// The alarm message, if the erasure seems stuck.
     pub(crate) fn alarm(&self) -> Option<String> {
         let alarm = "an erasure has not finished within an hour: `meshstore erase --status` says what it waits for";
         (self.age_ms >= ALARM_AFTER_MS).then(|| alarm.into())
     }
 }
 
-/// The last erasure if it is not complete, by the state of this node. `None` also if that cannot be read.
+/// The last erasure, if this node's state shows it as incomplete. Also `None` if the state cannot be read.
 pub(crate) fn pending(node: &Node, members: impl Iterator<Item = u64>) -> Option<Pending> {
     let view = node.local_view().ok()?;
     let last = erasure::Erasure::last(&view).ok()??;
@@ -151,15 +151,16 @@ pub(crate) async fn run(node: Node) {
     let mut rewritten_for = 0;
     loop {
         sleep(CHECK_INTERVAL).await;
-        if let Err(error) = take_part(&node, &mut rewritten_for).await {
+        if let Err(error) = run_step(&node, &mut rewritten_for).await {
             tracing::debug!(%error, "a step of an erasure failed; trying again");
         }
     }
 }
 
-/// `rewritten_for`: the clean revision for which this process has last rewritten its files.
-async fn take_part(node: &Node, rewritten_for: &mut u64) -> Result<()> {
-    // No view is kept, since it would keep the old files.
+/// Runs this node's next step of the current erasure, if any. `rewritten_for` is the clean revision for which this
+/// process last rewrote its files.
+async fn run_step(node: &Node, rewritten_for: &mut u64) -> Result<()> {
+    // No view is held, since it would keep the old files alive.
     let Some(last) = erasure::Erasure::last(&node.local_view()?)? else { return Ok(()) };
     if last.stage() == Stage::Sessions && node.is_current() {
         node.forget_outcomes(last.until()).await?;

@@ -36,7 +36,7 @@ pub(super) struct History {
     pub(super) audits_etcd: bool,
 }
 
-/// What a call does, and to what.
+/// The operation of a call, the permission that it needs, and its target.
 struct Intent {
     /// Its name in the audit trail.
     operation: &'static str,
@@ -106,7 +106,7 @@ impl handlers::History for History {
         let intent = Intent::new("show-history", Permission::Read, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
-            let (view, header) = present(node, &call, request.read).await?;
+            let (view, header) = current_view(node, &call, request.read).await?;
             let found = history::show(&view, &actor, &target)?;
             let revision_at =
                 request.at_ms.map(|at_ms| blocking(|| history::revision_at(&view, &actor, &target, at_ms)));
@@ -132,7 +132,7 @@ impl handlers::History for History {
         let intent = Intent::new("list-changes", Permission::Read, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
-            let (view, header) = present(node, &call, request.read).await?;
+            let (view, header) = current_view(node, &call, request.read).await?;
             call.reserve_response(limits::ANSWER_BYTES).await?;
             let page = PageRequest::from(request.page);
             let Page { items, next_cursor, .. } =
@@ -185,8 +185,8 @@ async fn open<Q: RequiredPermissions>(
     Ok(Opened { call, actor, target, request })
 }
 
-/// A history is read from the current state, so current grants apply.
-async fn present(node: &Node, call: &Call, options: Option<v1::ReadOptions>) -> Result<(View, v1::ReadHeader)> {
+/// Opens a view of the current state. A history is always read from it, so that current grants apply.
+async fn current_view(node: &Node, call: &Call, options: Option<v1::ReadOptions>) -> Result<(View, v1::ReadHeader)> {
     if let Some(revision) = options.and_then(|options| options.revision) {
         return Err(Error::invalid("read.revision", revision.to_string(), "must be absent for a history itself"));
     }

@@ -40,7 +40,7 @@ use crate::{
     middleware::audit::Auditor,
 };
 
-/// State that the services share, however they are reached. Cheap to clone.
+/// State that the services share, whichever listener a call arrives on. Cheap to clone.
 #[derive(Clone)]
 pub struct ServiceState {
     /// The open transactions.
@@ -55,7 +55,7 @@ pub struct ServiceState {
     pub searches: Searches,
     /// The URL of the console of this node, if it serves one.
     pub console_url: Option<String>,
-    /// What the calls of etcd's API share.
+    /// State shared by the handlers of etcd's API.
     pub etcd: etcd::EtcdState,
 }
 

@@ -77,13 +77,14 @@ impl Policy {
         Ok(rules)
     }
 
-    /// Decides and makes a change, after checking that all nodes know policies. A node that does not would let everybody through.
+    /// Decides and makes a change, after checking that all nodes support policies. A node that does not would allow
+    /// every call.
     async fn change(
         &self,
         mut caller: Caller,
         decide: impl Fn(&View) -> DecisionResult,
     ) -> RpcResult<v1::WriteResponse> {
-        // If logins are required, every grant needs one.
+        // If logins are required, an anonymous caller may not change any grant.
         if let Some(anonymous) = caller.permit.take_if(|permit| !permit.is_known()) {
             let rule = Rule { permission: Permission::Admin, resource: Resource::all(Surface::Policy) };
             caller.permit = Some(anonymous.and(rule, caller.deadline).await?);
@@ -105,7 +106,7 @@ fn subject(fields: &serde_json::Value) -> Subject {
     Subject::new("", "", &fields.to_string())
 }
 
-/// Like [`subject`], and says which of the values were applied if not all were.
+/// Like [`subject`], but also records the update mask if only some of the values were applied.
 fn masked_subject(mut fields: serde_json::Value, update_mask: &[String]) -> Subject {
     if let Some(members) = fields.as_object_mut().filter(|_| !update_mask.is_empty()) {
         members.insert("update_mask".into(), json!(update_mask));

@@ -66,7 +66,7 @@ impl Presence {
         Self { node, searches, engine_changes: Mutex::default() }
     }
 
-    /// The changes as a view shows them. All engines that follow the services share one cached copy.
+    /// The engine changes as of `view`. All engines that follow the services share one cached copy.
     fn engine_changes(&self, view: &View) -> Result<Arc<EngineChanges>> {
         let lock = || self.engine_changes.lock().unwrap_or_else(PoisonError::into_inner);
         let cached = Arc::clone(&lock());
@@ -78,7 +78,7 @@ impl Presence {
         Ok(changes)
     }
 
-    /// Makes a node present by the write that `join` returns for the id of a new lease.
+    /// Registers a node as present. `join` builds the write, given the id of a new lease.
     async fn admit(
         &self,
         call: Call,
@@ -101,7 +101,7 @@ impl Presence {
         let caller = call.caller(attempt)?;
         let Executed { done, .. } =
             change_with_result(self.node.as_ref(), caller, DependsOn::View, Keep::FoundAndOperations, decide).await?;
-        // A repeated call has the lease of its first attempt, which only the outcome knows.
+        // A retry must return the lease of the attempt that was executed, which is only found in the outcome.
         let result_lost =
             || execution::result_lost(done.revision, &Error::Unexpected("its outcome is incomplete".into()));
         let lease = written_keys(done.outcome.as_ref()).find_map(lease::id_of_key).ok_or_else(result_lost)?;
@@ -113,14 +113,15 @@ impl Presence {
             lease,
             ttl_ms,
             fence: Some(v1::Fence { lock, token }),
-            // It is missing only if it was not kept, and the node was removed after the first attempt.
+            // The mesh id is missing only if the session did not store it, and the node was removed after the first
+            // attempt.
             mesh_id: done.found.unwrap_or_default(),
             node_id,
         }))
     }
 }
 
-/// What a node knows about meshes besides its state.
+/// The inputs for judging the health of meshes that do not come from the replicated state.
 pub(crate) fn observer(node: &Node) -> Observer {
     Observer { wall_ms: node.wall_ms(), knows_all_joins: node.has_reached(features::SERVICES) || !node.was_upgraded() }
 }

@@ -30,7 +30,7 @@ pub(crate) async fn report(readiness: Readiness, raft: Handle, when_ready: WhenR
     let watchdog = notify::watchdog();
     let interval = watchdog.map_or(CHECK_INTERVAL, |limit| CHECK_INTERVAL.min(limit / 4));
     let mut when_ready = Some(when_ready);
-    // What systemd has received. What it has not is sent again.
+    // The status and readiness that systemd has received. A notification that failed is sent again.
     let mut sent_status = String::new();
     let mut sent_ready = false;
     while when_ready.is_some() || notify::is_on() {

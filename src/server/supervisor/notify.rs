@@ -35,7 +35,7 @@ pub(super) fn send(variable: &str, value: &str) -> bool {
     sent.is_ok()
 }
 
-/// A line break in the value would begin another assignment.
+/// Formats a `VARIABLE=value` line. Control characters are replaced, since a line break would begin another assignment.
 fn assignment(variable: &str, value: &str) -> String {
     format!("{variable}={}\n", value.replace(char::is_control, " "))
 }
@@ -57,14 +57,14 @@ fn address(name: &OsStr) -> io::Result<SocketAddr> {
 
 /// The watchdog timeout of this process; `None` if the watchdog is off.
 pub(super) fn watchdog() -> Option<Duration> {
-    let limit = positive("WATCHDOG_USEC")?;
+    let limit = positive_env_var("WATCHDOG_USEC")?;
     let is_for_this_process =
-        env::var_os("WATCHDOG_PID").is_none() || positive("WATCHDOG_PID")? == u64::from(process::id());
+        env::var_os("WATCHDOG_PID").is_none() || positive_env_var("WATCHDOG_PID")? == u64::from(process::id());
     is_for_this_process.then(|| Duration::from_micros(limit))
 }
 
 /// The positive number in an environment variable. Warns if it holds anything else.
-fn positive(variable: &str) -> Option<u64> {
+fn positive_env_var(variable: &str) -> Option<u64> {
     let value = env::var_os(variable).filter(|value| !value.is_empty())?;
     let number = value.to_str().and_then(|text| text.parse().ok()).filter(|number| *number > 0);
     if number.is_none() {

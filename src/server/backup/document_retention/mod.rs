@@ -1,12 +1,13 @@
 //! Deletes documents whose retention (TTL) is over, and archives them first if that is configured. The leader does this.
 //!
-//! A *pass* goes through a collection in batches. For each batch the archive is written first, and is durable before the
-//! first document is deleted. A document is deleted only if it has not changed since it was archived. So after a crash or a
-//! race at any point, a document is in its collection, or in an archive, or in both; then the next pass archives it again. An
-//! archive of which certainly no document was deleted is removed.
+//! A *pass* goes through a collection in batches. For each batch the archive is written first, and is durable before
+//! the first document is deleted. A document is deleted only if it has not changed since it was archived. So after a
+//! crash or a race at any point, a document is in its collection, or in an archive, or in both; then the next pass
+//! archives it again. An archive is removed again if it is certain that none of its documents was deleted.
 //!
-//! Some documents refer to a deleted one, and are deleted with it. Then the deletion is guarded by the last change of their
-//! whole collections: a new document that refers to the deleted one is in no record that could be guarded.
+//! Documents that refer to a deleted one may be deleted with it (a cascade). Such a deletion is guarded by the last
+//! change to each of their collections, because a newly inserted referring document has no existing record that could
+//! be guarded.
 //!
 //! *Why this is not a sweep*: a sweep must not wait for a disk or an object store. *Why there is no index by age*: every write
 //! would pay for it. Instead the leader remembers which [`stretches`] of a collection have nothing due for a while, and skips
@@ -75,9 +76,9 @@ pub struct DocumentExpiry {
     pub audited: Rules,
 }
 
-/// What is known of a collection since the last pass.
+/// The state that the leader keeps for a collection between passes.
 struct CollectionState {
-    /// Its retention at that time.
+    /// The collection's retention at the time of the last pass.
     retention: DocumentRetention,
     /// The revision of its declaration at that time.
     collection_revision: u64,
@@ -95,7 +96,7 @@ impl DocumentExpiry {
         loop {
             sleep(CHECK_INTERVAL).await;
             let now_ms = node.earliest_wall_ms();
-            // What is known of quiet stretches is invalid once the clock has been set back.
+            // The remembered quiet stretches are invalid once the clock has been set back.
             let is_set_back = now_ms < std::mem::replace(&mut checked_at_ms, now_ms);
             if node.leads().is_none() || now_ms == 0 || is_set_back {
                 states.clear();
@@ -105,7 +106,7 @@ impl DocumentExpiry {
         }
     }
 
-    /// Runs the passes that are due. `states`: by collection.
+    /// Runs the passes that are due. `states` is keyed by collection name.
     async fn run_due(
         &self,
         node: &Node,
@@ -144,8 +145,8 @@ impl DocumentExpiry {
         Ok(())
     }
 
-    /// Goes through a collection without its quiet stretches. Returns the pause until the next pass, and what is known of the
-    /// collection now.
+    /// Runs a pass through a collection, skipping its quiet stretches. Returns the pause until the next pass, and the
+    /// updated stretches.
     async fn pass(
         &self,
         node: &Node,
@@ -168,7 +169,7 @@ impl DocumentExpiry {
         }
         let pause = match (problem.is_empty(), deleted > 0 && held > 0) {
             (false, _) => FAILURE_PAUSE,
-            // Documents that could not be deleted, because others referred to them, may be free now.
+            // Documents that could not be deleted, because others referred to them, may be deletable now.
             (true, true) => MIN_PAUSE,
             (true, false) => Duration::from_millis(before.retention.after_ms / 100).clamp(MIN_PAUSE, MAX_PAUSE),
         };
@@ -185,7 +186,7 @@ impl DocumentExpiry {
     }
 }
 
-/// Starts the sweep that stores the marks for jobs that delete by age.
+/// Starts the sweep that stores age marks, which jobs that delete by age use for timestamps in the future.
 pub(crate) fn start_age_marks(node: &Node) -> AgeMarks {
     let log_clock = node.clone();
     let marks = AgeMarks::new(move || log_clock.log_time_ms());

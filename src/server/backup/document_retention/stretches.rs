@@ -1,15 +1,15 @@
 //! Remembers from one pass through a collection to the next which of its id ranges (*stretches*) are *quiet*: nothing in them
 //! expires for a while.
 //!
-//! Ids mostly ascend with the time at which documents were inserted. So most of a collection is quiet most of the time, and a
-//! pass reads little. This does not rely on that order: for each stretch it is known, from reading it, when the first of its
-//! documents is due, and documents that are inserted later are due later. If the retention counts from a date in a field
-//! nothing is ever quiet, since that field may change to any date.
+//! Ids mostly ascend with the time at which documents were inserted. So most of a collection is quiet most of the time,
+//! and a pass reads little. Correctness does not depend on that order: scanning a stretch shows when the first of its
+//! documents is due, and documents that are inserted later are due later. If the retention counts from a date in a
+//! field nothing is ever quiet, since that field may change to any date.
 
 use bytes::Bytes;
 use meshstore_domain::documents::retention::expiry::{MAX_SCANNED, ScanResult};
 
-/// A part of a collection, following the one before it.
+/// A range of ids in a collection. It starts after the previous stretch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Stretch {
     /// Its last id; `None`: it reaches to the end.
@@ -19,12 +19,12 @@ pub(super) struct Stretch {
     documents: usize,
 }
 
-/// All of a collection, in the order of ids.
+/// The stretches that cover a whole collection, in id order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Stretches(Vec<Stretch>);
 
 impl Default for Stretches {
-    /// One stretch of which nothing is known.
+    /// A single stretch that covers the whole collection and must be scanned.
     fn default() -> Self {
         Self(vec![Stretch { until: None, quiet_until_ms: 0, documents: 0 }])
     }
@@ -46,8 +46,8 @@ impl Stretches {
         self.push(Stretch { until, quiet_until_ms: part.quiet_until_ms, documents: part.looked });
     }
 
-    /// Adds the next stretch. Small ones are joined, so that there are not too many for the number of documents; so are those
-    /// that have to be read anyway.
+    /// Adds the next stretch. Adjacent stretches are merged if they are small, which bounds their number relative to
+    /// the documents, or if both must be scanned anyway.
     pub(super) fn push(&mut self, next: Stretch) {
         if let Some(last) = self.0.last_mut() {
             let documents = last.documents + next.documents;

@@ -1,8 +1,8 @@
 //! The console's cookies: the logged-in user's token, and the secret of a login in progress at a provider.
 //!
-//! Scripts cannot read them, and other sites cannot make the browser send them. Behind a proxy the console may share its host
-//! with other applications. Only the page knows the path at which the browser sees it, so the page names it, and the cookies are
-//! sent to no other.
+//! Scripts cannot read them, and other sites cannot make the browser send them. Behind a proxy the console may share
+//! its host with other applications. Only the page knows the path at which the browser sees it, so the page supplies
+//! that path, and the cookies are restricted to it.
 
 use http::{
     HeaderMap,
@@ -15,17 +15,18 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Browsers drop a cookie of more than 4,096 bytes, so a token with many groups is split into parts of this size.
 const PART_BYTES: usize = 3_600;
 const MAX_PARTS: usize = TOKEN_BYTES.div_ceil(PART_BYTES);
-/// How long a user may take at the provider.
+/// How long a user may take to log in at the identity provider.
 pub(super) const PENDING_LOGIN_MINUTES: u64 = 15;
 
 /// Reads cookies from requests, and makes the values of `Set-Cookie`.
 pub(super) struct Cookies {
-    /// Browsers share cookies among the ports of a host, so clusters of different names have different ones.
+    /// The base name of the cookies. Browsers share cookies among the ports of a host, so it is derived from the
+    /// cluster's name.
     name: String,
     is_secure: bool,
 }
 
-/// Where the browser is to send a cookie.
+/// The cookie attributes that determine where the browser sends a cookie.
 pub(super) struct Scope {
     attributes: String,
 }
@@ -54,8 +55,8 @@ impl Cookies {
         (!token.is_empty()).then_some(token)
     }
 
-    /// Also deletes the further parts of an earlier, longer token. The cookies outlast the token, so that the page can say why a
-    /// login has ended.
+    /// The `Set-Cookie` values that store a token. They also delete the extra parts of an earlier, longer token. The
+    /// cookies outlast the token, so that the page can say why a login has ended.
     pub(super) fn set_token(&self, scope: &Scope, token: &str) -> Vec<String> {
         let mut parts = token.as_bytes().chunks(PART_BYTES).map(String::from_utf8_lossy);
         let set_or_delete = |name: String| match parts.next() {
@@ -86,7 +87,7 @@ impl Cookies {
         (0..MAX_PARTS).map(|part| if part == 0 { self.name.clone() } else { format!("{}-{part}", self.name) })
     }
 
-    /// Each login has a cookie of its own, since several tabs may be at the provider at once.
+    /// Each login has a cookie of its own, since several tabs may be logging in at the provider at once.
     fn verifier_name(&self, state: &str) -> String {
         format!("{}-login-{state}", self.name)
     }

@@ -59,9 +59,9 @@ struct LoginRequest {
 struct LoginBody {
     /// The path of the page; `/` if there is none.
     path: Option<String>,
-    /// What the user has pasted.
+    /// The token that the user has pasted.
     token: Option<String>,
-    /// What the provider has put into the page's URL.
+    /// The authorization response that the provider has put into the page's URL.
     response: Option<AuthorizationResponse>,
 }
 
@@ -106,7 +106,8 @@ impl Login {
         let Some(response) = &request.body.response else {
             return Err(Error::invalid("request", "", "must be JSON with the provider's parameters in \"response\""));
         };
-        // Anybody can write a link with a response. Before this check nothing in it is trusted, not even the text of an error.
+        // Anybody can craft a link with a response. Nothing in it is trusted before this check, not even the text of an
+        // error.
         let verifier = self.cookies.verifier(&request.headers, &response.state).ok_or_else(|| {
             Error::Unauthenticated(format!(
                 "this login was not started in this browser, or more than {PENDING_LOGIN_MINUTES} minutes ago; log in again"
@@ -159,7 +160,7 @@ impl Login {
         })
     }
 
-    /// A body that is too long, or not of this form, counts as one without fields.
+    /// Reads a login request. A body that is too long or malformed is treated as one without fields.
     async fn read(&self, request: Request) -> Result<LoginRequest> {
         let (head, body) = request.into_parts();
         let timed_out =
@@ -192,7 +193,8 @@ fn set_cookies(cookies: Vec<String>) -> Response {
     (StatusCode::NO_CONTENT, AppendHeaders(cookies.into_iter().map(|cookie| (SET_COOKIE, cookie)))).into_response()
 }
 
-/// `None` if the text has characters that no token has, and that could end a cookie.
+/// The `authorization` header for a token. `None` if the token has characters that no valid token has, and that could
+/// end a cookie.
 fn bearer(token: &str) -> Option<HeaderValue> {
     let is_plain = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.'));
     HeaderValue::try_from(format!("Bearer {token}")).ok().filter(|_| is_plain)

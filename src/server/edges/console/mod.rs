@@ -163,7 +163,7 @@ impl Console {
         }
     }
 
-    /// A conversion touches no data, so it needs a login, but neither a permission nor a quorum.
+    /// Runs a conversion. It touches no stored data, so it needs a login, but neither a permission nor a quorum.
     async fn convert(&self, conversion: Conversion, request: Request) -> Result<Response> {
         let request = request.map(|body| read_to_end(Body::new(body)));
         let principal = match &self.login {
@@ -175,7 +175,7 @@ impl Console {
         Ok(response.unwrap_or_else(|status| refusal(None, &status)).into_response())
     }
 
-    /// What the page needs to know before its first call.
+    /// The node and login information that the page needs before its first call.
     async fn node_info(&self, headers: &HeaderMap, members: &[(u64, String)]) -> Response {
         let consoles = members.iter().map(|(id, url)| json!({ "nodeId": id.to_string(), "url": url }));
         let user = match &self.login {

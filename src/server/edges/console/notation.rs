@@ -42,15 +42,16 @@ use crate::{
 const PARAMETER_BYTES: usize = limits::VALUE_BYTES;
 /// Largest file to import, in bytes.
 const IMPORT_BYTES: usize = 32 << 20;
-/// Maximum bytes of objects to export. The page collects up to 128 Mi characters, each of which may take three.
+/// Maximum bytes of objects to export. The page collects up to 128 Mi characters, each of which may take three bytes.
 const EXPORT_BYTES: usize = 384 << 20;
-/// The columns are Excel's limit. The page holds all documents as one string, which browsers limit.
+/// The column limit is Excel's. The JSON limit exists because the page holds all documents as one string, whose length
+/// browsers limit.
 const TABLE_LIMITS: Limits = Limits { columns: 16_384, row_bytes: mongosh::MAX_BYTES, json_bytes: 384 << 20 };
 /// Bytes of memory per byte of text while it is parsed: as little as two bytes can make a column.
 const PARSED_FACTOR: usize = 256;
 /// Maximum memory for parsing, since the length of a row and of a document is limited.
 const PARSED_BYTES: usize = 64 << 20;
-/// The same factor for an object that becomes a row: six bytes can be a field.
+/// Bytes of memory per byte of an object that is converted to a row: as little as six bytes can make a field.
 const ROW_FACTOR: usize = 32;
 
 /// The labels in the page's form.
@@ -120,7 +121,7 @@ fn next_piece(parts: &mut Parts) -> Option<Bytes> {
     Some(piece.into())
 }
 
-/// Takes the line of parameters off a request.
+/// Removes the line of parameters from the front of a request, and parses it.
 fn take_parameters<T: DeserializeOwned>(body: &mut Bytes) -> Result<T> {
     let end = body.iter().take(PARAMETER_BYTES).position(|byte| *byte == b'\n').ok_or_else(|| {
         Error::invalid(
@@ -140,7 +141,7 @@ fn utf8(bytes: &[u8]) -> Result<&str> {
 
 #[derive(Deserialize)]
 struct MongoshParameters {
-    /// What errors call the value, such as `filter`.
+    /// The name of the value in error messages, such as `filter`.
     field: String,
 }
 
@@ -196,7 +197,7 @@ struct FileSummary {
     /// The names of the columns, if the header could be read.
     titles: Vec<String>,
     count: usize,
-    /// What was assumed, for the user to check.
+    /// The assumptions made while reading the file, for the user to check.
     notes: Vec<String>,
     error: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Which names and which pages may reach the console, and the headers that tell the browser so (CORS, CSP).
+//! Which host names and origins may reach the console, and the headers that make the browser enforce this (CORS, CSP).
 //!
 //! A foreign site can make its own name resolve to a node's address, and its page then has the console's origin (DNS rebinding).
 //! So `Host` must be a name of this node, or an IP address, which no site can claim. Ports are not compared, so that tunnels work.
@@ -81,9 +81,9 @@ impl Sites {
         }
     }
 
-    /// Whether the browser vouches that the console's own page has sent a request, at an address that is no member's. A load
-    /// balancer there may pick another node for each request, so the page cannot know whose CSRF token to send. No script can set
-    /// these headers.
+    /// Whether the browser attests that the console's own page sent the request, from an origin that is not a member's.
+    /// A load balancer at that origin may pick a different node for each request, so the page cannot know whose CSRF
+    /// token to send. No script can set these headers.
     pub(super) fn is_own_page_behind_proxy(&self, headers: &HeaderMap) -> bool {
         headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin")
             && headers.get(ORIGIN).is_some_and(|origin| !self.is_member_origin(origin))
@@ -112,7 +112,8 @@ pub(super) fn preflight(request: &HeaderMap) -> Response {
     (StatusCode::NO_CONTENT, headers).into_response()
 }
 
-/// Adds the headers that keep the page to its own script and the URLs that it may call, and out of frames.
+/// Adds the headers that restrict the page to its own script and to the URLs that it may call, and that forbid framing
+/// it.
 pub(super) fn add_security_headers<'a>(callable: impl Iterator<Item = &'a String>, response_headers: &mut HeaderMap) {
     // A policy cannot name an IPv6 address, only its port.
     let source = |url: &String| match (url.split_once('['), url.rsplit_once(']')) {

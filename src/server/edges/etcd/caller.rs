@@ -1,7 +1,8 @@
 //! A client of etcd, and its calls.
 //!
-//! etcd holds a call back while there is no leader, so a call that was certainly not applied is retried here until its deadline.
-//! A write whose outcome is unknown is never retried: the client gets "request timed out", which means the same in etcd.
+//! etcd blocks a call while there is no leader, so a call that was certainly not applied is retried here until its
+//! deadline. A write whose outcome is unknown is never retried: the client gets "request timed out", which means the
+//! same in etcd.
 
 use std::{sync::Arc, time::Duration};
 
@@ -50,13 +51,14 @@ use crate::{
 
 /// The pause before a retry. It is short compared with an election, so that the call reaches a new leader soon.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
-/// The time for one attempt to keep a lease alive, so that a frozen leader does not make the lease expire.
+/// The timeout of one keep-alive attempt, so that a frozen leader does not make the lease expire.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many keep-alives of a stream are in flight at once, and so can share a log entry.
 const CONCURRENT_KEEP_ALIVES: usize = 256;
-/// A client that requires a leader is told that there is none only after this time, which outlasts an election.
+/// A client that requires a leader gets the "no leader" error only after this time, which outlasts an election.
 const LEADERLESS_MS: u64 = 3_000;
-/// Nor is it told so during this grace period after startup, while it may still have to hear from the leader.
+/// That error is also withheld during this grace period after startup, while the node may not have heard from the
+/// leader yet.
 const START_GRACE: Duration = Duration::from_secs(10);
 /// How often a stream checks whether there is a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,7 +66,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The response to a call.
 pub(super) enum CallResponse {
     One(Framed),
-    /// A stream, or one message that may take longer than a call may.
+    /// A stream, or a single message that may take longer than the timeout of a unary call.
     Many(Messages),
 }
 
@@ -77,21 +79,21 @@ pub(super) struct Caller {
     trace: Option<TraceParent>,
     /// The caller and connection, as authenticated when the call arrived.
     origin: Origin,
-    /// The time that the client allows.
+    /// The client's timeout, or the default.
     time_allowed: Duration,
     timeout: Timeout,
     /// The reservation for the edge's buffers, and for the handler of a unary call. Other handler calls have their own.
     pub(super) memory: Memory,
-    /// Whether the client wants an error if this node has no leader, and not to wait.
+    /// Whether the client wants an error instead of waiting if this node has no leader.
     requires_leader: bool,
 }
 
 /// Why the edge calls a unary handler.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// It is the client's call, which was admitted when it arrived.
+    /// The client's own call, which was admitted when it arrived.
     Call,
-    /// It is one of several steps of that call, which may come much later or at the same time.
+    /// One of several steps of the client's call. Steps may run much later, or concurrently.
     Step,
 }
 
@@ -103,7 +105,7 @@ struct Attempt {
     is_first: bool,
 }
 
-/// The status for a client of etcd. A status without details is not ours, or is translated already.
+/// Translates a status for a client of etcd. A status without details is not ours, or is already translated.
 pub(super) fn to_etcd_status(status: Status) -> Status {
     if status.details().is_empty() { status } else { errors::status(&error_from_status(&status)) }
 }
@@ -131,7 +133,7 @@ fn bearer(token: &[u8]) -> Option<HeaderValue> {
 }
 
 impl Caller {
-    /// Authenticates the client and reserves memory for its call. After an error nothing of the request may be read.
+    /// Authenticates the client and reserves memory for its call. After an error the request body must not be read.
     pub(super) async fn admit(shared: Arc<Shared>, head: &Parts, path: &str) -> Result<Self, Status> {
         let mut token = None;
         let mut requires_leader = false;
@@ -186,7 +188,7 @@ impl Caller {
                     response.map(Framed::into_message)
                 }
             };
-            // Decoded first, so that those that wait hold nothing but an id.
+            // Requests are decoded first, so that a waiting keep-alive holds only a lease id.
             let responses =
                 requests.map(|request| decode(request?)).map_ok(keep_alive).try_buffered(CONCURRENT_KEEP_ALIVES);
             return Ok(CallResponse::Many(self.with_stream_end(responses.boxed())));
@@ -253,7 +255,7 @@ impl Caller {
     }
 
     fn chunks_of(&self, range_stream: Response<Body>) -> Messages {
-        // As a message, `Bytes` stands for the content of field 1.
+        // Decoding as `Bytes` extracts field 1 of the wrapper message, which is the encoded range response.
         let chunks = response_messages(range_stream).map(|wrapped| decode::<Bytes>(wrapped?));
         self.with_stream_end(chunks.boxed())
     }
@@ -269,7 +271,7 @@ impl Caller {
     }
 
     async fn open_stream(&self, mut head: Box<Head>, body: Body) -> Result<Response<Body>, Status> {
-        // Whether the client reads too slowly is decided where the edge hands the response on.
+        // Slow readers are detected where the edge passes the response to the connection, not in this inner call.
         head.origin.connection = head.origin.connection.take().map(|own| Connection { unread: Arc::default(), ..own });
         Box::pin(self.shared.middleware.serve(head, body)).await
     }
@@ -291,7 +293,7 @@ impl Caller {
         both.scan((), |(), next| std::future::ready(next)).map_err(resumable).boxed()
     }
 
-    /// Resolves when the caller's credentials are revoked, its time is over, or the node cannot go on.
+    /// Resolves when the caller's credentials are revoked, its timeout passes, or the node cannot go on.
     async fn end_of_stream(self) -> Status {
         let revoked = async {
             match &self.origin.credentials {
@@ -376,8 +378,8 @@ impl Caller {
         Ok(reply)
     }
 
-    /// Stops counting the call as in flight. Releases the memory of its request if it has succeeded; otherwise that of its response,
-    /// since the request is needed for the next attempt.
+    /// Stops counting the call as in flight. After a success the request's memory is released. After a failure the
+    /// response's memory is released instead, since the request is needed for the next attempt.
     fn end_attempt(&self, has_response: bool) {
         self.memory.stop_counting_call();
         if has_response {
@@ -421,7 +423,8 @@ impl Caller {
         }
     }
 
-    /// Notes the revision of a response that may have come from the leader.
+    /// Records the revision of a response as acknowledged. The response may have come from the leader, ahead of this
+    /// node's state.
     fn record_revision(&self, path: &str, response: &[u8]) {
         if path != path::RANGE
             && let Ok(wire::Done { header: Some(header) }) = wire::Done::decode(response)
@@ -440,7 +443,7 @@ impl Caller {
         head
     }
 
-    /// Handles `Authenticate`. A principal with a JWT or a token of `tokens.toml` gives that as its password.
+    /// Handles `Authenticate`. A principal with a JWT or a token of `tokens.toml` sends that token as its password.
     async fn log_in(&self, request: wire::AuthenticateRequest) -> Result<Framed, Status> {
         let Shared { node, state, .. } = &*self.shared;
         let headers = bearer(request.password.as_bytes()).map(|token| (AUTHORIZATION, token)).into_iter().collect();

@@ -94,22 +94,22 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
     let method = method.ok_or_else(|| Status::unimplemented(path))?;
     let requests = requests(body, &method, max_bytes, caller.memory.clone());
     let mut requests = if method.is_client_streaming() { requests } else { requests.chain(empty).boxed() };
-    let kind = method.output();
+    let descriptor = method.output();
     if path == wire::path::RANGE {
-        return range(&caller, kind, single(&mut requests).await?).await;
+        return range(&caller, descriptor, single(&mut requests).await?).await;
     }
     if path == wire::path::WATCH {
-        return watch(&caller, kind, caller.watch_in_pieces(requests).await?);
+        return watch(&caller, descriptor, caller.watch_in_pieces(requests).await?);
     }
     let mut responses = match caller.call(path, requests).await? {
         CallResponse::One(message) => stream::iter([Ok(message.into_message())]).boxed(),
         CallResponse::Many(messages) => messages,
     };
     if !method.is_server_streaming() {
-        return whole(&caller, &kind, responses.try_next().await?.unwrap_or_default());
+        return whole(&caller, &descriptor, responses.try_next().await?.unwrap_or_default());
     }
     let memory = caller.memory.clone();
-    let responses = responses.map(move |message| to_json(&kind, message?, &memory)).boxed();
+    let responses = responses.map(move |message| to_json(&descriptor, message?, &memory)).boxed();
     // The stream ends with its first error.
     let lines = stream::unfold(Some(responses), |open| async move {
         let mut responses = open?;
@@ -121,19 +121,19 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
 }
 
 /// The response to a range. A large one is read while it is sent, and an error then breaks off its JSON.
-async fn range(caller: &Caller, kind: MessageDescriptor, request: Bytes) -> Result<Body, Status> {
+async fn range(caller: &Caller, descriptor: MessageDescriptor, request: Bytes) -> Result<Body, Status> {
     let chunks = match caller.small_range(request.clone()).await?.map(Framed::into_message) {
-        Some(message) if message.len() <= WHOLE_RANGE_BYTES => return whole(caller, &kind, message),
+        Some(message) if message.len() <= WHOLE_RANGE_BYTES => return whole(caller, &descriptor, message),
         Some(message) => stream::iter([Ok(message)]).boxed(),
         None => Box::pin(caller.range_chunks(request)).await?,
     };
-    let parts = range_in_parts(kind, chunks, caller.memory.clone())?.map_ok(http_body::Frame::data);
+    let parts = range_in_parts(descriptor, chunks, caller.memory.clone())?.map_ok(http_body::Frame::data);
     Ok(caller.in_pieces(Body::new(StreamBody::new(parts))))
 }
 
 /// The lines of a stream of watches. It ends with its first error, which breaks off an unfinished line.
-fn watch(caller: &Caller, kind: MessageDescriptor, pieces: Pieces) -> Result<Body, Status> {
-    let lines = JsonLines::new(kind, caller.memory.clone())?;
+fn watch(caller: &Caller, descriptor: MessageDescriptor, pieces: Pieces) -> Result<Body, Status> {
+    let lines = JsonLines::new(descriptor, caller.memory.clone())?;
     let parts = stream::unfold(Some((pieces, lines)), |open| async move {
         let (mut pieces, mut lines) = open?;
         let (part, open) = match pieces.next().await?.and_then(|piece| lines.convert(piece)) {
@@ -146,9 +146,9 @@ fn watch(caller: &Caller, kind: MessageDescriptor, pieces: Pieces) -> Result<Bod
     Ok(caller.in_pieces(Body::new(StreamBody::new(parts))))
 }
 
-/// A response that is converted at once.
-fn whole(caller: &Caller, kind: &MessageDescriptor, message: Bytes) -> Result<Body, Status> {
-    let json = to_json(kind, message, &caller.memory)?;
+/// The body of a response that is converted to JSON in one step.
+fn whole(caller: &Caller, descriptor: &MessageDescriptor, message: Bytes) -> Result<Body, Status> {
+    let json = to_json(descriptor, message, &caller.memory)?;
     let is_short = json.len() < limits::PIECE_BYTES;
     let body = Body::new(Full::from(Bytes::from(json)));
     Ok(if is_short { body } else { caller.in_pieces(body) })

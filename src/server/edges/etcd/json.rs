@@ -27,7 +27,7 @@ use crate::{
 
 /// Maximum number of values in the JSON of a request, counted by its commas.
 const JSON_VALUES: usize = 50_000;
-/// The conversion of a longer response would hold up other calls.
+/// A response shorter than this is converted inline. Converting a longer one inline would hold up other calls.
 pub(super) const SHORT_BYTES: usize = 64 << 10;
 
 /// The requests in a body, encoded.
@@ -102,7 +102,7 @@ impl Requests {
         check_size(message.len(), self.max_bytes)?;
         self.buffer.advance(length);
         if length > limits::PIECE_BYTES {
-            // What follows would keep the large buffer alive.
+            // The remaining bytes would keep the large buffer alive.
             self.buffer = BytesMut::from(&*self.buffer);
         }
         self.memory.count(Part::Request, self.buffer.len() + message.len());
@@ -196,7 +196,8 @@ impl RangeParts {
             if !keys.is_empty() {
                 return Ok(Some(keys));
             }
-            // The next chunk may wait for memory, so this one is dropped first. Even an empty rest would keep it alive.
+            // The next chunk may wait for memory, so this one is dropped first. Even an empty `rest` would keep it
+            // alive.
             self.rest = Bytes::new();
             self.memory.count(Part::State, 0);
             let Some(chunks) = &mut self.chunks else { return Ok(None) };

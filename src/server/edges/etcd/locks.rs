@@ -1,7 +1,8 @@
 //! etcd's services `Lock` and `Election`, built from its other calls.
 //!
-//! Each candidate puts the key `NAME/LEASE`, and the one whose key is oldest holds the lock. The others each watch the key before
-//! their own. etcd's client libraries do the same without these services, so both ways exclude each other as they should.
+//! Each candidate puts the key `NAME/LEASE`, and the one whose key is oldest holds the lock. The others each watch the
+//! key before their own. etcd's client libraries do the same without these services, so locks taken in either way are
+//! mutually exclusive.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +83,7 @@ pub(super) async fn call(caller: &Caller, path: &str, request: Bytes) -> Result<
     Ok(CallResponse::One(Framed::copy_of(&response)))
 }
 
-/// Asks for the candidates, the oldest first.
+/// The range request for the candidates, oldest first.
 fn candidates(name: &[u8]) -> RangeRequest {
     let key = Bytes::from([name, b"/"].concat());
     RangeRequest {
@@ -98,7 +99,8 @@ fn put(candidate: &LeaderKey, value: Bytes) -> RequestOp {
     PutRequest { key: candidate.key.clone(), value, lease: candidate.lease, ..PutRequest::default() }.into()
 }
 
-/// Runs an operation if the candidate's key was created at its revision; 0: if it does not exist.
+/// Runs an operation if the create revision of the candidate's key equals `candidate.rev`. If that is 0, the key must
+/// not exist.
 async fn if_created(caller: &Caller, candidate: &LeaderKey, operation: RequestOp) -> Result<TxnResponse, Status> {
     let compare = Compare {
         key: candidate.key.clone(),
@@ -127,13 +129,13 @@ impl Drop for ResignOnDrop {
         if let Some((caller, candidate)) = self.0.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            // If this fails, the key ends with its lease.
+            // If this fails, the key is deleted when its lease ends.
             runtime.spawn(async move { resign(&caller, &candidate).await });
         }
     }
 }
 
-/// Joins the queue, or keeps the lease's position in it, and waits until all before it have gone.
+/// Joins the queue, or keeps the lease's position in it, and waits until all earlier candidates are gone.
 async fn campaign(
     caller: Caller,
     request: wire::CampaignRequest,
@@ -171,7 +173,7 @@ async fn campaign(
         let RangeResponse { header, mut kvs, .. } = caller.subcall(path::RANGE, predecessor.clone()).await?;
         let Some(KeyValue { key, .. }) = kvs.pop() else { break };
         resign_guard.0.get_or_insert_with(|| (caller.clone(), candidate.clone()));
-        // Any change of that key, or the end of the watch, is a reason to look again.
+        // On any change to that key, or the end of the watch, the predecessor is looked up again.
         changes(&caller, WatchCreateRequest { key, ..WatchCreateRequest::default() }, header).await?.try_next().await?;
     }
     let (header, own) = own_key(&caller, &candidate).await?;
@@ -179,7 +181,7 @@ async fn campaign(
     if own.create_revision == candidate.rev { Ok((header, candidate)) } else { Err(SESSION_EXPIRED.into()) }
 }
 
-/// The messages of a watch that begins after the revision of a read, without the first.
+/// The messages of a watch that starts after the revision of a read, without the initial `created` message.
 async fn changes(
     caller: &Caller,
     watch: WatchCreateRequest,

@@ -1,4 +1,4 @@
-//! The series that etcd's usual alerts read, as far as they have a meaning here.
+//! The metrics that etcd's usual alerts use, as far as they apply to this server.
 
 use std::{
     collections::BTreeMap,
@@ -25,10 +25,11 @@ impl Codes {
     }
 }
 
-/// The responses that clients of etcd have got, by gRPC path. The middleware counts our own errors, and each attempt of the edge.
+/// The number of responses sent to clients of etcd, by gRPC path and code. The middleware's metrics differ: they count
+/// our own errors, and every attempt that the edge makes.
 pub(super) type Handled = BTreeMap<&'static str, Codes>;
 
-pub(super) fn no_calls() -> Handled {
+pub(super) fn zeroed_counters() -> Handled {
     wire::GATEWAY.iter().map(|(_, path)| (*path, Codes::default())).collect()
 }
 

@@ -1,8 +1,8 @@
 //! The outermost layer of the client listener, for clients of etcd. All other requests pass as they are.
 //!
-//! gRPC, gRPC-Web and the JSON [`gateway`] are encodings of the same calls. All pass a call to a [`Caller`] as a stream of
-//! encoded messages. That calls the handlers through the node's checks, with the credentials of the client, and so can do
-//! nothing that the client may not.
+//! gRPC, gRPC-Web and the JSON [`gateway`] are encodings of the same calls. All pass a call to a [`Caller`] as a stream
+//! of encoded messages. The caller invokes the handlers through the middleware, with the credentials of the client, and
+//! so can do nothing that the client may not.
 //!
 //! Requests from web pages are not served here: the gateway accepts any content type, so every page could send one.
 
@@ -97,7 +97,7 @@ impl Edge {
             state,
             middleware,
             authenticate,
-            handled: metrics::no_calls(),
+            handled: metrics::zeroed_counters(),
             started_at: Instant::now(),
             drain,
         }))
@@ -112,7 +112,7 @@ impl<S> Layer<S> for Edge {
     }
 }
 
-/// A service in front of which clients of etcd are served.
+/// A service that serves clients of etcd, and passes all other requests to the inner service.
 #[derive(Clone)]
 pub struct EdgeService<S> {
     shared: Arc<Shared>,
@@ -207,7 +207,7 @@ fn whole(caller: &Caller, message: Framed) -> Body {
     if is_short { body } else { caller.in_pieces(body) }
 }
 
-/// The message of a call that takes no stream.
+/// The single message of a request that is not a stream.
 async fn single(requests: &mut Messages) -> Result<Bytes, Status> {
     requests.try_next().await?.ok_or_else(|| Status::invalid_argument("the request has no message"))
 }
@@ -233,7 +233,7 @@ fn messages(body: Body, max_bytes: usize, memory: Memory) -> Messages {
     stream::try_unfold((frames, memory), next).map_err(to_etcd_status).boxed()
 }
 
-/// A gRPC body with these bytes, and their first error or success as its status.
+/// A gRPC body with these bytes. Its status is the stream's first error, or OK if there is none.
 fn with_status(messages: Messages) -> Body {
     let next = |open: Option<Messages>| async move {
         let mut messages = open?;

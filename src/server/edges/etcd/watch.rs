@@ -1,4 +1,4 @@
-//! Passes on the messages of watches in pieces. All events of a revision are one message, which may not fit into memory.
+//! Relays the messages of watches in pieces. All events of a revision are one message, which may not fit into memory.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::{
@@ -24,7 +24,7 @@ use crate::{
 /// A message up to this length is passed on whole.
 const WHOLE_BYTES: usize = 256 << 10;
 
-/// Some whole fields of an encoded message.
+/// A part of an encoded message that consists of whole fields.
 pub(super) struct Piece {
     /// The length of the message, if this is its first piece.
     message_bytes: Option<u32>,
@@ -97,22 +97,22 @@ impl Reader {
 /// Converts messages to the gateway's lines. A long one is converted event by event, since many short events would take twenty
 /// times their size.
 pub(super) struct JsonLines {
-    kind: MessageDescriptor,
-    /// The number of the field with the events. It is the last, so the first piece of a message has all others.
+    descriptor: MessageDescriptor,
+    /// The field number of the events. It is the last field, so the first piece of a message contains all other fields.
     events_number: u32,
-    event_kind: MessageDescriptor,
+    event_descriptor: MessageDescriptor,
     memory: Memory,
     /// Whether a line is unfinished, and has events.
     has_events: bool,
 }
 
 impl JsonLines {
-    pub(super) fn new(kind: MessageDescriptor, memory: Memory) -> Result<Self, Status> {
-        let events = kind.get_field_by_name("events").map(|field| (field.number(), field.kind()));
-        let Some((events_number, Kind::Message(event_kind))) = events else {
+    pub(super) fn new(descriptor: MessageDescriptor, memory: Memory) -> Result<Self, Status> {
+        let events = descriptor.get_field_by_name("events").map(|field| (field.number(), field.kind()));
+        let Some((events_number, Kind::Message(event_descriptor))) = events else {
             return Err(Status::internal("the response of a watch has no events"));
         };
-        Ok(Self { kind, events_number, event_kind, memory, has_events: false })
+        Ok(Self { descriptor, events_number, event_descriptor, memory, has_events: false })
     }
 
     /// Whether the last piece has left its line unfinished.
@@ -122,7 +122,7 @@ impl JsonLines {
 
     pub(super) fn convert(&mut self, piece: Piece) -> Result<Bytes, Status> {
         if piece.message_bytes.is_some_and(|bytes| (bytes as usize) < SHORT_BYTES) {
-            let json = to_json(&self.kind, piece.fields, &self.memory)?;
+            let json = to_json(&self.descriptor, piece.fields, &self.memory)?;
             return Ok([&b"{\"result\":"[..], &json, b"}\n"].concat().into());
         }
         blocking(|| self.convert_long(piece))
@@ -134,7 +134,7 @@ impl JsonLines {
             let others = fields(&piece.fields).take_while(|field| field.number != self.events_number);
             let others = piece.fields.slice(..others.map(|field| field.encoded.len()).sum::<usize>());
             json.extend_from_slice(b"{\"result\":");
-            json.append(&mut to_json(&self.kind, others, &self.memory)?);
+            json.append(&mut to_json(&self.descriptor, others, &self.memory)?);
             // The header is always there, so a comma can follow in place of the closing brace.
             json.pop();
         }
@@ -142,7 +142,7 @@ impl JsonLines {
             json.extend_from_slice(if self.has_events { b"," } else { br#","events":["# });
             self.has_events = true;
             let event = piece.fields.slice_ref(field.content.unwrap_or_default());
-            json.append(&mut to_json(&self.event_kind, event, &self.memory)?);
+            json.append(&mut to_json(&self.event_descriptor, event, &self.memory)?);
         }
         if piece.is_last {
             json.extend_from_slice(if std::mem::take(&mut self.has_events) { b"]}}\n" } else { b"}}\n" });

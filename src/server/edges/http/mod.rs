@@ -50,7 +50,7 @@ enum Phase {
     Serving {
         node: Node,
         sources: MetricSources,
-        /// Permits for requests for metrics.
+        /// Limits the number of concurrent scrapes.
         scrapes: Arc<Semaphore>,
         console: Option<Arc<Console>>,
     },
@@ -63,11 +63,11 @@ pub struct Http {
     waiting: watch::Sender<Option<String>>,
 }
 
-/// Tells whether the node of an HTTP listener is ready.
+/// Reports whether the node of an HTTP listener is ready.
 pub(crate) struct Readiness(watch::Receiver<Phase>);
 
 impl Readiness {
-    /// Whether calls will be served. Errors: why not.
+    /// Whether calls will be served. Errors: the reason why the node is not ready.
     pub(crate) fn check(&self) -> Result<Vitals, String> {
         let phase = self.0.borrow().clone();
         match phase {
@@ -100,7 +100,7 @@ impl Http {
         self.waiting.clone()
     }
 
-    /// What `/readyz` says, for others in this process.
+    /// A handle through which other tasks in this process run the `/readyz` check.
     pub(crate) fn readiness(&self) -> Readiness {
         Readiness(self.phase.subscribe())
     }

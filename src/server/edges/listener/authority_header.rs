@@ -190,7 +190,7 @@ struct HeaderBlock {
     coding: Coding,
 }
 
-/// How the value that is being read is written.
+/// The encoding of the header value that is being read.
 #[derive(Clone, Copy, Default)]
 enum Coding {
     #[default]

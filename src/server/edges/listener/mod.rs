@@ -1,8 +1,8 @@
 //! Serves HTTP/1.1 and HTTP/2 at the client address and at the HTTP address, and closes connections that only cost memory.
 //!
-//! These are: one that shows no sign of life; one whose caller does not read its responses; and, when there are too many on which
-//! nobody has authenticated, the oldest of those. Refusing the newest instead would let a flood lock everybody out.
-//! A client whose certificate is about to expire is asked to reconnect (GOAWAY), while its open calls go on.
+//! It closes a connection that is silent, one whose caller does not read its responses, and the oldest unauthenticated
+//! one when there are too many of those. Refusing the newest instead would let a flood lock everybody out. A client
+//! whose certificate is about to expire is asked to reconnect (GOAWAY), while its open calls go on.
 //!
 //! tonic's own server is not used, because its timer responds in gRPC whichever protocol the caller speaks.
 
@@ -53,14 +53,16 @@ use crate::middleware::{drop_answers::HangUp, load_limits::link::Link};
 /// An idle HTTP/2 connection is pinged after this time, and closed if the response takes longer than [`PING_TIMEOUT`].
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
-/// Where there are no pings, a connection is closed if the head of a request has not arrived after the same time.
+/// On a connection without pings (HTTP/1.1), the headers of a request must arrive within the same total time, or it is
+/// closed.
 const HEADER_TIMEOUT: Duration = PING_INTERVAL.saturating_add(PING_TIMEOUT);
 /// How often a connection is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The bytes by which HTTP/2 is recognised. Until they have come, none of the library's timers runs.
 const PREFACE_BYTES: u64 = 24;
-/// The flow-control window of an HTTP/2 connection: how many request bytes may wait unread. The library closes a connection with
-/// more than one tiny frame for each 512 bytes of this, and a client of etcd sends one for each of its leases at once.
+/// The flow-control window of an HTTP/2 connection: how many request bytes may wait unread. The library closes a
+/// connection with more than one tiny frame for each 512 bytes of this, and a client of etcd sends one such frame for
+/// each of its leases at once.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// The buffers of an HTTP/1.1 connection, and so the longest head of a request.
 const HTTP_1_BUFFER_BYTES: usize = 64 << 10;
@@ -78,7 +80,8 @@ pub(crate) struct Options {
     pub(crate) can_hang_up: bool,
 }
 
-/// How many connections without credentials a listener keeps. They must not fill it, since a full listener refuses every caller.
+/// How many unauthenticated connections a listener keeps. They must not use up its connection limit, since a full
+/// listener refuses every caller.
 pub(crate) fn unauthenticated_limit() -> usize {
     limits::STRANGERS.min(connection_limit() / 4 * 3)
 }
@@ -138,7 +141,8 @@ fn protocols() -> Builder<TokioExecutor> {
         .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        // The rest of a refused request counts as such an error, and refusals must not close the connection of a busy client.
+        // The remaining frames of a refused request count as local error resets, and refusals must not close the
+        // connection of a busy client.
         .max_local_error_reset_streams(None);
     protocols
 }

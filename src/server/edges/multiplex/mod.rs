@@ -60,7 +60,7 @@ use crate::{
 const BATCH_BYTES: usize = 64 << 10;
 /// Maximum bytes of a call's method and headers, counted as HTTP/2 counts them for a separate call.
 const HEAD_BYTES: usize = 16 << 10;
-/// What HTTP/2 counts for each header besides its name and value.
+/// The overhead that HTTP/2 counts for each header, in addition to its name and value.
 const HEADER_BYTES: usize = 32;
 /// How long an authentication is valid.
 const AUTHENTICATION_TTL: Duration = Duration::from_secs(1);
@@ -124,7 +124,7 @@ impl Caller {
         Ok(())
     }
 
-    /// Errors: `InvalidArgument`.
+    /// Builds the head of a multiplexed call. Errors: `InvalidArgument`.
     fn head(&self, method: &str, headers: &[CallHeader]) -> Result<Box<Head>, Error> {
         let header_bytes = headers.iter().map(|header| header.name.len() + header.value.len() + HEADER_BYTES);
         if method.len() + header_bytes.sum::<usize>() > HEAD_BYTES {
@@ -144,7 +144,7 @@ impl Caller {
     }
 }
 
-/// Errors: `InvalidArgument`.
+/// Adds a header of a multiplexed call to its head. Errors: `InvalidArgument`.
 fn add_header(head: &mut Head, CallHeader { name, value }: &CallHeader) -> Result<(), Error> {
     if name.eq_ignore_ascii_case(TRACEPARENT) {
         head.trace = head.trace.or(TraceParent::parse(value));
@@ -180,7 +180,7 @@ pub struct Exchange {
     /// The number of the last call.
     last_number: u64,
     in_flight: FuturesUnordered<InFlight>,
-    /// By the number of each call in flight: dropping the sender cancels the call.
+    /// A sender for each call in flight, keyed by call number. Dropping the sender cancels the call.
     cancel_handles: BTreeMap<u64, oneshot::Sender<Infallible>>,
     /// Completes when the node stops; `None` once the client was notified that the stream is closing.
     stopping: Option<BoxFuture<'static, ()>>,
@@ -235,7 +235,8 @@ impl Exchange {
         let (handle, cancel_signal) = oneshot::channel();
         self.cancel_handles.insert(number, handle);
         let response = match self.caller.head(&method, &headers) {
-            // As a part of the stream's message, the request would keep all of that in memory, uncounted.
+            // The request is copied. As a slice of the stream's message it would keep that whole message in memory,
+            // uncounted.
             Ok(head) => (self.dispatch)(head, Bytes::copy_from_slice(&request)),
             Err(error) => ready(Err(error.into())).boxed(),
         };

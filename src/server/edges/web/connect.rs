@@ -66,7 +66,7 @@ pub(super) struct Connect {
 }
 
 impl Connect {
-    /// Finds out what a request calls, and how. Errors: the response for an unknown call or content type.
+    /// Determines the method and codec of a request. Errors: the response for an unknown method or content type.
     pub(super) fn of(request: &Request<Body>) -> Result<Self, Box<Response<Body>>> {
         let path = request.uri().path();
         let is_served = |method: &MethodDescriptor| !(method.is_client_streaming() && method.is_server_streaming());
@@ -75,7 +75,7 @@ impl Connect {
             return Err(refusal(Some(StatusCode::NOT_FOUND), &Status::unimplemented(unknown)).into());
         };
         let request_type = content_type(request.headers());
-        let content_types = if streams(&method) { STREAM } else { UNARY };
+        let content_types = if is_streaming(&method) { STREAM } else { UNARY };
         let Some((content_type, codec)) =
             content_types.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(request_type))
         else {
@@ -106,7 +106,7 @@ impl Connect {
         if let Some(time) = time {
             timeout::put(&mut parts.headers, time);
         }
-        let body = match (with_body, streams(&self.method)) {
+        let body = match (with_body, is_streaming(&self.method)) {
             (false, _) => Body::empty(),
             (true, false) => {
                 let timeout = Timeout::start(&parts.headers);
@@ -124,7 +124,7 @@ impl Connect {
     }
 
     fn is_gzip(&self, headers: &HeaderMap) -> Result<bool, Status> {
-        let name = if streams(&self.method) { "connect-content-encoding" } else { "content-encoding" };
+        let name = if is_streaming(&self.method) { "connect-content-encoding" } else { "content-encoding" };
         match headers.get(name) {
             Some(encoding) if encoding == "gzip" => Ok(true),
             Some(encoding) if encoding != "identity" => {
@@ -174,7 +174,7 @@ impl Connect {
         let refused = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
         let frames = refused.map_or_else(|| Ok(Frames::of_response(response.into_body())), Err);
         let kind = HeaderValue::from_static(self.content_type);
-        let mut response = match streams(&self.method) {
+        let mut response = match is_streaming(&self.method) {
             true => Response::new(self.response_stream(frames, memory)),
             false => match self.only_message(frames, &memory).await {
                 Ok(message) => Response::new(Body::new(Full::new(message))),
@@ -192,7 +192,8 @@ impl Connect {
     async fn next_message(&self, frames: &mut Frames, memory: &Memory) -> Result<Option<Bytes>, Status> {
         let Some(Frame { mut message, .. }) = frames.next().await? else { return Ok(None) };
         if self.codec == Codec::Json {
-            // Not refused, since it may acknowledge a write. While it is counted, the caller's next responses wait.
+            // The memory is recorded, never refused, since the response may acknowledge a write. While it is counted,
+            // the caller's next responses wait.
             memory.count(Part::Response, to_json_bytes(&self.method.output(), &message));
             message = run_by_size(message.len(), || json::from_protobuf(self.method.output(), message))?.into();
         }
@@ -236,11 +237,11 @@ struct ResponseStream {
     memory: Memory,
 }
 
-fn streams(method: &MethodDescriptor) -> bool {
+fn is_streaming(method: &MethodDescriptor) -> bool {
     method.is_client_streaming() || method.is_server_streaming()
 }
 
-/// Reads the body of a unary call. One that is announced as too large is refused unread.
+/// Reads the body of a unary call. If its declared length is too large, it is refused without being read.
 pub(crate) async fn read_body(mut body: Body, max_bytes: usize, memory: &Memory) -> Result<Bytes, Status> {
     let content_length = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     check_size(content_length, max_bytes)?;
@@ -281,7 +282,7 @@ fn gunzip(message: &[u8]) -> Result<Bytes, Status> {
     check_request_size(plain.len()).map(|()| plain)
 }
 
-/// The time in Connect's timeout header.
+/// Parses Connect's timeout header.
 fn time_allowed(header: &HeaderValue) -> Result<Duration, Error> {
     let text = header.to_str().unwrap_or_default();
     text.parse()

@@ -50,16 +50,16 @@ pub(super) fn error_json(status: &Status) -> ErrorJson<'_> {
             _ => json!({ "type": kind, "value": value }),
         }
     });
-    ErrorJson { code: names(status.code()).0, message: status.message(), details: details.collect() }
+    ErrorJson { code: name_and_http_status(status.code()).0, message: status.message(), details: details.collect() }
 }
 
 /// The HTTP status for a code.
 pub(crate) fn http_status(code: Code) -> StatusCode {
-    names(code).1
+    name_and_http_status(code).1
 }
 
 /// The protocol's name and HTTP status for a code.
-fn names(code: Code) -> (&'static str, StatusCode) {
+fn name_and_http_status(code: Code) -> (&'static str, StatusCode) {
     match code {
         Code::Cancelled => ("canceled", StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST)),
         Code::Ok | Code::Unknown => ("unknown", StatusCode::INTERNAL_SERVER_ERROR),

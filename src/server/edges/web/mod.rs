@@ -1,9 +1,10 @@
 //! The edge for callers without gRPC: browsers, `curl`, and clients that were generated for Connect or gRPC-Web.
 //!
-//! This is the outermost layer of the client listener. It turns such a request into a gRPC request, and the response back. So
-//! these calls pass the same checks and reach the same handlers as all others, and nothing below this layer knows of them.
-//! The content type chooses the protocol: [`connect`] translates Connect, `tonic-web` translates gRPC-Web, and gRPC passes as it
-//! is. [`cors`] decides which web pages may call at all.
+//! This layer of the client listener sits behind the etcd edge, and in front of the middleware. It turns such a request
+//! into a gRPC request, and the response back. So these calls pass the same checks and reach the same handlers as all
+//! others, and nothing below this layer knows of them. The content type chooses the protocol: [`connect`] translates
+//! Connect, `tonic-web` translates gRPC-Web, and gRPC passes as it is. [`cors`] decides which web pages may call at
+//! all.
 //!
 //! The crate `connectrpc` is not used: it generates services and messages of its own, which would bypass the middleware.
 
@@ -148,7 +149,8 @@ impl Edge {
             Err(refused) => return Ok(*refused),
         };
         let mut origin = Origin::of(request.extensions());
-        // Nothing of an unknown caller is read or parsed. The middleware refuses and counts the call.
+        // The body of an unauthenticated request is neither read nor parsed. The middleware refuses and counts the
+        // call.
         let is_known = self.authenticate.check_origin(&mut origin, request.headers()).is_ok();
         let principal = is_known.then(|| origin.principal().clone());
         let memory = match self.load_limits.admit_to_edge(principal, origin.link.as_ref()) {

@@ -39,7 +39,7 @@ pub struct TransactionCall<'a, H: TransactionHost> {
     fence: Option<Fence>,
     /// Reads since the last write.
     reads: std::sync::Mutex<Vec<SharedReads>>,
-    /// Whether these reads count even if a write is decided on them; see [`Core::counts_reads`].
+    /// Whether these reads join the read set even if a write is decided on them; see [`Core::counts_reads`].
     counts_reads: AtomicBool,
     /// Set if the revision that the transaction reads is no longer kept, which ends the transaction.
     abort_reason: Arc<OnceLock<String>>,
@@ -205,7 +205,7 @@ fn too_old(revision: u64) -> String {
 }
 
 /// The committed state that a serializable transaction reads. If its revision is no longer kept the error is
-/// `TransactionAborted`, not the `ViewTooOld` by which a caller would begin a list again.
+/// `TransactionAborted`, not `ViewTooOld`, which would make the caller restart a listing.
 struct SnapshotSource {
     base: Arc<View>,
     abort_reason: Arc<OnceLock<String>>,
@@ -277,7 +277,8 @@ impl<H: TransactionHost> Core for TransactionCall<'_, H> {
                 let rule = format!("must be {snapshot_revision}, the revision that the transaction reads, or left out");
                 return Err(Error::invalid("read.revision", revision.unwrap_or_default().to_string(), rule));
             }
-            // The view that is kept has no deadline. While it is open, another one of the same revision can always be opened.
+            // The retained snapshot has no deadline. While it is open, another view of the same revision can always be
+            // opened.
             Some(snapshot_revision) => self.abort_on_error(
                 self.store.read(ReadMode::AtLeast(snapshot_revision), Some(snapshot_revision), deadline).await,
             )?,

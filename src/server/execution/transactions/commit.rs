@@ -18,8 +18,8 @@ use meshstore_platform::sabotage::Bug;
 use super::{CallId, Ending, Lookup, OpenTransaction, Phase, TransactionHost, Transactions, ended_error, lock};
 use crate::execution::{Caller, permissions::proposal_permit};
 
-/// Maximum proposals of a commit that loses a race although none of its guards fails, which means that the permissions have
-/// changed.
+/// How often a commit is proposed at most if it keeps losing a race although none of its guards fails, which means that
+/// the permissions have changed.
 const MAX_PROPOSALS: usize = 4;
 
 /// The result of a commit that no further attempt can change.
@@ -34,7 +34,7 @@ impl Transactions {
     /// * `Refused`: the state does not allow its writes, and it is ended. Or a call in it was refused, and `despite_refusals` is
     ///   not set; then it stays open.
     /// * `InvalidArgument`: there is no such transaction, or it is finished.
-    /// * Others as of any write: it stays open, and the commit may be repeated.
+    /// * Any other error of a write: the transaction stays open, and the commit may be retried.
     pub async fn commit_transaction<H: TransactionHost>(
         &self,
         store: &H,
@@ -280,7 +280,7 @@ async fn close_call<H: TransactionHost>(store: &H, caller: &Caller, error: Error
     }
 }
 
-/// Whether a proposal has changed nothing, and is not remembered as the outcome of its call.
+/// Whether a proposal had no effect, and was not recorded in the session as the outcome of its call.
 fn is_undecided(outcome: &Outcome) -> bool {
     matches!(
         outcome,

@@ -49,7 +49,7 @@ impl Transactions {
         })
     }
 
-    /// The principals with an open transaction that reads a revision before this one.
+    /// The principals with an open transaction that reads a revision older than `revision`.
     pub(crate) fn owners_before(&self, revision: u64) -> Vec<String> {
         let table = lock(&self.shared.table);
         let earlier =
@@ -126,7 +126,7 @@ impl Transactions {
 }
 
 impl OpenTransaction {
-    /// Writes its calls to the audit trail as failed. They changed nothing, but may have returned data.
+    /// Records the transaction's calls in the audit trail as failed. They changed nothing, but may have returned data.
     fn audit_as_failed(&self) {
         lock(&self.audit_entries).drain(..).for_each(|audit_entry| audit_entry.audit_as_failed());
     }

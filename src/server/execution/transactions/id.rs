@@ -10,14 +10,14 @@ use meshstore_api::Error;
 /// The id of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Id {
-    /// The node that keeps it.
+    /// The node that hosts the transaction.
     pub(super) node: u64,
-    /// The term in which that node leads.
+    /// The term in which that node was the leader when the transaction began.
     pub(super) term: u64,
     pub(super) number: u128,
 }
 
-/// What every id begins with.
+/// The prefix of every id.
 const PREFIX: &str = "tx";
 
 impl fmt::Display for Id {

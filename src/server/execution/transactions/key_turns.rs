@@ -22,7 +22,7 @@ impl Default for KeyTurns {
 }
 
 impl KeyTurns {
-    /// The turn lasts until the result is dropped. Errors: `DeadlineExceeded`.
+    /// Locks the stripe of a key until the returned guard is dropped. Errors: `DeadlineExceeded`.
     pub(crate) async fn wait(
         &self,
         namespace: &str,

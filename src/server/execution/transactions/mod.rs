@@ -59,7 +59,7 @@ use super::{Core, audit::PendingEntry, permissions::Permit};
 /// The retry delay for a caller that found too many transactions open, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 
-/// The store that hosts open transactions: what they need of it beyond [`Core`].
+/// A store that hosts open transactions, with the operations that they need in addition to [`Core`].
 pub trait TransactionHost: Core {
     /// This node's id.
     fn id(&self) -> u64;
@@ -81,7 +81,7 @@ pub trait TransactionHost: Core {
     fn log_time_ms(&self) -> u64 {
         0
     }
-    /// The most values in all namespaces together, if the store has such a limit.
+    /// The maximum number of values in all namespaces together, if the store has such a limit.
     fn capacity(&self) -> Option<u64> {
         None
     }
@@ -189,7 +189,8 @@ struct OpenTransaction {
     /// Locked by the call that is being executed.
     turn: Arc<tokio::sync::Mutex<()>>,
     transaction: Mutex<Transaction>,
-    /// The first change in the transaction that was refused, and why. The commit is then refused, too, unless the client insists.
+    /// The first change in the transaction that was refused, and why. The commit is then refused, too, unless the
+    /// client sets `despite_refusals`.
     first_refusal: Mutex<Option<String>>,
     /// The error with which its commit is being aborted. A retry needs it from here, since the log keeps only its text.
     closing_error: Mutex<Option<Error>>,
@@ -226,7 +227,7 @@ pub struct Options {
 enum Lookup {
     Open(Arc<OpenTransaction>),
     Ended(Ending),
-    /// It was kept by another leader, or in an earlier term.
+    /// It was hosted by another leader, or began in an earlier term.
     Lost,
     /// There is none with this id, or it belongs to another principal.
     Unknown,
@@ -240,8 +241,8 @@ impl Transactions {
 
     /// Begins a transaction.
     ///
-    /// Errors: `InvalidArgument` for a time that is too long; `ResourceExhausted` if too many are open; `Unavailable` if this
-    /// node does not lead; those of a read.
+    /// Errors: `InvalidArgument` for a timeout that is too long; `ResourceExhausted` if too many are open;
+    /// `Unavailable` if this node is not the leader; those of a read.
     pub async fn begin<H: TransactionHost>(
         &self,
         store: &H,
@@ -255,8 +256,8 @@ impl Transactions {
             return Err(Error::invalid("timeout_ms", timeout_ms.to_string(), rule));
         }
         store.require(features::TRANSACTIONS, deadline).await?;
-        // This makes sure that the transaction sees everything acknowledged before. That view has a deadline, so another one is
-        // opened.
+        // The linearizable read ensures that the transaction sees every write acknowledged before. Its view expires at
+        // the call's deadline, so a separate view is opened for the transaction.
         store.read(ReadMode::Linearizable, None, deadline).await?;
         let base = store.at_hand()?;
         let revision = base.revision();

@@ -117,7 +117,7 @@ impl SingleNode {
         state.apply(pairs, &batch).unwrap().outcomes.remove(0)
     }
 
-    /// Lets a proposal meet the next fate.
+    /// Handles a proposal with the next injected outcome.
     async fn submit(&self, proposal: Proposal) -> Result<Outcome> {
         let injected = lock(&self.0).injected_outcomes.pop_front();
         match injected {

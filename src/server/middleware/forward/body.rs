@@ -17,7 +17,7 @@ use tonic::{Status, body::Body};
 
 use super::{BoxError, checksum::Checksum};
 
-/// What was sent of a message. Shared with the task that waits for the response.
+/// How much of a message was sent. Shared with the task that waits for the response.
 #[derive(Clone, Default)]
 pub(super) struct SendProgress(Arc<Flags>);
 
@@ -97,7 +97,7 @@ pub(super) struct ResponseBody {
     inner: Body,
     sum: Checksum,
     call: HeaderValue,
-    /// What to do and to return if the response is lost; `None` once it has ended.
+    /// The cleanup to run and the status to return if the response is lost; `None` once the response has ended.
     on_loss: Option<OnLoss>,
     buffer: VecDeque<Frame<Bytes>>,
 }
@@ -107,7 +107,7 @@ struct OnLoss {
     status: Status,
 }
 
-/// Closes the connection on which something was damaged.
+/// Closes a connection on which data was corrupted.
 pub(super) type DiscardConnection = Box<dyn FnOnce() + Send + Sync>;
 
 impl ResponseBody {

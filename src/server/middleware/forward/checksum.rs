@@ -40,7 +40,7 @@ pub(super) const DETAILS: &str = "grpc-status-details-bin";
 pub(super) struct Checksum(u32);
 
 impl Checksum {
-    /// The checksum of a call before its message.
+    /// The initial checksum of a call: its path and principal, without the message.
     pub(super) fn of_call(path: &str, principal: &[u8]) -> Self {
         let mut sum = Self::default();
         sum.add(path.as_bytes());
@@ -74,7 +74,8 @@ impl Checksum {
     pub(super) fn take(self, headers: &mut HeaderMap, call: Option<&HeaderValue>) -> Option<bool> {
         let expected = headers.remove(CHECKSUM)?;
         let is_intact = expected.to_str().ok().and_then(|sum| sum.parse().ok()) == Some(self.with_status(headers).0);
-        // The checksum covers values, not names. Without this, a number that has arrived under another name would pass.
+        // The checksum covers values, not names. Without this, a call number that arrived under a different header name
+        // would be accepted.
         let is_same_call = headers.remove(CALL).as_ref() == call;
         Some(is_intact && is_same_call)
     }
@@ -134,8 +135,8 @@ impl<B> VerifiedBody<B> {
         Self { inner, check: None, ended: false }
     }
 
-    /// A message of at most `max_bytes` bytes, whose checksum begins with `sum`. If `streamed`, it is passed on in parts instead of
-    /// being held.
+    /// A message of at most `max_bytes` bytes, whose running checksum starts from `sum`. If `streamed`, it is passed on
+    /// in parts instead of being buffered.
     pub(super) fn new(inner: B, sum: Checksum, max_bytes: usize, streamed: bool) -> Self {
         let check = Check { sum, max_bytes, received_bytes: 0, buffer: (!streamed).then(BytesMut::new) };
         Self { inner, check: Some(check), ended: false }
@@ -155,7 +156,7 @@ where
         while !this.ended {
             let frame = ready!(Pin::new(&mut this.inner).poll_frame(cx)).transpose().map_err(Into::into);
             let Some(check) = &mut this.check else { return Poll::Ready(frame.transpose()) };
-            // A truncated message is not valid, even if only because its caller has gone.
+            // A truncated message is invalid, even if it is truncated only because its caller disconnected.
             match frame.ok().flatten().map(Frame::into_data) {
                 Some(Ok(data)) => {
                     check.sum.add(&data);

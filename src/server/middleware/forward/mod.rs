@@ -269,8 +269,8 @@ fn sources<'a>(
     std::iter::successors(Some(error), |error| error.source())
 }
 
-/// The layer that tells the services of the peer listener who the caller is. It comes after the identity gate, and does not
-/// change calls of the `Peer` service.
+/// The layer that passes the caller's identity to the services of the peer listener. It runs after the identity gate,
+/// and does not change calls of the `Peer` service.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AcceptForwarded;
 

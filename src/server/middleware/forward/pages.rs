@@ -1,7 +1,8 @@
 //! Fetches the next page of a list from the node that keeps its revision.
 //!
-//! The node that serves a page keeps that revision readable. Another can serve the next page only until it flushes a change of
-//! that table, unless the table has a history. Cursors name no node, so after that it asks all others.
+//! The node that serves a page keeps that revision readable. Any other node can serve the next page only until it
+//! flushes a change to that table, unless the table has a history. Cursors do not identify a node, so a node that no
+//! longer has the revision queries all the others.
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::ready, stream::FuturesUnordered};
@@ -25,7 +26,8 @@ impl Forwarder {
 }
 
 impl PageRequest<'_> {
-    /// This node's own response, unless that says that the revision is gone and another node has the page.
+    /// Returns the local response. If that is `ViewTooOld` and another node has the page, returns that node's response
+    /// instead.
     pub(crate) async fn or_from_peers(
         self,
         local: impl Future<Output = Result<Reply, Status>>,

@@ -1,7 +1,8 @@
 //! The roles of a caller's groups, in a header of a forwarded call.
 //!
-//! Nodes of every release strip such headers from client requests. This one has a checksum of its own, since an older leader
-//! would refuse a call whose checksum of headers covered it. Such a leader ignores the roles, and allows less.
+//! Nodes of every release strip such headers from client requests. This header has its own checksum, since an older
+//! leader would reject a call whose header checksum covered it. Such a leader ignores the roles, and so grants fewer
+//! permissions.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use meshstore_api::model::{Principal, identity::Roles};

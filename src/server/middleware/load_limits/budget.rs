@@ -1,13 +1,14 @@
-//! The one budget from which calls reserve memory before they allocate it.
+//! The node-wide memory budget, from which calls reserve memory before they allocate it.
 //!
-//! A principal may hold no more than it leaves free, so some is always left for the next one. The larger a call is, the smaller
-//! the part of this share that it may fill: a principal's small calls go on while its large ones have to wait.
+//! A principal's *share* is dynamic: it may hold no more than it leaves free, so some memory is always left for the
+//! next principal. The larger a call is, the smaller the fraction of this share that it may fill, so a principal's
+//! small calls proceed while its large ones wait.
 //!
-//! Calls that each hold a little and need more would block each other, and the largest calls fit into no share. So one call of
-//! each principal at a time may *overdraw* the share.
+//! Calls that each hold a little and need more would block each other, and the largest calls fit into no share. So one
+//! call per principal at a time may *overdraw* the share.
 //!
-//! A caller without credentials has a tiny share for each connection, whatever the others hold. The listener limits the number
-//! of such connections.
+//! A caller without credentials has a tiny share for each connection, regardless of what other callers hold. The
+//! listener limits the number of such connections.
 
 use std::{
     collections::HashMap,
@@ -28,11 +29,11 @@ use tokio::{
 
 /// When a refused caller should retry, in milliseconds.
 pub(super) const RETRY_AFTER_MS: u64 = 100;
-/// What every call is assumed to hold: its task, its headers, a short request and a short response.
+/// The minimum charged to every call. It covers the call's task, its headers, a short request and a short response.
 pub(super) const CALL_BYTES: usize = 8 << 10;
 /// A call up to this size may fill its principal's whole share.
 const SMALL_BYTES: usize = 1 << 20;
-/// A call up to this size has space for any response but a range of etcd.
+/// The upper size of a medium call, which is enough for any response except an etcd range.
 const MEDIUM_BYTES: usize = 2 * limits::ANSWER_BYTES;
 /// How often a call that is not first in the queue tries to reserve anyway.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -56,14 +57,14 @@ impl fmt::Display for Owner {
     }
 }
 
-/// What a call holds memory for.
+/// The purpose for which a call holds memory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Part {
     /// The request that is being read, converted or executed.
     Request,
     /// The response that is being built or sent.
     Response,
-    /// What a stream keeps between its messages.
+    /// The state that a stream keeps between its messages.
     State,
     /// The buffer in which a stream's requests are decoded.
     Buffer,
@@ -72,7 +73,7 @@ pub(crate) enum Part {
 /// Where a call's memory is counted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// In an edge, which makes another call of it.
+    /// In an edge, which translates the request into another call.
     Edge,
     /// In front of the handlers. Only here does it count as a call in flight.
     Handler,
@@ -88,21 +89,21 @@ pub(super) struct Budget {
 #[derive(Default)]
 struct Ledger {
     reserved: usize,
-    /// Only owners that hold something.
+    /// Only owners that currently hold memory have an entry.
     accounts: HashMap<Owner, Account>,
 }
 
 #[derive(Default)]
 struct Account {
     calls: usize,
-    /// What its calls hold, except the one that overdraws.
+    /// Bytes reserved by the owner's calls, excluding the call that overdraws.
     reserved: usize,
     is_overdrawn: bool,
-    /// The calls that wait for memory. Only the first retries whenever some is freed.
+    /// The queue of calls that wait for memory. Only the first one retries each time memory is freed.
     queue: Option<Arc<tokio::sync::Mutex<()>>>,
 }
 
-/// What one call holds.
+/// The bytes that one call holds, by purpose.
 #[derive(Clone, Copy, Default)]
 struct Usage {
     request: usize,
@@ -126,7 +127,8 @@ impl Usage {
         (self.request + self.response + self.state + self.buffer).max(CALL_BYTES)
     }
 
-    /// Whether the call is large without what a stream keeps, which may last forever.
+    /// Whether the request and response alone make the call large. A stream's state and buffer are excluded, since they
+    /// may be held indefinitely.
     fn is_temporarily_large(self) -> bool {
         self.request + self.response > SMALL_BYTES
     }
@@ -194,7 +196,7 @@ impl Budget {
         }))))
     }
 
-    /// Whether a call may hold `bytes`, if the account and the `total` of the node do not include it yet.
+    /// Whether a call may hold `bytes`. `account` and the node's `total` must not include the call yet.
     fn is_within_share(&self, owner: &Owner, account: &Account, total: usize, bytes: usize) -> bool {
         if matches!(owner, Owner::Unauthenticated(_)) {
             return account.reserved + bytes <= limits::STRANGER_BYTES;
@@ -266,7 +268,7 @@ impl Ledger {
     }
 }
 
-/// The memory of one call, until the last clone is dropped. The default belongs to no budget.
+/// The memory reservation of one call, released when the last clone is dropped. The default value belongs to no budget.
 #[derive(Clone, Default)]
 pub(crate) struct Memory(Option<Arc<Reservation>>);
 
@@ -283,12 +285,12 @@ struct Reservation {
 enum Need {
     /// The memory is not allocated yet, so the change may be refused.
     Planned,
-    /// It is in use already, and only recorded.
+    /// The memory is already allocated, so the change is only recorded.
     Allocated,
 }
 
 impl Memory {
-    /// Sets what a part holds, before it is allocated.
+    /// Sets the reservation for `part` to `bytes`, before the memory is allocated.
     ///
     /// Errors: `ResourceExhausted`; `Refused` if it exceeds the limit for one call.
     pub(crate) fn reserve(&self, part: Part, bytes: usize) -> Result<()> {
@@ -299,13 +301,13 @@ impl Memory {
     /// from growing.
     pub(crate) fn count(&self, part: Part, bytes: usize) {
         if let Some(reservation) = &self.0 {
-            // What is allocated is never refused.
+            // Recording allocated memory cannot fail.
             let _ = reservation.change(part, bytes, Need::Allocated);
         }
     }
 
-    /// Like [`Memory::reserve`], but waits for capacity. The request must have been read: unread bytes would hold up the other
-    /// calls of an HTTP/2 connection, which may be the ones that are waited for.
+    /// Like [`Memory::reserve`], but waits for capacity. The request must have been read: unread bytes would hold up
+    /// the other calls of an HTTP/2 connection, which may be the very calls whose memory this one waits for.
     ///
     /// Errors: `ResourceExhausted` at the deadline; `Refused` if it exceeds the limit for one call.
     pub(crate) async fn reserve_by(&self, part: Part, bytes: usize, deadline: Instant) -> Result<()> {
@@ -322,7 +324,8 @@ impl Memory {
         let Some(reservation) = &self.0 else { return Ok(()) };
         let queue = reservation.queue();
         let mut turn = pin!(queue.lock());
-        // The first in the queue may need more than this call, may wait for it, or may not be running since its caller reads nothing.
+        // Retry periodically even while queued: the first call in the queue may need more memory than this one, may be
+        // waiting for this one, or may be stalled because its caller is not reading.
         let _first = loop {
             if let Ok(first) = timeout(RETRY_INTERVAL, &mut turn).await {
                 break first;
@@ -345,7 +348,7 @@ impl Memory {
         self.0.is_some()
     }
 
-    /// Counts the call of an edge as in flight. Errors: `ResourceExhausted`.
+    /// Starts counting a call that an edge admitted as in flight. Errors: `ResourceExhausted`.
     pub(super) fn start_counting_call(&self) -> Result<()> {
         if let Some(reservation) = self.0.as_ref().filter(|reservation| !reservation.is_counted.load(Relaxed))
             && let Some(account) = lock(&reservation.budget.ledger).accounts.get_mut(&reservation.owner)
@@ -397,7 +400,8 @@ impl Reservation {
         let is_within_share = budget.is_within_share(owner, account, total_of_others, after.bytes());
         let may_overdraw =
             after.is_temporarily_large() && budget.may_overdraw(owner, account, total_of_others, after.bytes());
-        // A stream grows and reads requests while it has memory for its next response, which it will give back.
+        // A stream grows its state and reads requests while it holds a reservation for its next response. That
+        // reservation will be released, so it is left out here.
         let fits_without_response =
             || budget.is_within_share(owner, account, total_of_others, after.with(Part::Response, 0).bytes());
         let is_granted = match part {

@@ -7,19 +7,19 @@ use meshstore_api::proto::json::reflect::{Kind, MessageDescriptor};
 
 use crate::protocol::protobuf::fields;
 
-/// A request is held as it came, decoded, as a transaction, and as a log entry.
+/// A request is held in four forms: encoded, decoded, as a transaction, and as a log entry.
 const COPIES: usize = 4;
-/// A message up to this length fits into what every call has reserved, and is not examined.
+/// A message up to this length fits into the minimum reservation of every call, and is not examined.
 const SHORT_BYTES: usize = 256;
 /// The decoder refuses messages that are nested more deeply.
 const DEPTH: usize = 100;
-/// A generated struct in a growing list.
+/// The size of a generated struct in a growing vector.
 const STRUCT_BYTES: usize = 256;
-/// A map with up to eleven entries: a JSON object, or a message that is decoded by its descriptor.
+/// The size of a map with up to eleven entries: a JSON object, or a message that is decoded by its descriptor.
 const MAP_BYTES: usize = 768;
-/// A string or another value in a growing list.
+/// The size of a string or another value in a growing vector.
 const VALUE_BYTES: usize = 64;
-/// A number in a growing list, which may take a single byte on the wire.
+/// The size of a number in a growing vector. On the wire it may take a single byte.
 const NUMBER_BYTES: usize = 16;
 
 /// The memory that a request takes while it is executed.
@@ -55,7 +55,7 @@ fn part_bytes(kind: &MessageDescriptor, message: &[u8], message_bytes: usize, de
 /// The parts of a JSON text, counted without parsing it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JsonParts {
-    /// All values but the first: each follows a comma or a bracket.
+    /// The number of values, not counting the outermost one: each follows a comma or an opening bracket.
     pub(crate) values: usize,
     objects: usize,
     lists: usize,
@@ -81,7 +81,7 @@ impl JsonParts {
         parts
     }
 
-    /// The memory that they take when parsed, besides the content of strings.
+    /// The memory that the parts take once parsed, excluding the content of strings.
     pub(crate) fn bytes(self) -> usize {
         (self.values + self.lists) * VALUE_BYTES + self.objects * MAP_BYTES
     }

@@ -62,7 +62,8 @@ pub(crate) struct Frames {
 }
 
 impl Frames {
-    /// For a caller's request. Each message is checked, and reserved from `memory`, before it is read.
+    /// Reads the frames of a caller's request. Each message's size is checked, and reserved from `memory`, before the
+    /// message is read.
     pub(crate) fn of_request(
         body: Body,
         check_size: impl Fn(usize) -> Result<(), Status> + Send + 'static,
@@ -71,7 +72,7 @@ impl Frames {
         Self { body, buffer: BytesMut::new(), check_request_size: Box::new(check_size), memory }
     }
 
-    /// For a response from this node's handlers.
+    /// Reads the frames of a response from this node's handlers, without limits.
     pub(crate) fn of_response(body: Body) -> Self {
         Self::of_request(body, |_| Ok(()), Memory::default())
     }

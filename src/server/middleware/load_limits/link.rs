@@ -1,4 +1,4 @@
-//! What a listener knows of a connection, and the limit on responses that it keeps for a caller that has not authenticated.
+//! A listener's per-connection state, and the limit on the responses that it buffers for an unauthenticated caller.
 //!
 //! Such responses (refusals, health, metrics, the console's files) pass no step that limits calls. So they are counted here,
 //! until the HTTP library has dropped their bytes.
@@ -44,12 +44,12 @@ impl Link {
         }))
     }
 
-    /// Its number in this process.
+    /// The connection's number, unique within this process.
     pub(crate) fn number(&self) -> u64 {
         self.0.number
     }
 
-    /// Notes that a call on it was authenticated.
+    /// Records that a call on this connection was authenticated.
     pub(crate) fn mark_authenticated(&self) {
         self.0.is_authenticated.store(true, Relaxed);
     }

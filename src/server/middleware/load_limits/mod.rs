@@ -1,12 +1,13 @@
-//! Admission control and backpressure. Limits the load that callers can put on a node: the calls that one principal has under
-//! way, the memory that calls hold, and the time that they take. A call beyond a limit waits, or is refused at little cost, with
-//! a time after which to retry.
+//! Admission control and backpressure. Limits the load that callers can put on a node: the number of in-flight calls
+//! per principal, the memory that calls hold, and the time that they take. A call beyond a limit waits, or is refused
+//! at little cost, with a retry-after delay.
 //!
-//! Every call is [admitted](LoadLimits::admit), whichever edge it came through, and gets its `Memory` from the node's one `budget`.
-//! The `request` is reserved by an `estimate` of its decoded size, and the `response` is counted until it is read. A handler
-//! reserves for what it builds. An edge reserves from the same budget for what it converts.
+//! Every call is [admitted](LoadLimits::admit), whichever edge it came through, and gets its `Memory` from the node's
+//! one `budget`. Memory for the `request` is reserved according to an `estimate` of its decoded size, and the
+//! `response` is counted until it is read. A handler reserves memory for what it builds. An edge reserves from the same
+//! budget for what it converts.
 //!
-//! A stream also ends with its credentials.
+//! A stream also ends when its credentials become invalid.
 
 mod budget;
 pub(crate) mod estimate;
@@ -42,7 +43,7 @@ pub(crate) use self::{
 use super::request::{Head, Payload, Reply};
 use crate::protocol::{methods::MULTIPLEX_PATH, unary};
 
-/// The limits on the calls of a node, and what those in progress use of them.
+/// The limits on a node's calls, and their current usage.
 pub struct LoadLimits {
     budget: Arc<Budget>,
     /// Bytes of responses that were not read yet.
@@ -75,7 +76,7 @@ impl LoadLimits {
         self.unread.load(Relaxed)
     }
 
-    /// The memory for what an edge converts of a call. `principal` is `None` if the caller is not authenticated.
+    /// Reserves memory for an edge to convert a call. `principal` is `None` if the caller is not authenticated.
     ///
     /// Errors: `ResourceExhausted`.
     pub(crate) fn admit_to_edge(&self, principal: Option<Principal>, link: Option<&Link>) -> Result<Memory> {
@@ -89,7 +90,7 @@ impl LoadLimits {
         if head.memory.is_budgeted() {
             return head.memory.start_counting_call();
         }
-        // Health is not authenticated, and must be served whatever the principals hold.
+        // Health checks are not authenticated, and must be served however much memory the principals hold.
         let principal = (!head.rpc.is_health()).then(|| head.principal().clone());
         let owner = match owner(principal, head.origin.link.as_ref()) {
             Owner::Principal(principal) if head.rpc.is_urgent => Owner::Urgent(principal),
@@ -137,7 +138,7 @@ impl LoadLimits {
         })
     }
 
-    /// Hands out a response in pieces, and counts what is not read of it.
+    /// Passes a response to the connection in chunks, and counts the bytes that the caller has not read yet.
     pub(crate) fn in_pieces<B>(self: &Arc<Self>, response: B, memory: Memory, unread: Arc<Unread>) -> Body
     where
         B: http_body::Body<Data = Bytes, Error = Status> + Send + Unpin + 'static,
@@ -145,7 +146,8 @@ impl LoadLimits {
         Body::new(ChunkedBody::new(response, Arc::clone(self), memory, unread))
     }
 
-    /// Like [`Self::in_pieces`], for a stream whose pauses should not end the other calls of its connection.
+    /// Like [`Self::in_pieces`], for a stream whose reader may pause without the connection, and so its other calls,
+    /// being closed.
     pub(crate) fn in_pieces_with_pauses(self: &Arc<Self>, response: Body, memory: Memory, unread: Arc<Unread>) -> Body {
         Body::new(ChunkedBody::new(response, Arc::clone(self), memory, unread).tolerating_pauses())
     }

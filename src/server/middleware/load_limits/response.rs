@@ -1,9 +1,9 @@
 //! Backpressure for responses: hands each to its connection in pieces.
 //!
-//! The HTTP libraries take a whole response as soon as they have buffer space for one byte of it. So each piece is passed on only
-//! when there is space for the next one. What a slow reader has not read then stays here, where it is counted. If it stays too
-//! long, the whole connection is closed, since a single call cannot be ended from here ([`Unread`]). At most one piece for each
-//! open call of a connection is in the connection's own buffers.
+//! The HTTP libraries accept a whole response as soon as they have buffer space for one byte of it. So each piece is
+//! passed on only when there is space for the next one. What a slow reader has not read then stays here, where it is
+//! counted. If it stays too long, the whole connection is closed, since a single call cannot be ended from here
+//! ([`Unread`]). At most one piece for each open call of a connection is in the connection's own buffers.
 
 use std::{
     pin::Pin,
@@ -54,7 +54,7 @@ impl<B> ChunkedBody<B> {
         self
     }
 
-    /// Notes that the last piece was taken, because the connection asks for the next.
+    /// Releases the last piece. A poll for the next piece means that the connection has consumed it.
     fn release_last_piece(&mut self) {
         let Some(LastPiece { number, bytes }) = self.last_piece.take() else { return };
         if let Some(number) = number {
@@ -62,7 +62,7 @@ impl<B> ChunkedBody<B> {
         }
         self.load_limits.unread.fetch_sub(bytes, Relaxed);
         if self.rest.is_empty() {
-            // Even an empty rest keeps the frame's buffer alive.
+            // Even an empty `rest` keeps the frame's buffer alive.
             self.rest = Bytes::new();
             self.memory.count(Part::Response, 0);
         }

@@ -1,7 +1,7 @@
 //! The handlers of the calls for collections and their documents, for nodes and embedded stores alike.
 //!
-//! Those that search share their steps: enter the call's transaction, take turns with other searches, stay within the call's memory,
-//! and report to the [query statistics](super::query_stats).
+//! The handlers that search all follow the same steps: enter the call's transaction, wait for the search scheduler,
+//! stay within the call's memory, and report to the [query statistics](super::query_stats).
 
 use meshstore_api::{
     Result, limits,
@@ -41,7 +41,7 @@ use crate::{
     },
 };
 
-/// The memory that a change by a filter takes while it is decided: the documents that match, and the transaction.
+/// The memory that a filtered write needs while it is decided: the matching documents, and the transaction.
 const DECISION_BYTES: usize = write::CHANGED_BYTES + limits::TRANSACTION_BYTES;
 
 /// Handles one call on a store of the type `H`.
@@ -56,7 +56,8 @@ pub(super) struct Handler<'a, H> {
     pub(super) recorder: Option<QueryRecorder>,
 }
 
-/// The store for a change by a filter: its views report their plans, are read in time slices, and have memory reserved.
+/// The store for a filtered write: its views report their query plans, are read in time slices, and have memory
+/// reserved.
 type ChangeStore<'a, H> = Intercepted<Intercepted<Intercepted<Target<'a, H>, PlanSink>, Search>, DecisionMemory>;
 
 /// Invokes a macro with a line `name(Request) -> Response, "Method", operation;` for each call of the [`Handler`]. The operation is
@@ -346,7 +347,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         Ok((read_header(stamp, self.store.id()), self.plan_sink().wrap_view(view)))
     }
 
-    /// Checks that the actor may still read the collection, and those behind the `related` fields.
+    /// Checks that the actor may still read the collection, and the collections that the `related` fields refer to.
     fn recheck_access(&self, view: &View, collection: &str, related: &[String]) -> Result<()> {
         // The layer checks the permissions in its own view, which is enough if that shows the newest committed state.
         if view.is_uncommitted() || view.revision() != self.store.revision() {
@@ -381,7 +382,8 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
     }
 }
 
-/// Reserves memory only for the transaction while it is replicated, and [`DECISION_BYTES`] again if the decision is repeated.
+/// Shrinks the reservation to the size of a transaction while the write is replicated, and reserves [`DECISION_BYTES`]
+/// again if the decision is repeated.
 struct DecisionMemory(Memory);
 
 impl Interceptor for DecisionMemory {

@@ -1,4 +1,5 @@
-//! The data broker: documents in collections. [`handler`] has the calls that embedded stores serve, too, and this file the others.
+//! The data broker: documents in collections. [`handler`] implements the calls that embedded stores also serve, and
+//! this file the cluster-only calls.
 
 pub(super) mod actor;
 mod audited;
@@ -54,7 +55,8 @@ impl Broker {
         Self { node, searches, queries }
     }
 
-    /// Opens a request, and starts to time it if it is the search `operation`. Errors: `InvalidArgument`; `PermissionDenied`.
+    /// Opens a request. If `operation` is set, the call is a search and is timed under that name. Errors:
+    /// `InvalidArgument`; `PermissionDenied`.
     async fn handler<T: RequiredPermissions + CollectionRequest>(
         &self,
         request: Request<T>,

@@ -138,7 +138,8 @@ pub async fn apply_manifest<C: Core>(
     .await?;
     match done.found {
         Some(found) => Ok((done.revision, found)),
-        // An earlier attempt did the work, and its result was not kept. It is what the manifest finds now.
+        // An earlier attempt was executed, and its result was not stored. Report the result of evaluating the manifest
+        // on the current state instead.
         None => {
             let current_result = core.at_hand().and_then(|view| manifest::apply(&view, actor, manifest));
             current_result.map(|(_, found)| (done.revision, found)).map_err(|error| result_lost(done.revision, &error))
@@ -146,7 +147,7 @@ pub async fn apply_manifest<C: Core>(
     }
 }
 
-/// Checks the result of a change. What the layer found is left out if it may not belong to the outcome.
+/// Checks the result of a change. `found` is dropped if it may come from a different attempt than the outcome.
 ///
 /// Errors: `Unexpected` if an earlier attempt was executed, but its result was not kept.
 fn check_result<T>(executed: Executed<T>) -> Result<Done<T>> {
@@ -161,8 +162,8 @@ fn check_result<T>(executed: Executed<T>) -> Result<Done<T>> {
     Ok(Done { revision, outcome, found })
 }
 
-/// Checks the quota of the service that owns the collection, by what its collections hold in the newest local state. Returns
-/// the write if it fits. Errors: `ResourceExhausted`.
+/// Checks the quota of the service that owns the collection against the usage of its collections in the newest local
+/// state. Returns the write if it fits. Errors: `ResourceExhausted`.
 fn within_quota<C: Core>(
     core: &C,
     view: &View,
@@ -190,9 +191,9 @@ fn within_quota<C: Core>(
     Ok(Some(write))
 }
 
-/// Inserts documents. `each`: insert those that can be, even if others cannot. Returns the revision and the result for each
-/// document. Errors: those of [`write::insert_documents`] and of a write; with `each` also `Refused`, if another write was faster
-/// with a unique value.
+/// Inserts documents. With `each`, every acceptable document is inserted even if others are refused. Returns the
+/// revision and the result for each document. Errors: those of [`write::insert_documents`] and of a write; with `each`
+/// also `Refused`, if a concurrent write took a unique value first.
 pub async fn insert<C: Core>(
     core: &C,
     caller: Caller,
@@ -219,7 +220,8 @@ pub async fn insert<C: Core>(
         )),
         error => error,
     })?;
-    // The first attempt may never have arrived. If the outcome fits what was found, this attempt was executed.
+    // The first attempt may never have arrived. If the outcome matches this attempt's decision, this attempt is the one
+    // that was executed.
     let is_own_outcome = done.found.as_ref().is_some_and(|found| found.is_of(done.outcome.as_ref()));
     let Done { revision, outcome, found } = check_result(Executed { done, may_differ: may_differ && !is_own_outcome })?;
     Ok((revision, Inserts::results(found, documents, outcome.as_ref())))
@@ -236,7 +238,7 @@ pub async fn update<C: Core>(
     update_or_replace(core, caller, actor, name, modification, None).await
 }
 
-/// Like [`update`]. With a `replacement`, that becomes the content of the first document that matches.
+/// Like [`update`]. If a `replacement` is given, it becomes the content of the first matching document.
 pub(super) async fn update_or_replace<C: Core>(
     core: &C,
     caller: Caller,
@@ -260,8 +262,8 @@ pub(super) async fn update_or_replace<C: Core>(
     Ok((revision, found.unwrap_or_else(|| write::modified_from_outcome(outcome.as_ref()))))
 }
 
-/// Updates one document and returns it, as the projection demands. Also returns the revision and how many were changed. Errors:
-/// those of [`write::find_and_update`] and of a write.
+/// Updates one document and returns it with the projection applied. Also returns the revision and how many were
+/// changed. Errors: those of [`write::find_and_update`] and of a write.
 pub async fn find_and_update<C: Core>(
     core: &C,
     caller: Caller,
@@ -356,7 +358,8 @@ pub async fn count_all<C: Core>(
     }
 }
 
-/// Adds the number and size of the documents to collections. Those without a scope have them already.
+/// Adds the number and size of the documents to collections. A collection without a scope already has these figures,
+/// and is returned unchanged.
 pub fn with_sizes<C: Core>(core: &C, collections: Vec<(Collection, Option<ScopeId>)>) -> Vec<Collection> {
     let scopes: Vec<ScopeId> = collections.iter().filter_map(|(_, scope)| *scope).collect();
     let mut accounts = core.accounts(&scopes).1.into_iter();

@@ -1,7 +1,7 @@
 //! Statistics of document queries that this node has served since it started, and the slow query log.
 //!
-//! Queries are grouped by their shape, without any values. The number of shapes is limited; a new one replaces the one that was
-//! used least. A query costs an additional look at its filter, and a lock for a moment.
+//! Queries are grouped by their shape, without any values. The number of shapes is limited; a new one replaces the one
+//! that was used least. A query costs one more pass over its filter, and a briefly held lock.
 //!
 //! The layer reports how it searched to the view that it reads ([`View::searched`]). A handler wraps its view to receive these
 //! reports, so nothing in between has to pass them on.

@@ -1,7 +1,8 @@
-//! Names the cause when an upsert starves.
+//! Returns an error that explains the cause when an upsert starves.
 //!
-//! An upsert that no index serves inserts only if the whole collection is unchanged since its search. On a large, busy collection that
-//! never happens. A deadline error would advise the caller to allow more time, which does not help.
+//! An upsert whose filter cannot use an index inserts only if the whole collection is unchanged since its search. On a
+//! large, busy collection that never happens. A deadline error would advise the caller to allow more time, which does
+//! not help.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -11,12 +12,14 @@ use meshstore_domain::{Write, transaction::is_whole_scan};
 /// After this many lost races, an exceeded deadline is attributed to them.
 const MIN_LOST_RACES: u32 = 2;
 
-/// Counts the decisions of one call that depended on the whole collection. If another follows, they have all lost a race.
+/// Counts the decisions of one call that depended on the whole collection. If the call is decided again, all of them
+/// lost a race.
 #[derive(Default)]
 pub(super) struct UpsertRetries(AtomicU32);
 
 impl UpsertRetries {
-    /// Passes a decision on. Errors: those of the decision, with `Refused` for a deadline that passed during a retry.
+    /// Counts a decision and returns it. Errors: those of the decision, with `Refused` for a deadline that passed
+    /// during a retry.
     pub(super) fn check(
         &self,
         collection: &str,

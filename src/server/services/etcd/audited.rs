@@ -34,7 +34,7 @@ impl Etcd {
     }
 }
 
-/// What the audit entry of a request says.
+/// A request of etcd's API that can be audited. It provides the fields of its audit entry.
 pub(super) trait AuditedRequest: Sync {
     type Response;
     const OPERATION: &'static str;

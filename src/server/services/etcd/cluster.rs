@@ -32,7 +32,7 @@ fn change_context(call: Call) -> ChangeContext {
     }
 }
 
-/// A node has one address for its peers.
+/// The address in a list of peer URLs. The list must have exactly one entry, since a node has a single peer address.
 fn peer_address(urls: &[String]) -> Result<&str> {
     let [url] = urls else { return Err(BAD_MEMBER_URLS.into()) };
     Ok(url.strip_prefix("http://").or_else(|| url.strip_prefix("https://")).ok_or(BAD_MEMBER_URLS)?)

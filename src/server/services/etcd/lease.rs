@@ -1,4 +1,4 @@
-//! etcd's service `Lease`, on our leases. Its ids are signed, and its times are seconds.
+//! etcd's service `Lease`, implemented on our leases. etcd's ids are signed, and its TTLs are in seconds.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::{
     services::{handlers::RpcResult, lease::operations},
 };
 
-/// etcd grants no shorter lease, in seconds.
+/// The shortest TTL that etcd grants, in seconds.
 const MIN_TTL_S: i64 = 2;
 
 fn seconds(milliseconds: u64) -> i64 {

@@ -5,7 +5,8 @@
 //! expect: it gives errors their codes and texts, waits for a leader, speaks JSON, and builds locks and elections from the other
 //! calls.
 //!
-//! A caller needs the permissions for the keys that it names, and for leases and the cluster those that our own calls need.
+//! A caller needs permissions for the keys in its request. Lease and cluster calls need the same permissions as in our
+//! own API.
 
 mod audited;
 mod auth;
@@ -48,7 +49,7 @@ use crate::middleware::{audit::Auditor, required_permissions::RequiredPermission
 /// How long a read or a watch waits for this node to apply what it has acknowledged: several heartbeats.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What the handlers of a node share, however they are reached.
+/// State shared by the etcd handlers of a node, whichever listener a call arrives on.
 #[derive(Clone, Default)]
 pub struct EtcdState {
     /// Writes hold it in shared mode. A write that keeps losing races takes it exclusively.
@@ -65,7 +66,7 @@ pub struct EtcdState {
 }
 
 impl EtcdState {
-    /// For a node with this configuration.
+    /// Creates the state for a node with this configuration.
     pub fn new(config: &Config) -> Self {
         Self { settings: config.etcd, has_tls: config.tls.is_some(), is_audited: config.audits_etcd, ..Self::default() }
     }
@@ -91,8 +92,9 @@ pub(crate) async fn catch_up_to(node: &Node, revision: u64) {
     }
 }
 
-/// Whether the node has been up to date at some time since its start. A member of etcd serves nobody before that, and programs rely
-/// on it: Patroni reads with `serializable`, and takes the lock from the new primary if it is shown its own old key.
+/// Whether the node has been up to date at some time since its start. A member of etcd serves no requests before that,
+/// and programs rely on it: Patroni reads with `serializable`, and takes the lock from the new primary if it is shown
+/// its own old key.
 fn has_caught_up(node: &Node) -> bool {
     node.age_ms() != u64::MAX
 }

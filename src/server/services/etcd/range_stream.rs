@@ -1,4 +1,4 @@
-//! `RangeStream`: a range of any size, read chunk by chunk as the client takes them.
+//! `RangeStream`: a range of any size, read one chunk at a time as the client consumes them.
 //!
 //! The edge serves a large `Range` from it, too. A gRPC message begins with its length, so that range is read twice.
 
@@ -30,8 +30,8 @@ use crate::{
     services::handlers::RpcResult,
 };
 
-/// The header with the encoded length of all chunks, for an edge that puts a large response together from them. To such an edge
-/// `Range` returns an empty message instead of a large one.
+/// The header with the encoded length of all chunks, for an edge that assembles a large response from them. For such an
+/// edge, `Range` returns an empty message instead of a large one.
 pub(crate) const RANGE_BYTES: &str = "x-meshstore-range-bytes";
 
 type Responses = BoxStream<'static, Result<RangeStreamResponse, Status>>;
@@ -91,7 +91,7 @@ impl Reader {
     fn next(&mut self) -> Result<Option<RangeResponse>> {
         self.call.check_permit()?;
         match self.chunks.next(&self.view) {
-            // The store has ended the view of a slow reader. The history still has its revision.
+            // The store has invalidated the view of a slow reader. Its revision is still available from the history.
             Err(Error::ViewTooOld { .. }) => {
                 self.view = self.node.local_view()?;
                 self.chunks.next(&self.view)

@@ -1,4 +1,4 @@
-//! `Maintenance.Snapshot`: a backup of the whole store, in a length that `etcdctl snapshot save` accepts.
+//! `Maintenance.Snapshot`: a backup of the whole store, padded to a length that `etcdctl snapshot save` accepts.
 
 use std::sync::Arc;
 

@@ -35,7 +35,8 @@ const SHARED_DECISIONS: usize = 2;
 
 /// The size of a range is not known before it is read. It is read with memory for each of these sizes in turn.
 const RANGE_BUDGETS: [usize; 3] = [2 << 20, WHOLE_RANGE_BYTES, limits::ETCD_RANGE_BYTES];
-/// A larger response is sent in chunks if it can be. These are read twice, and an error among them has no status.
+/// A response larger than this is sent in chunks if possible. Chunked ranges are read twice, and an error between
+/// chunks cannot be reported with a status.
 const WHOLE_RANGE_BYTES: usize = 16 << 20;
 
 /// Bytes of memory for each encoded byte of a response that is being built: for short keys, struct overhead dominates.
@@ -139,7 +140,7 @@ impl Etcd {
         let max = max_response_bytes(&call);
         let decide = |view: &View| {
             let mut bytes = limits::MANY_BYTES;
-            // Nothing is proposed yet, so a transaction for whose response there is no memory can still be refused.
+            // Nothing is proposed yet, so the transaction can still be refused if there is no memory for its response.
             loop {
                 let mut budget = ResponseBudget::new(bytes);
                 let evaluate = || txn::decide_within(view, &WatchHistory(&self.node), &principal, txn, &mut budget);
@@ -195,8 +196,8 @@ impl Etcd {
         Ok(unspillable)
     }
 
-    /// Makes a change. etcd never refuses one because of other writers. So one that keeps losing races waits for those in flight,
-    /// and holds back the next ones.
+    /// Executes a write. etcd never refuses a write because of concurrent writers. So a write that keeps losing races
+    /// takes the write lock exclusively: it waits for the writes in flight, and blocks new ones.
     pub(super) async fn change<T>(
         &self,
         caller: Caller,
@@ -222,8 +223,8 @@ impl Etcd {
         Box::pin(change_depending(node, caller, depends_on, &decide)).await
     }
 
-    /// A cluster that has served etcd's API under an older binary can still go back to it. So it gets a history only when the
-    /// operator finishes the upgrade.
+    /// A cluster that has served etcd's API under an older binary can still be downgraded to that binary. So it gets a
+    /// history only when the operator finishes the upgrade.
     async fn raise_feature_level(&self, deadline: Instant) -> Result<()> {
         let node = &self.node;
         let is_first_use = !node.has_reached(features::ETCD) || raw::scope(&node.local_view()?, NAMESPACE)?.is_none();
@@ -234,7 +235,7 @@ impl Etcd {
         Ok(())
     }
 
-    /// Waits for the writes that are in flight, and holds back the next ones.
+    /// Takes the write lock exclusively: waits for the writes in flight, and blocks new ones.
     pub(super) async fn write_exclusively(&self, deadline: Instant) -> Result<RwLockWriteGuard<'_, ()>> {
         tokio::time::timeout_at(deadline, self.state.write_lock.write()).await.map_err(|_| conflict())
     }

@@ -1,10 +1,12 @@
 //! etcd's service `Watch`: a stream with many watches, fed from the changes that the node keeps.
 //!
-//! The next commit is looked at only when all messages for the last one were taken. So a slow reader costs no memory: what is no
-//! longer in memory is read from the history on disk. The caller's permission is checked before each message.
+//! The next commit is processed only once all messages for the previous one were consumed. So a slow reader costs no
+//! memory: what is no longer in memory is read from the history on disk. The caller's permission is checked before each
+//! message.
 //!
-//! A stream is woken only by changes of the keys that it watches, so its position may be far behind what the node keeps. The node
-//! covers that gap only for these keys. So the watches are moved forward before the stream follows any other.
+//! A stream is woken only by changes to the keys that it watches, so its position may be much older than the changes
+//! that the node retains. The node can bridge that gap only for these keys. So the watches are advanced before the
+//! stream starts to follow any other key.
 
 use std::{sync::Arc, time::Duration};
 
@@ -104,7 +106,7 @@ struct WatchStream {
     /// Follows at least the keys of all watches, in `followed_scope`.
     watcher: Watcher,
     followed_scope: Option<ScopeId>,
-    /// Where the last search for changes has ended. Up to there the keys are in `followed_scope`.
+    /// The revision at which the last search for changes ended. Up to that revision the keys are in `followed_scope`.
     searched_until: u64,
     /// A view without records, to which faults are reported.
     empty_view: View,
@@ -161,7 +163,8 @@ impl WatchStream {
 
     fn next_part(&mut self) -> Option<MessagePart> {
         let Some(message) = self.watches.outbox.pop_front() else { return self.watches.part.take() };
-        // From here on it counts as a response. Streams that wait for memory must not hold it with what they have sent already.
+        // From here on the message counts as response memory. A stream that waits for memory must not keep a
+        // reservation for messages that it has already sent.
         self.reserved_bytes = self.reserved_bytes.saturating_sub(bytes_of_events(&message));
         self.memory.count(Part::State, self.reserved_bytes);
         Some(MessagePart::First { message, following_bytes: 0 })
@@ -206,7 +209,7 @@ impl WatchStream {
             Box::pin(self.node.can_be_read()).await?;
         }
         if matches!(&request, RequestUnion::CreateRequest(create) if create.start_revision > 0) {
-            // A compaction that this node has acknowledged may have removed the start.
+            // A compaction that this node has acknowledged may have removed the start revision.
             self.state.catch_up(&self.node).await;
         }
         let revision = self.node.revision().max(self.state.acknowledged()).max(FIRST_REVISION);
@@ -218,7 +221,7 @@ impl WatchStream {
                 }
                 self.reserved_bytes += bytes_of(&create);
                 self.skip_unwatched();
-                // The new watch may begin earlier.
+                // The new watch may start before the stream's current position.
                 self.cursor = None;
                 self.is_scope_checked = false;
                 self.watches.create(&self.node.local_view()?, revision, &create)?;
@@ -248,8 +251,8 @@ impl WatchStream {
         }
     }
 
-    /// Takes a step, and counts the memory that the stream holds after it. The stream is polled only while there is memory for
-    /// that. Returns whether there may be more.
+    /// Takes a step, and records the memory that the stream holds afterwards. The stream is polled only while there is
+    /// memory for a step. Returns whether there may be more to process.
     fn measured_step(&mut self) -> Result<bool> {
         let may_be_more = self.step()?;
         self.reserved_bytes = self.watches.bytes();
@@ -257,7 +260,7 @@ impl WatchStream {
         Ok(may_be_more)
     }
 
-    /// Looks at the next commit. Returns whether there may be more.
+    /// Processes the next commit. Returns whether there may be more.
     fn step(&mut self) -> Result<bool> {
         if let Some(Cursor { group, commit, scope }) = &mut self.cursor
             && let Some(next) = group.commits().get(*commit)
@@ -291,7 +294,8 @@ impl WatchStream {
         let position = self.watches.position().unwrap_or(u64::MAX).min(view.revision());
         let batch = match self.changes_after(&view, position) {
             Err(Error::NoLongerCovered { oldest, .. }) => {
-                // A position from before a restored backup is older than all that is kept, whatever its number.
+                // A position from before a backup was restored predates all retained changes, whatever its revision
+                // number.
                 let retained_after = if oldest > position { oldest } else { self.node.revision() };
                 self.watches.end_before(oldest.max(position + 1), retained_after + 1);
                 return Ok(true);
@@ -330,7 +334,7 @@ impl WatchStream {
         recent.map_or_else(|| blocking(|| self.watcher.kept_changes_after(view, &[retained], position)), Ok)
     }
 
-    /// The same, for a position before the history on disk.
+    /// Like `changes_after`, for a position that the history on disk does not cover.
     fn changes_in_memory_after(&mut self, view: &View, position: u64) -> Result<NextChanges> {
         let scope = self.followed_scope;
         let batch = self.watcher.changes_after(position);

@@ -49,7 +49,7 @@ use crate::{
 /// Bytes of an archive in one response.
 const PART_BYTES: u64 = 1 << 20;
 
-/// What the service needs besides the node.
+/// The state that the service needs in addition to the node.
 #[derive(Clone)]
 pub struct InsightState {
     /// Statistics of queries.
@@ -106,7 +106,7 @@ impl Insight {
 
     /// The local state, and the header of a response about archives that is based on it.
     fn local_view(&self) -> Result<(View, Option<v1::ReadHeader>)> {
-        // The age is taken first, so that the view is no older.
+        // The age is read before the view is opened, so that the view is at least as fresh as reported.
         let age_ms = self.node.age_ms();
         let view = self.node.local_view()?;
         let header = read_header(ReadStamp { revision: view.revision(), age_ms }, self.node.id());

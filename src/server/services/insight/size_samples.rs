@@ -41,6 +41,6 @@ async fn sample_if_due(node: &Node) -> Result<()> {
     let (_, accounts) = blocking(|| node.accounts(&scopes));
     let sizes = all.into_iter().zip(accounts).filter_map(|((name, _), account)| Some((name, account?)));
     let write = growth::sample(&view, now_ms, sizes.collect())?;
-    // If another node was faster, its sample is there.
+    // If another node sampled first, the guards fail and its sample stays.
     node.propose(Request::own(write.guards, write.transaction), Instant::now() + PROPOSAL_TIMEOUT).await.map(drop)
 }

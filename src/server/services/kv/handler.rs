@@ -54,7 +54,7 @@ pub struct Handler<'a, H> {
 }
 
 impl<'a> Handler<'a, Node> {
-    /// For a call that a node has received.
+    /// Creates the handler for a call that a node has received.
     pub(super) fn new(service: &'a Storage, call: Call) -> Self {
         let Storage { node, transactions, searches } = service;
         Self { call, store: node, transactions, searches, executor: node.executor(), is_in_process: false }
@@ -62,8 +62,8 @@ impl<'a> Handler<'a, Node> {
 }
 
 impl<'a, H: TransactionHost> Handler<'a, H> {
-    /// For a call from the application that embeds the store, in the interactive transaction with the given id if there is one.
-    /// Such a call has all permissions, is not audited, and reserves no memory.
+    /// Creates the handler for a call from the application that embeds the store, in the interactive transaction with
+    /// the given id if there is one. Such a call has all permissions, is not audited, and reserves no memory.
     pub fn in_process(
         store: &'a H,
         transactions: &'a Transactions,

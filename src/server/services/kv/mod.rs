@@ -1,7 +1,8 @@
 //! The `Storage` service: the storage contract, with its transactions.
 //!
-//! [`Handler`] serves each call, for nodes and embedded stores alike, and [`operations`] has what takes more than one read. This
-//! file connects a node's gRPC calls to the handler. [`audited`] records those on the namespace `etcd`.
+//! [`Handler`] serves each call, for nodes and embedded stores alike, and [`operations`] has the logic that needs more
+//! than one read. This file connects a node's gRPC calls to the handler. [`audited`] records the calls on the namespace
+//! `etcd`.
 
 mod audited;
 pub(crate) mod compat;

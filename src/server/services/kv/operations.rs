@@ -34,7 +34,8 @@ fn write_only(write: Write) -> Decision<()> {
     Decision { write: Some(write), found: () }
 }
 
-/// What a session keeps of a write of this many keys. The outcome for a single key is small, and says everything.
+/// Which result a session stores for a write of this many keys. For a single key the outcome is small and complete, so
+/// nothing extra is stored.
 fn keep_for(keys: usize) -> Keep {
     if keys > 1 { Keep::FoundAndOperations } else { Keep::Nothing }
 }
@@ -219,7 +220,7 @@ pub(super) fn full_history(view: &View, namespace: &str, key: &str, mut before: 
     }
 }
 
-/// Which state a read must show, and how long it may wait for it.
+/// The consistency that a read requires, and how long it may wait for it.
 #[derive(Clone, Copy, Debug)]
 pub struct Freshness {
     /// How old the state may be.

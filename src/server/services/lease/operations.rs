@@ -8,8 +8,8 @@ use meshstore_domain::lease;
 
 use crate::execution::{Caller, Core, Decision, DependsOn, change, change_depending};
 
-/// Grants a lease. `id`: the one that the caller wants, if any; `random`: a source of random numbers for another. Returns the
-/// revision and the id.
+/// Grants a lease. `id` is the id that the caller requests, if any; otherwise one is generated from `random`. Returns
+/// the revision and the id.
 ///
 /// Errors: those of [`lease::create`] and of a write.
 pub async fn grant<C: Core>(
@@ -26,7 +26,7 @@ pub async fn grant<C: Core>(
         Ok(Decision { write: Some(lease::create(view, &principal, new_id, id.is_some(), ttl_ms)?), found: new_id })
     })
     .await?;
-    // The id of a repeated call is the one that its first attempt was given.
+    // A retry returns the lease id from the attempt that was executed.
     let granted = match &done.outcome {
         Some(Outcome::Applied { results, .. }) => results.iter().find_map(|result| match result {
             OperationResult::Put { key, .. } => lease::id_of_key(key),

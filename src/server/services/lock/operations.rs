@@ -1,8 +1,8 @@
 //! Locks: taking them, waiting for them, and watching who holds them.
 //!
-//! Waiting is a long poll: calls are woken when any lock changes, and then read one record: most find that the lock is still
-//! taken. A call waits for a few seconds at most, so that it does not delay a node that stops. The position in the queue belongs to
-//! the caller's lease and outlives the call, so the client simply calls again.
+//! Waiting is a long poll: calls are woken when any lock changes, and then read one record: most find that the lock is
+//! still taken. A call waits for a few seconds at most, so that it does not delay a node that stops. The position in
+//! the wait queue belongs to the caller's lease and outlives the call, so the client simply calls again.
 
 use std::time::Duration;
 

@@ -65,7 +65,8 @@ impl Mailbox {
         Self { node, searches, meshes: MeshCache::default() }
     }
 
-    /// Commits the mail of `Send` or `Ack`, whose sessions keep the result in its released form.
+    /// Commits the mail of `Send` or `Ack`. Their sessions store the result as `SentMessage`s, the format of earlier
+    /// releases.
     async fn commit_plain(
         &self,
         call: Call,

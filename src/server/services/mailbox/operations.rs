@@ -41,7 +41,7 @@ use crate::execution::{
 /// The time limit of a step of the backfill.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes sure that every message is in its queue: raises the feature level, and goes on with the backfill until the deadline.
+/// Ensures that every message is in its queue: raises the feature level, and continues the backfill until the deadline.
 ///
 /// Errors: `Unavailable` if it is not done by then; `Refused` if a member is too old; those of a write.
 pub(super) async fn require_queues(node: &Node, deadline: Instant) -> Result<()> {
@@ -71,13 +71,13 @@ pub(super) async fn require_queues(node: &Node, deadline: Instant) -> Result<()>
     }
 }
 
-/// A write without operations is not proposed.
+/// Turns a write into a decision. A write without operations is not proposed.
 fn unless_empty<T>(mut write: Write, found: T) -> Decision<T> {
     sabotage::damage(&mut write);
     Decision { write: Some(write).filter(|write| !write.transaction.then.is_empty()), found }
 }
 
-/// Makes a write whose guards cover all that it was decided on.
+/// Executes a write whose guards cover everything that its decision read.
 pub(super) async fn change_guarded<T>(
     node: &Node,
     caller: Caller,
@@ -98,8 +98,8 @@ pub(super) struct MailRequest {
     pub(super) content: MailTransaction,
 }
 
-/// Acknowledges, sends and changes in one transaction. Returns what became of each message, in the form `R` in which the session
-/// keeps it.
+/// Acknowledges claims, sends mail and applies changes in one transaction. Returns a receipt for each message, as the
+/// type `R` that the session stores.
 ///
 /// Errors: `InvalidArgument`; `NotFound` if a claim is lost; `ResourceExhausted` if a mailbox is full; `AlreadyExists`; those of a
 /// write.
@@ -198,7 +198,8 @@ pub(super) async fn subscribe(node: &Node, caller: Caller, subscription: &Subscr
     Ok(change_guarded(node, caller, decide).await?.revision)
 }
 
-/// Gives messages back. Returns the revision. Errors: `InvalidArgument`; `NotFound` if a claim is lost; those of a write.
+/// Negatively acknowledges claimed messages. Returns the revision. Errors: `InvalidArgument`; `NotFound` if a claim is
+/// lost; those of a write.
 pub(super) async fn nack(node: &Node, caller: Caller, claims: &Claims, nack: &Nack) -> Result<u64> {
     let done =
         change_guarded(node, caller, |view| Ok((settle::nack(view, claims, nack, node.log_time_ms())?, ()))).await?;
@@ -213,7 +214,8 @@ pub(super) async fn extend(node: &Node, caller: Caller, claims: &Claims, claim_m
     Ok(change_guarded(node, caller, decide).await?.revision)
 }
 
-/// Puts dead letters back. Returns the revision, and their number. Errors: `InvalidArgument`; `NotFound`; those of a write.
+/// Moves dead letters back into their queue. Returns the revision, and their number. Errors: `InvalidArgument`;
+/// `NotFound`; those of a write.
 pub(super) async fn redrive(node: &Node, caller: Caller, mailbox: &str, ids: &[String]) -> Result<(u64, u64)> {
     check_mailbox(mailbox)?;
     let decide = |view: &View| Ok(unless_empty(dead_letters::redrive(view, mailbox, ids)?, ()));
@@ -229,7 +231,8 @@ pub(super) async fn redrive(node: &Node, caller: Caller, mailbox: &str, ids: &[S
     Ok((done.revision, count as u64))
 }
 
-/// Replaces the settings of a mailbox. Returns the revision. Errors: `InvalidArgument`; those of a write.
+/// Changes the settings of a mailbox that `mask` selects. Returns the revision. Errors: `InvalidArgument`; those of a
+/// write.
 pub(super) async fn configure(
     node: &Node,
     caller: Caller,
@@ -241,7 +244,8 @@ pub(super) async fn configure(
     // ones, because they are valid with any change.
     let valid = MailboxSettings { max_messages: Some(1), ..MailboxSettings::default() };
     settings::configure(mailbox, &mask.merge(settings, valid)?)?;
-    // A mailbox refuses senders by the length of its queue, which lacks older messages until the backfill is done.
+    // A mailbox rejects senders based on the length of its queue, which does not include older messages until the
+    // backfill is done.
     require_queues(node, caller.deadline).await?;
     Ok(change_guarded(node, caller, |view| Ok((settings::edit(view, mailbox, settings, mask)?, ()))).await?.revision)
 }

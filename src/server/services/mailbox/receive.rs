@@ -1,11 +1,11 @@
 //! Receiving: a long poll on the leader.
 //!
-//! A call looks at the local state, and proposes what it finds. If there is nothing, it waits until a message arrives, or a claim or
-//! delay runs out. A new message wakes one call; a call that leaves messages behind, or ends, wakes the next. Before a call reports that
-//! there is nothing, it looks at the newest state.
+//! A call reads the local state, and proposes a claim on the messages that it finds. If there are none, it waits until
+//! a message arrives, or a claim or delay expires. A new message wakes one call; a call that leaves messages unclaimed,
+//! or ends, wakes the next. Before a call reports that there are no messages, it checks the newest state.
 //!
-//! Calls reserve what they are about to propose, so many of them can be in the log at once without racing. A call that ends while
-//! its claim is being proposed gives the messages back, since nobody will get them.
+//! Calls reserve the messages that they are about to claim, so many of them can be in the log at once without racing. A
+//! call that ends while its claim is being proposed releases the messages, since nobody will receive them.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -40,10 +40,10 @@ use crate::{
 
 /// How often a waiting call checks whether a lease with claims has ended, and whether this node still leads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a call polls while it waits for the proposal of another: a claim that it repeats or releases, or the return of overdue
-/// messages.
+/// How often a call polls while it waits for another call's proposal: a claim that this call retries or releases, or
+/// the requeueing of overdue messages.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
-/// The time limit for giving back what a call has claimed after it has ended.
+/// The timeout for releasing the claims of a call that has ended.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of a call.
@@ -88,7 +88,7 @@ pub(super) async fn receive(
             Step::Wait if !is_timed_out && to_acknowledge.is_none() => {
                 let wake_at = consumer.next_check(&view)?.min(until);
                 drop(view);
-                // Either way the loop looks again.
+                // Whether woken or timed out, the loop checks again.
                 let _ = timeout_at(wake_at, queue.woken()).await;
                 may_requeue = true;
                 continue;
@@ -114,7 +114,7 @@ pub(super) async fn receive(
                 consumer.count_deliveries(&mail);
                 return Ok(Received { mail, ..received });
             }
-            // Claims that keep running out must not keep this call from claiming.
+            // A steady stream of expiring claims must not keep this call from claiming.
             Step::Requeue { .. } => may_requeue = false,
             Step::Return => return Ok(received),
             // An acknowledgement may have unblocked a message.
@@ -124,8 +124,8 @@ pub(super) async fn receive(
     }
 }
 
-/// Gives back claims without counting their deliveries, and all that the call `request_id` has claimed (0: none), which it ends.
-/// Returns the revision. Errors: those of a write.
+/// Releases claims without counting their deliveries. If `request_id` is not 0, also cancels the receive call with that
+/// id, and releases everything it has claimed. Returns the revision. Errors: those of a write.
 pub(super) async fn release(node: &Node, caller: Caller, claims: &Claims, request_id: u64) -> Result<u64> {
     let queue = node.watches().queues().open(claims.mailbox().as_bytes());
     let claimant = (request_id != 0).then_some(Claimant::Request(request_id));
@@ -145,7 +145,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// One call.
+/// The state of one receive call.
 struct Consumer<'a> {
     node: &'a Arc<Node>,
     queue: &'a Arc<Queue>,
@@ -158,28 +158,29 @@ struct Consumer<'a> {
     claim_in_flight: Mutex<Option<ClaimInFlight>>,
 }
 
-/// What a call does in its next transaction.
+/// The plan for a call's next transaction.
 struct Plan<'a> {
     step: Step<'a>,
     /// The number of messages that it acknowledges.
     acknowledged: usize,
-    /// The ids of those that it cannot.
+    /// The ids of the messages that it cannot acknowledge.
     lost: Vec<String>,
 }
 
-/// What a call does about receiving.
+/// The receive part of a plan.
 enum Step<'a> {
     /// Requeues messages whose claim has ended.
     Requeue { _reservation: Reservation<'a> },
     /// Unblocks the queue: blocks messages, deletes expired ones, or moves the mail of a renamed node.
     CleanUp { _reservation: Option<Reservation<'a>> },
-    /// Returns these messages. Those that an earlier attempt has claimed need no reservation.
+    /// Delivers these messages. Messages that an earlier attempt has claimed need no reservation.
     Deliver { mail: Vec<ClaimedMail>, _reservation: Option<Reservation<'a>> },
-    /// An earlier attempt of this call may have claims that the view lacks. This one must return those, not later ones.
+    /// An earlier attempt of this call may have made claims that are not in the view yet. This attempt must return
+    /// those messages, not later ones.
     AwaitEarlierAttempt,
     /// There is nothing to claim.
     Wait,
-    /// The caller wants no messages, or no longer.
+    /// The caller requested no messages, or has cancelled the call.
     Return,
 }
 
@@ -236,7 +237,7 @@ impl<'a> Consumer<'a> {
             let Selection { write, keys, .. } =
                 receive::requeue(view, mailbox, now.log_time_ms, survey, &consumers.reserved)?;
             if keys.iter().any(|key| acknowledged.keys.contains(key)) {
-                // That claim has run out a moment after the acknowledgement was decided on.
+                // The claim expired just after its acknowledgement was planned.
                 return Ok((Write::default(), Step::CleanUp { _reservation: None }));
             }
             if !keys.is_empty() {
@@ -270,7 +271,7 @@ impl<'a> Consumer<'a> {
         Ok((write, Step::Deliver { mail, _reservation: Some(self.reserve(&mut consumers, keys, Some(request))) }))
     }
 
-    /// Notes that no claim of this call is being proposed.
+    /// Records that this call has no claim in flight.
     fn end_claiming(&self) {
         let in_flight = lock(&self.claim_in_flight).take();
         drop(in_flight);
@@ -288,7 +289,7 @@ impl<'a> Consumer<'a> {
         activity.redeliveries.add(mail.iter().filter(|mail| mail.claimed.delivery_count > 1).count());
     }
 
-    /// Looks at all claims, unless that was done a moment ago and none of their leases has ended since.
+    /// Scans all claims of the mailbox, unless that was done recently and none of their leases has ended since.
     fn survey_if_due(&self, view: &View, consumers: &mut Consumers) -> Result<ClaimSurvey> {
         let term = self.node.applied_term();
         let mut is_due = consumers.needs_survey(term);
@@ -304,7 +305,7 @@ impl<'a> Consumer<'a> {
         }
         let mut survey = receive::survey(view, &self.request.mailbox)?;
         consumers.request_ids.extend(survey.request_ids.drain());
-        // One step may not put back all orphans, and then the next must look again.
+        // One step may not requeue all orphaned claims, so the next step must scan again.
         if survey.has_orphans() {
             consumers.leases.extend(&survey.leases);
         } else {
@@ -321,7 +322,7 @@ impl<'a> Consumer<'a> {
 
     /// When to check again if no message arrives.
     fn next_check(&self, view: &View) -> Result<Instant> {
-        // What is overdue is being put back by another call, which then wakes this one.
+        // Overdue messages are being requeued by another call, which then wakes this one.
         let due_in =
             |due_ms: u64| Duration::from_millis(due_ms.saturating_sub(self.node.log_time_ms())).max(BUSY_INTERVAL);
         let pause = receive::next_due_ms(view, &self.request.mailbox)?.map_or(CHECK_INTERVAL, due_in);
@@ -330,7 +331,8 @@ impl<'a> Consumer<'a> {
 }
 
 impl Drop for Consumer<'_> {
-    /// The call may have been woken for a message that it has not taken, or have made a claim whose end others must wait for.
+    /// Wakes the next call, since this one may have been woken for a message that it did not claim, or have made a
+    /// claim whose expiry others must wait for. Abandons a claim that is still in flight.
     fn drop(&mut self) {
         self.queue.consumers().activity().calls -= 1;
         self.queue.wake_one();
@@ -349,7 +351,7 @@ struct ClaimInFlight {
 }
 
 impl ClaimInFlight {
-    /// Gives the messages back if the claim is applied. If that fails, the claims run out as those of a dead consumer do.
+    /// Releases the messages if the claim was applied. If that fails, the claims expire like those of a dead consumer.
     async fn abandon(self, node: Arc<Node>, mailbox: String, token: u64) {
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         let release = async {
@@ -377,11 +379,11 @@ impl Drop for ClaimInFlight {
     }
 }
 
-/// Messages that other calls leave alone until this is dropped.
+/// Reserved messages, which other calls skip until this is dropped.
 struct Reservation<'a> {
     queue: &'a Queue,
     keys: Vec<Key>,
-    /// The call that claims them; `None` if they are put back.
+    /// The call that claims the messages; `None` if they are being requeued or cleaned up.
     claimant: Option<&'a Receive>,
 }
 

@@ -1,4 +1,4 @@
-//! Requests: the leader sends the message, and holds the call until the reply is applied.
+//! Request-reply: the leader sends the request message, and keeps the call open until the reply is applied.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a call checks for a consumer that is expected to return.
 const CONSUMER_INTERVAL: Duration = Duration::from_millis(5);
 
-/// One call for a request.
+/// One `Request` call: a long poll for the reply.
 pub(super) struct RequestCall<'a> {
     pub(super) node: &'a Node,
     pub(super) meshes: &'a MeshCache,
@@ -41,7 +41,8 @@ pub(super) struct RequestCall<'a> {
 }
 
 impl RequestCall<'_> {
-    /// Sends the request unless that was done, and waits for a while. Errors: `NotFound` if nobody serves it; those of sending.
+    /// Sends the request unless it was already sent, and waits a limited time for the reply. Errors: `NotFound` if the
+    /// mailbox has no consumer; those of sending.
     pub(super) async fn run(self, caller: Caller) -> Result<RequestState> {
         let Self { node, request, expires_at, .. } = &self;
         let deadline = caller.deadline;

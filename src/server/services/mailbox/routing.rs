@@ -41,7 +41,7 @@ impl MeshCache {
         }
     }
 
-    /// The current meshes, or large ones that lag a little.
+    /// The current meshes. If they are large, a slightly stale cached copy may be returned.
     fn recent(&self, node: &Node) -> Result<Arc<Meshes>> {
         match self.cached() {
             Some(Cached { meshes, read_at }) if millis(read_at.elapsed()) < meshes.max_lag_ms() => Ok(meshes),
@@ -49,7 +49,7 @@ impl MeshCache {
         }
     }
 
-    /// The meshes with every change that is applied here.
+    /// The meshes, including every change that this node has applied.
     fn current(&self, node: &Node) -> Result<Arc<Meshes>> {
         let changed_at = node.last_change(&meshes::SCOPES);
         let usable = || self.cached().map(|cached| cached.meshes).filter(|meshes| meshes.revision() >= changed_at);

@@ -1,4 +1,5 @@
-//! The [deliberate bugs](meshstore_platform::sabotage) of mailboxes, which damage a write after the layer has made it.
+//! The [deliberate bugs](meshstore_platform::sabotage) of mailboxes, which corrupt a write after the layer has built
+//! it.
 
 use meshstore_api::model::{
     keyspace::{self, INDEX_MESSAGE_ORDER, INDEX_MESSAGE_READY},

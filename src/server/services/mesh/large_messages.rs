@@ -60,7 +60,7 @@ use crate::{
 
 /// A caller who sends nothing for this long is disconnected, because the number of uploads is limited.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(limits::SILENCE_MS);
-/// When a caller who was refused because of too many uploads should retry, in milliseconds.
+/// The retry delay for a caller that was refused because of too many uploads, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 /// If the queue asks for a longer delay than this, the disk is full, and waiting does not help.
 const MAX_WAIT_MS: u64 = 1_000;
@@ -178,7 +178,7 @@ impl Incoming {
     }
 }
 
-/// What the proposals of an upload need.
+/// The context shared by the proposals of an upload.
 #[derive(Clone)]
 struct Proposer {
     node: Arc<Node>,

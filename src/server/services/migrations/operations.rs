@@ -31,9 +31,9 @@ pub enum Begin {
     Undo(u64),
 }
 
-/// The semantics of the updates in a migration. MongoDB's, as in ordinary calls, need a feature level that all members support;
-/// without it the earlier ones apply.
-async fn rules_of<C: Core>(core: &C, caller: &Caller, text: &str) -> Rules {
+/// The semantics of the updates in a migration. MongoDB's semantics, which ordinary calls use, need a feature level
+/// that all members support; without it the earlier semantics apply.
+async fn update_semantics<C: Core>(core: &C, caller: &Caller, text: &str) -> Rules {
     let may_have_updates = ["update", "value", "default"].iter().any(|word| text.contains(word));
     if may_have_updates && enable_datetime_indexes(core, caller).await { Rules::MongoDb } else { Rules::Early }
 }
@@ -69,7 +69,7 @@ pub async fn begin<C: Core>(
         _ => features::DATA_LAYER,
     };
     core.require(level, caller.deadline).await?;
-    let rules = rules_of(core, &caller, &text).await;
+    let rules = update_semantics(core, &caller, &text).await;
     if text.contains("renameField") {
         try_level(core, &caller, features::NULL_RENAMES).await;
     }

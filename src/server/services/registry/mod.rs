@@ -1,4 +1,4 @@
-//! The `Registry` service: the contract registry. Each call becomes either a command or a question for the layer.
+//! The `Registry` service: the contract registry. Each call becomes either a command or a query for the layer.
 
 pub mod operations;
 
@@ -43,8 +43,8 @@ pub(super) struct Registry {
     searches: Searches,
 }
 
-/// The name shown to people. Persons are shown by name alone, all others with their kind (`service/NAME`), so they cannot be
-/// confused.
+/// The display name of a principal. Persons are shown by name alone, all others with their kind (`service/NAME`), so
+/// they cannot be confused.
 fn name(principal: &Principal) -> String {
     match principal {
         Principal::Person(name) => name.clone(),
@@ -102,7 +102,7 @@ impl Registry {
     }
 }
 
-/// What a call concerns: a part of a repository.
+/// Builds the audit subject of a call: a repository, and the part of it that the call concerns.
 macro_rules! subject {
     ($repository:expr, $what:expr) => {
         Subject::new("", &format!("registry.{}", $repository), &$what.to_string())
@@ -138,11 +138,11 @@ audited! {
     }
 }
 
-/// Implements the handlers: each call either executes a command or asks a question.
+/// Implements the handlers: each call either executes a command or runs a query.
 macro_rules! calls {
     (
         executes { $($command:ident($sent:ident);)* }
-        asks { $($question:ident($query:ident);)* }
+        queries { $($question:ident($query:ident);)* }
     ) => {
         impl handlers::Registry for Registry {
             $(async fn $command(self: Arc<Self>, request: Request<latest::$sent>) -> RpcResult<v1::RegistryItem> {
@@ -172,7 +172,7 @@ calls! {
         delete_registry_item(DeleteRegistryItemRequest);
         rebuild_catalog(RebuildCatalogRequest);
     }
-    asks {
+    queries {
         get_registry_item(GetRegistryItemRequest);
         list_registry_items(ListRegistryItemsRequest);
         search_contracts(SearchContractsRequest);

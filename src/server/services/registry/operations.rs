@@ -74,8 +74,8 @@ pub(super) async fn execute_masked<C: Core>(
         }
     };
     match command {
-        Command::Rebuild => return once(core, &caller, rebuild(core, &caller)).await,
-        Command::SetDefaults(defaults) => return once(core, &caller, set_defaults(core, &caller, *defaults)).await,
+        Command::Rebuild => return run_once(core, &caller, rebuild(core, &caller)).await,
+        Command::SetDefaults(defaults) => return run_once(core, &caller, set_defaults(core, &caller, *defaults)).await,
         _ => {}
     }
     let executed = change_with_result(core, caller, DependsOn::View, Keep::Found, |view| {
@@ -95,7 +95,7 @@ pub(super) async fn execute_masked<C: Core>(
 
 /// Runs a command of several transactions, unless an earlier attempt has completed it. Only its end is recorded in the session, so
 /// the command must be able to continue after an interruption.
-async fn once<C: Core>(
+async fn run_once<C: Core>(
     core: &C,
     caller: &Caller,
     command: impl Future<Output = Result<(u64, String)>>,
@@ -150,7 +150,7 @@ fn replayed_result(
     }
 }
 
-/// Creates or updates the registry's collections, unless they are as this binary expects them.
+/// Creates or updates the registry's collections, unless they already match what this binary expects.
 async fn prepare<C: Core>(core: &C, caller: &Caller) -> Result<()> {
     if registry::prepare(&core.at_hand()?)?.is_none() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Executes topology changes: decides on a view, proposes, and decides again if another change was faster.
+//! Executes topology changes: decides on a view, proposes, and decides again if another change was applied first.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -38,7 +38,8 @@ use crate::{
     middleware::call::{Call, write_response},
 };
 
-/// Pause between two checks of who has applied a revision. Reports arrive often, and each check reads all of them.
+/// The interval between checks of which nodes have applied a revision. Reports arrive often, and each check reads all
+/// of them.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long before its deadline a waiting call returns.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
@@ -76,7 +77,7 @@ pub(super) struct Done {
 enum Prerequisite {
     /// The change needs this feature level. It is raised only now, since that rules out a downgrade.
     FeatureLevel(u32),
-    /// The change removes too many nodes that are present; this write ends some of the presences.
+    /// The change removes too many nodes that are currently present; this write ends some of those presences first.
     EndPresences(Box<Write>),
 }
 

@@ -1,5 +1,5 @@
-//! The `Topology` service: the definition of meshes. The layer decides a change on a view, and the proposal is guarded by what
-//! that decision relied on. If another change was faster, it is decided again (`execution::change`).
+//! The `Topology` service: the definition of meshes. The layer decides a change on a view, and the proposal is guarded
+//! by what that decision relied on. If another change was applied first, it is decided again (`execution::change`).
 
 mod changes;
 mod join_key;

@@ -1,8 +1,9 @@
 //! The `Watch` service: change streams, a gRPC stream for each watch.
 //!
 //! The caller is authenticated and authorised when the watch begins, and again whenever messages are about to be sent
-//! ([`Reader::reauthorise`]), whoever has encoded them. So a revoked rule ends the watch at its next message or progress
-//! report. A revoked token ends it at once ([`crate::middleware::load_limits`]). The watch itself checks grants by owners of collections.
+//! ([`Reader::reauthorise`]), even if another watcher encoded them. So a revoked rule ends the watch at its next
+//! message or progress report. A revoked token ends it at once ([`crate::middleware::load_limits`]). The watch itself
+//! checks the grants made by owners of collections.
 
 pub mod operations;
 
@@ -42,7 +43,7 @@ use crate::{
     protocol::encoded::{Encoded, framed},
 };
 
-/// When a caller whose connection has too many watches should retry, in milliseconds.
+/// The retry delay for a caller whose connection has too many watches, in milliseconds.
 const RETRY_AFTER_MS: u64 = 1_000;
 
 /// The `Watch` service.

@@ -9,14 +9,15 @@
 //! A watch in the read mode *stale* ends with `TooStale` once the node's data is older than that mode allows: a node that is cut off
 //! receives no changes, and the watcher would conclude that there are none.
 //!
-//! When the node stops, a watch sends what is known, reports its position, and ends. So the next node can continue from there,
-//! however rare progress messages are.
+//! When the node stops, a watch sends the changes that it has, reports its position, and ends. So the client can resume
+//! from there on another node, however rare progress messages are.
 //!
 //! A watch may begin with the current content, read from one view in parts; storage keeps that view open for a limited time. It
 //! may also begin after an earlier revision. Then it first has to find the scope that held the target *at that revision*, since
 //! swapping or clearing a namespace *moves* its name to another scope.
 //!
-//! The topology has a *history*: a stored log of all its changes. A watch of it replays what the ring no longer has from there.
+//! The topology has a *history*: a stored log of all its changes. A topology watch replays from that log whatever the
+//! ring no longer has.
 //!
 //! Before each message the watcher's permission is checked on the newest local state. That state is at least as
 //! new as the message, so nothing that was written after a revocation is sent, however far behind the watch is.
@@ -42,7 +43,7 @@ use tokio::time::Instant;
 
 use crate::execution::blocking;
 
-/// How many groups of changes are examined before other tasks get the thread.
+/// How many groups of changes are examined before the task yields.
 const GROUPS_PER_YIELD: usize = 64;
 
 /// The shortest and the longest time between two checks of the age of the node's data.
@@ -62,7 +63,7 @@ enum Phase {
 /// The result of one step.
 enum Step {
     Send(WatchMessage),
-    /// Nothing to send yet; another step may find something. Other tasks get the thread first.
+    /// Nothing to send yet; another step may find something. The task yields first.
     Again,
     /// Nothing to send until something changes.
     Wait,
@@ -83,7 +84,7 @@ impl Cursor {
     }
 }
 
-/// How old the node's data may be.
+/// The staleness limit of a watch: the maximum age of the node's data.
 struct AgeLimit {
     max_age_ms: u64,
     /// The data cannot be too old before this time.
@@ -100,7 +101,7 @@ impl AgeLimit {
         Ok(Some(limit))
     }
 
-    /// Errors: `TooStale`.
+    /// Checks the age of the node's data, if a check is due. Errors: `TooStale`.
     fn check(&mut self, node: &Node) -> Result<()> {
         let now = Instant::now();
         if now < self.next_check {
@@ -149,10 +150,10 @@ fn resolve(node: &Node, subscription: &mut Subscription, view: &View) -> Result<
 }
 
 impl Watch {
-    /// Begins a watch. `actor`: who watches, if the target is a collection.
+    /// Begins a watch. `actor` is the watching service or person, and matters only if the target is a collection.
     ///
     /// Errors: `NotFound` for a collection; `PermissionDenied`; `InvalidArgument`, also for a future revision;
-    /// `NoLongerCovered`; `ResourceExhausted` if the node serves too many; those of a read.
+    /// `NoLongerCovered`; `ResourceExhausted` if the node serves too many watches; those of a read.
     pub async fn open(node: &Node, actor: &Actor, request: WatchRequest, deadline: Instant) -> Result<Self> {
         let WatchRequest { target, start, mode, progress_ms, previous } = request;
         let mut subscription = Subscription::open(actor, target, previous)?;
@@ -257,7 +258,7 @@ impl Watch {
         }
     }
 
-    /// Waits until something has changed, or a report of progress or a check of the age is due.
+    /// Waits until something has changed, or a progress report or a staleness check is due.
     async fn wait(&mut self) {
         let due = self.age_limit.as_ref().map_or(self.next_progress, |limit| limit.next_check.min(self.next_progress));
         tokio::select! {
@@ -432,7 +433,7 @@ impl Watch {
     }
 }
 
-/// What has changed after a revision: from memory if it is still there, and otherwise from disk. Errors: `NoLongerCovered`.
+/// The changes after a revision: from memory if they are still there, otherwise from disk. Errors: `NoLongerCovered`.
 fn changes_after(node: &Node, watcher: &Watcher, subscription: &Subscription, after: u64) -> Result<NextChanges> {
     if let Some(recent) = watcher.recent_changes_after(after) {
         return Ok(recent);

@@ -81,7 +81,7 @@ async fn watchers_get_the_same_changes_with_and_without_shared_messages() {
         }
     }
     let last = set(&channel, "shop", "z", "1").await;
-    // The prefix selects everything, but it is another watch, which shares with nobody.
+    // The prefix selects everything, but it makes a different subscription, which shares no messages.
     let prefix = v1::WatchKeys { keys: Some(v1::watch_keys::Keys::Prefix(String::new())) };
     let one = v1::WatchValues { namespace: "shop".into(), keys: Some(prefix), ..v1::WatchValues::default() };
     let after = Some(watch_request::Start::AfterRevision(first));
@@ -102,7 +102,7 @@ async fn watchers_get_the_same_changes_with_and_without_shared_messages() {
     single.running.stop().await.unwrap();
 }
 
-/// How many messages these bytes have.
+/// The number of messages in these bytes.
 fn messages(mut bytes: &[u8]) -> usize {
     let mut messages = 0;
     while let Some(length) = bytes.get(1..).and_then(<[u8]>::first_chunk) {
@@ -204,7 +204,7 @@ async fn watchers_that_differ_in_one_option_share_no_messages() {
     }
     assert_eq!(expected.iter().collect::<HashSet<_>>().len(), requests.len(), "each is told something else");
 
-    // Of each pair the first leaves its messages for the second.
+    // In each pair, the first watch caches its messages for the second.
     let mut watches = Vec::new();
     for request in requests.iter().chain(&requests) {
         watches.push(open(node, request.clone()).await);
@@ -229,7 +229,7 @@ async fn a_watcher_on_shared_messages_follows_a_cleared_namespace() {
     StorageClient::new(channel.clone()).clear(clear).await.unwrap();
     set(&channel, "shop", "a", "\"shared\"").await;
     assert!(changes_until(&mut first_watcher, "shared").await == changes_until(&mut second_watcher, "shared").await);
-    // Nobody makes this message for the taker, so it has to know where the values are now.
+    // No other watch caches this message, so the second watch must know the values' new scope itself.
     set(&channel, "shop", "a", "\"his own\"").await;
     let own = tokio::time::timeout(Duration::from_secs(60), changes_until(&mut second_watcher, "his own")).await;
     assert!(own.expect("the change comes") == changes_until(&mut first_watcher, "his own").await);

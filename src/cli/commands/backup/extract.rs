@@ -97,54 +97,52 @@ impl Extract {
                 bar.finish_and_clear();
                 print_copied(session, name, to, copied.written)
             }
-            (None, Some(name), to) => self.extract_collection(session, &from, name, to.as_deref()).await,
+            (None, Some(name), None) => compare_collection(session, &from, name).await,
+            (None, Some(name), Some(to)) => copy_collection(session, &from, name, to).await,
             (None, None, _) => Err(Failure::usage("pass --namespace or --collection")),
         }
     }
+}
 
-    async fn extract_collection(
-        &self,
-        session: &Session,
-        from: &Client,
-        name: &str,
-        to: Option<&str>,
-    ) -> Result<(), Failure> {
-        let source = collection(from, name)?;
-        let Some(to) = to else {
-            let live = collection(&session.reader()?, name)?;
-            let mut live_pages = Pages::new(&live);
-            let mut backup_pages = Pages::new(&source);
-            let found =
-                transfer::compare_parts(async || live_pages.next().await, async || backup_pages.next().await).await?;
-            return print_difference(session, name, &found);
-        };
-        let live = collection(&session.writer()?, to)?;
-        check_name_unused(live.show().await.map(drop), to)?;
-        let info = source.show().await?;
-        let schema: CollectionSchema = parsed("schema", &info.schema)?;
-        let declaration = Declaration {
-            description: info.description,
-            schema_hint: info.schema_hint,
-            schema: Some(schema_during_copy(&info.schema, &schema)?),
-            settings: Some(info.settings),
-            indexes: Some(info.indexes.into_iter().map(|index| index.spec).collect()),
-        };
-        live.declare(declaration).await?;
-        let bar = ProgressBar::new(info.documents);
-        let copying = copy_documents(&live, &source, &schema.owner_field, |written| bar.set_position(written));
-        let written = copying.await.map_err(|error| {
-            let advice = format!(
-                "the documents copied so far are in {to}: run `meshstore broker drop {to}` before you try again"
-            );
-            Failure::Api(error).after(&advice)
-        })?;
-        bar.finish_and_clear();
-        live.declare(Declaration { schema: Some(info.schema), ..Declaration::default() }).await?;
-        print_copied(session, name, to, written)?;
-        match schema.owner_field == OWNER && !session.out.json {
-            true => session.out.line(&format!("the copies belong to {}, which has inserted them", visible(owner(to)))),
-            false => Ok(()),
-        }
+/// Prints how the collection `name` in the backup differs from the one in the cluster.
+async fn compare_collection(session: &Session, from: &Client, name: &str) -> Result<(), Failure> {
+    let source = collection(from, name)?;
+    let live = collection(&session.reader()?, name)?;
+    let mut live_pages = Pages::new(&live);
+    let mut backup_pages = Pages::new(&source);
+    let found = transfer::compare_parts(async || live_pages.next().await, async || backup_pages.next().await).await?;
+    print_difference(session, name, &found)
+}
+
+/// Copies the collection `name` from the backup into the cluster, as the new collection `to`.
+async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str) -> Result<(), Failure> {
+    let source = collection(from, name)?;
+    let live = collection(&session.writer()?, to)?;
+    check_name_unused(live.show().await.map(drop), to)?;
+    let info = source.show().await?;
+    let schema: CollectionSchema = parsed("schema", &info.schema)?;
+    let declaration = Declaration {
+        description: info.description,
+        schema_hint: info.schema_hint,
+        schema: Some(schema_during_copy(&info.schema, &schema)?),
+        settings: Some(info.settings),
+        indexes: Some(info.indexes.into_iter().map(|index| index.spec).collect()),
+    };
+    live.declare(declaration).await?;
+    let bar = ProgressBar::new(info.documents);
+    let copying = copy_documents(&live, &source, &schema.owner_field, |written| bar.set_position(written));
+    let written = copying.await.map_err(|error| {
+        let advice = format!(
+            "the documents copied so far are in {to}: run `meshstore broker drop {to}` before you try again"
+        );
+        Failure::Api(error).after(&advice)
+    })?;
+    bar.finish_and_clear();
+    live.declare(Declaration { schema: Some(info.schema), ..Declaration::default() }).await?;
+    print_copied(session, name, to, written)?;
+    match schema.owner_field == OWNER && !session.out.json {
+        true => session.out.line(&format!("the copies belong to {}, which has inserted them", visible(owner(to)))),
+        false => Ok(()),
     }
 }
 

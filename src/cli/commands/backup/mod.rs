@@ -157,8 +157,11 @@ impl Command {
             Self::List { location } => list::list(&session.out, &location).await,
             Self::Inspect(source) => inspect::inspect(&session.out, &source).await,
             Self::Verify { source, restore, temp_dir } => {
-                verify::verify(&session.out, &source, restore.then(|| temp_dir.unwrap_or_else(std::env::temp_dir)))
-                    .await
+                let mode = match restore {
+                    true => verify::Mode::TestRestore { temp_dir: temp_dir.unwrap_or_else(std::env::temp_dir) },
+                    false => verify::Mode::Integrity,
+                };
+                verify::verify(&session.out, &source, mode).await
             }
             Self::Restore(restore) => restore.run(&session.out).await,
             Self::Extract(extract) => extract.run(session).await,

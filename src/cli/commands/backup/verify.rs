@@ -13,13 +13,20 @@ use crate::{
     output::{Output, visible},
 };
 
-/// Checks a backup; with `restore_dir`, also by restoring it in that directory.
-pub(super) async fn verify(out: &Output, source: &SourceArgs, restore_dir: Option<PathBuf>) -> Result<(), Failure> {
+/// How thoroughly a backup is checked.
+pub(super) enum Mode {
+    /// Only checks the backup's integrity.
+    Integrity,
+    /// Also restores the backup, into a temporary directory under `temp_dir`.
+    TestRestore { temp_dir: PathBuf },
+}
+
+pub(super) async fn verify(out: &Output, source: &SourceArgs, mode: Mode) -> Result<(), Failure> {
     let environment = Environment::real();
     let location = source.find(&environment).await?;
     if let BackupSource::Stored(_, _, description) = &location
         && source.identity.is_none()
-        && restore_dir.is_none()
+        && matches!(mode, Mode::Integrity)
         && !description.recipients.is_empty()
     {
         location.compare(&environment.disk, read_progress())?;
@@ -27,15 +34,19 @@ pub(super) async fn verify(out: &Output, source: &SourceArgs, restore_dir: Optio
         let json = json!({ "backup": location.title(), "whole": true, "opened": false, "restored": false });
         return out.print(&json, || format!("{}: {message}", visible(&location.title())));
     }
-    let backup = source.open_found(&environment, &location, &restore_dir.clone().unwrap_or_else(std::env::temp_dir))?;
+    let spool_dir = match &mode {
+        Mode::Integrity => std::env::temp_dir(),
+        Mode::TestRestore { temp_dir } => temp_dir.clone(),
+    };
+    let backup = source.open_found(&environment, &location, &spool_dir)?;
     let title = backup.path.display().to_string();
-    let restored = restore_dir.is_some();
-    let (contents, pairs) = match restore_dir {
-        Some(restore_dir) => {
+    let restored = matches!(mode, Mode::TestRestore { .. });
+    let (contents, pairs) = match mode {
+        Mode::TestRestore { temp_dir } => {
             let rehearse = async |directory: PathBuf| Ok(recover::rehearse(&environment, backup, &directory).await?);
-            with_private_dir(&environment, &restore_dir, rehearse).await?
+            with_private_dir(&environment, &temp_dir, rehearse).await?
         }
-        None => backup.inspect().map(|(contents, pairs, _)| (contents, pairs))?,
+        Mode::Integrity => backup.inspect().map(|(contents, pairs, _)| (contents, pairs))?,
     };
     let hash = format!("{:032x}", contents.state_hash);
     let json = json!({

@@ -423,8 +423,9 @@ impl Command {
                 session,
                 target.writer(session)?.restore_version(&key, as_of, precondition.condition()).await?,
             ),
+            Self::Clear { namespace: Some(namespace), .. } => clear_namespace(session, namespace).await,
             // clap guarantees that `--all-namespaces` was given if there is no namespace.
-            Self::Clear { namespace, .. } => clear(session, namespace).await,
+            Self::Clear { namespace: None, .. } => out.written(session.writer()?.namespaces().clear_all().await?),
             Self::Export(export) => export.run(session).await,
             Self::Import(import) => import.run(session).await,
             Self::Status => render::status(session, &session.reader()?.namespaces().status().await?),
@@ -459,17 +460,11 @@ async fn print_time_to_live(out: &Output, kv: &Kv, key: &str) -> Result<(), Fail
     })
 }
 
-/// Clears a namespace, or all of them.
-async fn clear(session: &Session, namespace: Option<String>) -> Result<(), Failure> {
+async fn clear_namespace(session: &Session, namespace: String) -> Result<(), Failure> {
     let client = session.writer()?;
-    session.out.written(match namespace {
-        Some(namespace) => {
-            // A missing namespace is most likely a typo, so report it.
-            client.namespaces().show(&namespace).await?;
-            client.kv(namespace).clear().await?
-        }
-        None => client.namespaces().clear_all().await?,
-    })
+    // A missing namespace is most likely a typo, so report it.
+    client.namespaces().show(&namespace).await?;
+    session.out.written(client.kv(namespace).clear().await?)
 }
 
 async fn get(session: &Session, kv: &Kv, key: &str, as_of: Option<u64>, raw: bool) -> Result<(), Failure> {

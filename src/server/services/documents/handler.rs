@@ -25,7 +25,7 @@ use meshstore_platform::executor::Executor;
 use tokio::time::Instant;
 
 use super::{
-    operations,
+    operations::{self, UpdateKind},
     query_stats::{PlanSink, QueryRecorder},
 };
 use crate::{
@@ -262,13 +262,13 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         let attempt = request.attempt.take();
         let collection = request.collection.clone();
         let store = self.begin_change().await?;
-        let replacement = Some(std::mem::take(&mut request.replacement_json)).filter(|json| !json.is_empty());
+        let replacement = std::mem::take(&mut request.replacement_json);
+        let kind = if replacement.is_empty() { UpdateKind::Modify } else { UpdateKind::Replace(&replacement) };
         let modification = v1::UpdateRequest::from(request).modification(self.new_id());
         let actor = operations::stamp(self.store, self.actor);
         let caller = self.call.caller(attempt)?;
         let (revision, modified) =
-            operations::update_or_replace(&store, caller, &actor, &collection, &modification, replacement.as_deref())
-                .await?;
+            operations::update_or_replace(&store, caller, &actor, &collection, &modification, kind).await?;
         Ok(v1::UpdateResponse {
             revision,
             leader_id: self.store.id(),

@@ -235,24 +235,33 @@ pub async fn update<C: Core>(
     name: &str,
     modification: &Modification,
 ) -> Result<(u64, Modified)> {
-    update_or_replace(core, caller, actor, name, modification, None).await
+    update_or_replace(core, caller, actor, name, modification, UpdateKind::Modify).await
 }
 
-/// Like [`update`]. If a `replacement` is given, it becomes the content of the first matching document.
+/// How an update changes the documents that match.
+#[derive(Clone, Copy)]
+pub(super) enum UpdateKind<'a> {
+    /// Applies the modification's update to them.
+    Modify,
+    /// Replaces the content of the first one with this JSON document.
+    Replace(&'a str),
+}
+
+/// Like [`update`], but can also replace a document.
 pub(super) async fn update_or_replace<C: Core>(
     core: &C,
     caller: Caller,
     actor: &Actor,
     name: &str,
     modification: &Modification,
-    replacement: Option<&str>,
+    kind: UpdateKind<'_>,
 ) -> Result<(u64, Modified)> {
     core.counts_reads();
     let retries = UpsertRetries::default();
     let executed = change_with_result(core, caller, DependsOn::View, Keep::Found, |view| {
-        let decision = blocking(|| match replacement {
-            Some(document) => write::replace_first(view, actor, name, modification, document),
-            None => write::update(view, actor, name, modification),
+        let decision = blocking(|| match kind {
+            UpdateKind::Replace(document) => write::replace_first(view, actor, name, modification, document),
+            UpdateKind::Modify => write::update(view, actor, name, modification),
         });
         let (write, found) = retries.check(name, decision)?;
         Ok(Decision { write: within_quota(core, view, actor, name, write)?, found })

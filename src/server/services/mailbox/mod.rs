@@ -43,7 +43,12 @@ use meshstore_node::Node;
 use tokio::time::Instant;
 use tonic::Response;
 
-use self::{operations::MailRequest, receive::Received, request::RequestCall, routing::MeshCache};
+use self::{
+    operations::MailRequest,
+    receive::Received,
+    request::{Destination, RequestCall},
+    routing::MeshCache,
+};
 use super::handlers::{self, RpcResult};
 use crate::{
     execution::{blocking, searches::Searches, transactions::Target},
@@ -206,9 +211,10 @@ impl handlers::Mailbox for Mailbox {
         let context =
             SendContext { call_id: 0, wall_ms: node.wall_ms(), mesh: mesh.clone(), trace, has_mail_level: true };
         let request = mailbox::request::Request::new(&request_id, mail, timeout_ms, context)?;
-        let mailbox = Some(engine::mailbox_of(&node.local_view()?, &mesh, &from, &to)?).filter(|name| !name.is_empty());
+        let mailbox = engine::mailbox_of(&node.local_view()?, &mesh, &from, &to)?;
+        let destination = if mailbox.is_empty() { Destination::Service } else { Destination::Mailbox(mailbox) };
         let expires_at = Instant::now() + Duration::from_millis(timeout_ms);
-        let state = RequestCall { node, meshes, request, mailbox, expires_at }.run(call.caller(None)?).await?;
+        let state = RequestCall { node, meshes, request, destination, expires_at }.run(call.caller(None)?).await?;
         let pending =
             v1::RequestReplyResponse { revision: node.revision(), leader_id: node.id(), ..Default::default() };
         Ok(Response::new(match state {

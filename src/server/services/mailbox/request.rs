@@ -30,13 +30,20 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a call checks for a consumer that is expected to return.
 const CONSUMER_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The receiver of a request.
+pub(super) enum Destination {
+    /// The mailbox with this name. The request is refused if it has no consumer.
+    Mailbox(String),
+    /// A service, which is resolved to a node when the request is sent.
+    Service,
+}
+
 /// One `Request` call: a long poll for the reply.
 pub(super) struct RequestCall<'a> {
     pub(super) node: &'a Node,
     pub(super) meshes: &'a MeshCache,
     pub(super) request: Request,
-    /// The mailbox of the receiver; `None` for a service.
-    pub(super) mailbox: Option<String>,
+    pub(super) destination: Destination,
     pub(super) expires_at: Instant,
 }
 
@@ -77,9 +84,9 @@ impl RequestCall<'_> {
 
     async fn send(&self, caller: Caller, until: Instant) -> Result<()> {
         let Self { node, meshes, request, .. } = self;
-        let unserved = match &self.mailbox {
-            Some(mailbox) if !self.is_served(mailbox, until).await? => Some(mailbox),
-            _ => None,
+        let unserved = match &self.destination {
+            Destination::Mailbox(mailbox) if !self.is_served(mailbox, until).await? => Some(mailbox),
+            Destination::Mailbox(_) | Destination::Service => None,
         };
         let decide = |view: &View| match (request.state(view)?, unserved) {
             (Some(_), _) => Ok((Write::default(), ())),

@@ -1,7 +1,8 @@
 //! Online backups: a consistent snapshot of the whole state at one revision, as one file.
 //!
-//! The files of a node are its state as of a flush, so a backup is a flush and a pass over them: no view is held, no write
-//! waits, and any node can make one. Sessions and members are in it, the log is not: no entry is needed to restore it.
+//! The files of a node are its state as of a flush, so a backup is a flush and a pass over them: no view is held, no
+//! write waits, and any node can make one. A backup includes sessions and members, but not the log, which is not needed
+//! to restore it.
 
 use std::{io, path::PathBuf, sync::Arc};
 
@@ -30,7 +31,7 @@ use crate::{Node, monitor::status, peers};
 #[doc(hidden)] // Released name.
 pub use self::BackupFile as Kept;
 
-/// What is in a backup.
+/// A summary of a backup's contents.
 #[derive(Clone, Debug)]
 pub struct Contents {
     /// The cluster from which it was taken.
@@ -53,19 +54,19 @@ pub struct Contents {
 
 /// A backup that is being made.
 pub struct Outgoing {
-    /// What is in it.
+    /// A summary of its contents.
     pub contents: Contents,
     /// An upper bound of its size, in bytes.
     pub bytes: u64,
-    /// The file, in pieces. It is complete only if the last of them is not an error.
+    /// The file, in pieces. It is complete only if the stream ends without an error.
     pub pieces: BoxStream<'static, std::result::Result<Bytes, String>>,
 }
 
-/// A stored backup, opened. It is read once, from the front to the end.
+/// A stored backup, opened. It is read once, sequentially.
 pub struct BackupFile {
     /// Its bytes.
     pub file: Box<dyn File>,
-    /// Its name in messages.
+    /// Its path, for error messages.
     pub path: PathBuf,
 }
 
@@ -79,7 +80,7 @@ impl Contents {
         header.map(|(cluster, checkpoint)| Self::from_checkpoint(cluster, &checkpoint)).transpose()
     }
 
-    /// The contents of a state. Errors: a newer binary wrote it, or it is damaged.
+    /// Summarises the state at a checkpoint. Errors: a newer binary wrote it, or it is damaged.
     pub(crate) fn from_checkpoint(cluster: u128, checkpoint: &Checkpoint) -> std::result::Result<Self, Fault> {
         let meta = Meta::decode(&checkpoint.meta)?;
         if meta.state_hash() != checkpoint.state_hash {
@@ -106,10 +107,9 @@ impl Contents {
 }
 
 impl Node {
-    /// A backup of everything, as of a revision that a read in this mode may show, or a later one. Flushes first if
-    /// necessary.
+    /// Creates a full backup that is at least as fresh as a read in this mode. Flushes first if necessary.
     ///
-    /// Errors: those of a read; `Unavailable` if this node's disk does not keep up.
+    /// Errors: any error of a read; `Unavailable` if this node's disk does not keep up.
     pub async fn backup(
         &self,
         mode: ReadMode,

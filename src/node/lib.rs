@@ -138,7 +138,7 @@ struct Shared {
     scope_turn: sync::Mutex<()>,
     /// On the leader: why writes are refused because of the other nodes' disks.
     write_refusal: ArcSwapOption<String>,
-    /// On the leader: the size of the results that are stored for retries, at most a second ago.
+    /// On the leader: the size of the results that are stored for retries, measured at most a second ago.
     stored_result_bytes: AtomicU64,
     elections: Elections,
     /// The settings that are reported to `meshstore doctor`.
@@ -198,7 +198,7 @@ impl Shared {
         proposed
     }
 
-    /// Proposes for the node itself.
+    /// Proposes an action on behalf of the node itself.
     async fn propose_own(&self, action: Action) -> Result<Outcome> {
         let guards = self.with_security_guard(Guards::default());
         let proposal = Proposal { principal: NODE_PRINCIPAL.into(), call: None, guards, action };
@@ -289,7 +289,7 @@ impl Node {
         &self.shared.memory
     }
 
-    /// What the log has done since the start.
+    /// The log's statistics since the node started.
     pub fn log_statistics(&self) -> log::Statistics {
         self.shared.log.statistics()
     }
@@ -347,7 +347,7 @@ impl Node {
         Ok(Hold::before(&self.shared.log_clock, &self.shared.environment.clock, &expiries_ms).map(Arc::new))
     }
 
-    /// The session call of a proposal. It includes the checksum of the request only if every member can read that.
+    /// The session call of a proposal. It includes the checksum of the request only if every member supports it.
     fn session_call(&self, attempt: Attempt) -> Call {
         let request = attempt.request.filter(|_| self.has_reached(features::REQUESTS));
         Call { request, ..attempt.into() }
@@ -358,8 +358,8 @@ impl Node {
         self.shared.security_revision()
     }
 
-    /// Closes a session call that a layer has refused, so that no other attempt of it is executed later. If one was executed
-    /// already, this returns its outcome. Errors: those of [`Node::propose`].
+    /// Closes a session call that a layer has refused, so that no other attempt of it is executed later. If one was
+    /// executed already, this returns its outcome. Errors: as for [`Node::propose`].
     pub async fn refuse(
         &self,
         principal: String,
@@ -398,7 +398,7 @@ impl Node {
         }
     }
 
-    /// What new ids are made of: milliseconds since 1970, and random bits.
+    /// The components of a new id: milliseconds since 1970, and random bits.
     pub fn id_parts(&self) -> (u64, u128) {
         let clock = &self.shared.cluster_clock;
         (clock.wall_ms(), clock.random())

@@ -1,4 +1,5 @@
-//! The listener for other nodes, with the *gate* that checks their identity, and the node's side of the peer service's traits.
+//! The listener for other nodes, with the middleware that checks their identity, and the node's side of the peer
+//! service's traits.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -38,11 +39,11 @@ pub(crate) struct PeerListener {
 }
 
 impl PeerListener {
-    /// Serves these routes to peers that pass the gate. `stop` is signalled when the listener is closed.
+    /// Serves these routes to peers that pass the identity check. `stop` is signalled when the listener is closed.
     pub(crate) async fn start(
         environment: &Environment,
         address: &str,
-        gate: IdentityLayer,
+        identity_layer: IdentityLayer,
         routes: Routes,
         stop: watch::Sender<bool>,
         faults: Faults,
@@ -56,7 +57,7 @@ impl PeerListener {
             .http2_keepalive_timeout(Some(KEEP_ALIVE))
             .initial_stream_window_size(Some(1 << 20))
             .initial_connection_window_size(Some(8 << 20))
-            .layer(gate)
+            .layer(identity_layer)
             .add_routes(routes)
             .serve_with_incoming_shutdown(net::incoming(listener), async move {
                 // A dropped sender means that the node is gone.
@@ -79,7 +80,7 @@ impl PeerListener {
     }
 }
 
-/// What a new directory knows of a cluster: nothing.
+/// The `NodeInfo` of a new directory, which is empty and knows no members.
 struct EmptyNodeInfo;
 
 impl NodeInfo for EmptyNodeInfo {
@@ -92,7 +93,7 @@ impl NodeInfo for EmptyNodeInfo {
     }
 }
 
-/// What a node tells its peers of itself and of the members.
+/// The `NodeInfo` of a running node.
 struct RunningNodeInfo(Arc<Shared>);
 
 impl NodeInfo for RunningNodeInfo {
@@ -155,7 +156,7 @@ impl NodeInfo for RunningNodeInfo {
     }
 }
 
-/// The leader's response to ReadIndex calls of followers: they share its rounds with its own reads.
+/// Serves followers' ReadIndex calls on the leader. They share rounds with the leader's own reads.
 struct LeaderReads {
     consensus: Consensus,
     read_index: ReadIndex,
@@ -172,7 +173,7 @@ impl ReadIndexSource for LeaderReads {
     }
 }
 
-/// The gate and the service of a directory that belongs to no cluster yet.
+/// The identity layer and the peer service of a directory that belongs to no cluster yet.
 pub(crate) fn bootstrap_service(
     environment: &Environment,
     directory: &Arc<Directory>,
@@ -259,8 +260,8 @@ pub(crate) async fn flush_up_to(machine: &Machine, index: u64) -> std::result::R
     Ok(())
 }
 
-/// The gate and the service of a running node; `calls` are the client services, for the calls that other nodes
-/// forward.
+/// The identity layer and the peer service of a running node; `calls` are the client services, for the calls that other
+/// nodes forward.
 pub(crate) fn running_service(
     node: &Node,
     calls: Routes,

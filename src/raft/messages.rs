@@ -30,8 +30,8 @@ impl Appended {
         *self == Self::Conflict
     }
 
-    /// The result of an append with the entries after `previous`, up to `last`. A conflict without a previous entry acknowledges
-    /// nothing.
+    /// Converts the response to openraft's result, for an append of the entries after `previous`, up to `last`. A
+    /// conflict without a previous entry acknowledges nothing.
     pub fn into_stream_result(self, previous: Option<LogId>, last: Option<LogId>) -> StreamAppendResult<TypeConfig> {
         match self {
             Self::Success => Ok(last),
@@ -77,7 +77,7 @@ impl fmt::Display for Appended {
 /// A request for a vote, or a pre-vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteRequest {
-    /// The vote that the candidate asks for.
+    /// The vote that the candidate requests.
     pub vote: Vote,
     /// The last entry of the candidate's log.
     pub last_log_id: Option<LogId>,

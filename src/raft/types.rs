@@ -132,7 +132,7 @@ impl LogEntry {
 
     /// The entry as plain data, for readers of the log.
     ///
-    /// Errors: its batch cannot be decoded. Its checksums were valid, so the node is broken.
+    /// Errors: its batch cannot be decoded. Its checksums were valid, so this is a fault that stops the node.
     pub fn opened(&self) -> Result<consensus_log::RaftEntry, Fault> {
         let position = Position { term: *self.term, index: self.index };
         let payload = match &self.payload {

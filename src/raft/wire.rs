@@ -87,8 +87,8 @@ pub struct SnapshotHead {
     pub meta: SnapshotMeta,
 }
 
-/// Checks that a response belongs to this call, and not to another on the same connection. Older binaries do not number their
-/// responses.
+/// Checks that a response belongs to this call, and not to another on the same connection. Older binaries do not echo
+/// the call id.
 ///
 /// Errors: it belongs to another call.
 pub fn answers(call: u64, echoed_call: u64) -> Result<(), DecodeError> {
@@ -230,7 +230,7 @@ pub fn appended(response: &Appended) -> Bytes {
 
 /// Decodes the response to an append, with the fields sent with it.
 ///
-/// Errors: those of [`open_appended`]; a wrong checksum.
+/// Errors: as for [`open_appended`], or the checksum is wrong.
 pub fn open_append_answer(response: &v1::AppendResponse) -> Result<Appended, DecodeError> {
     verify_checksum(response.call, response.sum, || appended_sum(response))?;
     open_appended(&response.envelope)
@@ -333,7 +333,7 @@ fn seal_head(vote: StoredVote, transfer: u64, meta: &SnapshotMeta) -> Bytes {
 
 /// Decodes the first message of a snapshot's stream.
 ///
-/// Errors: also if no leader can have sent it. openraft would panic at such a snapshot.
+/// Errors: the message is damaged, or no valid leader can have sent it. openraft would panic on such a snapshot.
 pub fn open_snapshot(bytes: &[u8]) -> Result<SnapshotHead, DecodeError> {
     open_head(bytes, |vote, last| {
         check_leader_vote(vote)?;
@@ -344,7 +344,7 @@ pub fn open_snapshot(bytes: &[u8]) -> Result<SnapshotHead, DecodeError> {
     })
 }
 
-/// `check` validates the vote and the last position before the rest is converted.
+/// Decodes the head of a snapshot. `check` validates the vote and the last position before the rest is converted.
 fn open_head(
     bytes: &[u8],
     check: impl FnOnce(StoredVote, Option<Position>) -> Result<(), DecodeError>,
@@ -358,13 +358,13 @@ fn open_head(
     Ok(SnapshotHead { vote: vote.into(), transfer, meta })
 }
 
-/// Encodes the first message of a snapshot that a node has asked for. Any member may send one, so there is no leader's vote
-/// in it.
+/// Encodes the first message of a snapshot that a node has requested. Any member may send one, so there is no leader's
+/// vote in it.
 pub fn fetched(transfer: u64, meta: &SnapshotMeta) -> Bytes {
     seal_head(StoredVote { term: 0, node: 0, committed: false }, transfer, meta)
 }
 
-/// Decodes the first message of a snapshot that this node has asked for.
+/// Decodes the first message of a snapshot that this node has requested.
 pub fn open_fetched(bytes: &[u8]) -> Result<SnapshotHead, DecodeError> {
     open_head(bytes, |_, _| Ok(()))
 }
@@ -423,7 +423,7 @@ fn mismatch(expected: &str) -> DecodeError {
 
 #[cfg(test)]
 mod tests {
-    //! Golden bytes of all messages between peers: whoever changes one breaks clusters of mixed releases.
+    //! Golden bytes of all messages between peers: changing any of them breaks mixed-version clusters.
 
     use std::collections::{BTreeMap, BTreeSet};
 
@@ -436,7 +436,7 @@ mod tests {
     const VOTE: StoredVote = StoredVote { term: 7, node: 2, committed: true };
     const AT: Option<Position> = Some(Position { term: 6, index: 300 });
 
-    /// Payload bytes as they are on the wire today. They may never change: nodes of two releases talk.
+    /// The payload bytes on the wire. They must never change, since nodes of different releases communicate.
     fn golden() -> Vec<(Message, Vec<u8>)> {
         let member = Member { peer_address: "a:1".into(), client_address: "b:2".into(), directory: 5 };
         let membership = StoredMembershipAt {
@@ -617,7 +617,7 @@ mod tests {
 
         #[test]
         fn no_bytes_make_a_decoder_panic(bytes in collection::vec(any::<u8>(), 0..200)) {
-            // After a valid header, else nothing would ever reach the payload's decoder.
+            // The bytes are also wrapped in a valid header; otherwise they would never reach the payload's decoder.
             for bytes in [codec::seal(Kind::Peer, 1, 0, &bytes), bytes.into()] {
                 let _ = open_append(v1::AppendRequest { head: bytes.clone(), entries: vec![bytes.clone()], ..Default::default() });
                 let _ = open_snapshot(&bytes);
@@ -642,7 +642,7 @@ mod tests {
         v1::Pulse { life: 7, at_ms }
     }
 
-    /// What a flipped bit makes of a message on the wire: a field changes, or is taken for another and left out.
+    /// A bit flip on the wire either changes a field, or changes its tag so that the field is dropped.
     #[test]
     fn an_append_decodes_as_it_was_sent_or_not_at_all() {
         use prost::Message as _;
@@ -694,7 +694,7 @@ mod tests {
         assert_eq!(open_state_hash(4_096, &older), Some(77));
     }
 
-    /// Also of an older binary, which sends no sum.
+    /// This is checked even for an older binary, which sends no checksum.
     #[test]
     fn appended_entries_must_be_consecutive() {
         let request = |entries: &[u64]| after_two(entries.iter().map(|index| plain(*index)).collect());

@@ -1,5 +1,5 @@
-//! Which master key each file of a data directory needs. It is read from the files themselves, so it overlooks none that a reader
-//! keeps or a crash has left.
+//! An inventory of the master key that each file in a data directory needs. It is read from the files themselves, so it
+//! includes files that are pinned by a reader or left over from a crash.
 
 use std::{
     io::{self, ErrorKind},
@@ -40,7 +40,7 @@ impl Inventory {
             for name in names.iter().filter(|name| EXTENSIONS.iter().any(|extension| name.ends_with(extension))) {
                 let path = directory.join(name);
                 let Some(file) = if_present(disk.open(&path, OpenMode::Read), &path)? else { continue };
-                // The length first: a new file is empty until it has its key header.
+                // The length is read first, since a new file is empty until it has its key header.
                 let bytes = file.len().map_err(|error| Fault::io("looking into", &path, &error))?;
                 files.push(DataFile { key: encryption::master_key_of(&*file, &path)?, path, bytes });
             }
@@ -50,7 +50,7 @@ impl Inventory {
         Ok(Self { files, set_aside: set_aside.map(|name| data_dir.join(name).display().to_string()).collect() })
     }
 
-    /// The size of the files whose key is selected.
+    /// The total size of the files whose key matches `selects`, in bytes.
     pub(crate) fn bytes(&self, selects: impl Fn(Option<KeyId>) -> bool) -> u64 {
         self.files.iter().filter(|file| selects(file.key)).map(|file| file.bytes).sum()
     }
@@ -98,7 +98,7 @@ fn if_present<T>(result: io::Result<T>, path: &Path) -> Result<Option<T>, Fault>
     }
 }
 
-/// Checks that the keys of an environment open a data directory, if that exists. Changes nothing.
+/// Checks that the disk's keyring can decrypt all files in a data directory, if the directory exists. Changes nothing.
 pub fn check_keys(disk: &dyn Disk, data_dir: &Path) -> Result<(), Fault> {
     Inventory::take(disk, data_dir)?.check_keys(disk.keyring())
 }

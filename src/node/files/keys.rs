@@ -1,10 +1,10 @@
 //! The master keys of a running node: how much data each of them encrypts, and their rotation.
 //!
-//! A node takes new keys at its start and when it is told to rotate, never by itself. Each file names its key, so a rotation has no
-//! state: after a crash the node needs the old and the new key, as it did a moment before.
+//! A node loads new keys only at startup and when a rotation is requested. Each file names its key, so a rotation has
+//! no state: after a crash the node needs the old and the new key, as it did a moment before.
 //!
-//! A running node forgets no key. So if one disappears from the source too early, the node raises an alarm, and a rotation still
-//! moves the files to a key that the source has.
+//! A running node never drops a key from memory. So if one disappears from the source too early, the node raises an
+//! alarm, and a rotation still moves the files to a key that the source has.
 
 use std::{
     sync::{
@@ -28,21 +28,21 @@ use tokio::sync::{Mutex, Notify};
 use super::inventory::{self, Inventory};
 use crate::{Node, Shared};
 
-/// How often the files are counted. A status must not wait for the disk.
+/// How often the inventory is refreshed. It is cached, since a status request must not wait for the disk.
 const INVENTORY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) struct Keys {
     guards_backups: bool,
     inventory: ArcSwap<Inventory>,
     source: ArcSwap<SourceState>,
-    /// Held while the key source is read, so that callers cannot start any number of commands.
+    /// Held while the key source is read, so that callers cannot spawn an unbounded number of key commands.
     reading: Mutex<()>,
     counting: Mutex<()>,
     is_rotating: AtomicBool,
     rotation_requested: Notify,
 }
 
-/// What the source of the keys had when it was last read.
+/// The result of the last read of the key source.
 enum SourceState {
     Keys(Vec<KeyId>),
     Unreadable,
@@ -72,7 +72,7 @@ pub(crate) async fn count_files(node: Node) {
     }
 }
 
-/// Reads the source of the keys from time to time, so that a missing key is noticed before the next start.
+/// Reads the key source periodically, so that a missing key is noticed before the next start.
 pub(crate) async fn check_source(node: Node) {
     let mut had_problem = false;
     loop {
@@ -90,7 +90,7 @@ pub(crate) async fn check_source(node: Node) {
     }
 }
 
-/// Rewrites the files whenever a rotation asks for it.
+/// Rewrites the files whenever a rotation is requested.
 pub(crate) async fn rotate_on_request(node: Node) {
     let keys = &node.shared.keys;
     loop {
@@ -108,7 +108,8 @@ impl Node {
     pub fn encryption_status(&self) -> Option<EncryptionStatus> {
         let Shared { environment, keys, .. } = &*self.shared;
         let current = environment.disk.keyring()?.current();
-        // Before the inventory, which is renewed before a rotation ends.
+        // Loaded before the inventory, which is refreshed before a rotation ends, so that a finished rotation is never
+        // reported with a stale inventory.
         let is_rotating = keys.is_rotating.load(Ordering::Acquire);
         let inventory = keys.inventory.load();
         Some(EncryptionStatus {
@@ -129,8 +130,8 @@ impl Node {
         }
     }
 
-    /// An alarm if the node could not restart with the keys last read from its key source; `None` if it could. It
-    /// names no path and no command, since every caller may ask for the status.
+    /// An alarm if the node could not restart with the keys last read from its key source; `None` if it could. It names
+    /// no path and no command, since any caller may request the status.
     pub fn key_alarm(&self) -> Option<String> {
         let Shared { environment, keys, .. } = &*self.shared;
         let keyring = environment.disk.keyring()?;
@@ -149,11 +150,11 @@ impl Node {
         ))
     }
 
-    /// Reads the keys again, and begins to rewrite the files unless all are under the first of them. The source need not have
-    /// the keys that the files are under now.
+    /// Reloads the keys, and starts rewriting the files unless all are already encrypted with the first key. The source
+    /// need not contain the keys that currently encrypt the files.
     ///
-    /// Errors: `Refused` if there is no `[encryption]`, the keys cannot be used, or a new key is not the first. Then the node goes on
-    /// with those that it has.
+    /// Errors: `Refused` if there is no `[encryption]`, the keys cannot be used, or a new key is not the first. The
+    /// node then keeps its current keys.
     pub async fn rotate_key(&self) -> Result<EncryptionStatus> {
         let Shared { environment, keys, .. } = &*self.shared;
         let unconfigured = || {
@@ -171,7 +172,8 @@ impl Node {
             keys.rotation_requested.notify_one();
         }
         let status = self.encryption_status().ok_or_else(unconfigured)?;
-        // Given this result the operator destroys old keys, so a power cut must not bring back a file that it does not count.
+        // The operator destroys old keys based on this result, so a power cut must not bring back a deleted file that
+        // the result does not count.
         let shared = Arc::clone(&self.shared);
         let sync = move || inventory::sync_removals(&*shared.environment.disk, shared.directory.path());
         self.run_blocking("sync-removals", sync).await?.map_err(|fault| self.stop_for(fault))?;
@@ -185,7 +187,7 @@ impl Node {
         self.read_keys(check_start).await.ok()?.err().map(|fault| fault.to_string())
     }
 
-    /// The keys that the source has now, if they pass a check.
+    /// Reads the keys from the source, and returns them if they pass `check`.
     async fn read_keys(&self, check: fn(&KeyChange<'_>) -> Result<(), Fault>) -> Result<Result<Keyring, Fault>> {
         let shared = Arc::clone(&self.shared);
         let read = move || {
@@ -230,7 +232,7 @@ impl Node {
     }
 }
 
-/// The keys in a node's memory, those in their source, and the files that need them.
+/// The keys in a node's memory (`held`), the keys in the key source (`fresh`), and the files that need them.
 struct KeyChange<'a> {
     held: &'a Keyring,
     fresh: &'a Keyring,

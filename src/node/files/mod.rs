@@ -1,5 +1,5 @@
 //! The files of a node as a whole: [which keys they need](inventory), the [rotation](keys) of those keys, and the
-//! [rewrite] of all files, which ends both a rotation and an erasure.
+//! [rewrite] of all files, which is the last step of both a rotation and an erasure.
 
 pub(crate) mod inventory;
 pub(crate) mod keys;

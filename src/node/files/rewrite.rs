@@ -47,7 +47,8 @@ pub(crate) struct Rewrites {
 }
 
 impl Node {
-    /// Rewrites the log, the data files and the index. Waits as long as it takes, also for a leader or for disk space.
+    /// Rewrites the log, the data files and the index. Has no timeout, even when it waits for a leader or for disk
+    /// space.
     pub async fn rewrite_files(&self) -> Result<()> {
         let rewrites = &self.shared.rewrites;
         let _one_at_a_time = rewrites.running.lock().await;

@@ -1,20 +1,21 @@
-//! Checks that this node runs at its recorded address: tells a node that has moved from a clone of its data directory.
+//! Checks that this node runs at its recorded address: distinguishes a node that has moved from a clone of its data
+//! directory.
 //!
-//! A data directory may turn up at another address: the machine was replaced, a volume was mounted on another one,
-//! `cluster.toml` was changed. Or it is a copy, and the original still runs. Only one of the two may take part, since
-//! otherwise the node could vote twice in a term. So a node that is started at another address than the recorded one does
-//! not stand for election, and nobody dials it, until this is settled:
+//! A data directory may appear at another address because the machine was replaced, a volume was mounted on another
+//! machine, or `cluster.toml` was changed. Or it is a copy, and the original still runs. Only one of the two may take
+//! part, since otherwise the node could vote twice in a term. So a node that is started at another address than the
+//! recorded one does not stand for election, and nobody dials it, until this is settled:
 //!
-//! 1. It asks at the recorded address. If another process responds with the same data directory, this one is the copy, and
-//!    stops. If its own process responds, the address is translated (NAT), and it continues.
-//! 2. If nobody responds there for a while the node has moved, and asks a member to record its new address (`members::moved`).
-//!    If the original comes back later, at its old address, then that one is the copy.
-//! 3. A node that is the only voter needs nobody's consent. With an even number of voters this node may stand for election,
-//!    too: a majority that includes it has at least half of the voters besides it, so the rest, even with a copy of this
-//!    node, are no majority.
+//! 1. It probes the recorded address. If another process responds with the same data directory, this one is the copy,
+//!    and stops. If its own process responds, the address is translated (NAT), and it continues.
+//! 2. If nobody responds there for a while the node has moved, and asks a member to record its new address
+//!    (`members::moved`). If the original comes back later, at its old address, the original is treated as the copy.
+//! 3. A node that is the only voter needs no approval. With an even number of voters the node may stand for election,
+//!    too: a majority that includes it contains at least half of the voters besides it, so the remaining voters cannot
+//!    form a majority, even with a copy of this node.
 //!
-//! A node at its recorded address starts without asking anybody. If it then hears of no leader it asks whether another
-//! process has become the node in the meantime.
+//! A node at its recorded address starts without contacting any peer. If it then hears from no leader, it asks the
+//! members whether another process has taken over its identity in the meantime.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,17 +56,18 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader may take to record an address.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Where this node runs, and where it may find the others.
+/// The state of the address check: this node's addresses, and the configured addresses of all nodes.
 struct AddressCheck {
     /// The addresses that this process was started with.
     own: Address,
     /// The nodes of `cluster.toml`.
     configured: BTreeMap<NodeId, Address>,
-    /// Whether the operator says that all nodes are at the addresses of `cluster.toml`, whatever the log says.
+    /// Whether the operator has declared (`--moved`) that all nodes are at the addresses of `cluster.toml`, whatever
+    /// the log says.
     all_moved: bool,
 }
 
-/// What the members say of this node's address.
+/// The members' response to this node's address.
 enum JoinReply {
     /// The members reach this process at the node's recorded address.
     Reached,
@@ -174,7 +176,8 @@ impl AddressCheck {
         Ok(false)
     }
 
-    /// Asks the members whether another process has taken over this node's identity. Never `Ok(false)`. Errors: one has.
+    /// Asks the members whether another process has taken over this node's identity. Never `Ok(false)`. Errors: another
+    /// process has taken over.
     async fn check_replaced(&self, node: &Node) -> Result<bool, Fault> {
         let members = node.shared.consensus.members();
         if !members.all.contains_key(&node.shared.node_id) {

@@ -1,20 +1,21 @@
-//! Bootstrap: how a new cluster is formed of empty nodes.
+//! Bootstrap: how a new cluster is formed from empty nodes.
 //!
 //! The cluster's id is needed before storage opens, since every file names it. So an empty node first serves only the `Peer`
 //! service, without a Raft behind it, and the nodes agree on an id.
 //!
-//! The node with the lowest id in `cluster.toml` founds the cluster, the others wait to be adopted. The founder goes on only
-//! when *every* node reports that it is empty. One that is not may belong to a cluster that has already committed entries,
-//! without this node or with an earlier directory of it. The founder
+//! The node with the lowest id in `cluster.toml` founds the cluster, the others wait to be adopted. The founder
+//! proceeds only when *every* node reports that it is empty. A node that is not empty may belong to a cluster that has
+//! already committed entries, without this node or with an earlier directory of it. The founder
 //!
-//! 1. asks all nodes who they are, until all respond in one round, and all are empty;
+//! 1. sends `Identify` to all nodes, until all respond in one round, and all are empty;
 //! 2. writes a new cluster id into its own identity;
-//! 3. has every node write it into its own (`Adopt`), addressed to the same directory that responded;
+//! 3. has every node write that id into its identity (`Adopt`), addressed to the same directory that responded;
 //! 4. returns the members, with which its caller initialises Raft.
 //!
-//! A crash at any point leaves either nothing, or a cluster id and empty logs; then the founder repeats these steps with the
-//! same id. Its identity says that it is the founder, so a node that was adopted by another cannot take the cluster for its
-//! own and initialise it a second time. No step is undone: an adopted directory never belongs to another cluster.
+//! A crash at any point leaves either nothing, or a cluster id and empty logs; then the founder repeats these steps
+//! with the same id. Its identity says that it is the founder, so a node that was adopted by another cannot mistake
+//! itself for the founder and initialise the cluster a second time. No step is undone: an adopted directory never
+//! belongs to another cluster.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -77,8 +78,8 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// The reason for waiting is logged when it changes, and again after this time.
 const REPEAT_LOG_AFTER: Duration = Duration::from_secs(10);
 
-/// Forms the cluster, joins it, or finds that this node belongs to one. The node's `Peer` service must be served meanwhile,
-/// since the others ask this node, too. Waits for the other nodes as long as it takes. May be dropped at any moment, and
+/// Forms the cluster, joins it, or finds that this node belongs to one. The node's `Peer` service must be served
+/// meanwhile, since the other nodes call this one, too. Waits for them indefinitely. May be dropped at any moment, and
 /// called again.
 ///
 /// `nodes` are all nodes of `cluster.toml`. A node that is not among them does not form the cluster, and waits to be added.
@@ -220,7 +221,7 @@ impl Bootstrap<'_> {
                     }
                 }
             }
-            // If an adoption could not be written it was refused, but this node is broken.
+            // If an adoption could not be persisted it was refused, and the write failure must stop this node.
             self.directory.check()?;
             tokio::select! {
                 cluster = &mut joined => return Ok(Formed::Adopted { cluster }),
@@ -242,7 +243,8 @@ impl Bootstrap<'_> {
                         responses.insert(node, response);
                     }
                 }
-                // This node need not reach its own address. It is asked only to find a second process with this id.
+                // This node need not reach its own address. That address is probed only to detect a second process with
+                // this id.
                 Err(_) if node == self.node => {}
                 Err(problem) => unreachable.push(format!("{} {problem}", self.describe(node))),
             }
@@ -307,7 +309,7 @@ impl Bootstrap<'_> {
         let peer_name = self.describe(node);
         match (response.cluster, response.empty) {
             (None, true) => Ok(()),
-            // An earlier attempt of this node had got that far.
+            // An earlier, interrupted attempt of this node has already adopted it.
             (Some(cluster), true) if Some(cluster) == self.identity.cluster() => Ok(()),
             (Some(cluster), true) => Err(Fault::new(format!(
                 "{peer_name} has joined cluster {}, which has no data yet, and cannot join another; if you do not want \
@@ -379,7 +381,7 @@ pub(crate) async fn identify_with_report(channel: Channel) -> Result<(IdentifyRe
     }
 }
 
-/// What a failed `Identify` says about the address that was called.
+/// Describes a failed `Identify` for the operator, including what it reveals about the address.
 fn describe_failure(status: &Status) -> String {
     let advice = "use the node's peer address, which `meshstore member list` shows (by default port 7501 of node 1)";
     match error_from_status(status) {
@@ -406,7 +408,7 @@ pub(super) fn clients(
     nodes.iter().map(channel).collect()
 }
 
-/// Checks that this node may go on with its directory, given a member's response.
+/// Checks that this node may keep using its directory, given a member's response.
 ///
 /// Errors: the cluster knows another directory under this id.
 pub fn check_membership(directory: &Directory, response: &IdentifyResponse) -> Result<(), Fault> {
@@ -605,7 +607,7 @@ mod tests {
     async fn no_cluster_forms_until_every_node_has_responded() {
         let mut network = TestNetwork::new([1, 2, 3]).await;
         let mut hosts = vec![network.start(1), network.start(2)];
-        // Node 3's machine is up, its process is not: it is seen to be asked twice, and does not respond.
+        // Node 3's machine is up, its process is not: it accepts two connections, and responds on neither.
         let mut unreachable = network.listeners.remove(&3).unwrap();
         {
             let first = hosts[0].form();
@@ -622,7 +624,7 @@ mod tests {
             }
         }
         assert!(hosts.iter().all(|host| host.cluster().is_none()));
-        // The futures were dropped, as in a crash. The next ones go on.
+        // The futures were dropped, as in a crash. New calls resume the bootstrap.
         network.listeners.insert(3, unreachable);
         hosts.push(network.start(3));
         form_all(&hosts).await;
@@ -743,7 +745,7 @@ mod tests {
         assert!(refusal.contains("two nodes are configured with one id"), "{refusal}");
     }
 
-    /// Even if its id is the lowest.
+    /// This holds even if its id is the lowest.
     #[tokio::test]
     async fn an_unlisted_node_founds_no_cluster_and_waits_to_be_added() {
         let mut host = TestNetwork::new([1]).await.start(1);

@@ -1,9 +1,9 @@
-//! How a new node joins an existing cluster (`--join`): the side of the node that asks.
+//! How a new node joins an existing cluster (`--join`): the joining node's side.
 //!
-//! It asks any member, is sent to the leader, and asks the leader until it accepts or refuses. An acceptance names the cluster,
-//! which is then written into the identity. Until then nothing here has changed. So after a crash at any point the node asks
-//! again with the same directory, and gets the same response. Its `Peer` service must be served meanwhile: the leader checks
-//! that it is reached at the address that it gives.
+//! The node contacts any member, is redirected to the leader, and retries until the leader accepts or refuses it. An
+//! acceptance names the cluster, which is then written into the identity. Until then nothing here has changed. So after
+//! a crash at any point the node retries with the same directory, and gets the same response. Its `Peer` service must
+//! be served meanwhile: the leader checks that the node is reachable at its advertised address.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -36,7 +36,7 @@ pub struct Joining<'a> {
     pub directory: &'a Directory,
     /// The network.
     pub net: &'a Arc<dyn Net>,
-    /// The peer addresses of the members to ask.
+    /// The peer addresses of the members to contact.
     pub members: Vec<String>,
     /// Where this node is reached.
     pub own: Address,
@@ -64,7 +64,7 @@ pub async fn join_cluster(joining: Joining<'_>) -> Result<Formed, Fault> {
         let cluster = tokio::select! {
             biased;
             cluster = identity.joined() => cluster,
-            asked = round => match asked? {
+            admitted = round => match admitted? {
                 Some(cluster) => cluster,
                 None => continue,
             },
@@ -83,7 +83,8 @@ enum JoinReply {
 }
 
 impl Joining<'_> {
-    /// Asks each member, and each node that they redirect to, once. Returns the cluster that this node now belongs to.
+    /// Sends a join request to each member, and to each node that they redirect to, once. Returns the cluster id if
+    /// this node was admitted.
     async fn round(&self, waiting: &mut WaitLogger) -> Result<Option<u128>, Fault> {
         let mut problems = Vec::new();
         let mut contacted = BTreeSet::new();
@@ -138,7 +139,7 @@ impl Joining<'_> {
                 error @ (Error::InvalidArgument { .. } | Error::PermissionDenied(_)) => {
                     Err(Fault::new(format!("the cluster refuses this node: {error}")))
                 }
-                // Refusals by the gate have no details.
+                // Refusals by the identity check carry no error details.
                 _ if status.code() == tonic::Code::FailedPrecondition => {
                     Err(Fault::new(format!("the cluster refuses this node: {}", status.message())))
                 }
@@ -155,7 +156,7 @@ impl Joining<'_> {
 
     /// If the directory belongs to a cluster: checks that those members that respond belong to the same one.
     ///
-    /// Errors: one belongs to another.
+    /// Errors: a member belongs to another cluster.
     pub async fn check_same_cluster(&self) -> Result<(), Fault> {
         let Some(own) = self.directory.identity().cluster() else { return Ok(()) };
         if !self.members.is_empty() {
@@ -188,7 +189,7 @@ fn parse_response(response: JoinResponse) -> JoinReply {
 
 #[cfg(test)]
 mod tests {
-    //! A new node and members that respond as the test says, on real sockets.
+    //! A new node and members that give scripted responses, on real sockets.
 
     use meshstore_platform::{Environment, net::RealNet};
     use meshstore_raft::peer::{
@@ -256,7 +257,7 @@ mod tests {
     async fn a_new_node_retries_until_it_is_admitted() {
         let new = NewNode::node(9);
         let later = Err(Error::Unavailable { reason: "an election".into(), leader: None });
-        // The last is given first.
+        // Responses are returned in reverse order.
         let member = member(2, Some(CLUSTER), vec![Ok(Joined::Cluster(CLUSTER)), later]).await;
         assert_eq!(new.join(&[&member]).await.unwrap(), Formed::Adopted { cluster: CLUSTER });
         assert_eq!(new.directory.identity().cluster(), Some(CLUSTER));
@@ -267,7 +268,7 @@ mod tests {
             directory: new.id(),
         };
         assert_eq!(contacted, vec![Newcomer { node: 9, member: own, learner: true, process: 0 }; 2]);
-        // It belongs to the cluster now, and asks no more.
+        // It belongs to the cluster now, and sends no more join requests.
         assert_eq!(new.join(&[&member]).await.unwrap(), Formed::Adopted { cluster: CLUSTER });
         assert_eq!(member.standing.newcomers.lock().unwrap().len(), 2);
     }

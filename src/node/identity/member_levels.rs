@@ -51,7 +51,8 @@ impl MemberLevels {
         state.is_unsaved |= before != Some(level);
     }
 
-    /// Records what another member knows of a node that does not respond. Either report may be newer, so the lower counts.
+    /// Records what another member knows of a node that does not respond. Either report may be newer, so the lower
+    /// level is kept.
     pub(crate) fn record_indirect(&self, directory: u128, level: u32) {
         let mut state = self.state();
         if state.levels.get(&directory).is_none_or(|known| level < *known) {

@@ -49,8 +49,9 @@ pub const FORMAT: u32 = 1;
 const IDENTITY_FILE: &str = "IDENTITY";
 const IDENTITY_TMP_FILE: &str = "IDENTITY.tmp";
 const LOCK_FILE: &str = "LOCK";
-/// What a directory may hold and still count as empty: a crash may have come before the identity was complete, a node that
-/// was set aside leaves its reserve and the members' levels, and the root of a file system has a `lost+found`.
+/// The names that a directory may contain and still count as empty: a crash may have interrupted writing the identity,
+/// a node that was set aside leaves its reserve and the members' levels, and the root of a file system has a
+/// `lost+found`.
 const IGNORED_NAMES: [&str; 5] = [LOCK_FILE, IDENTITY_TMP_FILE, RESERVE_FILE, member_levels::FILE, "lost+found"];
 /// An identity is about 60 bytes; anything much longer is not one.
 const MAX_FILE_BYTES: u64 = 4096;
@@ -80,7 +81,7 @@ pub struct Directory {
     waiting: watch::Sender<Option<String>>,
 }
 
-/// The identity as it is on disk, or why that is unknown.
+/// The identity as it is on disk, and the write failure, if any, that makes the on-disk state unknown.
 struct DiskState {
     stored: StoredIdentity,
     failed: Option<Fault>,
@@ -140,7 +141,7 @@ impl Directory {
         &self.member_levels
     }
 
-    /// Writes those levels to disk. Errors: they cannot be written, which does not harm the node.
+    /// Writes the members' feature levels to disk. Errors: they cannot be written, which does not harm the node.
     pub(crate) fn save_member_levels(&self) -> Result<(), Fault> {
         self.member_levels.save(self.environment.disk.as_ref(), &self.path)
     }
@@ -175,8 +176,8 @@ impl Directory {
         }
     }
 
-    /// Makes the directory belong to a cluster that this node founds, durably. After a crash the node goes on to found the
-    /// same one.
+    /// Makes the directory belong to a cluster that this node founds, durably. After a crash the node resumes founding
+    /// the same cluster.
     ///
     /// Errors: it belongs to a cluster that another node founded, or cannot be written.
     fn found_cluster(&self, cluster: u128) -> Result<(), Fault> {
@@ -203,7 +204,7 @@ impl Directory {
         self.disk_state().stored.founder
     }
 
-    /// Notes, durably, that the log has held something: from now on an empty log is a lost one.
+    /// Durably records that the log has had entries, so that an empty log is from now on treated as lost.
     ///
     /// Errors: it cannot be written.
     pub fn set_started(&self) -> Result<(), Fault> {
@@ -223,7 +224,7 @@ impl Directory {
     /// Changes the identity, on disk first.
     fn change(&self, change: impl FnOnce(&mut StoredIdentity)) -> Result<StoredIdentity, Fault> {
         let mut disk_state = self.disk_state();
-        // After a failed sync nobody knows what is on disk, and a later one that succeeds proves nothing.
+        // After a failed sync the on-disk state is unknown, and a later sync that succeeds proves nothing.
         if let Some(fault) = &disk_state.failed {
             return Err(fault.clone());
         }

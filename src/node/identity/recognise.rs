@@ -1,8 +1,8 @@
 //! Finds out whether a data directory belongs to the cluster of `cluster.toml`.
 //!
-//! A directory that belongs to a cluster starts without asking anybody: after a power failure all nodes must come up,
-//! whatever the others do. But if it is another cluster's (disks or `cluster.toml` files were mixed up), nobody will ever let
-//! this node in, and the operator should be told.
+//! A directory that belongs to a cluster starts without contacting any peer: after a power failure each node must come
+//! up independently of the others. But if it is another cluster's (disks or `cluster.toml` files were mixed up), no
+//! peer will ever admit this node, and the operator should be notified.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,8 +18,8 @@ use super::{
     bootstrap::{Address, PAUSE, clients, identify_all},
 };
 
-/// Asks the nodes of `cluster.toml`, as long as it takes, until one says that it belongs to the directory's cluster, or until
-/// `is_confirmed` says that this is known otherwise.
+/// Polls the nodes of `cluster.toml` indefinitely, until one reports that it belongs to the directory's cluster, or
+/// until `is_confirmed` returns true.
 ///
 /// Errors: so many nodes belong to another cluster that the rest cannot form a quorum.
 pub async fn recognise(
@@ -38,7 +38,7 @@ pub async fn recognise(
             let Ok(response) = response else { continue };
             match from_hex(&response.cluster) {
                 Some(cluster) if cluster == own => return Ok(()),
-                // Another node responds at this address, so nothing is known of the one that is meant.
+                // Another node responds at this address, so nothing is known about the expected node.
                 _ if response.node_id != node => {}
                 Some(cluster) => drop(foreign.insert(node, cluster)),
                 None => {}

@@ -24,7 +24,7 @@ pub(super) const OLD_EPOCH_PREFIX: &str = "old-epoch-";
 /// Prefix of the directories to which `meshstore recover node` moves what it sets aside.
 pub(super) const SET_ASIDE_PREFIX: &str = "set-aside-";
 
-/// The data directory of a node that does not run, locked so that none can start.
+/// The data directory of a stopped node, locked so that no node can start on it.
 pub struct LockedDirectory {
     path: PathBuf,
     stored: Option<StoredIdentity>,
@@ -132,13 +132,14 @@ impl LockedDirectory {
         Ok(Some(old_epoch))
     }
 
-    /// Sets everything aside that a node had here, so that the directory can be another node's. Returns where that is now.
+    /// Moves all of a node's files into a set-aside directory, so that another node can use the data directory. Returns
+    /// the path of the set-aside directory.
     pub fn set_aside(self, disk: &dyn Disk) -> Result<PathBuf, Fault> {
         let failed = |error| Fault::io("setting aside what is in", &self.path, &error);
         let names = disk.list(&self.path).map_err(failed)?;
         let aside_path = free_name(&self.path, SET_ASIDE_PREFIX, &names)?;
         disk.create_dir_all(&aside_path).map_err(failed)?;
-        // The identity first: without it the rest belongs to nobody, and no node starts on it.
+        // The identity is moved first, so that no node can start on the remaining files.
         let to_move = names
             .iter()
             .filter(|name| !super::IGNORED_NAMES.contains(&name.as_str()) && !name.starts_with(SET_ASIDE_PREFIX));
@@ -159,7 +160,8 @@ pub(crate) fn is_set_aside(name: &str) -> bool {
     is_other_storage || [OLD_EPOCH_PREFIX, SET_ASIDE_PREFIX, STAGING_DIR].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// `PREFIX-N` with the next higher number. Old parts go to the directory with the highest one.
+/// The path `PREFIX-N`, where N is one more than the highest existing number. `roll_forward` moves the old parts to the
+/// directory with the highest number.
 fn free_name(path: &Path, prefix: &str, names: &[String]) -> Result<PathBuf, Fault> {
     let highest = names.iter().filter_map(|name| name.strip_prefix(prefix)?.parse::<u32>().ok()).max();
     let number = highest.map_or(Some(1), |highest| highest.checked_add(1));
@@ -176,10 +178,11 @@ pub(super) fn roll_forward(disk: &dyn Disk, path: &Path) -> Result<Option<PathBu
     }
     let names = disk.list(path).map_err(failed)?;
     let numbers = names.iter().filter_map(|name| name.strip_prefix(OLD_EPOCH_PREFIX)?.parse::<u32>().ok());
-    // It was made just before the commit point.
+    // The directory for the old epoch was created just before the commit point.
     let newest = numbers.max().ok_or_else(|| Fault::bug("a new epoch without a place for the old"))?;
     let old_epoch = path.join(format!("{OLD_EPOCH_PREFIX}{newest}"));
-    // A copy, so that the directory is never without an identity. A damaged identity is moved as it is, below.
+    // The identity is copied rather than moved, so that the directory is never without an identity. A damaged identity
+    // is moved as it is, below.
     if let Some(old) =
         read(disk, path).ok().flatten().filter(|_| disk.exists(&new_epoch.join(super::IDENTITY_FILE)).unwrap_or(true))
     {

@@ -12,7 +12,7 @@ use meshstore_platform::{Clock, disk::RealDisk};
 
 use super::*;
 
-/// A clock whose ids are known.
+/// A clock that generates predictable ids.
 struct Fixed;
 
 impl Clock for Fixed {

@@ -31,9 +31,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 pub type Decide = Arc<dyn Fn(&View) -> Result<Option<(Vec<Compare>, Transaction)>> + Send + Sync>;
 
 impl Node {
-    /// Proposes the transactions that `decide` returns, as long as this node runs and whenever it leads. Nothing is kept in
-    /// memory, since the state says what is left to do. So if a proposal is lost (the leader changed, somebody else was
-    /// faster) it is decided again.
+    /// Proposes the transactions that `decide` returns, as long as this node runs and whenever it leads. Nothing is
+    /// kept in memory, since the state says what is left to do. So if a proposal is lost (the leader changed, a
+    /// concurrent write won the race), `decide` is called again.
     pub fn spawn_leader_job(&self, name: &'static str, decide: Decide) {
         let node = self.clone();
         let task = tokio::spawn(async move { node.run_leader_job(name, decide).await });
@@ -108,7 +108,8 @@ impl Node {
             }
             let mut pause = IDLE_INTERVAL;
             if leads.is_some() {
-                // On a thread of its own: a step waits for apply, which a disk may hold up, and reads records.
+                // Runs on a separate thread, since a step reads records and waits for apply, which may be blocked on
+                // the disk.
                 let node = self.clone();
                 let stepping = self.run_blocking(name, move || {
                     let step = node.next_sweep_step(&mut *sweep);
@@ -140,7 +141,7 @@ impl Node {
         sweep.step(&SweepContext { view: &|| self.view(None, None), wall_ms, account: &account })
     }
 
-    /// Does what a step asks for. Returns how long the sweep waits before the next one.
+    /// Executes a step. Returns how long the sweep waits before the next one.
     async fn execute_sweep_step(&self, name: &'static str, sweep: &mut dyn Sweep, step: Result<Step>) -> Duration {
         let failure = match step {
             Ok(Step::Next) => return Duration::ZERO,

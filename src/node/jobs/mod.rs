@@ -19,16 +19,17 @@ use crate::{
 
 /// How often the age of the memtable is checked. A timer, because an idle node applies nothing that could trigger the check.
 const FREEZE_CHECK: Duration = Duration::from_secs(1);
-/// How long a leader waits at most before it checks again whether a record is due.
+/// How long a leader waits at most before it checks again whether a record is due to expire.
 const EXPIRY_CHECK: Duration = Duration::from_secs(1);
 /// The pause after a tick for expiry was refused.
 const EXPIRY_RETRY: Duration = Duration::from_millis(100);
 /// How often a purge that is due, but not done, is reconsidered.
 const PENDING_PURGE_CHECK: Duration = Duration::from_millis(200);
-/// How often the length of the log is compared with the space on the disk otherwise.
+/// How often the log's size is checked against the disk space while no purge is pending.
 const PURGE_CHECK: Duration = Duration::from_secs(1);
 
-/// Notes in the directory that something was applied: from then on an empty log means that the log was lost.
+/// Records in the directory's identity that an entry was applied: from then on an empty log means that the log was
+/// lost.
 pub(crate) async fn mark_started(shared: Arc<Shared>) {
     let mut progress = shared.machine.progress();
     if progress.wait_for(|progress| progress.position.index > 0).await.is_ok()
@@ -49,11 +50,13 @@ pub(crate) async fn freeze_memtable(shared: Arc<Shared>) {
     }
 }
 
-/// After every flush: allows the log to be purged up to there, and tells Raft that it has a newer snapshot. Raft is told only
-/// when each member that responds has the entries that would then be purged. Otherwise a member that installs a snapshot, which
-/// takes long for large data, would find the entries after it purged, need another snapshot, and so on.
+/// After every flush: allows the log to be purged up to the flushed position, and notifies Raft of the newer snapshot.
+/// Raft is notified only when every responsive member has the entries that would then be purged. Otherwise a member
+/// that installs a snapshot, which takes long for large data, would find the entries after it purged, need another
+/// snapshot, and so on.
 ///
-/// No member holds up the purge of more log than the disk can spare: one that never catches up would fill it.
+/// A lagging member cannot hold back more log than the disk has space for, since a member that never catches up would
+/// fill the disk.
 pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
     let store = shared.machine.store();
     let mut flushed = store.flushed();
@@ -140,7 +143,7 @@ pub(crate) async fn run_log_clock(shared: Arc<Shared>) {
     }
 }
 
-/// On the leader: proposes a tick when a record is due, so that it expires even if nobody writes.
+/// On the leader: proposes a tick when a record's TTL has run out, so that it expires even if nobody writes.
 pub(crate) async fn expire_records(shared: Arc<Shared>) {
     let progress = shared.machine.progress();
     let mut wakeups = Wakeups::new(&shared);
@@ -160,7 +163,7 @@ pub(crate) async fn expire_records(shared: Arc<Shared>) {
             }
             _ => EXPIRY_CHECK,
         };
-        // A change in the meantime may have an earlier expiry.
+        // A change in the meantime may bring the next expiry forward.
         if let Ok(Err(_)) = tokio::time::timeout(wait, wakeups.next()).await {
             return;
         }
@@ -212,7 +215,7 @@ pub(crate) async fn watch_raft(shared: Arc<Shared>) {
     }
 }
 
-/// A worker that ends with a fault, or without a request to stop, stops the node.
+/// Stops the node if a worker ends with a fault, or its thread ends unexpectedly.
 pub(crate) async fn watch_worker(name: &'static str, running: meshstore_platform::executor::Running, faults: Faults) {
     match running.await {
         Ok(Ok(())) => {}

@@ -1,5 +1,5 @@
-//! The first fault stops the node: everything that can break reports here, and whoever runs the node waits
-//! here.
+//! The first fault stops the node: every component reports its faults here, and the code that runs the node waits for
+//! the first one.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ impl Faults {
         self.0.borrow().clone()
     }
 
-    /// Waits for `work`. Errors: the first fault, as soon as there is one; that of the work.
+    /// Waits for `work`. Errors: the first reported fault, as soon as there is one; otherwise the error of `work`.
     pub(crate) async fn unless_reported<T>(&self, work: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
         tokio::select! {
             biased;
@@ -76,7 +76,7 @@ mod tests {
         assert_eq!(faults.first().unwrap().to_string(), "the disk is gone");
     }
 
-    /// A log whose every line panics, as one does that reports its own errors to a closed standard error.
+    /// A subscriber that panics on every event, like one that reports its own errors to a closed stderr.
     struct Panics;
 
     impl tracing::Subscriber for Panics {

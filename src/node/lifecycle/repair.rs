@@ -4,18 +4,20 @@
 //! it votes for nobody, acknowledges nothing and counts towards no quorum. It may keep its id, because nothing that it promised
 //! is forgotten: its vote is in the log, and so is every entry that it acknowledged and that is not purged.
 //!
-//! What was purged (up to a position P) was only in the lost storage. The snapshot of any member holds committed entries and
-//! nothing else, up to some position S, so it may replace the state of every node. If S reaches P, snapshot and log together
-//! hold everything that this node ever acknowledged, and it takes part as before. A snapshot that does not reach P is
-//! refused: between it and the log entries would be missing, which this node may have helped to commit. If the log has an
-//! entry of another term at S, that entry and all later ones were never committed, and are dropped.
+//! What was purged (up to a position P) was only in the lost storage. The snapshot of any member holds committed
+//! entries and nothing else, up to some position S, so it may replace the state of every node. If S reaches P, snapshot
+//! and log together hold everything that this node ever acknowledged, and it takes part as before. A snapshot that does
+//! not reach P is refused: the entries between it and the log would be missing, and this node may have helped to commit
+//! them. If the log has an entry of another term at S, that entry and all later ones were never committed, and are
+//! dropped.
 //!
 //! Lost state is detected by comparing P with the last checkpoint, not by a marker file, so after a crash at any point the
 //! repair is repeated. The damaged files stay in place until the snapshot is fully received and verified; then they are
 //! renamed. Nothing is deleted.
 //!
-//! Only storage that is outdated is deleted first: a snapshot from the leader did not fit on the disk alongside it. That snapshot
-//! reaches beyond this node's log, so a quorum without this node has committed all of it, and no data depends on this copy.
+//! The exception is outdated storage, which is deleted first because a snapshot from the leader did not fit on the disk
+//! alongside it. That snapshot reaches beyond this node's log, so a quorum without this node has committed all of it,
+//! and no data depends on this copy.
 //!
 //! Damage in the log, the vote or the identity is never repaired: the node might vote twice.
 
@@ -60,7 +62,7 @@ pub(crate) struct Repair<'a> {
     pub(crate) environment: &'a Environment,
     pub(crate) directory: &'a Arc<Directory>,
     pub(crate) log: &'a Log,
-    /// The nodes to ask: see [`known_nodes`].
+    /// The nodes to fetch from: see [`known_nodes`].
     pub(crate) nodes: Vec<(NodeId, Address)>,
     /// Where the storage is.
     pub(crate) storage: PathBuf,
@@ -112,7 +114,7 @@ pub(crate) fn outdated_storage(disk: &dyn Disk, log: &Log, storage: &Path) -> Re
 }
 
 impl Repair<'_> {
-    /// Deletes the storage, and fetches a snapshot in its place. Errors: as of [`Repair::run`].
+    /// Deletes the storage, and fetches a snapshot in its place. Errors: as for [`Repair::run`].
     pub(crate) async fn replace_outdated(self, outdated: Outdated) -> Result<(), Fault> {
         let storage = self.storage.display();
         tracing::warn!(%storage, "a snapshot does not fit on the disk together with the outdated data: deleting that, and \
@@ -190,7 +192,7 @@ impl Repair<'_> {
         Ok(())
     }
 
-    /// Asks one peer. An outer error ends the repair, an inner one says why this peer did not help.
+    /// Fetches a snapshot from one peer. An outer error ends the repair, an inner one says why this peer did not help.
     async fn fetch(
         &self,
         node: NodeId,

@@ -1,8 +1,8 @@
 //! Startup and graceful shutdown of a node, in the order that makes both safe.
 //!
-//! Start: the directory is locked and identified first; a new one finds its cluster before it writes anything
-//! that names one; the log is recovered before storage, because storage holds nothing that the log has not made
-//! durable; Raft is recovered from both before a peer can reach it. Stop runs the other way: leadership is
+//! Start: the directory is locked and identified first; a new directory gets its cluster id before anything that
+//! contains the id is written; the log is recovered before storage, because storage holds nothing that the log has not
+//! made durable; Raft is recovered from both before a peer can reach it. Stop runs the other way: leadership is
 //! transferred, writes in flight are drained, Raft stops, storage and log are closed with their clean-shutdown marks.
 
 use std::{
@@ -60,7 +60,7 @@ use crate::{
     write::{log_clock::LogClock, proposer::Proposer},
 };
 
-/// How long a node that stops waits for what is in flight.
+/// How long a stopping node waits for writes in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a node is started with, besides its configuration.
@@ -83,7 +83,7 @@ pub struct Running {
     listener: PeerListener,
 }
 
-/// Starts a node on the current runtime. May wait for the other nodes of a new cluster as long as it takes.
+/// Starts a node on the current runtime. May wait indefinitely for the other nodes of a new cluster.
 ///
 /// Errors: the directory cannot be used, is damaged, or is not this node's; an address is taken; the cluster does
 /// not know this directory.
@@ -91,8 +91,8 @@ pub fn start(parts: Parts, config: Config) -> BoxFuture<'static, Result<Running,
     start_with(parts, config, MemoryShares::default(), watch::Sender::new(None))
 }
 
-/// Like [`start`], with the sizes of the caches and buffers that the configuration has no field for. While the node waits for other
-/// nodes, `waiting` says for which.
+/// Like [`start`], with the sizes of the caches and buffers that the configuration has no field for. While the node
+/// waits for other nodes, `waiting` describes what it is waiting for.
 pub fn start_with(
     parts: Parts,
     config: Config,
@@ -112,7 +112,7 @@ async fn open_and_run(
     let environment = with_keys(environment, &config).await?;
     let directory = Directory::open(&environment, &config.data_dir, config.node.id);
     let directory = Arc::new(directory.map_err(with_rejoin_advice)?.reporting_to(waiting));
-    // Before anything is recovered, repaired or removed.
+    // The keys are checked before anything is recovered, repaired or removed.
     let inventory = Inventory::take(&*environment.disk, &config.data_dir)?;
     inventory.check_keys(environment.disk.keyring())?;
     let log = open_log(&environment, &config, &memory, &faults)?;
@@ -199,10 +199,10 @@ async fn open_and_run(
     Ok(Running { node, packer, listener })
 }
 
-/// Starts Raft, and begins the cluster if this node founded it.
+/// Starts Raft, and initialises the cluster if this node founded it.
 async fn run_raft(node: &Node, config: &Config, formed: Formed) -> Result<(), Fault> {
     let Shared { consensus, environment, .. } = &*node.shared;
-    // It stands for election only when it is known to run at its recorded address.
+    // The node stands for election only once it is known to run at its recorded address.
     consensus.set_stands_for_election(false);
     consensus.run(random_seed(environment)).await;
     address_check::begin(node, config, addresses(config)).await?;
@@ -215,10 +215,10 @@ async fn run_raft(node: &Node, config: &Config, formed: Formed) -> Result<(), Fa
 /// Opens the peer listener of a running node.
 async fn listen(node: &Node, calls: Routes, config: &Config) -> Result<PeerListener, Fault> {
     let (stop, closed) = watch::channel(false);
-    let (gate, routes) = peers::running_service(node, calls, own_addresses(config), closed);
+    let (identity_layer, routes) = peers::running_service(node, calls, own_addresses(config), closed);
     let environment = &node.shared.environment;
     let faults = node.shared.faults.clone();
-    PeerListener::start(environment, &config.node.peer.to_string(), gate, routes, stop, faults).await
+    PeerListener::start(environment, &config.node.peer.to_string(), identity_layer, routes, stop, faults).await
 }
 
 /// Gives the node's disk its master keys, if it has any.
@@ -253,7 +253,8 @@ fn disk_layout(config: &Config, log: &Log, reserve: Arc<Reserve>) -> disk_space:
     }
 }
 
-/// Measures the disk space once, so that it is known before anybody asks, and starts the worker that goes on measuring.
+/// Measures the disk space once, so that it is known before the first request, and starts the worker that measures it
+/// periodically.
 fn watch_space(shared: &Arc<Shared>) {
     disk_space::measure(shared);
     let monitor = Box::new(disk_space::SpaceMonitor(Arc::downgrade(shared)));
@@ -282,8 +283,8 @@ pub(crate) fn supervise(environment: &Environment, faults: &Faults, named: Named
     tokio::spawn(jobs::watch_worker(name, running, faults.clone()));
 }
 
-/// Finds the cluster that the directory belongs to. An empty directory founds or joins one; meanwhile the peer listener is
-/// open, so that the other nodes can ask.
+/// Finds the cluster that the directory belongs to. An empty directory founds or joins one; meanwhile the peer listener
+/// is open, so that the other nodes can identify and adopt this one.
 async fn find_cluster(
     environment: &Environment,
     config: &Config,
@@ -306,9 +307,10 @@ async fn find_cluster(
         return form_cluster(directory, &environment.net, &nodes, empty).await;
     }
     let (stop, closed) = watch::channel(false);
-    let (gate, routes) = peers::bootstrap_service(environment, directory, freshness, own_addresses(config), closed);
+    let (identity_layer, routes) =
+        peers::bootstrap_service(environment, directory, freshness, own_addresses(config), closed);
     let address = config.node.peer.to_string();
-    let listener = PeerListener::start(environment, &address, gate, routes, stop, faults.clone()).await?;
+    let listener = PeerListener::start(environment, &address, identity_layer, routes, stop, faults.clone()).await?;
     let formed = if config.join.is_empty() {
         form_cluster(directory, &environment.net, &nodes, empty).await
     } else {
@@ -403,7 +405,8 @@ impl Running {
             for task in &tasks {
                 task.abort();
             }
-            // An aborted task runs until its next await. None may still run when Raft stops, since it would take that for a fault.
+            // An aborted task runs until its next await. None may still run when Raft stops, since it would report the
+            // stop as a fault.
             for task in tasks {
                 let _ = task.await;
             }
@@ -417,7 +420,7 @@ impl Running {
             shared.machine.stop_applying();
             shared.machine.store().close().await;
             shared.log.close().await?;
-            // Explicitly, since somebody may still have a handle on this node. Its calls are refused.
+            // Unlocked explicitly, since other handles on this node may still exist. Calls through them are refused.
             shared.directory.unlock();
             tracing::info!("stopped");
             shared.faults.first().map_or(Ok(()), Err)

@@ -1,8 +1,8 @@
 //! Adds a new node as a learner: one that asks to join, or one that waits until an operator adds it.
 //!
-//! The order makes a crash at any point harmless. First the node's record is written; then the node adopts the cluster's id
-//! permanently; and only then does it get entries. After a crash the next leader adds the node, and the node asks again with the
-//! same directory until it gets a response.
+//! The order makes a crash at any point harmless. First the node's record is written; then the node adopts the
+//! cluster's id permanently; and only then does it get entries. After a crash the next leader adds the node, and the
+//! node retries with the same directory until it gets a response.
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
@@ -32,10 +32,10 @@ use super::{
     rules::{self, AdmissionState},
 };
 
-/// A request to let a node in.
+/// A request to admit a node.
 pub(super) struct AdmitRequest {
     pub(super) newcomer: Newcomer,
-    /// The request's number; 0 if it has none.
+    /// The request id; 0 if it has none.
     pub(super) request: u128,
     /// The principal of the request.
     pub(super) by: String,
@@ -70,7 +70,7 @@ impl Admission for Node {
 }
 
 impl Node {
-    /// Makes a node a member, or completes that. The caller holds the membership lock.
+    /// Makes a node a member, or completes an interrupted admission. The caller holds the membership lock.
     pub(super) async fn admit(&self, admission: AdmitRequest) -> Result<AdmissionState> {
         let AdmitRequest { newcomer, request, by, invite } = admission;
         let cluster = self.shared.cluster().ok_or_else(no_cluster)?;
@@ -99,9 +99,10 @@ impl Node {
         Ok(state)
     }
 
-    /// Checks that the address that a node gives for itself leads to that very node, and that it knows all features in use.
+    /// Checks that a node's advertised address leads to that same node, and that the node supports all features in use.
     ///
-    /// Errors: `Refused` if not; `Unavailable` if nobody responds there now: the node is let in once somebody does.
+    /// Errors: `Refused` if not; `Unavailable` if the address does not respond now, in which case a later retry may
+    /// succeed.
     async fn check_reachable(&self, node: u64, member: &Member) -> Result<()> {
         let address = &member.peer_address;
         let describe_unreachable = |problem: String| {
@@ -120,7 +121,7 @@ impl Node {
         Ok(())
     }
 
-    /// Tells a node that is to become a member which cluster it belongs to. May be repeated.
+    /// Sends the cluster id (`Adopt`) to a node that is being added. Idempotent.
     pub(super) async fn invite(&self, node: u64, member: &Member) -> Result<()> {
         let cluster = self.shared.cluster().ok_or_else(no_cluster)?;
         let channel = net::channel(&self.shared.environment.net, &member.peer_address, &ChannelOptions::default());
@@ -145,7 +146,8 @@ impl Node {
         }
     }
 
-    /// The node that waits at an address to become node `node`. Errors: `Refused`, with what is there instead.
+    /// Identifies the node that waits at an address to be added as `node`. Errors: `Refused`, describing what was found
+    /// there instead.
     pub(super) async fn identify_newcomer(
         &self,
         node: u64,

@@ -17,7 +17,7 @@ use super::{
 use crate::MemberStatus;
 
 impl Node {
-    /// Reserves the next id for the node that will start at an address. Errors: those of [`Node::add_member`].
+    /// Reserves the next id for the node that will start at an address. Errors: as for [`Node::add_member`].
     pub async fn announce_member(&self, context: ChangeContext, peer_address: &str, learner: bool) -> Result<NodeId> {
         let peer_address = address("peer_address", peer_address)?;
         self.require(features::HISTORY, context.deadline).await?;

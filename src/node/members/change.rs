@@ -1,4 +1,5 @@
-//! Changes that operators ask for: adding, removing and promoting nodes, changing addresses, leadership transfer.
+//! Membership changes that operators request: adding, removing and promoting nodes, changing addresses, leadership
+//! transfer.
 //!
 //! The leader makes each of them, holding the membership lock, and completes it even if the caller has
 //! given up. A change after which the cluster would have no quorum is refused before anything is written.
@@ -21,16 +22,16 @@ use super::{
 };
 use crate::Permit;
 
-/// The caller, request number and deadline of a membership change.
+/// The caller, request id and deadline of a membership change.
 #[derive(Clone, Debug)]
 pub struct ChangeContext {
     /// The principal.
     pub by: String,
-    /// The request's number, which is the same when the request is repeated; 0 if it has none.
+    /// The request id, which stays the same across retries; 0 if it has none.
     pub request: u128,
     /// When the caller stops waiting for the response.
     pub deadline: Instant,
-    /// The permission that it needs; `None` if it needs none.
+    /// The permission that the change requires, if any.
     pub permit: Option<Arc<dyn Permit>>,
 }
 
@@ -51,8 +52,9 @@ pub(super) fn address(field: &str, text: &str) -> Result<String> {
 impl Node {
     /// Adds the empty node that waits at an address.
     ///
-    /// Errors, here and of the methods below: `InvalidArgument`; `NotFound` if there is no such member; `Refused` with the
-    /// reason; `Unavailable` (nothing was changed); `Unknown`, `DeadlineExceeded` (the change may be made, now or later).
+    /// Errors (also for the methods below): `InvalidArgument`; `NotFound` if there is no such member; `Refused` with
+    /// the reason; `Unavailable` (nothing was changed); `Unknown`, `DeadlineExceeded` (the change may be made, now or
+    /// later).
     pub async fn add_member(
         &self,
         context: ChangeContext,
@@ -131,7 +133,7 @@ impl Node {
         .await
     }
 
-    /// Changes the addresses of a member. It must already be reached at a new peer address.
+    /// Changes the addresses of a member. If the peer address changes, the member must already be reachable there.
     pub async fn update_member(&self, context: ChangeContext, id: NodeId, to: NewAddresses) -> Result<()> {
         if to == NewAddresses::default() {
             return Err(Error::invalid(
@@ -165,8 +167,8 @@ impl Node {
         .await
     }
 
-    /// Transfers leadership to another voter; 0: the one with the most complete log, of those that respond. Does nothing if that
-    /// node leads already.
+    /// Transfers leadership to voter `id`; if `id` is 0, to the responsive voter with the most complete log. Does
+    /// nothing if that node leads already.
     pub async fn transfer_leadership(&self, context: ChangeContext, id: NodeId) -> Result<()> {
         self.change(context, move |node, _| async move {
             let members = node.stable_members()?;
@@ -206,7 +208,7 @@ impl Node {
         .await
     }
 
-    /// Makes a change, and completes it even if the caller gives up before.
+    /// Runs a change under the membership lock, and completes it even if the caller gives up first.
     pub(super) async fn change<T: Send + 'static, F>(
         &self,
         context: ChangeContext,
@@ -219,7 +221,7 @@ impl Node {
         let deadline = context.deadline;
         self.check_leads()?;
         let guard = self.lock_membership(deadline).await?;
-        // In the meantime it may have lost leadership, and the caller the permission.
+        // While waiting for the lock, this node may have lost leadership, and the caller may have lost its permission.
         self.check_leads()?;
         context.permit.as_ref().map_or(Ok(()), |permit| permit.check().map(drop))?;
         let budget = deadline.saturating_duration_since(Instant::now());
@@ -283,7 +285,7 @@ impl Node {
         self.write_record(id, stored, record).await.map(drop)
     }
 
-    /// Checks that those voters that respond now are a quorum after a step. Errors: `Refused`.
+    /// Checks that the currently reachable voters form a quorum after a step. Errors: `Refused`.
     pub(super) async fn check_quorum(&self, members: &Members, step: &Step) -> Result<()> {
         let (change, node) = match step {
             Step::Remove(node) if members.voters.contains(node) => (format!("removing node {node}"), *node),

@@ -1,15 +1,16 @@
 //! The cluster's *feature level*, for rolling upgrades: which kinds of records all members can read.
 //!
-//! Log entries hold records that a layer has made. A binary treats an unknown kind of record as damage. So
-//! while nodes are upgraded one after the other, nobody may write what only the new ones can read. Each level has a record in
-//! the state, which the leader writes when every member has reported that it supports that level. Before anything is proposed that
-//! needs a level, this record must exist ([`Node::require`]). A level never decreases, so one check is enough, and transactions
-//! need no guard for it. A binary that supports only a lower level can neither join nor start on such data, and one that lags
-//! behind stops when its log or a snapshot tells it of the level.
+//! Log entries hold records that a layer has made. A binary treats an unknown kind of record as damage. So while nodes
+//! are upgraded one after the other, nobody may write what only the new ones can read. Each level has a record in the
+//! state, which the leader writes when every member has reported that it supports that level. Before anything is
+//! proposed that needs a level, this record must exist ([`Node::require`]). A level never decreases, so one check is
+//! enough, and transactions need no guard for it. A binary that supports only a lower level can neither join nor start
+//! on such data, and one that lags behind stops when it finds the level's record in its log or in a snapshot.
 //!
-//! While a member is down, its last response counts, so that the first use of a feature needs only a majority, as any write.
-//! Nodes learn these responses when the cluster is formed and by [polling](super::poll), pass them on, and keep them on disk. If
-//! that member comes back with an older binary, it stops at the record of the level, which precedes every entry that needs it.
+//! While a member is down, the level that it last reported is used, so that the first use of a feature needs only a
+//! majority, like any write. Nodes learn these levels when the cluster is formed and by [polling](super::poll), pass
+//! them on, and keep them on disk. If that member comes back with an older binary, it stops at the record of the level,
+//! which precedes every entry that needs it.
 //!
 //! *Why a level is raised only when it is first needed*, not as soon as possible: a cluster that uses nothing new can be
 //! downgraded. The levels that ordinary writes in sessions would raise wait for the operator, unless the cluster is new
@@ -117,7 +118,7 @@ impl Node {
         members.iter().all(|(id, member)| *id == self.id() || self.has_reported_level(member, level))
     }
 
-    /// The level that the cluster has reached, as far as that is applied here.
+    /// The level that the cluster has reached, according to the locally applied state.
     pub(crate) fn feature_level(&self) -> Result<u32> {
         level_of(&self.view(None, None)?)
     }
@@ -128,7 +129,7 @@ impl Node {
         check_known_features(&view)
     }
 
-    /// Whether a level is reached, so that every member can read what needs it.
+    /// Whether a level is reached, so that every member can read the records that require it.
     pub fn has_reached(&self, level: u32) -> bool {
         let cached_level = &self.shared.membership.level;
         if cached_level.load(Ordering::Relaxed) < level
@@ -175,7 +176,7 @@ impl Node {
         if level_of(&view)? >= level {
             return Ok(());
         }
-        // Including the nodes that are about to become members.
+        // Nodes that are about to become members must support the level, too.
         let mut member_records = self.records()?;
         member_records.retain(|_, found| found.record.target != Target::Removed && !found.record.is_announced());
         let mut others: BTreeMap<_, _> =
@@ -219,7 +220,7 @@ impl Node {
             && self.shared.machine.with_state(|_, meta| crate::monitor::status::keyspaces(meta).iter().any(is_data))
     }
 
-    /// Whether the cluster may have run another release before this one, to which its operator may want to go back.
+    /// Whether the cluster may have run another release before this one, to which its operator may want to downgrade.
     #[doc(hidden)]
     pub fn was_upgraded(&self) -> bool {
         let is_own = |record: &Record| {
@@ -230,7 +231,8 @@ impl Node {
         !levels.is_ok_and(|levels| levels.iter().all(|(_, record)| is_own(record))) || self.may_go_back()
     }
 
-    /// Raises the level if every member has reported that it supports it. For features that can wait.
+    /// Raises the level if every member has reported that it supports it. Meant for features that can be enabled later,
+    /// so a failure is only logged.
     pub async fn reach_if_known(&self, level: u32, deadline: Instant) {
         if self.has_reached(level) || !self.have_all_reported_level(level) {
             return;

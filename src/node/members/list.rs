@@ -34,7 +34,7 @@ pub struct ListedMember {
     pub to_be_removed: bool,
     /// Whether it is being added.
     pub to_be_added: bool,
-    /// How many entries it is behind.
+    /// Its replication lag, in entries.
     pub lag: Option<u64>,
     /// The version of its binary, or why it cannot be reached.
     pub version: Result<String, String>,
@@ -52,8 +52,8 @@ pub struct RemovedMember {
 }
 
 impl Node {
-    /// The URL of each member's console; `None` if it serves none. Members that are not in `known` are asked, and left out if
-    /// they do not respond. Any node can do this.
+    /// The URL of each member's console; `None` if it serves none. Members that are not in `known` are queried, and
+    /// left out if they do not respond. Works on any node, not just the leader.
     pub async fn consoles(&self, mut known: BTreeMap<NodeId, Option<String>>) -> BTreeMap<NodeId, Option<String>> {
         let mut members = self.shared.consensus.members().all;
         // A new node learns the members from its first leader. Until then it keeps the consoles it knows.

@@ -1,16 +1,17 @@
 //! Cluster membership and its changes (reconfiguration): voters, learners, joint consensus.
 //!
-//! The Raft membership says who votes and where everybody is. In addition, the state has a record of each node's target state
-//! ([`record`]). It is written first. So an id is never used twice, and any leader can finish what another leader has
-//! begun ([`reconcile`]). [`rules`] says what may be changed, as pure functions; [`change`] does what operators ask, [`admit`]
-//! lets new nodes in, [`moved`] records where nodes are that were started elsewhere, [`list`] lists the members, [`features`]
-//! knows which records all of them can read, and [`poll`] asks them regularly. One change is made at a time.
+//! The Raft membership says who votes and what each member's addresses are. In addition, the state has a record of each
+//! node's target state ([`record`]). It is written first. So an id is never used twice, and any leader can finish what
+//! another leader has begun ([`reconcile`]). [`rules`] says what may be changed, as pure functions; [`change`] handles
+//! operators' requests, [`admit`] admits new nodes, [`moved`] records the addresses of nodes that have moved, [`list`]
+//! lists the members, [`features`] knows which records all of them can read, and [`poll`] polls them periodically. One
+//! change is made at a time.
 //!
 //! *Why this is not a layer*: a layer turns a call into one transaction. A change of the membership is a transaction, calls
 //! to other nodes, and Raft configuration entries.
 //!
-//! A node that was removed gets no more entries, so it cannot learn from the log that it was. If it has not heard of a leader
-//! for a while it asks the members ([`removal`]), and stops if one says so.
+//! A node that was removed gets no more entries, so it cannot learn from the log that it was. If it has not heard of a
+//! leader for a while it asks the members ([`removal`]), and stops if one confirms its removal.
 
 mod admit;
 mod announce;
@@ -77,7 +78,7 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Membership {
     /// Serialises membership changes on the leader.
     change_lock: Arc<Mutex<()>>,
-    /// The directories of the nodes that were removed, as far as that is committed.
+    /// The directory ids of the nodes whose removal is committed.
     removed: ArcSwap<BTreeMap<NodeId, u128>>,
     /// A feature level that is known to be reached; there may be a higher one. Levels never decrease.
     level: AtomicU32,
@@ -93,8 +94,8 @@ impl Membership {
 }
 
 impl Node {
-    /// Errors: `Unavailable` unless this node leads and has applied the first entry of its term: only then does the state have
-    /// everything that earlier leaders decided.
+    /// Checks that this node is an up-to-date leader. Errors: `Unavailable` unless this node leads and has applied the
+    /// first entry of its term: only then does the state have everything that earlier leaders decided.
     pub fn check_leads(&self) -> Result<()> {
         let not_leading = |reason: &str, leader| Error::Unavailable { reason: reason.into(), leader };
         match self.leadership() {
@@ -129,8 +130,8 @@ impl Node {
         Ok(records)
     }
 
-    /// Writes a node's record, if it has not changed since `before`. Does so even if the disks are short of space: removing a
-    /// node may be what helps.
+    /// Writes a node's record, if it has not changed since `before`. Does so even if the disks are short of space:
+    /// removing a node may be the way to resolve the shortage.
     async fn write_record(&self, node: NodeId, before: Option<&VersionedRecord>, record: Record) -> Result<u64> {
         let key = record::key(node);
         let revision = self.record_revision(node, before)?;
@@ -154,7 +155,8 @@ impl Node {
         }
     }
 
-    /// The revision of a node's record. This may be one of an earlier cluster, which is overwritten.
+    /// The revision of a node's record. If `stored` is `None`, a record from an earlier cluster may still exist, and
+    /// its revision is returned so that it can be overwritten.
     fn record_revision(&self, node: NodeId, stored: Option<&VersionedRecord>) -> Result<u64> {
         match stored {
             Some(stored) => Ok(stored.revision),
@@ -204,7 +206,7 @@ impl Node {
         Ok((identity::identify(channel.clone()).await?, channel))
     }
 
-    /// The voters that respond now, and this node. `extra` is asked even if it does not vote.
+    /// The voters that respond now, and this node. `extra` is probed even if it does not vote.
     async fn reachable_voters(&self, members: &Members, extra: Option<NodeId>) -> BTreeSet<NodeId> {
         let own = self.id();
         let should_poll = |id: &NodeId| *id != own && (members.voters.contains(id) || extra == Some(*id));

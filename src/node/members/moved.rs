@@ -1,13 +1,13 @@
 //! Members that have moved to another address than the log has.
 //!
-//! A node that was started at another address tells a member, in the same way as if it wanted to join. If another process
-//! with the same data directory responds at the recorded address, the caller is a copy, and is told so. If nobody responds
+//! A node that was started at another address notifies a member with an ordinary join request. If another process with
+//! the same data directory responds at the recorded address, the caller is a copy, and is told so. If nobody responds
 //! there, the leader records the new address.
 //!
-//! *The original may come back*, and vote for a candidate that has not heard of the change. So enough voters have to know of
-//! the change first that every majority includes one of them, and the node that moves does not count for that. With an odd
-//! number of voters it is therefore dialled at its new address only after the commit. With an even number, the majority that
-//! commits includes enough others anyway.
+//! *The original may come back*, and vote for a candidate that has not heard of the change. So the change must first
+//! reach enough voters that every majority includes one of them, not counting the node that moves. With an odd number
+//! of voters that node is therefore dialled at its new address only after the commit. With an even number, the majority
+//! that commits includes enough others anyway.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ impl Node {
         let net = &self.shared.environment.net;
         let recorded_process = process_at(net, &recorded.peer_address, *node, member.directory).await;
         let Some(cluster) = self.shared.cluster() else { return Ok(None) };
-        // The address that it gives for itself may differ from the one that the members use, behind address translation for
+        // The node's advertised address may differ from the one that the members use, behind address translation for
         // example.
         let is_at_recorded_address = recorded_process == Some(*process)
             || (recorded_process.is_none() && recorded.peer_address == member.peer_address);
@@ -46,8 +46,8 @@ impl Node {
             return Ok(Some(Joined::AskAt(member.peer_address)));
         }
         if recorded_process.is_some() {
-            // Only a leader may say so: another member may have an old address, and would take a node that has moved for the
-            // copy.
+            // Only the leader may declare a node to be a copy: another member may have an outdated address, and would
+            // mistake a node that has moved for the copy.
             self.check_leads()?;
             return Ok(Some(Joined::IsCopyOf(recorded.peer_address.clone())));
         }
@@ -120,8 +120,8 @@ impl Node {
         reachable.iter().filter(|id| **id != node && members.voters.contains(id)).count()
     }
 
-    /// Checks that a member is at an address, with everything that it has acknowledged. Errors: `Refused`, with what is there
-    /// instead.
+    /// Checks that a member runs at its new address, and that its log has every entry that it has acknowledged. Errors:
+    /// `Refused`, describing what was found there instead.
     pub(super) async fn check_new_address(&self, node: NodeId, member: &Member) -> Result<()> {
         let address = &member.peer_address;
         let response = self.identify_at(address).await.map(|(response, _)| response);

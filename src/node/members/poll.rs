@@ -1,4 +1,5 @@
-//! Every node polls the other members, for what causes no event: their clocks, and the feature levels of their binaries.
+//! Every node polls the other members, for state whose changes cause no event: their clocks, and the feature levels of
+//! their binaries.
 
 use std::{
     sync::{Arc, PoisonError},

@@ -39,8 +39,8 @@ async fn step(node: &Node) -> Result<()> {
     let members = node.shared.consensus.members();
     let records = node.records()?;
     let (matched, last_index) = node.match_indexes();
-    // A change that is not possible now (because voters are missing, say) does not hold up the others: adding a node may be
-    // what helps.
+    // A change that is not possible now (because voters are missing, say) does not hold up the others: adding a node
+    // may be what unblocks it.
     let mut last_refusal = Ok(());
     for step in rules::next_steps(&members, &records, &matched, last_index) {
         if let Step::Add(id, _) = step

@@ -39,12 +39,12 @@ pub(super) enum Target {
 pub(super) struct Record {
     /// The cluster in which this was decided. A recovery makes another cluster, in which this record is ignored.
     pub(super) cluster: u128,
-    /// The directory that has the id, and its addresses when it was added.
+    /// The data directory that owns the node id, and the node's addresses when it was added.
     pub(super) member: Member,
     /// The role that the node is to have.
     #[serde(rename = "wish")]
     pub(super) target: Target,
-    /// The request that asked for it; 0 if it had no id.
+    /// The id of the request that set this target; 0 if it had none.
     pub(super) request: u128,
     /// The principal of that request.
     pub(super) by: String,
@@ -61,7 +61,7 @@ impl Record {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct VersionedRecord {
     pub(super) record: Record,
-    /// The revision of its last write, by which a change of it is guarded.
+    /// The revision of its last write, which guards the next update.
     pub(super) revision: u64,
     /// When it was written last, in milliseconds since 1970.
     pub(super) at_ms: u64,

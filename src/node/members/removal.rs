@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a follower has no contact with a leader, or a leader with a quorum, before it asks, in milliseconds.
 pub(crate) const SILENCE_MS: u64 = 2_000;
 
-/// Stops this node if it was removed. `addresses`: more addresses at which nodes may be found, besides those of the members.
+/// Stops this node if it was removed. `addresses` are further peer addresses to query, besides those of the members.
 pub(crate) async fn notice_removal(node: Node, addresses: Vec<String>) {
     loop {
         // This includes leaders: if one was cut off while it was removed, nobody responds to it, so nobody deposes it either.
@@ -31,7 +31,7 @@ pub(crate) async fn notice_removal(node: Node, addresses: Vec<String>) {
     }
 }
 
-/// The node that says that this one was removed, if one does.
+/// A node that reports this one as removed, if any does.
 async fn find_removal_witness(shared: &Shared, addresses: &[String]) -> Option<NodeId> {
     let identity = shared.directory.identity();
     let members = shared.network.members();

@@ -19,7 +19,7 @@ use super::record::{Record, Records, Target};
 /// committed.
 pub(super) const MAX_PROMOTION_LAG: u64 = 1_000;
 
-/// Checks that those voters that respond now are a quorum after a change. Errors: `Refused`.
+/// Checks that the currently reachable voters form a quorum after a change. Errors: `Refused`.
 pub(super) fn check_quorum(change: &str, after: &BTreeSet<NodeId>, reachable: &BTreeSet<NodeId>) -> Result<()> {
     let alive = after.intersection(reachable).count();
     let needed = after.len() / 2 + 1;
@@ -64,7 +64,7 @@ pub(super) enum AdmissionState {
     Member,
 }
 
-/// Whether a node may become a member. Errors: `Refused` if its id was used, or somebody else has its address.
+/// Whether a node may become a member. Errors: `Refused` if its id was used, or another node has its address.
 pub(super) fn admit(newcomer: &Newcomer, members: &Members, records: &Records) -> Result<AdmissionState> {
     let Newcomer { node, member, .. } = newcomer;
     if *node == 0 {

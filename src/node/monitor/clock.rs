@@ -1,15 +1,17 @@
-//! Cluster time: the wall time that stamps writes, and by which data is deleted for its age.
+//! Cluster time: the wall time that stamps writes, and drives age-based deletion.
 //!
-//! One wall clock is not trusted with that. If it is ahead, everything looks old; if it is behind, new writes look old once it is
-//! corrected. So a node keeps *bounds* of the true time, as offsets from its monotonic clock. It stamps with the latest and
-//! deletes by the earliest, so that doubt can only delay a deletion. While all clocks agree, both are the node's own clock.
+//! A single wall clock is not trusted for this. If it is ahead, everything looks old; if it is behind, new writes look
+//! old once it is corrected. So a node keeps *bounds* of the true time, as offsets from its monotonic clock. It uses
+//! the upper bound for timestamps and the lower bound for deletions, so that uncertainty can only delay a deletion.
+//! While all clocks agree, both are the node's own clock.
 //!
-//! * **In a cluster** the bounds come from the clocks of a majority of the voters. One wrong clock moves neither bound, and
-//!   clocks that agree after a month of downtime are believed at once. If too few voters respond to outvote a wrong clock, the
-//!   monotonic clock decides between them.
-//! * **A single voter** has only its monotonic clock, and the timestamps in its log. A step away from these is believed once it
-//!   has lasted as long as it is large, but at most [`STEP_DISTRUST`], or [`START_DISTRUST`] if it happened while the node was down.
-//!   The same holds among voters whose release does not report its clock.
+//! * **In a cluster** the bounds come from the clocks of a majority of the voters. One wrong clock moves neither bound,
+//!   and clocks that agree after a month of downtime are trusted at once. If too few voters respond to outvote a wrong
+//!   clock, the monotonic clock decides between them.
+//! * **A single voter** has only its monotonic clock, and the timestamps in its log. A step away from these is trusted
+//!   once it has persisted for as long as the size of the step, but after at most [`STEP_DISTRUST`], or
+//!   [`START_DISTRUST`] if it happened while the node was down. The same holds among voters whose release does not
+//!   report its clock.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -28,12 +30,13 @@ const TOLERANCE_MS: u64 = 2_000;
 const ALARM_MS: u64 = 60_000;
 /// The longest time for which a running node distrusts a step of its clock.
 const STEP_DISTRUST: Duration = Duration::from_secs(86_400);
-/// The same after a start. Downtime looks like a step, so this only gives the machine time to synchronise its clock.
+/// The longest time for which a step is distrusted after a restart. Downtime looks like a step, so this only gives the
+/// machine time to synchronise its clock.
 const START_DISTRUST: Duration = Duration::from_secs(600);
-/// How many entries at each end of the log are searched for a timestamp. Those of elections have none.
+/// How many entries at each end of the log are searched for a timestamp. Entries written for elections have none.
 const SEARCHED_ENTRIES: usize = 64;
 
-/// How the alarm about a wrong clock begins.
+/// The prefix of the alarm about a wrong clock.
 pub const CLOCK_ALARM: &str = "the clock of node ";
 
 /// A wall time minus this node's monotonic time, in milliseconds. It stays the same until that clock is stepped.
@@ -52,7 +55,7 @@ fn agree(one: Offset, other: Offset) -> bool {
     one.abs_diff(other) <= TOLERANCE_MS
 }
 
-/// The true time is between these.
+/// Lower and upper bounds of the true time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Bounds {
     earliest: Offset,
@@ -61,7 +64,7 @@ struct Bounds {
 
 /// The source of the bounds.
 #[derive(Clone, Copy, Debug)]
-enum Witness {
+enum TimeSource {
     Majority(Bounds),
     /// This node's clock as it was last trusted, and a step away from that.
     Own {
@@ -88,7 +91,7 @@ impl Step {
 
 #[derive(Clone, Copy, Debug)]
 struct State {
-    witness: Witness,
+    source: TimeSource,
     /// Whether a majority of the voters has responded since the start.
     is_checked: bool,
 }
@@ -124,7 +127,7 @@ impl ClusterClock {
         let own = offset(machine.wall_ms(), now);
         let trusted = logged_ms.map_or(own, |stamp_ms| offset(stamp_ms, now));
         let step = Step { may_be_downtime: own > trusted, ..Step::new(trusted, own, now, START_DISTRUST) };
-        let state = State { witness: Witness::Own { trusted, step: Some(step) }, is_checked: false };
+        let state = State { source: TimeSource::Own { trusted, step: Some(step) }, is_checked: false };
         Self { machine, state: Mutex::new(state) }
     }
 
@@ -132,7 +135,7 @@ impl ClusterClock {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Moves the bounds to what a poll has found.
+    /// Updates the bounds from the result of a poll.
     pub(crate) fn observe(&self, poll: &Poll) {
         let now = self.machine.monotonic();
         let own = offset(self.machine.wall_ms(), now);
@@ -148,10 +151,10 @@ impl ClusterClock {
         let not_passed_by_majority = clocks.get(majority - 1);
         let mut state = self.state();
         state.is_checked = true;
-        state.witness = match (reached_by_majority.zip(not_passed_by_majority), state.witness) {
-            (Some((&earliest, &latest)), before) => Witness::Majority(narrow(Bounds { earliest, latest }, before)),
-            (None, Witness::Own { trusted, step }) => follow(own, trusted, step, now),
-            (None, Witness::Majority(Bounds { earliest, latest })) if is_alone => {
+        state.source = match (reached_by_majority.zip(not_passed_by_majority), state.source) {
+            (Some((&earliest, &latest)), before) => TimeSource::Majority(narrow(Bounds { earliest, latest }, before)),
+            (None, TimeSource::Own { trusted, step }) => follow(own, trusted, step, now),
+            (None, TimeSource::Majority(Bounds { earliest, latest })) if is_alone => {
                 follow(own, own.max(earliest).min(latest), None, now)
             }
             (None, before) => before,
@@ -167,11 +170,11 @@ impl ClusterClock {
 
     fn bounds(&self, own: Offset) -> Bounds {
         let or_own = |bound: Offset| if agree(own, bound) || Bug::OwnClockTrusted.is_on() { own } else { bound };
-        match self.state().witness {
-            Witness::Majority(Bounds { earliest, latest }) => {
+        match self.state().source {
+            TimeSource::Majority(Bounds { earliest, latest }) => {
                 Bounds { earliest: or_own(earliest), latest: or_own(latest) }
             }
-            Witness::Own { trusted, .. } => {
+            TimeSource::Own { trusted, .. } => {
                 Bounds { earliest: or_own(trusted).min(own), latest: or_own(trusted).max(own) }
             }
         }
@@ -193,17 +196,17 @@ impl ClusterClock {
     fn skew(&self) -> Option<Skew> {
         let now = self.machine.monotonic();
         let own = offset(self.machine.wall_ms(), now);
-        let witness = self.state().witness;
-        let (from, reference) = match witness {
-            Witness::Majority(Bounds { earliest, latest }) if agree(earliest, latest) => {
+        let source = self.state().source;
+        let (from, reference) = match source {
+            TimeSource::Majority(Bounds { earliest, latest }) if agree(earliest, latest) => {
                 (earliest, "the majority's, whose time the node uses instead")
             }
-            Witness::Majority(Bounds { earliest, latest }) => (
+            TimeSource::Majority(Bounds { earliest, latest }) => (
                 if own.abs_diff(earliest) > own.abs_diff(latest) { earliest } else { latest },
                 "that of another voter, and no majority agrees on the time, so deletions by age may be late",
             ),
-            Witness::Own { step: Some(step), .. } if step.may_be_downtime && agree(own, step.to) => return None,
-            Witness::Own { trusted, .. } => {
+            TimeSource::Own { step: Some(step), .. } if step.may_be_downtime && agree(own, step.to) => return None,
+            TimeSource::Own { trusted, .. } => {
                 (trusted, "its earlier time, and no other clock confirms the step, so deletions by age may be late")
             }
         };
@@ -236,11 +239,11 @@ impl Clock for ClusterClock {
     }
 }
 
-/// The bounds after a majority has shown `found`.
-fn narrow(found: Bounds, before: Witness) -> Bounds {
-    let Witness::Majority(before) = before else { return found };
+/// The new bounds, given the bounds that a poll of a majority has `found` and the previous state.
+fn narrow(found: Bounds, before: TimeSource) -> Bounds {
+    let TimeSource::Majority(before) = before else { return found };
     if !agree(found.earliest, found.latest) && agree(before.earliest, before.latest) {
-        // The voters that respond disagree, so the time on which they agreed before is carried on.
+        // The voters that respond disagree, so the time on which they agreed before is kept.
         let carried = before.earliest.max(found.earliest).min(found.latest);
         return Bounds { earliest: carried, latest: carried };
     }
@@ -249,13 +252,13 @@ fn narrow(found: Bounds, before: Witness) -> Bounds {
     if is_jitter(before.earliest, found.earliest) && is_jitter(before.latest, found.latest) { before } else { found }
 }
 
-/// Follows this node's own clock, and a step of it only when that has lasted.
-fn follow(own: Offset, trusted: Offset, step: Option<Step>, now: Duration) -> Witness {
+/// Follows this node's own clock, but accepts a step only once it has persisted.
+fn follow(own: Offset, trusted: Offset, step: Option<Step>, now: Duration) -> TimeSource {
     let step = step.filter(|step| agree(own, step.to)).unwrap_or_else(|| Step::new(trusted, own, now, STEP_DISTRUST));
     if agree(own, trusted) || now >= step.trusted_at {
-        Witness::Own { trusted: own, step: None }
+        TimeSource::Own { trusted: own, step: None }
     } else {
-        Witness::Own { trusted, step: Some(step) }
+        TimeSource::Own { trusted, step: Some(step) }
     }
 }
 
@@ -277,8 +280,8 @@ pub(crate) fn logged_time_ms(log: &Log, wall_ms: u64) -> Option<u64> {
 }
 
 impl Node {
-    /// The time by which data may be deleted for its age, in milliseconds since 1970. Unlike [`Node::wall_ms`], it is never ahead
-    /// because one clock is. It is 0 until a majority of the voters has responded to this node.
+    /// The time to use for age-based deletion, in milliseconds since 1970. Unlike [`Node::wall_ms`], it is never ahead
+    /// just because a single clock is. It is 0 until a majority of the voters has responded to this node.
     pub fn earliest_wall_ms(&self) -> u64 {
         self.shared.cluster_clock.earliest_ms()
     }
@@ -288,7 +291,7 @@ impl Node {
         self.shared.cluster_clock.skew().map_or(0, |skew| skew.ahead_ms.unsigned_abs())
     }
 
-    /// What is wrong with the clock of this machine.
+    /// The alarm about this machine's clock, if it is wrong.
     pub(crate) fn clock_alarm(&self) -> Option<String> {
         self.shared.cluster_clock.alarm(self.id())
     }

@@ -1,19 +1,21 @@
 //! The alarm for disk space: it is measured here and reported to the leader, which decides what writes are accepted.
 //!
-//! A node is *short* of space while less is free than it needs for the next compaction, two segments of the log,
-//! and the reserve. A leader that is short refuses writes that grow the data, and transfers leadership to a voter that is not. A
-//! follower that is short is reported, and the cluster goes on as long as a quorum of the voters has space: one small disk of
-//! three stops nobody's writes, just as one dead node does not. Without such a quorum writes that grow the data are refused,
-//! even if a majority is alive, since each entry would have to go to a disk that is about to fill. Deletes, reads, and
-//! keeping sessions and leases alive go on. While a node is short, deletions are compacted soon, so that they free space.
+//! A node is *short* of space while less is free than it needs for the next compaction, two segments of the log, and
+//! the reserve. A leader that is short refuses writes that grow the data, and transfers leadership to a voter that is
+//! not. A follower that is short is reported, and the cluster keeps accepting writes as long as a quorum of the voters
+//! has space: one full disk out of three is tolerated, just like one dead node. Without such a quorum writes that grow
+//! the data are refused, even if a majority is alive, since each entry would have to go to a disk that is about to
+//! fill. Deletes, reads, and session and lease keep-alives are still served. While a node is short, deletions are
+//! compacted soon, so that they free space.
 //!
-//! What is free beyond that need is *spare*, and is the one budget of all that a node can do without: garbage in the data files,
-//! the index, and log that is kept for other members. Each shrinks with it, so that none of them makes the node short.
+//! Free space beyond that need is *spare*. It is the shared budget for everything that a node can do without: garbage
+//! in the data files, the index, and log that is retained for other members. Each of these shrinks with the budget, so
+//! that none of them makes the node short.
 //!
-//! The reserve is [held](meshstore_platform::disk::reserve), so if something else fills the disk to the last byte the node still
-//! has it, and deletes get their space from it. It counts as free. A node is *full* when half of the reserve is gone. Then it
-//! takes no entries from a leader, and as the leader no deletes: it lags, but runs, and goes on when there is space. Both
-//! alarms clear by themselves, with hysteresis.
+//! The reserve is [held](meshstore_platform::disk::reserve), so if something else fills the disk to the last byte the
+//! node still has it, and deletes get their space from it. It counts as free. A node is *full* when half of the reserve
+//! is gone. It then rejects entries from a leader, and as the leader it rejects even deletes. It lags but keeps
+//! running, and resumes when there is space. Both alarms clear by themselves, with hysteresis.
 
 use std::{
     collections::BTreeMap,
@@ -41,21 +43,21 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 const TIGHT_MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 /// A disk with fewer spare bytes is tight.
 const TIGHT_SPARE_BYTES: u64 = 1 << 30;
-/// How often a leader looks at the reports of the others.
+/// How often a leader checks the other nodes' disk reports.
 const ENFORCE_INTERVAL: Duration = Duration::from_millis(500);
-/// When a caller should try again, in milliseconds: somebody has to free space on a full disk.
+/// The retry-after hint, in milliseconds. It is long, since an operator has to free up space.
 const RETRY_AFTER_MS: u64 = 60_000;
 
-/// How much longer than usual the log may get for a member that is behind, in bytes. The size of the files that the member
-/// may be sent is added to it.
+/// How much extra log may be retained for a lagging member, in bytes. The size of the files that the member may be sent
+/// is added to it.
 const LAGGING_MEMBER_BYTES: u64 = 1 << 30;
 
 /// How many bytes of log are retained although their entries are flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogRetention {
-    /// For members that are down for a while.
+    /// The bytes retained for members that are temporarily down.
     pub(crate) keep_bytes: u64,
-    /// For members that respond, but lag.
+    /// The most bytes retained for members that respond, but lag.
     pub(crate) max_bytes: u64,
 }
 
@@ -128,7 +130,7 @@ impl DiskLayout {
     }
 }
 
-/// Gets back the blocks that were taken from the reserve.
+/// Refills the reserve after blocks were taken from it.
 pub(crate) fn refill(reserve: &Reserve) {
     if let Err(error) = reserve.refill() {
         // A broken disk is detected by the next write.

@@ -1,4 +1,5 @@
-//! The consistency check of replicas by state hash ([`meshstore_raft::monitor::divergence`]), and what follows if they differ.
+//! The consistency check of replicas by state hash ([`meshstore_raft::monitor::divergence`]), and the recovery if they
+//! differ.
 //!
 //! The leader asks the voters for the hash of their state at each index that is due, and writes the majority's into the log. A
 //! node with another hash stops serving at once, transfers leadership if it leads, marks its storage, and restarts. The mark
@@ -46,7 +47,7 @@ pub(crate) struct Divergence {
     agreeing: Mutex<Vec<NodeId>>,
 }
 
-/// The fault of a storage that is marked; `None` if it is not.
+/// The fault for a storage that is marked as diverged; `None` if it is not marked.
 pub(crate) fn read_mark(disk: &dyn Disk, storage: &Path) -> std::result::Result<Option<Fault>, Fault> {
     let path = storage.join(MARK);
     let exists = disk.exists(&path).map_err(|error| Fault::io("looking for", &path, &error))?;
@@ -158,7 +159,7 @@ impl Shared {
         let put = Operation::Put { key: Checks::key(), put: Put::value(Checks::value(&check)) };
         let agreed = self.propose_own(Action::Transact(Transaction::blind(vec![put]))).await;
         if let Err(error) = agreed.map(|_: Outcome| ()) {
-            // Not tried again: the next index will show the same.
+            // Not retried, since the check at the next index will find the same divergence, if any.
             tracing::debug!(%error, index = check.index, "the agreed hash could not be written within {INTERNAL_TIMEOUT:?}");
         }
     }
@@ -183,7 +184,8 @@ impl Shared {
         *before = alarm;
     }
 
-    /// What is wrong with this node's state, or, on the leader, with that of the cluster.
+    /// Describes how this node's state has diverged or, on the leader, how the replicas disagree; `None` if neither is
+    /// the case.
     pub(crate) fn divergence(&self) -> Option<String> {
         match &*self.machine.checks().diverged().borrow() {
             Some(found) => Some(describe(self.node_id, found)),
@@ -191,7 +193,7 @@ impl Shared {
         }
     }
 
-    /// Errors: `Unavailable` if the state here is known to be wrong. Nothing is served from it.
+    /// Checks that the local state may be served. Errors: `Unavailable` if it is known to have diverged.
     pub(crate) fn check_state(&self) -> Result<()> {
         match &*self.machine.checks().diverged().borrow() {
             None => Ok(()),

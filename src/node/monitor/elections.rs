@@ -11,14 +11,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// between the two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Elections {
-    /// The shortest time in which a candidate must have its votes.
+    /// The minimum election timeout: the shortest time that a candidate gets to collect its votes.
     pub min: Duration,
     /// How long a node refuses to vote for others after contact with a leader.
     pub max: Duration,
 }
 
 impl Elections {
-    /// How long after a quorum has followed a leader no other can be elected.
+    /// The earliest time at which another leader can be elected, counted from when a quorum last acknowledged the
+    /// current one.
     pub(crate) fn earliest_failover(self) -> Duration {
         self.max + self.min
     }
@@ -55,7 +56,7 @@ pub(crate) async fn watch_distance(shared: Arc<Shared>) {
     loop {
         ticks.tick().await;
         let too_far = shared.distance_warning();
-        // Only if seen twice, since the first responses wait for a connection to be opened.
+        // Warns only after two consecutive checks, since the first responses wait for a connection to be opened.
         if let Some(reason) = too_far.as_ref().filter(|_| was_too_far && !warned) {
             tracing::warn!("elections may fail: {reason}");
             warned = true;

@@ -1,8 +1,8 @@
 //! Readiness: whether a node makes progress, and if not, what has stalled. For `/readyz` and gRPC's health service.
 //!
-//! That a process responds proves little. So a node is judged by signs of progress: contact with its leader, or as the leader
-//! with its quorum; the index that it applies; the syncs of its log. [`Vitals::check`] is the rule, a pure function of what was
-//! measured. A leader must also commit ([`super::stalls`]). Each reason says what to look for.
+//! A process that responds may still be stuck. So a node is judged by signs of progress: contact with its leader, or as
+//! the leader with its quorum; its applied index; the syncs of its log. [`Vitals::check`] is the rule, a pure function
+//! of what was measured. A leader must also commit ([`super::stalls`]). Each reason says what to look for.
 
 use std::{sync::PoisonError, time::Duration};
 
@@ -11,16 +11,16 @@ use meshstore_raft::{consensus::Leadership, monitor::space::Level};
 use super::{elections::Elections, stalls::StallTimer};
 use crate::Node;
 
-/// A follower is ready if it has had contact with its cluster within this many of the longest election timeouts: an election fits
-/// into that time, and calls wait meanwhile. A leader is ready as long as no other can be elected; after that, calls to it
-/// may hang.
+/// A follower is ready if it has had contact with its cluster within this multiple of the maximum election timeout: an
+/// election fits into that time, and calls wait meanwhile. A leader is ready as long as no other can be elected; after
+/// that, calls to it may hang.
 const READY_ELECTIONS: u32 = 10;
 /// How long apply may stall or lag, and how long one write and sync of the log may take.
 const STALL_LIMIT: Duration = Duration::from_secs(5);
-/// How many committed entries may wait to be applied. A busy node applies as many in a second or two.
+/// How many committed entries may wait to be applied. A busy node applies this many in a second or two.
 const MAX_APPLY_LAG: u64 = 20_000;
 
-/// What was measured of a node at one moment.
+/// A node's health measurements at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vitals {
     /// Whether the state here differs from the majority's.
@@ -30,7 +30,7 @@ pub struct Vitals {
     /// The maximum staleness of the local state, in milliseconds: on a leader, the time since a quorum last responded;
     /// `u64::MAX` if there was no contact.
     pub age_ms: u64,
-    /// Committed entries that are not applied.
+    /// The number of committed entries that are not applied yet.
     pub behind: u64,
     /// How long there has been something to apply while nothing was applied.
     pub stuck: Duration,
@@ -40,7 +40,7 @@ pub struct Vitals {
     pub syncing: Option<Duration>,
     /// Why this leader refuses writes that grow the data.
     pub writes_refused: Option<String>,
-    /// The disk, if it is short or full.
+    /// A description of the disk's state, if it is short of space or full.
     pub disk: Option<String>,
     /// Why the election timeouts are too short for the distance of the other nodes.
     pub too_far: Option<String>,
@@ -125,12 +125,12 @@ impl Vitals {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ApplyTracker {
     stall: StallTimer,
-    /// When it was last seen not to be far behind.
+    /// When the apply lag was last seen within its limit.
     caught_up_at: Option<Duration>,
 }
 
 impl ApplyTracker {
-    /// Notes what is seen now. Returns how long apply has been stalled, and how long it has been lagging.
+    /// Records a sample. Returns how long apply has been stalled, and how long it has been lagging.
     fn observe(&mut self, now: Duration, applied: u64, committed: u64) -> (Duration, Duration) {
         let apply_lag = committed.saturating_sub(applied);
         let caught_up_at = self.caught_up_at.filter(|_| apply_lag > MAX_APPLY_LAG).unwrap_or(now);
@@ -157,7 +157,7 @@ impl Node {
         own.into_iter().chain(stalls.members).chain(self.clock_alarm()).collect()
     }
 
-    /// What is measured now. Has to be called regularly: a stall is timed from the first call that saw it.
+    /// The current health measurements. Has to be called regularly: a stall is timed from the first call that saw it.
     pub fn vitals(&self) -> Vitals {
         let shared = &self.shared;
         let now = shared.environment.clock.monotonic();

@@ -17,9 +17,9 @@ use crate::Node;
 /// The histograms and counters of a node.
 #[derive(Default)]
 pub struct Measures {
-    /// From when a proposal was queued here until it was applied here and its caller got the result.
+    /// Commit latency: from when a proposal was queued here until it was applied here and its caller got the result.
     pub commit: Histogram,
-    /// Rounds that found a read index: on the leader to a quorum, elsewhere to the leader.
+    /// The latency of ReadIndex rounds: to a quorum on the leader, to the leader on other nodes.
     pub read_index: Histogram,
     /// Log entries that this node proposed as the leader.
     pub(crate) entries: AtomicU64,

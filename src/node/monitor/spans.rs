@@ -29,7 +29,7 @@ impl Shared {
             span.span().end_with_timestamp(period.end);
         };
         let Some(applied) = self.machine.timeline().of(position.index) else { return };
-        // Missing if the followers were a quorum before this node's disk was done.
+        // Missing if the followers formed a quorum before this node's own sync finished.
         if let Some(synced) = self.log.timeline().of(position.index) {
             stage("wait for a quorum", synced.start..applied.start);
             stage("write and sync the log", synced);

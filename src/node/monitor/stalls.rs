@@ -21,7 +21,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(15);
 /// A member that has responded to no poll for this long is down, which is reported as such.
 const SILENCE_LIMIT: Duration = Duration::from_secs(8);
 
-/// What the alarm about a member says after the member's id.
+/// The text that follows the member's id in the alarm about a member that does not catch up.
 pub const CATCH_UP_ALARM: &str = " does not catch up: ";
 
 /// Measures how long a position has not advanced. It has to be sampled regularly.
@@ -33,7 +33,7 @@ pub(super) struct StallTimer {
 }
 
 impl StallTimer {
-    /// Notes what is seen now, and returns for how long the position has been stalled.
+    /// Records a sample, and returns for how long the position has been stalled.
     pub(super) fn observe(&mut self, now: Duration, position: u64, has_work: bool) -> Duration {
         // A snapshot or a new leader may set a position back, which is progress as well.
         if !has_work || self.position != Some(position) {
@@ -66,7 +66,7 @@ struct Sample {
     receiving: Vec<NodeId>,
 }
 
-/// What has stalled, each with its cause.
+/// The current replication stalls, each with its cause.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stalls {
     /// Why this leader commits nothing.

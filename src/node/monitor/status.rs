@@ -1,4 +1,4 @@
-//! What a node knows of itself and of its cluster.
+//! The status of a node and its view of the cluster.
 
 use meshstore_api::model::keyspace;
 use meshstore_core::Meta;
@@ -35,7 +35,7 @@ pub struct Status {
     pub log_time_ms: u64,
     /// Open sessions.
     pub sessions: u64,
-    /// The state hash, if it was asked for.
+    /// The state hash, if it was requested.
     pub state_hash: Option<u128>,
     /// The members.
     pub members: Vec<MemberStatus>,
@@ -45,7 +45,7 @@ pub struct Status {
     pub writes_refused: Option<String>,
     /// Whether this node leads, and no quorum has responded to it for so long that another may have been elected.
     pub without_quorum: bool,
-    /// What is wrong with the state here, or, on the leader, with that of the replicas.
+    /// How the local state has diverged or, on the leader, how the replicas disagree.
     pub divergence: Option<String>,
     /// The feature level that the cluster has reached; `None` if that cannot be read, since the node is stopping.
     pub feature_level: Option<u32>,
@@ -90,7 +90,8 @@ pub(crate) fn keyspaces(meta: &Meta) -> Vec<(u8, u64, u64)> {
 }
 
 impl Node {
-    /// What this node knows of itself and the cluster. The hash takes time in proportion to the sessions.
+    /// What this node knows of itself and the cluster. Computing the hash takes time proportional to the number of
+    /// sessions.
     pub fn status(&self, with_hash: bool) -> Status {
         let shared = &self.shared;
         let raft =

@@ -1,7 +1,8 @@
 //! The quorum check of ReadIndex, fast path: asks just enough followers whether they still follow this leader.
 //!
-//! Another leader needs the votes of a quorum for a later term, and a node stores its vote before it gives it away. So a node
-//! whose stored vote is still for this leader has elected no other, and every quorum contains one of those that say so.
+//! Another leader needs the votes of a quorum for a later term, and a node stores its vote before it grants it. So a
+//! node whose stored vote is still for this leader has elected no other, and every quorum contains one of the nodes
+//! that have confirmed this.
 //!
 //! openraft would send a heartbeat to all followers instead, which passes through several threads on each node and costs several
 //! times as much. It is the fallback when a follower does not respond, and before this leader has applied an entry of its own
@@ -21,7 +22,7 @@ use meshstore_raft::{
 };
 use tokio::{sync::watch, time::Instant};
 
-/// How long followers may take beyond twice the time in which they usually respond.
+/// The margin added to twice the quorum's round-trip time to get the timeout of a confirmation.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(50);
 /// How long reads fall back to openraft's heartbeat round after a follower has failed to confirm.
 const BACKOFF: Duration = Duration::from_secs(1);
@@ -41,7 +42,8 @@ impl QuorumCheck {
         Self { streams: ConfirmStreams::new(Arc::clone(&peers)), peers, log, progress, backoff_until: Mutex::default() }
     }
 
-    /// The leader's commit index, once a quorum has confirmed that it still leads; `None` if openraft must find it.
+    /// The leader's commit index, once a quorum has confirmed that it still leads; `None` if the caller must fall back
+    /// to openraft's ReadIndex.
     pub(crate) async fn index(&self, consensus: &Consensus, term: u64) -> Option<u64> {
         let applied = self.progress.borrow().position;
         let votes_for_itself =

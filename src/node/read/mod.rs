@@ -31,15 +31,15 @@ use tokio::time::Instant;
 
 use crate::{INTERNAL_TIMEOUT, Node, lifecycle::fault::Faults, monitor::spans, stopping};
 
-/// A node that waits until it can be read tries again after this time, if nothing wakes it earlier.
+/// How often a node that is waiting to serve reads retries, if nothing wakes it earlier.
 const READ_RETRY: Duration = Duration::from_millis(50);
 
-/// How often opening a view is tried again, if a merge has just made its revision unreadable.
+/// How many times opening a view is retried if a merge has just made its revision unreadable.
 const VIEW_ATTEMPTS: usize = 5;
 
 impl Node {
-    /// A view that is as fresh as `mode` asks, of `revision` if one is named (the next page of a list), else of
-    /// the newest revision here.
+    /// A view that is as fresh as `mode` requires, of `revision` if one is named (the next page of a list), else of the
+    /// newest revision here.
     ///
     /// Errors: `Unavailable` if no leader confirms a linearizable read, or this follower does not catch up; `TooStale`;
     /// `ViewTooOld`, here or from the view, if the named revision is no longer kept; `DeadlineExceeded`.
@@ -118,7 +118,8 @@ impl Node {
         Ok(())
     }
 
-    /// A view of a revision before `present`. It can read scopes that keep a history, and those that have not changed since.
+    /// A view of a revision before `present`. It can read scopes that keep a history, and scopes that have not changed
+    /// since that revision.
     pub fn past_view(&self, present: View, revision: u64) -> Result<View> {
         let node = Arc::downgrade(&self.shared);
         Past::view(present, revision, move |id| {
@@ -153,15 +154,16 @@ impl Node {
         accounts.iter().flatten().map(|account| account.last_revision).max().unwrap_or_default()
     }
 
-    /// The highest number that was given to a scope, and these scopes in the newest state here; `None` for one that does not
-    /// exist.
+    /// The highest scope number assigned so far, and these scopes in the newest state here; `None` for one that does
+    /// not exist.
     pub fn scopes(&self, ids: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
         self.shared
             .machine
             .with_state(|_, meta| (meta.last_scope, ids.iter().map(|scope| meta.scopes.get(scope).copied()).collect()))
     }
 
-    /// The lock by which calls that create or drop scopes take turns. It only avoids conflicts; their guards ensure safety.
+    /// The lock that serialises calls which create or drop scopes. It only avoids conflicts; their guards ensure
+    /// safety.
     pub fn scope_turn(&self) -> &tokio::sync::Mutex<()> {
         &self.shared.scope_turn
     }
@@ -179,8 +181,9 @@ impl Node {
         if applied >= leadership.applied_index { leadership.quorum_age_ms } else { age_ms }
     }
 
-    /// On the leader: waits until it has applied up to its commit index. Asks no quorum, so another may lead already
-    /// and have more. Returns the term in which it leads: if an entry of that term is committed later, there was no other.
+    /// On the leader: waits until it has applied up to its commit index. No quorum is contacted, so another node may
+    /// already be leader and have newer entries. Returns the term in which this node leads: if an entry of that term is
+    /// committed later, there was no newer leader.
     ///
     /// Errors: `DeadlineExceeded`; `Unavailable` when the node stops, or has become a follower that does not catch up.
     pub async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
@@ -197,7 +200,7 @@ impl Node {
         self.shared.machine.progress().borrow().position.index
     }
 
-    /// Waits until a linearizable read succeeds here, as long as that takes. Errors: `Unavailable` when the node stops.
+    /// Waits until a linearizable read succeeds here, without a timeout. Errors: `Unavailable` when the node stops.
     pub async fn can_be_read(&self) -> Result<()> {
         let mut watch = self.shared.consensus.watch();
         // Only a real read proves it: the stored vote may show an election that was won before a restart.
@@ -217,7 +220,7 @@ impl Node {
             let revision = requested.unwrap_or_else(|| self.shared.machine.progress().borrow().revision);
             match store.view(revision) {
                 Ok(view) => return Ok(View::new(revision, Box::new(self.source(view, until)))),
-                // The newest revision moved on, and a merge began, in between.
+                // Between reading the newest revision and opening it, the revision advanced and a merge began.
                 Err(ViewError::TooOld { .. }) if requested.is_none() && attempts < VIEW_ATTEMPTS => attempts += 1,
                 Err(error) => return Err(view_error(error, &self.shared.faults)),
             }
@@ -271,7 +274,7 @@ impl Deadline {
     }
 }
 
-/// A storage view as a source for the views of the state.
+/// Adapts a storage view to the `Source` that the core's views read from.
 pub(crate) struct NodeView {
     pub(crate) view: meshstore_store::View,
     pub(crate) faults: Faults,

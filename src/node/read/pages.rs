@@ -1,8 +1,8 @@
-//! Pagination: pins the revisions for which somebody may ask for the next page soon.
+//! Pagination: pins the revisions whose next page may be requested soon.
 //!
-//! A page cursor holds nothing open, since its client may never come back. But under load a flush overtakes a revision
-//! within seconds, and a list of many pages would never come to its end. So after each page that has a next one, a node keeps
-//! a view of its revision open for a short time. Storage limits what that may cost.
+//! A page cursor holds nothing open, since its client may never come back. But under load a flush makes a revision
+//! unreadable within seconds, and a list of many pages would never finish. So after each page that has a next one, a
+//! node keeps a view of its revision open for a short time. Storage limits what that may cost.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,7 @@ pub struct PagedViews<V> {
 }
 
 struct Retained<V> {
-    /// By the time at which they expire, and their revision.
+    /// Keyed by expiry time and revision.
     views: BTreeMap<(Instant, u64), V>,
     expiry_by_revision: BTreeMap<u64, Instant>,
     /// Views of revisions before this one are not renewed.
@@ -46,7 +46,7 @@ impl<V> Default for PagedViews<V> {
 }
 
 impl<V> PagedViews<V> {
-    /// Beyond `max_revisions`, the one whose last page is oldest is dropped.
+    /// Creates an empty set. Beyond `max_revisions`, the least recently used revision is dropped.
     pub fn new(max_revisions: usize) -> Self {
         Self {
             max_revisions,
@@ -144,7 +144,7 @@ mod tests {
             state_hash: meta.state_hash(),
             apply_version: meta.apply_version,
         });
-        // The workers are threads of their own, and tell nobody that readers have the new file.
+        // The workers run on their own threads, and send no notification when the new file is visible to readers.
         while store.status().oldest_revision < revision {
             std::thread::yield_now();
         }

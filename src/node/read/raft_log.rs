@@ -49,7 +49,7 @@ impl Node {
 
     /// Proposes as [`Node::propose`] does, and says where in the log it landed.
     ///
-    /// Errors: those of [`Node::propose`]; `Unexpected` if it was made by an earlier attempt and has been purged since.
+    /// Errors: as for [`Node::propose`]; `Unexpected` if it was made by an earlier attempt and has been purged since.
     pub async fn propose_placed(&self, request: Request, deadline: Instant) -> Result<(Outcome, ProposalPosition)> {
         let retried_call = request.attempt.filter(|attempt| attempt.attempt > 1).map(Call::from);
         let Receipt { outcome, location } = self.propose_for_receipt(request, None, None, deadline).await?;

@@ -1,7 +1,7 @@
 //! Raft's ReadIndex, batched: the log index that must be applied before a linearizable read is served.
 //!
-//! A linearizable read must see all that was read or written by calls that ended before it began, on any node. So it needs the
-//! leader's commit index; what the leader has applied may be less than a follower has shown.
+//! A linearizable read must see all that was read or written by calls that ended before it began, on any node. So it
+//! needs the leader's commit index; the leader's applied index may be lower than what a follower has already served.
 //!
 //! The leader confirms its index by a round to a quorum, a follower asks the leader. One round serves all reads that arrived before
 //! it *started*; later ones wait for the next. A round costs each node the same, however many reads it serves. So after a round

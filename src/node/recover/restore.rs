@@ -1,12 +1,12 @@
 //! Makes the first node of a new cluster from the data of an old one: a new epoch.
 //!
-//! The old state gets a log position in a term of its own, after every earlier one; a revision above all earlier
-//! ones ([`meshstore_core::epoch`]); no sessions, so that no retry is deduplicated against a history that may have
-//! been lost; and this node as the only voter. All files are rewritten, in the name of a new cluster. So no member
-//! of the old one can ever join: every file, and every call between peers, names the cluster.
+//! The old state gets a log position in a term of its own, after every earlier one; a revision above all earlier ones
+//! ([`meshstore_core::epoch`]); no sessions, so that no retry is deduplicated against a history that may have been
+//! lost; and this node as the only voter. All files are rewritten with a new cluster id. So no member of the old
+//! cluster can ever join: every file, and every call between peers, names the cluster.
 //!
-//! The data comes from a survivor ([`apply`]), whose whole log is applied, whether it was known to be committed or not, since
-//! nobody is left to ask. Or it comes from a backup ([`restore`]), which has no log.
+//! The data comes from a survivor ([`apply`]), whose whole log is applied, whether it was known to be committed or not,
+//! since no quorum is left to decide that. Or it comes from a backup ([`restore`]), which has no log.
 //!
 //! The new files are created next to the existing ones, which stay as they are, and one rename switches to them
 //! ([`LockedDirectory`]).
@@ -71,14 +71,14 @@ pub struct NewCluster {
     pub cluster: u128,
     /// Its first revision.
     pub revision: u64,
-    /// Where the files are that were in the directory before, if there were any.
+    /// The directory to which the previous files were moved, if there were any.
     pub before: Option<PathBuf>,
 }
 
 /// Makes the data directory of `config` the first node of a new cluster. `confirm` is the id of the old one.
 ///
-/// Errors: the directory is in use, damaged, or of another cluster or node; then nothing is changed. After an interruption,
-/// too, either the old files are in use, or the new ones.
+/// Errors: the directory is in use, damaged, or of another cluster or node; then nothing is changed. Even after an
+/// interruption, either all old files or all new files are in use.
 pub async fn apply(environment: &Environment, config: &Config, confirm: u128) -> Result<NewEpoch, Fault> {
     let environment = &environment.with_encryption(config.encryption.as_ref())?;
     let locked = LockedDirectory::hold(environment, &config.data_dir)?;
@@ -185,14 +185,14 @@ impl<'a> EpochBuilder<'a> {
         let member = Member { peer_address, client_address, directory: self.directory };
         let members =
             StoredMembers { configs: vec![BTreeSet::from([node.id])], members: BTreeMap::from([(node.id, member)]) };
-        // Beyond everything that any member of the old cluster can have.
+        // The new epoch starts right after the last recovered entry, in the next term.
         let position = Position { term: last.term + 1, index: last.index + 1 };
         let revision = self.replay(old_log, position, members).await?;
         offline::begin(self.environment, &self.staging.join(LOG_DIR), position, node.id).await?;
         Ok(revision)
     }
 
-    /// Applies what the log has beyond the files, and begins the epoch.
+    /// Applies the log entries that are not in the storage files yet, and begins the epoch.
     async fn replay(&self, log: Option<&Log>, position: Position, members: StoredMembers) -> Result<u64, Fault> {
         let engine = engine(self.config.cluster.storage.engine);
         let options =
@@ -253,7 +253,7 @@ pub(super) fn copy(
     prepared.put_in_place().map(drop)
 }
 
-/// The storage of a node that does not run.
+/// The storage of a stopped node.
 pub(super) struct OfflineStore {
     pub(super) store: Store,
     /// The faults of its workers.
@@ -272,7 +272,7 @@ pub(super) fn open(environment: &Environment, options: meshstore_store::Options)
     Ok(OfflineStore { store, faults, _durable })
 }
 
-/// Applies everything that a log has beyond the files.
+/// Applies all log entries after the storage's checkpoint.
 async fn replay(log: &Log, store: &Store, machine: &Machine) -> Result<(), Fault> {
     let mut next = store.checkpoint().map_or(log.first_index(), |checkpoint| checkpoint.position.index + 1);
     loop {

@@ -2,8 +2,8 @@
 //!
 //! Logs are opened over a disk that ignores writes, so this runs the real recovery code and changes nothing.
 //!
-//! The survivor to go on with is the one whose last entry has the highest (term, index): its log has every committed entry that
-//! any survivor has. Raft chooses its leaders by the same rule.
+//! The survivor to recover from is the one whose last entry has the highest (term, index): its log has every committed
+//! entry that any survivor has. Raft chooses its leaders by the same rule.
 
 use std::{
     cmp::Reverse,
@@ -48,7 +48,7 @@ pub struct Survivor {
     pub damage: Option<String>,
 }
 
-/// What survived, and what can be made of it.
+/// The surviving data directories, and which one to recover from.
 #[derive(Clone, Debug)]
 pub struct Survey {
     /// The directories, in the order in which they were named.
@@ -65,8 +65,8 @@ pub struct Survey {
 
 /// Examines these directories, which are locked meanwhile. Reads everything in them.
 ///
-/// Errors: one is not a data directory, is in use, or encrypted with a missing key; they are of several clusters; two are
-/// copies of one.
+/// Errors: a path is not a data directory, is in use, or is encrypted with a missing key; the directories belong to
+/// different clusters; two are copies of the same directory.
 pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fault> {
     let mut survivors = Vec::<Survivor>::new();
     let mut paths_by_directory = BTreeMap::new();
@@ -111,7 +111,7 @@ fn choose(survivors: Vec<Survivor>) -> Survey {
     Survey { absent: voters.difference(&usable_nodes).copied().collect(), chosen, quorum, committed, survivors }
 }
 
-/// Examines a directory that is locked. What cannot be read is noted as damage.
+/// Examines a directory that is locked. Anything unreadable is recorded as damage.
 pub(super) fn examine(environment: &Environment, locked: &LockedDirectory) -> Survivor {
     let mut survivor = Survivor { path: locked.path().to_owned(), ..Survivor::default() };
     if let Some((node, _, cluster)) = locked.identity() {
@@ -154,7 +154,7 @@ fn read(environment: &Environment, path: &Path, survivor: &mut Survivor) -> Resu
     if repair::has_gap(&log, archive.as_ref().map(Archive::checkpoint)) {
         return Err(repair::lost_state_fault(&log, &path.join(STORAGE_DIR)));
     }
-    // Its files may be undamaged all the same.
+    // A diverged replica is unusable even if its files are undamaged.
     if let Some(diverged) = divergence::read_mark(environment.disk.as_ref(), &path.join(STORAGE_DIR))? {
         return Err(
             diverged.with_advice(format_args!("if nothing else is left, remove the file {} there", divergence::MARK))
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!((survey.chosen, survey.absent, survey.quorum), (Some(1), vec![3], true));
         let survey = choose(vec![survivor(3, 4, 120)]);
         assert_eq!((survey.chosen, survey.absent, survey.quorum), (Some(0), vec![1, 2], false));
-        // Equal ones: whose files reach further, then the lowest id.
+        // Ties go to the survivor that has flushed more, then to the lowest id.
         let further = Survivor { flushed: Some(Position { term: 4, index: 7 }), ..survivor(2, 4, 9) };
         assert_eq!(choose(vec![survivor(1, 4, 9), further]).chosen, Some(1));
         assert_eq!(choose(vec![survivor(3, 4, 9), survivor(2, 4, 9)]).chosen, Some(1));

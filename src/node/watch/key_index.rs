@@ -1,8 +1,9 @@
 //! The keys and prefixes that are watched, and for each the groups of the ring that have changed it.
 //!
-//! Watchers with the same [`Interest`] share a *slot*. A changed key finds its slots in a few lookups, however many there are and
-//! however many watchers each has. A slot lists its *hits*, so its watchers go from one to the next without looking at other
-//! groups, and stay covered while the ring drops changes that do not concern them.
+//! Watchers with the same [`Interest`] share a *slot*. A changed key finds its slots in a few lookups, however many
+//! there are and however many watchers each has. A slot lists its *hits*, the groups that concern it, so its watchers
+//! skip from hit to hit without scanning other groups, and stay covered while the ring drops changes that do not
+//! concern them.
 //!
 //! Invariant: a slot has a hit for each group after its `complete_after` that concerns it. About earlier revisions it knows
 //! nothing, and the ring is searched by scope instead.
@@ -25,14 +26,14 @@ const MAX_HITS: usize = 1 << 18;
 /// The id of a slot. Ids are never reused.
 pub(super) type SlotId = u64;
 
-/// What the slots of a watcher know about the time after a revision.
+/// The first hit of a watcher's slots after a revision.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NextHit {
     /// The next group that concerns them ends with this revision.
     At(u64),
     /// No group concerns them.
     None,
-    /// They do not reach back that far.
+    /// The slots' hit lists do not reach back to that revision.
     Unknown,
 }
 
@@ -58,7 +59,7 @@ pub(super) struct KeyIndex {
 }
 
 impl KeyIndex {
-    /// Adds a watcher to the slot of an interest. `newest`: the revision up to which groups have been added.
+    /// Adds a watcher to the slot of an interest. `newest` is the revision up to which groups have been added.
     pub(super) fn acquire(&mut self, interest: &Interest, newest: u64) -> SlotId {
         let next_id = self.last_id + 1;
         let (table, bytes) = self.table_of(interest);
@@ -151,7 +152,8 @@ impl KeyIndex {
         }
     }
 
-    /// Drops all hits, since the state has jumped to `revision`. `has_changed`: whether the jump may have changed a scope.
+    /// Drops all hits, since the state has jumped to `revision`. `has_changed` returns whether the jump may have
+    /// changed a scope.
     pub(super) fn reset(&mut self, revision: u64, has_changed: impl Fn(ScopeId) -> bool) {
         self.evict(u64::MAX);
         for slot in self.slots.values_mut().filter(|slot| has_changed(slot.interest.scope())) {
@@ -182,8 +184,8 @@ fn entry_bytes(index: u32, entry_key: &[u8]) -> Bytes {
     ScopeId::new(keyspace::ENTRIES, index).key(entry_key).as_bytes().clone()
 }
 
-/// Visits the slots of all prefixes of a key, longest first. The greatest prefix that is not after the key is either one of them,
-/// or shows how long the next can be at most. So the others are never looked at.
+/// Visits the slots of all prefixes of a key, longest first. The greatest prefix that is not after the key is either a
+/// prefix of the key, or bounds the length of the next candidate. So unrelated prefixes are skipped.
 fn visit_prefixes(prefixes: &BTreeMap<Bytes, SlotId>, mut key: &[u8], visit: &mut impl FnMut(SlotId)) {
     while let Some((prefix, id)) = prefixes.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back() {
         let mut length = prefix.iter().zip(key).take_while(|(one, other)| one == other).count();

@@ -18,8 +18,8 @@ use bytes::{Bytes, BytesMut};
 const MAX_BYTES: usize = 4 << 20;
 /// The memory that a message takes besides its bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
-/// A piece that has this many bytes gets no further messages. Large enough that sending it costs more than asking for it, and
-/// small enough for a watcher who reads slowly.
+/// The size at which no more messages are joined to a piece. Large enough that sending a piece costs more than fetching
+/// it from the cache, and small enough for a slow watcher.
 const PIECE_BYTES: usize = 32 << 10;
 
 /// Consecutive messages to a watcher.
@@ -40,7 +40,7 @@ pub struct Piece {
 pub(super) struct MessageCache {
     /// The topics that have watchers, by name.
     topics: HashMap<Arc<str>, Topic>,
-    /// By topic number and last covered revision.
+    /// Keyed by topic number and last covered revision.
     messages: BTreeMap<(u64, u64), Message>,
     /// The keys of the messages, in the order in which they came.
     order: VecDeque<(u64, u64)>,

@@ -1,14 +1,15 @@
 //! Watches (change streams): the changes that this node has applied recently, and their fan-out to watchers.
 //!
-//! The [`Hub`] is the observer of the state machine, which calls it under the apply lock. There it only puts the commits into a
-//! [`ring`], and looks up which of the watched keys and prefixes they touch ([`key_index`]). A task of its own wakes their
-//! watchers, once for all changes since the last wakeup ([`throttle`]). So applying costs the same however many watch, and a
-//! write that nobody watches wakes nothing. Readers can see a revision before it is in the ring, so a watcher can read what it
-//! is told of.
+//! The [`Hub`] is the observer of the state machine, which calls it under the apply lock. There it only puts the
+//! commits into a [`ring`], and looks up which of the watched keys and prefixes they touch ([`key_index`]). A task of
+//! its own wakes their watchers, once for all changes since the last wakeup ([`throttle`]). So applying costs the same
+//! however many watchers there are, and a write that nobody watches wakes nothing. Readers can see a revision before it
+//! is in the ring, so a watcher can read any change that it is notified of.
 //!
-//! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. There is no backpressure: one
-//! that has not read a change of its own when the ring drops it goes on from the [`history`] on disk, or without one gets
-//! `NoLongerCovered`. What all watchers have read from histories is bounded ([`read_ahead`]), and a [`LargeCommit`] stays on disk.
+//! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. There is no
+//! backpressure: if the ring drops a change that a watcher has not read yet, the watcher continues from the [`history`]
+//! on disk, or gets `NoLongerCovered` if there is none. The memory for reads from histories is bounded across all
+//! watchers ([`read_ahead`]), and a [`LargeCommit`] stays on disk.
 //!
 //! Watchers with identical requests share the encoded messages ([`message_cache`]). After a start the ring is filled again, as
 //! the unflushed log is replayed; an installed snapshot empties it.
@@ -89,7 +90,7 @@ struct Recent {
 /// The counters at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WatchCounts {
-    /// Watches that are served.
+    /// Active watches.
     pub watchers: u64,
     /// Bytes of the changes that are kept for them.
     pub ring_bytes: u64,
@@ -151,7 +152,7 @@ impl Hub {
         lock(&self.message_cache).clear();
     }
 
-    /// Ends all watches, and takes no more: the node stops.
+    /// Ends all watches and rejects new ones. Called when the node stops.
     pub fn close(&self) {
         self.closed.store(true, SeqCst);
         self.queues.wake_all();
@@ -286,7 +287,7 @@ impl Watcher {
         self.follow_only(scopes.into_iter().map(Interest::all_of));
     }
 
-    /// Sets the records whose changes it sees from now on. It must look for changes before it waits again.
+    /// Sets the records whose changes it sees from now on. The caller must check for changes before it waits again.
     pub fn follow_only(&mut self, interests: impl IntoIterator<Item = Interest>) {
         let interests: BTreeSet<Interest> = interests.into_iter().collect();
         for (_, slot) in self.slots.extract_if(.., |interest, _| !interests.contains(interest)) {
@@ -297,7 +298,7 @@ impl Watcher {
         interests.into_iter().for_each(|interest| self.follow_also(interest));
     }
 
-    /// Adds to the records whose changes it sees. It must look for changes before it waits again.
+    /// Adds to the records whose changes it sees. The caller must check for changes before it waits again.
     pub fn follow_also(&mut self, interest: Interest) {
         if !self.scopes.contains(&interest.scope()) {
             self.scopes.push(interest.scope());
@@ -328,7 +329,8 @@ impl Watcher {
         })
     }
 
-    /// Like [`Self::changes_after`], for a watcher that may go on from a history; `None` if not all of it is in memory.
+    /// Like [`Self::changes_after`], for a watcher that can fall back to a history; `None` if not all changes are in
+    /// memory.
     pub fn recent_changes_after(&self, after: u64) -> Option<NextChanges> {
         let recent = lock(&self.hub.recent);
         let hit = recent.index.next_hit(after, self.slots.values().copied());
@@ -414,7 +416,7 @@ impl Node {
         self.view(Some(revision), None)
     }
 
-    /// A view without data. A layer that gets its records elsewhere reports through it if one is broken.
+    /// A view without data. A layer that gets its records from another source uses it to report a damaged record.
     pub fn empty_view(&self) -> View {
         View::new(0, Box::new(EmptySource(self.shared.faults.clone())))
     }
@@ -530,7 +532,7 @@ mod tests {
         watcher
     }
 
-    /// The revisions of the groups that a watcher has to look at.
+    /// The revisions of the groups that a watcher has to read.
     fn groups(watcher: &Watcher, mut after: u64) -> Result<Vec<u64>> {
         let mut found = Vec::new();
         loop {
@@ -578,7 +580,7 @@ mod tests {
         hub.applied(103, put(103, SCOPE.key(b"mine")));
         assert!(hub.counts().oldest_revision > 50);
         assert_eq!(groups(&watcher, 0).unwrap(), [100, 103]);
-        // Of the time before anybody watched a key only its scope is known.
+        // For revisions from before a key was watched, the ring can filter only by scope.
         let late = following(&hub, Interest::Key(SCOPE.key(b"late")));
         assert_eq!(groups(&late, 100).unwrap(), [101, 102, 103]);
         assert!(matches!(groups(&late, 0), Err(Error::NoLongerCovered { .. })));

@@ -1,8 +1,8 @@
-//! What the consumers of a queue share on the leader: a signal for new entries, which entries each is about to take, and
-//! statistics.
+//! The state that the consumers of a queue share on the leader: a signal for new entries, which entries each is about
+//! to take, and statistics.
 //!
-//! None of it is needed for safety, which rests on the guards of their proposals. It saves polling, and races that all but one
-//! would lose.
+//! None of it is needed for safety, which rests on the guards of their proposals. It avoids polling, and races for the
+//! same entry that all but one consumer would lose.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
@@ -37,7 +37,7 @@ pub struct Queues {
     by_name: Mutex<HashMap<Vec<u8>, Arc<Queue>>>,
     /// When this node last took over from another leader.
     took_over_at: Mutex<Option<Instant>>,
-    /// Held by the one call that puts old records into queues.
+    /// Held by the call that is backfilling old records into queues, so that only one runs at a time.
     pub backfill: tokio::sync::Mutex<()>,
 }
 
@@ -53,9 +53,9 @@ pub struct Queue {
 pub struct Consumers {
     /// The records whose state a proposal in flight will change.
     pub reserved: HashSet<Key>,
-    /// The calls that may have claims: those that the last survey found, and those that have come since.
+    /// The ids of the calls that may hold claims: those found by the last survey, and those added since.
     pub request_ids: HashSet<u64>,
-    /// The leases that may have claims, likewise.
+    /// The leases that may hold claims: those found by the last survey, and those added since.
     pub leases: HashSet<u64>,
     /// The calls whose claim is being proposed.
     pub claiming: HashSet<u64>,
@@ -67,7 +67,7 @@ pub struct Consumers {
     activity: Activity,
 }
 
-/// How a queue is consumed.
+/// Consumption statistics of a queue.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Activity {
     /// The receive calls in progress.
@@ -168,7 +168,8 @@ impl Queue {
         lock(&self.consumers)
     }
 
-    /// Wakes one waiting consumer, or else the next that waits. It wakes another if it leaves something for them.
+    /// Wakes one waiting consumer, or else the next that waits. The woken consumer wakes another if it leaves entries
+    /// in the queue.
     pub fn wake_one(&self) {
         self.signal.notify_one();
     }

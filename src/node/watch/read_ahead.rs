@@ -1,4 +1,4 @@
-//! Bounds what all watchers together have read from histories and not sent yet.
+//! Bounds the total size of the changes that watchers have read from histories and not sent yet.
 //!
 //! A watcher over this limit does not wait, since the others may be slow forever. It reads a few changes at a time instead.
 
@@ -9,9 +9,9 @@ use std::sync::{
 
 use meshstore_core::history::COMMITS_BYTES;
 
-/// The bound for even the smallest ring.
+/// The minimum budget, however small the ring is, in bytes.
 const MIN_TOTAL_BYTES: usize = 4 << 20;
-/// What a watcher reads from a history at once if the limit is reached.
+/// How many bytes a watcher reads from a history at once if the limit is reached.
 const MIN_READ_BYTES: u64 = 2 << 10;
 
 /// The memory that is left for reading ahead.
@@ -30,7 +30,7 @@ impl ReadAhead {
         Self(Arc::new(AtomicUsize::new((ring_bytes / 2).max(MIN_TOTAL_BYTES))))
     }
 
-    /// Reserves for one read of this many histories, or reserves nothing.
+    /// Reserves memory for one read of this many histories. The reservation is empty if the budget is exhausted.
     pub(super) fn reserve(&self, histories: usize) -> Reservation {
         let requested = histories * 2 * COMMITS_BYTES as usize;
         let is_granted = self.0.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(requested)).is_ok();

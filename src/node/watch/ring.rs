@@ -1,10 +1,10 @@
 //! A ring buffer of the latest changes, bounded in bytes.
 //!
-//! A [`Group`] is what one log entry changed in the keyspaces that can be watched. The oldest groups are dropped first. For
-//! each scope the ring remembers its last change, and the last one that was dropped. So a watcher of a quiet namespace stays
-//! covered however much others write, even after a reset from a snapshot, and needs no scan. The newest
-//! group always stays, so that a change larger than the ring reaches those who keep up. A commit that is too large for memory
-//! is in a temporary file, which counts with its size.
+//! A [`Group`] is what one log entry changed in the keyspaces that can be watched. The oldest groups are dropped first.
+//! For each scope the ring remembers its last change, and the last one that was dropped. So a watcher of a quiet
+//! namespace stays covered however much others write, even after a reset from a snapshot, and needs no scan. The newest
+//! group always stays, so that a change larger than the ring reaches the watchers that keep up. A commit that is too
+//! large for memory is in a temporary file, whose size counts towards the limit.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -49,8 +49,9 @@ const CHANGE_BYTES: usize = 512;
 const GROUP_BYTES: usize = 256;
 /// Maximum number of scopes whose last change is remembered.
 const MAX_SCOPES: usize = 1 << 16;
-/// An epoch without a record has jumped by 2^32 revisions from its backup or survivor. The old cluster may have written
-/// up to 2^28 revisions after that, so revisions of the old epoch are at least this far behind.
+/// A new epoch that has no epoch record in the state has jumped by 2^32 revisions from its backup or survivor. The old
+/// cluster may have written up to 2^28 revisions after that, so revisions of the old epoch are at least this far
+/// behind.
 const MIN_EPOCH_GAP: u64 = (1 << 32) - (1 << 28);
 
 /// Whether the changes of a scope are kept.
@@ -76,7 +77,7 @@ pub struct Group {
     /// Sorted, for binary search.
     scopes: Vec<ScopeId>,
     bytes: usize,
-    /// For a group that one watcher has read from a history.
+    /// The memory reservation, if a single watcher has read this group from a history.
     _reservation: Option<Reservation>,
 }
 
@@ -157,7 +158,7 @@ fn find_large(large_commits: &[LargeCommit], revision: u64) -> Option<&LargeComm
 /// The indexes by whose entries watchers select records: the sender and the receiver of a message.
 const SELECTING_INDEXES: [u32; 3] = [INDEX_MESSAGE_FROM, INDEX_MESSAGE_TO, INDEX_MESSAGE_UNLISTED];
 
-/// Removes from a record what watchers neither see nor select by. Returns the size of the rest.
+/// Removes from a record the parts that watchers neither see nor filter by. Returns the size of the rest.
 fn strip_record(record: &mut Option<Record>) -> usize {
     let Some(record) = record else { return 0 };
     let leases = record.references.iter().filter(|reference| reference.key.scope().keyspace == LEASES);
@@ -175,7 +176,7 @@ fn strip_record(record: &mut Option<Record>) -> usize {
 pub struct NextChanges {
     /// The next group that may concern the watcher.
     pub group: Option<Arc<Group>>,
-    /// Up to this revision, and before that group, nothing concerns it.
+    /// No change up to this revision concerns the watcher. If there is a `group`, this revision precedes it.
     pub until: u64,
     /// Whether the search reached the newest revision, so that the watcher has caught up.
     pub newest: bool,
@@ -284,7 +285,8 @@ impl Ring {
         revision < self.epoch_start || self.newest.saturating_sub(revision) >= EPOCH_GAP
     }
 
-    /// What follows a revision for a watcher whose next hit is known; `None` if it is not, or the revision is of another epoch.
+    /// The next changes after a revision, using the watcher's next hit; `None` if the hit is unknown, or the revision
+    /// is from another epoch.
     pub(super) fn changes_at(&self, after: u64, hit: &NextHit) -> Option<NextChanges> {
         if self.is_of_another_epoch(after) {
             return None;
@@ -333,7 +335,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes in commits: the scopes that are touched.
+    /// Pushes commits into the ring, and returns the scopes that they touch.
     fn push(ring: &mut Ring, revision: u64, commits: Vec<Commit>) -> Vec<ScopeId> {
         let group = Group::from_commits(commits, Vec::new());
         let touched = group.as_ref().map(|group| group.scopes.clone()).unwrap_or_default();

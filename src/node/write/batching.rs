@@ -1,8 +1,8 @@
 //! Decides how many proposals a log entry waits for.
 //!
-//! An entry costs each node as much as some dozen small proposals in it. So while many callers write, an entry waits briefly for half
-//! of them. They then take turns in two groups: one is replicated and synced while the other is applied and makes its next calls.
-//! Waiting for all of them would leave disk and CPU idle in turn.
+//! An entry costs each node as much as a few dozen small proposals. So while many callers write, an entry waits briefly
+//! for half of them. They then take turns in two groups: one is replicated and synced while the other is applied and
+//! makes its next calls. Waiting for all of them would leave disk and CPU idle in turn.
 //!
 //! The number of callers is estimated from the proposals that were recently pending at once. A pause, or a wait that times out,
 //! resets the estimate, so a single caller does not keep waiting for others.
@@ -60,7 +60,7 @@ impl Batching {
         Pending(self)
     }
 
-    /// `None` if the next entry leaves at once.
+    /// What the next entry should wait for; `None` if it should be submitted at once.
     pub(super) fn target(&self) -> Option<BatchTarget> {
         let callers = self.load().callers;
         let proposals = callers / 2;
@@ -68,7 +68,7 @@ impl Batching {
         (callers > FEW_CALLERS).then_some(BatchTarget { proposals, max_wait })
     }
 
-    /// Notes that an entry leaves with this many proposals.
+    /// Records that an entry is submitted with this many proposals.
     pub(super) fn packed(&self, target: BatchTarget, proposals: usize) {
         let mut load = self.load();
         let still_expected =

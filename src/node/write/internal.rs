@@ -1,5 +1,5 @@
-//! A node's own writes, such as its audit records. Only a leader can propose, so a follower sends it the finished transaction.
-//! (Calls of clients do not come this way: `server/middleware/forward` forwards them undecoded.)
+//! A node's own writes, such as its audit records. Only a leader can propose, so a follower sends it the finished
+//! transaction. (Calls of clients do not take this path: `server/middleware/forward` forwards them undecoded.)
 //!
 //! Peers trust each other with the log, since each of them may become leader. So the leader checks only that such a
 //! transaction can be applied.

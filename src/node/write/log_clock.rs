@@ -1,14 +1,17 @@
 //! Log time at the leader: the time by which records and sessions expire.
 //!
-//! It starts at the state's log time when this leader has applied its first own entry, and passes while a quorum responds.
-//! Without a leader, or while the leader reaches no quorum, no time passes: what cannot be kept alive in the meantime keeps
-//! its remaining time. A leader cannot count the same time twice, since the clock is bound to its term.
+//! It starts at the state's log time when this leader has applied its first own entry, and passes while a quorum
+//! responds. Without a leader, or while the leader reaches no quorum, no time passes: leases and sessions that cannot
+//! be renewed in the meantime keep their remaining TTL. A leader cannot count the same time twice, since the clock is
+//! bound to its term.
 //!
-//! Between two responses from a quorum at most the longest election timeout counts. If more time has passed, the nodes were cut
-//! off from each other, or this process did not run. Log time may run slow, which only delays expiry, but never fast.
+//! Between two responses from a quorum log time advances by at most the maximum election timeout. If more time has
+//! passed, the nodes were cut off from each other, or this process did not run. Log time may run slow, which only
+//! delays expiry, but never fast.
 //!
-//! The clock also stops just before the expiry of a lease whose renewal is on its way through the log ([`Hold`]). So however slow
-//! the log is, it ends no lease whose renewal has arrived in time. The time is lost, since catching up would shorten new leases.
+//! The clock also stops just before the expiry of a lease whose renewal is on its way through the log ([`Hold`]). So
+//! however slow the log is, no lease expires whose renewal has arrived in time. The clock does not make up for the
+//! stop, since catching up would shorten new leases.
 
 use std::{
     collections::BTreeMap,
@@ -74,7 +77,8 @@ impl Drop for Hold {
 }
 
 impl LogClock {
-    /// `longest_election`: how long followers may be without contact with a leader before another can be elected.
+    /// Creates a stopped clock. `longest_election` is how long followers may be without contact with a leader before
+    /// another can be elected.
     pub(crate) fn new(longest_election: Duration) -> Self {
         Self { reading: Mutex::default(), max_step: longest_election }
     }
@@ -83,7 +87,7 @@ impl LogClock {
         self.reading.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// How often [`Self::record_quorum_ack`] has to be called at least, so that no time is lost.
+    /// The longest interval between calls of [`Self::record_quorum_ack`] at which no time is lost.
     pub(crate) fn tick_interval(&self) -> Duration {
         self.max_step / 5
     }
@@ -102,7 +106,7 @@ impl LogClock {
         }
     }
 
-    /// A quorum has responded to the leader of `term` at this monotonic time.
+    /// Records that a quorum has responded to the leader of `term` at this monotonic time.
     pub(crate) fn record_quorum_ack(&self, term: u64, acked_at: Duration) {
         if let Some(reading) =
             self.reading().as_mut().filter(|reading| reading.term == term && reading.acked_at < acked_at)
@@ -118,7 +122,7 @@ impl LogClock {
         reading.as_mut().filter(|reading| reading.term == term).map_or(0, |reading| reading.advance(now, self.max_step))
     }
 
-    /// Returns the term and the limit.
+    /// Adds a limit just before the first expiry that is not imminent. Returns the term and the limit.
     fn add_limit(&self, expiries_ms: &[u64], now: Duration) -> Option<(u64, u64)> {
         let mut reading = self.reading();
         let reading = reading.as_mut()?;

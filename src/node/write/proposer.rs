@@ -1,8 +1,8 @@
 //! The proposer: batches queued proposals into log entries (group commit), and hands each caller its outcome.
 //!
-//! A proposal is encoded once, in its caller's task. If callers are few and nothing is in flight it leaves at once, from that task:
-//! a single caller waits for no other thread. Otherwise it queues, and an entry is the concatenation of what has queued. With many
-//! callers an entry [waits a moment](super::batching) for more.
+//! A proposal is encoded once, in its caller's task. If callers are few and nothing is in flight it is submitted at
+//! once, from that task: a single caller waits for no other thread. Otherwise it queues, and an entry is the
+//! concatenation of what has queued. With many callers an entry [waits a moment](super::batching) for more.
 //!
 //! Backpressure: the queue is bounded in proposals and bytes, and refuses more with `ResourceExhausted`.
 //! [Urgent](super::urgency) proposals have queues of their own, and a share of every entry.
@@ -81,7 +81,7 @@ struct EncodedProposal {
     request: Option<u64>,
     /// The result that the call's session stores for retries.
     result: Option<CallResult>,
-    /// The only term in which it may be appended; `None`: any.
+    /// The only term in which it may be appended, or `None` for any term.
     term: Option<u64>,
     created_at: Instant,
     _reservation: OwnedSemaphorePermit,
@@ -98,7 +98,7 @@ impl EncodedProposal {
 struct QueuedProposal {
     encoded: EncodedProposal,
     reply: oneshot::Sender<Result<Receipt>>,
-    /// Set for a renewal, which is then made even if its caller gives up.
+    /// Set for a renewal, which is then proposed even if its caller gives up.
     hold: Option<Arc<Hold>>,
 }
 
@@ -107,7 +107,7 @@ pub(crate) struct Packer {
     bulk: mpsc::Receiver<QueuedProposal>,
     observations: mpsc::Receiver<QueuedProposal>,
     renewals: mpsc::Receiver<QueuedProposal>,
-    /// Was taken from the queue, but did not fit into the previous entry.
+    /// A proposal that was taken from the queue, but did not fit into the previous entry.
     leftover: Option<QueuedProposal>,
     appender: Arc<Appender>,
 }
@@ -262,7 +262,8 @@ impl Packer {
                 continue;
             }
             let appender = Arc::clone(&self.appender);
-            // Only the wait has a task of its own. Tasks may start in any order, and entries must keep theirs.
+            // The entry is submitted here, and only the wait for its outcome is spawned, since spawned tasks may start
+            // in any order and entries must stay in order.
             let submitted = match appender.prepare(batch.iter().map(|pending| &pending.encoded)) {
                 Ok((entry, term)) => appender.consensus.begin_submit(entry, term).await,
                 Err(error) => Err(error),
@@ -292,14 +293,15 @@ impl Packer {
         self.renewals.try_recv().or_else(|_| self.observations.try_recv())
     }
 
-    /// Adds what has queued or arrives in time, up to the limits of an entry. Callers that have given up are left out: their
-    /// proposals are certain not to be applied.
+    /// Builds a batch from `first` and the proposals that are queued or arrive in time, up to the limits of an entry.
+    /// Callers that have given up are left out: their proposals are certain not to be applied.
     async fn fill(&mut self, first: QueuedProposal) -> Vec<QueuedProposal> {
         let target = self.appender.batching.target();
         let began = first.encoded.created_at;
         let mut bytes = first.encoded.len();
         let mut batch = vec![first];
-        // These are added even to a full entry, since large proposals could otherwise keep them out of every one.
+        // Urgent proposals are added even to a full entry, since large proposals could otherwise keep them out of every
+        // one.
         let mut urgent_bytes = 0;
         while batch.len() < limits::ENTRY_PROPOSALS / 2
             && urgent_bytes < URGENT_ENTRY_BYTES

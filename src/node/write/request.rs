@@ -11,10 +11,10 @@ use meshstore_api::{
     },
 };
 
-/// The permission of a caller who may not do everything.
+/// The permission check for a caller with restricted rights.
 pub trait Permit: Debug + Send + Sync {
-    /// Checks the permission by the newest local state. Returns the revision of the last change of the permissions that
-    /// this was decided on. Errors: `PermissionDenied`; `Unavailable`.
+    /// Checks the permission against the newest local state. Returns the security revision (the last change of the
+    /// permissions) on which the decision is based. Errors: `PermissionDenied`; `Unavailable`.
     fn check(&self) -> Result<u64>;
 }
 

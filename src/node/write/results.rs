@@ -31,7 +31,7 @@ impl Node {
 
     /// Like [`Node::propose_in`], and the session of the call keeps its result. Requires [`Node::keeps_results`].
     ///
-    /// Errors: those of [`Node::propose`]; `ResourceExhausted` also while too many results are kept.
+    /// Errors: as for [`Node::propose`]; `ResourceExhausted` also while too many results are kept.
     #[doc(hidden)]
     pub async fn propose_with_result(
         &self,
@@ -71,7 +71,8 @@ impl Node {
 
     /// The transaction that deletes some forgotten results. It needs no guard, since a session never remembers a call again.
     fn next_result_deletion(&self) -> Result<Option<Transaction>> {
-        // Opened first: a record that is newer than the list would look forgotten.
+        // The view is opened first, since a record that is newer than the list of remembered calls would look
+        // forgotten.
         let view = self.local_view()?;
         let remembered = self.shared.machine.with_state(|_, meta| RememberedCalls::of(&meta.sessions));
         let deletions: Vec<_> = remembered.forgotten(&view)?.into_iter().map(|key| Operation::Delete { key }).collect();

@@ -17,8 +17,8 @@ use crate::{INTERNAL_TIMEOUT, Node};
 const FORGET_BATCH: usize = 256;
 
 impl Node {
-    /// On the leader: has all sessions forget the outcomes up to a revision, as if their clients had confirmed them. A client that
-    /// still repeats such a call is told that its session has expired, and the call is not executed again.
+    /// On the leader: has all sessions forget the outcomes up to a revision, as if their clients had confirmed them. A
+    /// client that still repeats such a call gets a session-expired error, and the call is not executed again.
     pub async fn forget_outcomes(&self, until: u64) -> Result<()> {
         let proposals: Vec<Proposal> = self.shared.machine.with_state(|_, meta| {
             meta.sessions.all().iter().filter_map(|(id, session)| confirmation(*id, session, until)).collect()
@@ -30,8 +30,8 @@ impl Node {
         self.delete_forgotten_results().await
     }
 
-    /// How many sessions a principal has open, by the newest state here. Those that have expired do not count, though they
-    /// stay in the state until the next entry.
+    /// How many sessions a principal has open, according to the newest local state. Expired sessions do not count,
+    /// though they stay in the state until the next entry.
     pub fn sessions_of(&self, principal: &str) -> usize {
         let now_ms = self.log_time_ms();
         let open = |session: &&Session| session.principal == principal && session.deadline_ms >= now_ms;

@@ -1,4 +1,4 @@
-//! Urgent proposals: those without which live processes would be considered dead, or dead links alive.
+//! Urgent proposals: writes whose delay would make live processes look dead, or dead links look alive.
 //!
 //! They go ahead of the others, and are accepted whenever deletions are. What they can add to the data is bounded by the number of
 //! leases, sessions and mesh nodes.
@@ -14,7 +14,8 @@ use meshstore_api::model::{
 pub(crate) enum Urgency {
     /// It only keeps leases or a session alive.
     Renewal,
-    /// It changes what is observed in a mesh, or opens the session that a process needs to join. It may be large.
+    /// It updates the observed state of a mesh (presence, link reports, engines), or opens the session that a process
+    /// needs to join. It may be large.
     Observation,
     Bulk,
 }

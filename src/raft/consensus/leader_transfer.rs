@@ -1,6 +1,6 @@
 //! Leadership transfer to another voter.
 //!
-//! From the moment openraft is asked for this, the leader takes no writes, so that its successor can catch up. If the successor has
+//! Once a transfer is requested, the leader accepts no writes, so that its successor can catch up. If the successor has
 //! not taken over within an election timeout, the leader stands for election again.
 //!
 //! A leader that is stalled cannot bring a successor up to date, and uses [another mechanism](crate::monitor::stall).
@@ -12,12 +12,13 @@ use openraft::{RaftMetrics, ServerState};
 use super::{Consensus, Leadership};
 use crate::types::{NodeId, TypeConfig};
 
-/// How long the waits below take at most: until a leader is known, or until another node has become leader.
+/// The timeout for each wait in this module: for a successor to be found, to take over, or for a leader to be known.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Consensus {
-    /// On the leader: [`furthest_voter`](super::RaftStatus::furthest_voter). If no eligible voter is known to be nearly up to
-    /// date, it waits a while: a leader that was just elected has yet to learn how much of the log the others have.
+    /// On the leader, picks a successor with [`furthest_voter`](super::RaftStatus::furthest_voter). If no eligible
+    /// voter is known to be nearly up to date, it waits up to three seconds for one: a leader that was just elected has
+    /// yet to learn how much of the log the others have.
     pub async fn voter_to_lead(&self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let mut watch = self.watch();
         let found = async {
@@ -33,7 +34,7 @@ impl Consensus {
         tokio::time::timeout(TRANSFER_TIMEOUT, found).await.ok().flatten()
     }
 
-    /// Asks a member to become leader, and waits a while until this node's term as the leader is over.
+    /// Asks a member to become leader, and waits up to three seconds for this node's leadership to end.
     pub async fn hand_over(&self, to: NodeId) {
         let Leadership::Me { term } = self.leadership() else { return };
         self.relinquish_lease(term);
@@ -53,12 +54,13 @@ impl Consensus {
         self.transfer_term.fetch_max(term, Ordering::AcqRel);
     }
 
-    /// Notes that no quorum follows this node in `term` any more. openraft cannot learn that while it waits for a disk that hangs.
+    /// Records that this node has lost its quorum in `term`. openraft cannot detect that while it is blocked on a hung
+    /// disk.
     pub(crate) fn note_deposed(&self, term: u64) {
         self.deposed_term.send_replace(term);
     }
 
-    /// Waits a while until the leader is known.
+    /// Waits up to three seconds for a leader to be known.
     pub async fn leader_known(&self) {
         let known = |metrics: &RaftMetrics<TypeConfig>| metrics.current_leader.is_some();
         let _ = self.raft().wait(Some(TRANSFER_TIMEOUT)).metrics(known, "the leader is known").await;

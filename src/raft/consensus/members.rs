@@ -1,9 +1,9 @@
 //! Membership changes, by joint consensus: the membership entries of the log.
 //!
-//! A learner is added or removed in one entry, since no quorum counts it. Voters are added and removed one at a time, by a joint
-//! membership in which both the old and the new voters must agree, and then the new one alone. A leader that dies between the two
-//! leaves the joint one, and the next leader continues from there ([`Consensus::settle`]). A second change waits for the first to
-//! be committed.
+//! A learner is added or removed in one entry, since no quorum counts it. Voters are added and removed one at a time,
+//! in two entries: first a joint membership, which needs a quorum of both the old and the new voters, then the new
+//! membership alone. A leader that dies between the two leaves the joint membership in effect, and the next leader
+//! continues from there ([`Consensus::settle`]). A second change waits for the first to be committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ pub struct Members {
     pub voters: BTreeSet<NodeId>,
     /// All members, including learners.
     pub all: BTreeMap<NodeId, Member>,
-    /// Whether the voters are being changed: the old ones must agree as well.
+    /// Whether a joint membership is in effect, so that a quorum of the old voters is required as well.
     pub joint: bool,
 }
 
@@ -67,7 +67,7 @@ impl Consensus {
     ///
     /// Errors: Raft has stopped.
     pub async fn recovered_members(&self) -> Result<Members, Fault> {
-        // It responds only after it has published what it recovered.
+        // Raft handles this request only after it has published its recovered state.
         let recovered = self.raft().with_raft_state(|_| ()).await;
         recovered.map_err(|fatal| Fault::new(format!("Raft has stopped: {fatal}")))?;
         Ok(self.members())
@@ -75,8 +75,8 @@ impl Consensus {
 
     /// Adds a learner, a node that gets the log and does not vote.
     ///
-    /// Errors, here and of the methods below: `Unavailable` if this node does not lead, or another change is under way;
-    /// `Unknown` if it lost leadership meanwhile.
+    /// Errors (also for the methods below): `Unavailable` if this node is not the leader, or another change is in
+    /// progress; `Unknown` if it lost leadership meanwhile.
     pub async fn add_learner(&self, node: NodeId, member: Member) -> Result<()> {
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(node, member)])), true).await
     }
@@ -96,7 +96,8 @@ impl Consensus {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([node])), false).await
     }
 
-    /// Changes the addresses of members. Their directories must stay the same: another directory would be another node.
+    /// Changes the addresses of members. Their data directory ids must not change, since a different directory is a
+    /// different node.
     pub async fn replace_addresses(&self, members: BTreeMap<NodeId, Member>) -> Result<()> {
         self.change(ChangeMembers::SetNodes(members), true).await
     }

@@ -66,9 +66,9 @@ pub struct Consensus {
     node_id: NodeId,
     followers: Arc<Followers>,
     hold: VoteHold,
-    /// The last term in which this node has asked another to become leader.
+    /// The last term in which this node started a leadership transfer.
     transfer_term: Arc<AtomicU64>,
-    /// The last term in which this node is known to be deposed, whatever openraft says.
+    /// The last term in which this node is known to be deposed, even if openraft still reports it as the leader.
     deposed_term: watch::Sender<u64>,
 }
 
@@ -108,7 +108,7 @@ pub struct RaftStatus {
     pub purged_index: u64,
     /// Voters and learners, each with whether it votes.
     pub members: Vec<(NodeId, Member, bool)>,
-    /// On the leader: the last log index known to be on each member's disk, of those that it has heard from.
+    /// On the leader: the last log index known to be on each member's disk, for the members that have responded.
     pub matched: BTreeMap<NodeId, u64>,
 }
 
@@ -127,8 +127,8 @@ impl RaftStatus {
 }
 
 impl Consensus {
-    /// Recovers Raft from log and state. Nothing runs before [`Consensus::run`]. `seed` decides its random
-    /// choices (election timeouts).
+    /// Recovers Raft from the log and the state machine. Nothing runs before [`Consensus::run`]. `seed` determines its
+    /// random choices (election timeouts).
     pub fn recover(
         node_id: NodeId,
         cluster_name: &str,
@@ -149,13 +149,13 @@ impl Consensus {
                 enable_leader_restore: Some(false),
                 max_payload_entries: 1_024,
                 max_append_entries: Some(4_096),
-                // While Raft waits for a disk that hangs, the leader's repeated appends pile up in this queue.
+                // While Raft is blocked on a hung disk, the leader's repeated appends pile up in this queue.
                 api_channel_size: Some(16),
                 // A snapshot is the files of the last flush; the node triggers one when there is a new flush.
                 snapshot_policy: SnapshotPolicy::Never,
                 max_in_snapshot_log_to_keep: timing.keep_entries,
                 replication_lag_threshold: 250_000,
-                // Less than a batch is not purged, so the log keeps at most twice as many entries as it should.
+                // Only whole batches are purged, so the log keeps at most twice `keep_entries`.
                 purge_batch_size: timing.keep_entries.clamp(1, 4_096),
                 // Only a hint for the transport, which ends a transfer when it makes no progress.
                 install_snapshot_timeout: 3_600_000,
@@ -187,7 +187,7 @@ impl Consensus {
         })
     }
 
-    /// Whether this node may stand for election. It votes for others, and accepts their entries, in either case.
+    /// Sets whether this node may stand for election. It votes for others, and accepts their entries, in either case.
     pub fn set_stands_for_election(&self, stands: bool) {
         self.raft.runtime_config().elect(stands);
     }
@@ -266,8 +266,8 @@ impl Consensus {
         })
     }
 
-    /// The ReadIndex: an index that covers everything any node had applied before the call. Only a leader can provide it, after a
-    /// round to a quorum.
+    /// Returns the ReadIndex: an index that covers everything any node had applied before the call. Only a leader can
+    /// provide it, after a round trip to a quorum.
     pub async fn read_index(&self) -> Result<u64, Error> {
         let unavailable = |reason: String| Error::Unavailable { reason, leader: None };
         // The previous heartbeat may still be in flight, and the next is sent only after its response.
@@ -286,12 +286,13 @@ impl Consensus {
         }
     }
 
-    /// Lease read, on the leader: the ReadIndex without asking a quorum; `None` if it must be asked. `applied` returns the last
-    /// applied position.
+    /// Returns the ReadIndex from the leader lease, without contacting a quorum; `None` if this node holds no valid
+    /// lease. `applied` returns the last applied position.
     ///
-    /// A node that has heard from a leader votes for no other for the longest election timeout, and after a restart for the
-    /// shortest ([`self::vote_hold`]). So within the shortest, counted from when a quorum last followed this node, nobody else
-    /// can have been elected and have committed anything. A tenth is kept as a margin for clock drift.
+    /// A node that has heard from a leader votes for no other candidate for the maximum election timeout, and after a
+    /// restart for the minimum ([`self::vote_hold`]). So for the minimum election timeout after a quorum last
+    /// acknowledged this node, no other node can have been elected and committed anything. The lease is 10% shorter, to
+    /// allow for clock drift.
     pub fn leased_index(&self, applied: impl FnOnce() -> Position) -> Option<u64> {
         let lease = Duration::from_millis(self.raft.config().election_timeout_min) * 9 / 10;
         let lease = if Bug::LongLease.is_on() { lease * 100 } else { lease };
@@ -310,7 +311,7 @@ impl Consensus {
         (is_leader && has_recent_quorum && !is_transferring).then_some(leadership.applied_index)
     }
 
-    /// Tells Raft that storage has flushed, which makes a newer snapshot, so that it may purge the log.
+    /// Notifies Raft that a storage flush has produced a newer snapshot, so that it may purge the log.
     pub async fn snapshot_advanced(&self) {
         // An error means that Raft has stopped.
         let _ = self.raft.trigger().snapshot().await;
@@ -358,7 +359,8 @@ impl Consensus {
         MetricsWatch(self.raft.metrics())
     }
 
-    /// Resolves when [`Consensus::leadership`] may have changed, which an entry alone never causes; an error when Raft has stopped.
+    /// Resolves when [`Consensus::leadership`] may have changed, which an ordinary log entry never causes; an error
+    /// when Raft has stopped.
     pub async fn leadership_changed(&self, watch: &mut LeadershipWatch) -> Result<(), Fault> {
         if !watch.has_change {
             watch.role.changed().await.map_err(|_| Fault::new("Raft has stopped"))?;
@@ -413,9 +415,9 @@ impl Consensus {
         })
     }
 
-    /// On the leader: its commit index, and how long ago it was known to be the newest. `None` until it has applied an entry of
-    /// its own term: before that, earlier leaders may have committed more than it knows. `applied` returns the last applied
-    /// position.
+    /// On the leader, returns its commit index and how long ago a quorum last confirmed its leadership. `None` until it
+    /// has applied an entry of its own term: before that, earlier leaders may have committed entries that it does not
+    /// know to be committed. `applied` returns the last applied position.
     pub fn lead(&self, applied: impl FnOnce() -> Position) -> Option<Lead> {
         let quorum_age_ms = self.quorum_age_ms()?;
         let Leadership::Me { term } = self.leadership() else { return None };
@@ -427,8 +429,9 @@ impl Consensus {
     /// On the leader: an index that is committed, and beyond which no node has applied anything of this leader's term. `applied`
     /// is the index that is applied here, which may be less: apply waits when storage cannot keep up.
     ///
-    /// Followers apply only up to the commit index that they are sent, so this is taken from the appends as they leave. The commit
-    /// index in openraft's metrics and the one in the log are unsuitable: both are written after it is sent to the followers.
+    /// Followers apply only up to the commit index that they are sent, so this is taken from outgoing appends. The
+    /// commit index in openraft's metrics and the one in the log are unsuitable: both are updated after the index is
+    /// sent to the followers.
     pub fn commit_index(&self, applied: u64) -> u64 {
         if Bug::AppliedReadIndex.is_on() {
             return applied;
@@ -436,7 +439,7 @@ impl Consensus {
         applied.max(self.followers.announced())
     }
 
-    /// On the leader: how long ago a quorum last followed it, in milliseconds.
+    /// On the leader: how long ago a quorum last acknowledged it, in milliseconds.
     pub fn quorum_age_ms(&self) -> Option<u64> {
         self.query_followers(Followers::quorum_age).map(whole_ms)
     }
@@ -446,7 +449,7 @@ impl Consensus {
         self.query_followers(Followers::quorum_distance)
     }
 
-    /// The nearest nodes that are a quorum together with this one, if enough have followed it recently.
+    /// The nearest nodes that form a quorum together with this one, if enough nodes have acknowledged it recently.
     pub fn nearest_quorum(&self) -> Option<BTreeSet<NodeId>> {
         self.query_followers(Followers::nearest_quorum)
     }

@@ -1,8 +1,8 @@
-//! Lets a write wait while the leader's quorum is silent for a moment.
+//! Lets a write wait out a brief loss of contact between the leader and its quorum.
 //!
-//! openraft refuses writes once no quorum has responded for the longest election timeout. A few lost packets are enough for
-//! that, and a caller who does not retry would get an error from a healthy cluster. A leader that is cut off must still refuse
-//! soon, so that callers look for the next one.
+//! openraft refuses writes once no quorum has responded for the maximum election timeout. A few lost packets are enough
+//! for that, and a caller who does not retry would get an error from a healthy cluster. A leader that is cut off must
+//! still refuse soon, so that callers look for the new leader.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::types::TypeConfig;
 
 /// The reason given for a write that openraft refuses because no quorum responds. Such a write is certainly not in the log.
 pub(crate) const NO_QUORUM: &str = "this node is leader, but no quorum responds to it in time";
-/// Writes wait until the quorum has been silent for this many of the longest election timeouts.
+/// Writes wait until the quorum has been silent for this multiple of the maximum election timeout.
 const MAX_SILENT_TIMEOUTS: u32 = 4;
 
 /// Whether a write was refused only because the quorum is silent.
@@ -50,7 +50,7 @@ impl Consensus {
     }
 }
 
-/// How long ago the newest append was sent that a quorum has acknowledged.
+/// The time since the newest append that a quorum has acknowledged was sent.
 fn silence(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
     metrics.last_quorum_acked.map(|acked| acked.into_inner().elapsed())
 }

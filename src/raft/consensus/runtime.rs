@@ -8,9 +8,9 @@ use openraft_rt_tokio::TokioRuntime;
 #[doc(hidden)] // Released name.
 pub use self::MIN_RPC_TIMEOUT as PATIENCE;
 
-/// The shortest time that a node waits for a peer's response. openraft suggests the heartbeat interval, but that says how soon a
-/// lost node is detected, not how far away nodes are. And a connection that was lost has to be opened first, which takes three or
-/// four round trips with TLS.
+/// The shortest time that a node waits for a peer's response. openraft suggests the heartbeat interval, but that
+/// determines how soon a failed node is detected, and is unrelated to network latency. Also, a lost connection has to
+/// be reopened first, which takes three or four round trips with TLS.
 pub const MIN_RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Seeded = DeterministicRng<TokioRuntime>;

@@ -1,9 +1,10 @@
 //! Withholds votes after a restart, to keep the leader lease safe.
 //!
-//! A node that has heard from a leader votes for no other for a while. The leader relies on that when it serves reads without
-//! asking a quorum ([`Consensus::leased_index`](super::Consensus::leased_index)). But a node that restarts does not
-//! know when it last heard from its leader. So it votes for nobody for the shortest election timeout. The exceptions are that
-//! leader itself and a successor that it has named: in both cases it no longer relies on its lease.
+//! A node that has heard from a leader votes for no other candidate for a while. The leader relies on that when it
+//! serves reads without contacting a quorum ([`Consensus::leased_index`](super::Consensus::leased_index)). But a node
+//! that restarts does not know when it last heard from its leader. So it votes for nobody for the minimum election
+//! timeout. The exceptions are that leader itself and a successor that it has named: in both cases the leader no longer
+//! relies on its lease.
 
 use std::time::Duration;
 
@@ -26,10 +27,10 @@ struct Restriction {
 }
 
 impl VoteHold {
-    /// Begins when a node starts with this vote in its log.
+    /// Starts the hold, which lasts for `time`. `vote` is the vote that the node found in its log at startup.
     pub fn begin(vote: Option<StoredVote>, local_node: NodeId, time: Duration) -> Self {
-        // Before a node votes for another candidate, it has heard from no leader for longer than this. So only a vote for an elected
-        // leader matters.
+        // Before a node votes for another candidate, it has heard from no leader for longer than `time`. So only a vote
+        // for an elected leader matters.
         let followed = vote.filter(|vote| vote.committed && vote.node != local_node);
         Self(followed.map(|vote| Restriction { leader: vote, until: Instant::now() + time }))
     }

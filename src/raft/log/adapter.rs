@@ -62,7 +62,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.log.entries(indexes(&range), usize::MAX).map_err(to_io_error)
     }
 
-    /// Apply reads through this. It may be far behind, so the entries are not read all at once.
+    /// Used to read entries for apply. Apply may lag far behind, so the entries are read in batches.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -87,8 +87,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
-        // Entries that are read from disk go to a node that catches up. They are sent in small pieces, so that writers wait
-        // less.
+        // Entries that are read from disk go to a node that is catching up. They are sent in small batches, so that
+        // writers wait less.
         let bytes = if self.log.is_in_memory(start) { limits::APPEND_BYTES } else { limits::CATCH_UP_BYTES };
         self.log.entries(start..end, bytes).map_err(to_io_error)
     }

@@ -1,8 +1,9 @@
-//! How a segment stores its entries: as they are, or encrypted with the segment's key.
+//! How a segment stores its entries: in plaintext, or encrypted with the segment's key.
 //!
-//! An encrypted entry is the payload of another envelope, whose checksum needs no key. So recovery tells a torn write from damage
-//! as in a plain segment. All other records hold only positions and node ids, and stay plain. Nonces are random, since each start
-//! continues in the last segment, and so would a copy of it.
+//! An encrypted entry is the payload of another envelope, whose checksum needs no key. So recovery distinguishes a torn
+//! write from damage as in a plain segment. All other records hold only positions and node ids, and stay plain. Nonces
+//! are random, since a restarted node continues writing to the last segment, and so would a node started from a copy of
+//! it.
 
 use std::sync::Arc;
 

@@ -124,7 +124,7 @@ impl Checkpoint {
         self.last.map(|last| last.index.saturating_add(1))
     }
 
-    /// Records an appended entry; `Err` says why it cannot follow the last one.
+    /// Records an appended entry; returns the reason as an error if it cannot follow the last one.
     pub(super) fn append(&mut self, entry: Position) -> Result<(), String> {
         if self.next_index().is_some_and(|next| next != entry.index) {
             let last = self.last.unwrap_or_default();

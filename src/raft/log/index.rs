@@ -1,4 +1,4 @@
-//! The location of each entry on disk: an offset of four bytes for each, by segment.
+//! The location of each entry on disk: a four-byte offset per entry, grouped by segment.
 
 use std::{
     collections::VecDeque,
@@ -90,7 +90,7 @@ impl Index {
         Ok(())
     }
 
-    /// Forgets the entries after `last`; `None`: all.
+    /// Removes the entries after `last`, or all entries if it is `None`.
     pub(super) fn truncate(&mut self, last: Option<u64>) {
         let retained_end = last.map_or(0, |last| last.saturating_add(1));
         for segment in self.segments.iter_mut().rev().filter(|segment| !segment.offsets.is_empty()) {
@@ -102,7 +102,7 @@ impl Index {
         }
     }
 
-    /// Forgets the entries up to `up_to`, by whole segments.
+    /// Removes the offsets of each segment that has no entries after `up_to`.
     pub(super) fn purge(&mut self, up_to: u64) {
         for segment in self.segments.iter_mut().filter(|segment| !segment.offsets.is_empty()) {
             if segment.end() > up_to.saturating_add(1) {
@@ -122,7 +122,7 @@ impl Index {
         self.segments.pop_front().map(|segment| segment.path)
     }
 
-    /// The last entry before the newest `segments`.
+    /// The index of the last entry that is not in one of the newest `segments` segments.
     pub(super) fn last_before(&self, segments: usize) -> Option<u64> {
         let mut older = self.segments.iter().rev().skip(segments);
         older.find(|segment| !segment.offsets.is_empty()).map(|segment| segment.end() - 1)
@@ -143,8 +143,9 @@ impl Index {
         self.segments.iter().filter(|segment| segment.sequence < sequence).filter_map(|segment| segment.highest).max()
     }
 
-    /// Plans to read the entries of `range`, all of which are on disk: about `max_bytes` (one or two entries more, and at
-    /// least one). Also returns the unused part of `max_bytes`. Errors: the index of an entry that is missing.
+    /// Plans to read the entries of `range`, all of which are on disk: about `max_bytes` (which may be exceeded by one
+    /// or two entries), and at least one entry. Also returns the unused part of `max_bytes`. Errors: the index of an
+    /// entry that is missing.
     pub(super) fn runs(&self, range: Range<u64>, max_bytes: usize) -> Result<(Vec<Run>, usize), u64> {
         let mut runs: Vec<Run> = Vec::new();
         let mut at = range.start;
@@ -288,7 +289,7 @@ mod tests {
         assert_eq!(index.run(5..10, 400).map(|(run, cut)| (run.offsets.len(), cut)), Some((5, false)));
     }
 
-    /// The limit is for all runs together, also if the next entry is larger than what is left of it.
+    /// The limit applies to all runs together, even if the next entry is larger than the remaining budget.
     #[test]
     fn no_more_is_read_than_was_requested() {
         let index = index(&[5..10, 10..500]);

@@ -4,14 +4,14 @@
 //! ([`writer`]). What queues while an fsync runs becomes the next batch, with one fsync for all of it (group commit). So records
 //! are never reordered (a vote among entries must not be), and a record costs less the more there are.
 //!
-//! * Appended entries can be read at once, from an in-memory tail ([`tail`]); the caller is notified when they are durable. Older
-//!   ones are read from the segments through an index of four bytes an entry ([`index`]).
-//! * Segments are files filled with zeros ahead of time ([`segment`]); the bytes in them are [`mod@format`].
+//! * Appended entries can be read at once, from an in-memory tail ([`tail`]); the caller is notified when they are
+//!   durable. Older ones are read from the segments through an index of four bytes per entry ([`index`]).
+//! * Segments are files filled with zeros ahead of time ([`segment`]); their layout is described in [`mod@format`].
 //!   Their entries may be encrypted ([`cipher`]).
-//! * What cannot be read at start is either the torn end of the last batch, which was never reported as durable and is cut,
-//!   or damage, which is a fault that names file and offset ([`recovery`]).
-//! * Nothing is purged beyond the *purge floor*, whatever Raft asks. Storage raises the floor when a run of its own is
-//!   durable, so the log and the runs together always hold everything.
+//! * Data that is unreadable at startup is either the torn end of the last batch, which was never reported as durable
+//!   and is truncated, or damage, which is a fault that names file and offset ([`recovery`]).
+//! * Nothing is purged beyond the *purge floor*, even if Raft requests it. Storage raises the floor when one of its
+//!   runs becomes durable, so every entry is always in the log or reflected in a run.
 //! * The first write or sync that fails stops the log permanently. On a full disk it waits instead.
 //!
 //! The caller has to make sure that no other process uses the directory.
@@ -54,10 +54,10 @@ use self::{
 };
 use crate::types::{LogEntry, StoredVote};
 
-/// How a log is laid out and how much memory it takes. May differ from start to start.
+/// The log's segment and batch sizes and its memory limit. They may change between restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Size of new segments, in bytes; at least 4 KiB, at most 1 GiB. A batch that is larger gets a larger one.
+    /// Size of new segments, in bytes; at least 4 KiB, at most 1 GiB. A batch that does not fit gets a larger segment.
     pub segment_bytes: u64,
     /// A batch is closed when it has this size, in bytes.
     pub batch_bytes: usize,
@@ -71,7 +71,7 @@ impl Default for Options {
     }
 }
 
-/// What a log has done since it was opened.
+/// The log's counters since it was opened, and its current size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
     /// Batches written, including markers. Each took one sync.
@@ -86,14 +86,15 @@ pub struct Statistics {
     pub tail_bytes: u64,
 }
 
-/// What keeps [retired](Log::retire_segments) segments on disk.
+/// Progress in removing [retired](Log::retire_segments) segments from disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retirement {
     /// The writer has not begun a new segment yet.
     Rolling,
-    /// The log has to be purged up to this index. It may be beyond the last entry, if they hold truncated ones.
+    /// The log has to be purged up to this index. The index may be beyond the last entry, if the retired segments hold
+    /// truncated entries.
     AwaitsPurge(u64),
-    /// Nothing: they are durably removed.
+    /// The retired segments are durably removed.
     Done,
 }
 
@@ -110,7 +111,7 @@ struct Shared {
     appended: watch::Sender<u64>,
     /// The index up to which the log is synced.
     durable: watch::Sender<u64>,
-    /// Notifies when the purge floor rises, and when the log ends.
+    /// Notifies when the purge floor rises, and when the log stops.
     floor: watch::Sender<()>,
     /// Segments with lower sequence numbers are retired.
     first_retained_segment: AtomicU64,
@@ -123,7 +124,7 @@ struct Shared {
     syncs: Histogram,
     /// When entries were written and synced.
     timeline: Timeline,
-    /// Since when the writer has been busy, if it is.
+    /// When the writer began its current step, if it is busy.
     busy: UnderWay,
 }
 
@@ -259,7 +260,8 @@ impl Log {
     /// Appends entries. When this returns they can be read. `callback` is called (from the writer's thread) when they are
     /// durable, or when they never will be.
     ///
-    /// Errors: the log has ended, or the entries do not follow the last one; then `callback` is dropped without being called.
+    /// Errors: the log has stopped, or the entries do not follow the last one; then `callback` is dropped without being
+    /// called.
     pub fn append(
         &self,
         entries: Vec<LogEntry>,
@@ -316,8 +318,9 @@ impl Log {
         })
     }
 
-    /// Removes all entries if the log has another entry at the index of `stored`, the position up to which storage has the state.
-    /// A crash leaves that behind if it comes after a snapshot is installed, and before the truncation for it is durable.
+    /// Removes all entries if the log has another entry at the index of `stored`, the position up to which storage has
+    /// the state. This happens after a crash between installing a snapshot and making the corresponding truncation
+    /// durable.
     pub fn truncate_if_conflicting(&self, stored: Position) -> Result<(), Fault> {
         let Some(found) = self.position_at(stored.index).filter(|found| *found != stored) else { return Ok(()) };
         tracing::warn!(position = %stored, %found, "the log differs from the committed state at an entry: that entry and all \
@@ -360,8 +363,8 @@ impl Log {
         }
     }
 
-    /// A watch on the index up to which the log is durable here, whether the entries are there or purged; 0 if nothing is. It
-    /// decreases only when entries are truncated.
+    /// A watch on the index up to which the log is durable on this node, including purged entries; 0 if nothing is
+    /// durable. It decreases only when entries are truncated.
     pub fn durable_index(&self) -> watch::Receiver<u64> {
         self.0.durable.subscribe()
     }
@@ -405,7 +408,7 @@ impl Log {
         self.0.signal.raise();
     }
 
-    /// What keeps the retired segments on disk.
+    /// Progress in removing the retired segments from disk.
     pub fn retirement(&self) -> Retirement {
         let first_retained = self.0.first_retained_segment.load(Relaxed);
         let index = &self.0.state().index;
@@ -418,7 +421,7 @@ impl Log {
         }
     }
 
-    /// What the log has done since it was opened.
+    /// The log's counters since it was opened, and its current size.
     pub fn statistics(&self) -> Statistics {
         let (segments, tail_bytes) = {
             let state = self.0.state();
@@ -441,8 +444,8 @@ impl Log {
         &self.0.timeline
     }
 
-    /// Since when the writer has been busy with one step (writing, syncing, making a segment), on the monotonic clock; `None`
-    /// if it waits for work. If that is long ago, the disk hangs.
+    /// When the writer began its current step (writing, syncing or creating a segment), on the monotonic clock; `None`
+    /// if it is idle. A time long in the past means that the disk is hung.
     pub fn busy_since(&self) -> Option<Duration> {
         self.0.busy.since()
     }
@@ -498,8 +501,8 @@ impl Shared {
         }
     }
 
-    /// Ends the log, and reports the reason to all waiters: for the failed batch (`callbacks`), for what is queued, and for the
-    /// close.
+    /// Stops the log, and reports the fault to all waiters: those of the failed batch (`callbacks`), of queued
+    /// operations, and of a pending close.
     fn end(&self, fault: &Fault, callbacks: Vec<Callback>) {
         let (queued, waiting) = {
             let mut state = self.state();

@@ -14,7 +14,7 @@ use crate::{
 #[doc(hidden)] // Released name.
 pub use self::open_read_only as look;
 
-/// Opens the log in a directory for reading. The files stay as they are: a torn end is ignored, not cut.
+/// Opens the log in a directory for reading. The files stay as they are: a torn end is ignored, not truncated.
 ///
 /// Errors: damage, with file and offset.
 pub fn open_read_only(environment: &Environment, directory: &Path) -> Result<Log, Fault> {
@@ -25,7 +25,7 @@ pub fn open_read_only(environment: &Environment, directory: &Path) -> Result<Log
     Ok(log)
 }
 
-/// The last membership that the entries from index `from` on set; `None` if they set none. Reads all of these entries.
+/// The last membership among the entries from index `from` on; `None` if there is none. Reads all of these entries.
 ///
 /// Errors: damage, with file and offset.
 pub fn members(log: &Log, from: u64) -> Result<Option<StoredMembers>, Fault> {

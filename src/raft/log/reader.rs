@@ -19,7 +19,7 @@ use crate::types::LogEntry;
 
 /// The newest version of the log's records that this binary knows.
 const MAX_VERSION: u8 = 1;
-/// Zeros are looked for in blocks of this size, in bytes.
+/// The block size used when scanning for zeros, in bytes.
 const BLOCK_BYTES: usize = 4096;
 
 /// One segment while it is read.
@@ -166,7 +166,7 @@ impl SegmentReader {
         if torn { Ok(()) } else { Err(self.damaged(bad_offset, reason)) }
     }
 
-    /// The offset of a later batch header or marker which says that the bytes at `bad_offset` were synced.
+    /// The offset of a later batch header or marker which proves that the bytes at `bad_offset` were synced.
     fn find_sync_proof(&self, bad_offset: u64) -> Option<u64> {
         let mut at = bad_offset + 1;
         while let Some(rest) = Some(self.bytes_from(at)).filter(|rest| !rest.is_empty()) {
@@ -194,8 +194,8 @@ impl SegmentReader {
         (self.belongs_here(&batch, at) && batch.synced.segment == self.sequence).then_some(batch)
     }
 
-    /// Prepares the segment for being written from `end` on: writes again what is not known to be synced, fills what lies
-    /// after it with zeros, and syncs both.
+    /// Prepares the segment for being written from `end` on: rewrites the bytes that are not known to be synced, zeroes
+    /// everything after `end`, and syncs both.
     pub(super) fn repair_end(&self, file: &dyn File, end: u64) -> Result<(), Fault> {
         let failed = |error: std::io::Error| Fault::io("cannot repair the end of", &self.path, &error);
         let mut changed = self.synced < end;

@@ -3,8 +3,8 @@
 //! A batch is written only when the previous one is synced, and its header says so. So after a crash only the last batch can
 //! be incomplete, and it was never acknowledged as durable. A batch is replayed as a whole or not at all.
 //!
-//! What cannot be read is *damage* if
-//! * it lies before the end of a segment that a later one follows, or
+//! Unreadable data is *damage* if
+//! * it lies before the end of a segment other than the last, or
 //! * any later header or marker says that it was synced, or
 //! * none of its sectors is all zeros: segments are filled with zeros ahead of time, and a power cut leaves each sector
 //!   either written or zero.
@@ -159,15 +159,15 @@ struct Replay {
     checkpoint: Checkpoint,
     index: Index,
     terms: Terms,
-    /// The last index in segments that are deleted; lower if the log was truncated since.
+    /// The last index in the segments that were already deleted, lowered by any later truncation.
     last_deleted: Option<u64>,
     /// Whether no marker follows the last batch.
     unmarked: bool,
 }
 
 impl Replay {
-    /// Reads one segment. `end` is where it ends, as the header of the next one says. For the last segment it is `None`: its
-    /// end has to be found, and is cut if it is torn.
+    /// Reads one segment. `end` is where it ends, as the header of the next one says. For the last segment it is
+    /// `None`: its end has to be found, and is truncated if it is torn.
     fn replay_segment(&mut self, opened: OpenSegment, end: Option<u64>) -> Result<ActiveSegment, Fault> {
         let header = &opened.header;
         if *self.log.get_or_insert(header.log) != header.log {
@@ -305,8 +305,8 @@ impl Replay {
     }
 }
 
-/// Returns `at` as the end of the log, if the unreadable bytes in `bad` are a torn end and not damage. In a segment with an
-/// `end`, which another segment follows, they are always damage.
+/// Returns `at` as the end of the log, if the unreadable bytes in `bad` are a torn end and not damage. If the segment
+/// has a known `end` (it is not the last one), they are always damage.
 fn end_if_torn(reader: &SegmentReader, at: u64, bad: Range<u64>, end: Option<u64>, reason: &str) -> Result<u64, Fault> {
     if end.is_some() {
         return Err(reader.damaged(bad.start, reason));

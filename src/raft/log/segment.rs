@@ -42,7 +42,7 @@ impl Spare {
     }
 
     /// How many bytes remain to be filled.
-    pub(super) fn missing(&self) -> u64 {
+    pub(super) fn unfilled_bytes(&self) -> u64 {
         self.bytes.saturating_sub(self.filled)
     }
 
@@ -58,14 +58,14 @@ impl Spare {
     }
 
     /// Whether [`fill`](Self::fill) has something to do.
-    pub(super) fn is_behind(&self, up_to: u64) -> bool {
+    pub(super) fn needs_fill(&self, up_to: u64) -> bool {
         let up_to = up_to.min(self.bytes);
         up_to > self.filled && (up_to == self.bytes || up_to - self.filled >= FILL_BYTES)
     }
 
     /// Fills it up to `up_to`, unless less than a piece is missing (the last piece may be shorter).
     pub(super) fn fill(&mut self, up_to: u64) -> Result<(), Fault> {
-        if !self.is_behind(up_to) {
+        if !self.needs_fill(up_to) {
             return Ok(());
         }
         let up_to = up_to.min(self.bytes);

@@ -41,7 +41,7 @@ impl Operation {
     }
 }
 
-/// What was written with a batch: an entry, at this offset, or a truncation.
+/// A record that a batch has written: an entry with its offset, or a truncation.
 pub(super) enum Written {
     Entry { index: u64, offset: u64 },
     Truncation,
@@ -57,8 +57,8 @@ pub(super) struct State {
     queue: VecDeque<Operation>,
     /// How many operations the writer has taken in total.
     operations_taken: u64,
-    /// For each truncation that is not written yet: the last index that it keeps. Entries after that which are written in
-    /// the meantime do not count.
+    /// For each truncation that is not written yet: the last index that it keeps. Later entries that are written in the
+    /// meantime are neither indexed nor reported as durable.
     pending_truncations: VecDeque<Option<u64>>,
     /// Set if the committed position is newer than the one in the log on disk: how many operations had been queued in total
     /// when it became known.
@@ -67,11 +67,11 @@ pub(super) struct State {
     pub(super) floor: Option<Position>,
     /// The position up to which entries should be purged once the floor allows it.
     purge_target: Option<Position>,
-    /// Whether the writer waits until it is woken.
+    /// Whether the writer is idle and must be woken for new work.
     pub(super) idle: bool,
-    /// The fault that ended the log. Once it is set, nothing is accepted.
+    /// The fault that stopped the log. Once it is set, nothing is accepted.
     pub(super) ended: Option<Fault>,
-    /// The waiters for the close.
+    /// The callers waiting for the log to close; `Some` once a close was requested.
     pub(super) closing: Option<Vec<oneshot::Sender<Result<(), Fault>>>>,
 }
 
@@ -152,7 +152,7 @@ impl State {
         self.queue.push_back(Operation::Truncate(after));
     }
 
-    /// Asks for a purge up to `up_to`, and does it now as far as the floor allows.
+    /// Requests a purge up to `up_to`, and performs it now as far as the floor allows.
     pub(super) fn request_purge(&mut self, up_to: Position) {
         if index_of(self.purge_target) < Some(up_to.index) {
             self.purge_target = Some(up_to);
@@ -246,8 +246,9 @@ impl State {
         self.queue.drain(..count).collect()
     }
 
-    /// The committed position, if it has to be written and can be: everything that was queued when it became known is taken.
-    /// (Before that, the log on disk may have another entry at that index, which is yet to be truncated.)
+    /// The committed position, if it is unsaved and safe to write, which it is once the writer has taken every
+    /// operation that was queued when the position became known. (Before that, the log on disk may have another entry
+    /// at that index, which is yet to be truncated.)
     pub(super) fn unsaved_committed(&self) -> Option<Position> {
         self.checkpoint
             .committed
@@ -261,7 +262,8 @@ impl State {
         Some(committed)
     }
 
-    /// Whether the writer has nothing to do; if so, it has to be woken for new work.
+    /// Marks the writer as idle if it has nothing to do, and returns whether it is idle. An idle writer must be woken
+    /// for new work.
     pub(super) fn try_go_idle(&mut self) -> bool {
         self.idle = self.queue.is_empty() && self.closing.is_none() && self.unsaved_committed().is_none();
         self.idle
@@ -294,7 +296,7 @@ impl State {
         Ok(durable)
     }
 
-    /// Ends the log: nothing is accepted from now on. Returns the queued callbacks, to be notified.
+    /// Stops the log: nothing is accepted from now on. Returns the queued callbacks, to be notified.
     pub(super) fn end(&mut self, fault: &Fault) -> Vec<Callback> {
         self.ended.get_or_insert_with(|| fault.clone());
         let callback = |operation| if let Operation::Notify(done) = operation { Some(done) } else { None };

@@ -32,7 +32,7 @@ impl Tail {
         self.entries.push_back((entry, bytes));
     }
 
-    /// Drops the entries after `last`; `None`: all.
+    /// Drops the entries after `last`, or all entries if it is `None`.
     pub(super) fn truncate(&mut self, last: Option<u64>) {
         while let Some((entry, bytes)) = self.entries.back()
             && Some(entry.log_id_parts().1) > last

@@ -29,7 +29,7 @@ impl Terms {
         }
     }
 
-    /// Forgets the entries after `last`; `None`: all.
+    /// Removes the entries after `last`, or all entries if it is `None`.
     pub(super) fn truncate(&mut self, last: Option<u64>) {
         while self.runs.back().is_some_and(|(index, _)| Some(*index) > last) {
             self.runs.pop_back();

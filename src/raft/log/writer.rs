@@ -4,8 +4,8 @@
 //! A failed write or fsync is never retried: after a failed fsync the state on disk is unknown, and the next one may succeed
 //! without having written anything. The log stops permanently, and every waiter gets the fault.
 //!
-//! A full disk is not a failure. Before the writer takes anything from the queue it makes sure that it has the blocks that it
-//! may need, if necessary in a smaller segment than usual. If there are none, the queue waits.
+//! A full disk is not a failure. Before the writer takes anything from the queue it preallocates the blocks that it may
+//! need, if necessary in a smaller segment than usual. If there is no free space, the operations stay queued.
 
 use std::{
     mem,
@@ -36,7 +36,7 @@ const MARKER_DELAY: Duration = Duration::from_millis(20);
 const DISK_FULL_RETRY: Duration = Duration::from_millis(200);
 /// The smallest segment, if there is no space for a whole one. In bytes.
 const MIN_SEGMENT_BYTES: u64 = 1 << 20;
-/// What headers, a committed position and a marker take besides the operations of a batch. In bytes.
+/// The bytes reserved per batch for headers, a committed position and a marker, in addition to its operations.
 const BATCH_OVERHEAD_BYTES: u64 = 512;
 /// Space for the segment header, in front of the first batch. In bytes.
 const HEADER_BYTES: u64 = 512;
@@ -156,7 +156,8 @@ impl Writer {
         Ok(if self.shared.state().try_go_idle() { Step::Wait } else { Step::Again })
     }
 
-    /// Whether the current segment has to end before it is full: it is retired, or not under the current key.
+    /// Whether the current segment has to end before it is full: it is retired, or not encrypted with the current
+    /// master key.
     fn must_roll(&self) -> bool {
         self.current.sequence < self.shared.first_retained_segment.load(Relaxed)
             || self.current.cipher.master_key() != self.environment.disk.keyring().and_then(Keyring::current)
@@ -179,8 +180,8 @@ impl Writer {
             Some(spare) if spare.bytes() >= min_bytes => spare,
             _ => Spare::begin(disk, &self.directory, self.shared.options.segment_bytes.max(min_bytes))?,
         };
-        // Writers wait while the spare is filled, and at a forced roll little of it may be filled yet.
-        if must_roll || free_bytes(disk, &self.directory)? < spare.missing() {
+        // Writes are blocked while the spare is filled, and on a forced roll most of it may still be unfilled.
+        if must_roll || free_bytes(disk, &self.directory)? < spare.unfilled_bytes() {
             spare.shrink(min_bytes.max(MIN_SEGMENT_BYTES.min(self.shared.options.segment_bytes)))?;
         }
         let bytes = spare.bytes();
@@ -264,7 +265,8 @@ impl Writer {
         }
     }
 
-    /// Where the batch in the buffer goes: in the current segment, or, if it does not fit, in a new one.
+    /// Returns the offset at which to write the buffered batch: in the current segment, or, if it does not fit, in a
+    /// new one.
     fn allocate(&mut self, before: &Checkpoint) -> Result<u64, Fault> {
         let bytes = self.buffer.len() as u64;
         let start = next_header_offset(self.current.end);
@@ -370,8 +372,8 @@ impl Writer {
         }
     }
 
-    /// Prepares more of the next segment, so that it is ready when three quarters of the current one are used. Does nothing
-    /// if the disk is full: this can wait.
+    /// Prepares more of the next segment, so that it is ready when three quarters of the current one are used. Does
+    /// nothing if the disk is full, since the segment is not needed yet.
     fn prefill_spare(&mut self) -> Result<(), Fault> {
         let bytes = self.shared.options.segment_bytes;
         let up_to = (self.current.end.saturating_mul(4) / 3).saturating_mul(bytes) / self.current.bytes.max(1);
@@ -384,7 +386,7 @@ impl Writer {
                 started => self.spare.insert(started?),
             },
         };
-        if !spare.is_behind(up_to) || free_bytes(disk, directory)? < spare.missing() {
+        if !spare.needs_fill(up_to) || free_bytes(disk, directory)? < spare.unfilled_bytes() {
             return Ok(());
         }
         match spare.fill(up_to) {

@@ -1,14 +1,15 @@
 //! Finds replicas whose state differs from the others'.
 //!
-//! Each replica records the hash of its state at the same log indexes. The leader asks the voters for theirs, and writes the
-//! hash that a majority has into the log. A replica that recorded a different hash at that index has diverged.
+//! Each replica records the hash of its state at the same log indexes. The leader collects the voters' hashes, and
+//! writes the majority's hash to the log. A replica that recorded a different hash at that index has diverged.
 //!
 //! * The result goes through the log so that every replica learns it at the same index, before it serves anything
-//!   later. No call to a peer decides, so none can be missed, or forged to make a node rebuild its data.
-//! * The majority is one of *all* voters, not of those that respond: two of five that agree on a wrong state must not outvote
-//!   one. Without a majority nothing is written, and no replica is marked as diverged.
-//! * The hash covers all stored pairs, index entries included. It does not see a bit that flips in a record at rest, until
-//!   that record is written again; checksums find that when the record is read.
+//!   later. The verdict is never delivered by a peer RPC, which could be lost, or forged to make a node rebuild its
+//!   data.
+//! * A majority of *all* voters is required, not just of the responding ones: two of five voters that agree on a wrong
+//!   state must not outvote a third. Without a majority nothing is written, and no replica is marked as diverged.
+//! * The hash covers all stored pairs, index entries included. It does not detect a bit flip in a record at rest until
+//!   that record is written again; checksums detect the flip when the record is read.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +23,7 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// How many hashes are kept: a voter that lags further than that is not asked.
+/// How many hashes are kept: older indexes can no longer be compared.
 const MAX_HASHES: usize = 64;
 
 /// The hash of the state at a log index. Frozen (kind `StateCheck`, version 1).
@@ -34,7 +35,7 @@ pub struct Check {
     pub hash: u128,
 }
 
-/// This replica differs from the majority.
+/// A mismatch between this replica's state hash and the majority's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Diverged {
     /// The log index.
@@ -81,12 +82,12 @@ impl Checks {
         }
     }
 
-    /// The hash that was recorded at an index; `None` if that is not applied yet, or forgotten.
+    /// The hash that was recorded at an index; `None` if that index is not applied yet, or its hash was evicted.
     pub fn noted(&self, index: u64) -> Option<u128> {
         self.hashes().get(&index).copied()
     }
 
-    /// Looks in an entry's commits for a hash that a majority agreed on, and compares it with this replica's.
+    /// Searches an entry's commits for a hash that a majority agreed on, and compares it with this replica's.
     pub fn committed(&self, commits: &[Commit]) {
         for change in commits.iter().flat_map(|commit| &commit.changes) {
             if let Change::Record { key, new: Some(record), .. } = change

@@ -37,8 +37,8 @@ struct State {
 
 /// How long a node takes to respond.
 struct RoundTrip {
-    /// The shortest time measured recently; `None` after the first response only, which may have waited for the connection to
-    /// open.
+    /// The shortest recent round-trip time; `None` until the second response, since the first may include connection
+    /// setup.
     estimate: Option<Duration>,
     /// When the last response came.
     sampled_at: Duration,
@@ -101,7 +101,8 @@ impl Followers {
     pub fn answered(&self, node: NodeId, sent_at: Duration) {
         let now = self.now();
         let elapsed = now.saturating_sub(sent_at);
-        // One late response (a busy node, a lost packet) changes little; if all are late, the estimate rises.
+        // One late response (a busy node, a lost packet) changes little; if responses are consistently late, the
+        // estimate rises.
         let next = |before: Option<Duration>| {
             before.map_or(elapsed, |before| elapsed.min(before + before / 8 + Duration::from_millis(1)))
         };

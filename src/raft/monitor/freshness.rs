@@ -1,16 +1,18 @@
 //! The age of this node's data, for reads with bounded staleness.
 //!
-//! The age is the time since a moment for which it is *known* that everything is applied here that any node had applied by then.
-//! The arrival of a heartbeat is no such moment: a delayed heartbeat would make old data look fresh. So each response to an
-//! append carries a *pulse* (process, monotonic time), and the next append on that connection echoes it: that append was sent
-//! later than the pulse. It also says what the leader's commit index was when it was sent, and how long ago the leader had heard
-//! from a quorum. (Otherwise a leader that is cut off together with one follower would look fresh forever.) Once that index is
-//! applied here, the pulse minus the quorum's age is such a moment.
+//! The age is the time since the latest moment at which this node is *known* to have been up to date: it has now
+//! applied everything that any node had applied by then. The arrival of a heartbeat does not prove that, since a
+//! delayed heartbeat would make old data look fresh. So each response to an append carries a *pulse* (process id,
+//! monotonic time), and the next append on that connection echoes it, which proves that the append was sent after the
+//! pulse. The append also carries the leader's commit index at send time, and how long ago the leader last heard from a
+//! quorum. (Otherwise a leader that is partitioned together with one follower would look fresh forever.) Once that
+//! index is applied here, this node is up to date as of the pulse's time minus the quorum's age.
 //!
 //! Raft's commit index in the same message cannot be used: openraft may build a message, and then wait for the previous
 //! response. The index would then be older than the pulse that is sent with it.
 //!
-//! A leader may apply later than its followers. Then its age is measured in the same way, by the moments of its own appends.
+//! A leader may apply later than its followers. Then its age is measured in the same way, from the send times of its
+//! own appends.
 
 use std::{
     collections::VecDeque,
@@ -21,7 +23,7 @@ use std::{
 use meshstore_api::proto::v1::Pulse;
 use meshstore_platform::Clock;
 
-/// What a leader knows to be the newest state.
+/// The leader's commit index, and how recently a quorum has confirmed its leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lead {
     /// How long ago it heard from a quorum, in milliseconds, rounded up.
@@ -42,14 +44,14 @@ pub struct Freshness {
 
 #[derive(Default)]
 struct Samples {
-    /// Everything is applied here that any node had applied up to this moment (monotonic).
+    /// The latest time (monotonic) as of which this node is known to be up to date.
     covered: Option<Duration>,
-    /// Moments that will be covered once an index is applied; in order.
+    /// (time, index) pairs, in order: each time becomes `covered` once its index is applied.
     pending: VecDeque<(Duration, u64)>,
 }
 
-/// How many moments may be pending. If there are more, every second one is dropped, so the age may look greater than it is
-/// for a while. The newest is always kept, since the next query of the age may come much later.
+/// The maximum number of pending samples. If there are more, every second one is dropped, so the age may look greater
+/// than it is for a while. The newest is always kept, since the next query of the age may come much later.
 const MAX_PENDING: usize = 64;
 
 impl Freshness {
@@ -65,12 +67,12 @@ impl Freshness {
         &self.clock
     }
 
-    /// The number of this process.
+    /// The random id of this process.
     pub fn process(&self) -> u64 {
         self.process
     }
 
-    /// The pulse of this moment, for a response to a leader.
+    /// A pulse with the current time, to be sent in a response to the leader.
     pub fn pulse(&self) -> Pulse {
         let at_ms = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
         Pulse { life: self.process, at_ms }
@@ -81,27 +83,27 @@ impl Freshness {
         let _ = self.lead.set(Box::new(source));
     }
 
-    /// This node's [`Lead`]; `None` if it has not yet applied an entry of its own term, or does not lead. The moment is noted, for
-    /// the age of its own data.
+    /// This node's [`Lead`]; `None` if it has not yet applied an entry of its own term, or does not lead. Also records
+    /// a sample for the age of the leader's own data.
     pub fn lead(&self) -> Option<Lead> {
         let now = self.clock.monotonic();
         let leadership = self.lead.get()?()?;
-        self.note(now, leadership);
+        self.record_sample(now, leadership);
         Some(leadership)
     }
 
-    /// Notes an append of a leader. It was sent after this node's response with the pulse `echo`, when the leader knew
-    /// what `leadership` says.
+    /// Records an append from the leader. `echo` is the pulse that it echoes, so it was sent after that pulse.
+    /// `leadership` is the leader's state at send time.
     pub fn heard(&self, echo: Option<Pulse>, leadership: Option<Lead>) {
         // A pulse from the future was never sent by this node.
         let is_from_this_process = |echo: &Pulse| echo.life == self.process && echo.at_ms <= self.pulse().at_ms;
         let Some(echo) = echo.filter(is_from_this_process) else { return };
         let Some(leadership) = leadership else { return };
-        self.note(Duration::from_millis(echo.at_ms), leadership);
+        self.record_sample(Duration::from_millis(echo.at_ms), leadership);
     }
 
-    /// Notes what a leader knew at some time after the moment `after`.
-    fn note(&self, after: Duration, leadership: Lead) {
+    /// Records a leader state that was read later than the time `after`.
+    fn record_sample(&self, after: Duration, leadership: Lead) {
         let mut at = after.saturating_sub(Duration::from_millis(leadership.quorum_age_ms));
         let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((before, _)) = samples.pending.pop_back_if(|(_, index)| *index == leadership.applied_index) {

@@ -71,7 +71,7 @@ impl From<v1::DiskSpace> for DiskUsage {
 /// The latest disk usage of this node and of its peers.
 pub struct Space {
     clock: Arc<dyn Clock>,
-    /// The data directory, which messages name.
+    /// The data directory, for use in error messages.
     path: PathBuf,
     reports: Mutex<Reports>,
 }

@@ -1,15 +1,16 @@
 //! Detects that this node's log has stopped making progress, and replaces a leader that is stalled in this way.
 //!
-//! Raft replaces only a leader that is silent. One whose disk hangs, or whose large packets are lost, still sends heartbeats. So the
-//! watchdog judges by results, whatever the cause: entries wait to be synced, committed or applied, and none is. A stage that is
-//! slow but advances is not stalled, and neither is an entry that is still crossing a slow link.
+//! Raft replaces only a leader that is silent. A leader whose disk hangs, or whose large packets are lost, still sends
+//! heartbeats. So the watchdog monitors progress, whatever the cause: the log is stalled if entries are waiting to be
+//! synced, committed or applied, and none advances. A stage that is slow but advances is not stalled, and neither is an
+//! entry that is still crossing a slow link.
 //!
 //! A stalled leader cannot bring a successor up to date. It asks the follower with the most complete log to stand for election at
 //! once; the voters compare logs as always. Two rules keep leadership from going round in circles: the other voters must be a quorum
 //! without this node, and a follower that is slow itself refuses.
 //!
-//! Writes that are lost on their way to the leader leave no entry waiting. So a follower whose forwarded call has failed tells the
-//! leader, which tests its links for a [black hole](crate::network::black_hole).
+//! Writes that are lost on their way to the leader leave no entry waiting. So a follower whose forwarded call has
+//! failed notifies the leader, which tests its links for a [black hole](crate::network::black_hole).
 
 use std::{
     cmp::Reverse,
@@ -31,7 +32,8 @@ use crate::{
     types::NodeId,
 };
 
-/// How often the positions of the log are read. Time is counted in these intervals, so a process that was paused finds no stall.
+/// How often the positions of the log are read. Time is counted in these intervals, so a pause of the whole process is
+/// not mistaken for a stall.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// A stage that makes no progress for this long is stalled.
 pub const STALL_TIME: Duration = Duration::from_secs(4);
@@ -53,7 +55,7 @@ enum Stage {
     Apply,
 }
 
-/// Entries wait at a stage, and none passes it.
+/// A stage at which entries are waiting and none advances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stall {
     /// The first stage that is stalled.
@@ -80,11 +82,12 @@ struct Positions {
     synced: u64,
     committed: u64,
     applied: u64,
-    /// Whether it is up to this node that entries are committed, and none of them is on its way to a quorum.
+    /// Whether this node is the leader and no entries are in transit to a quorum, so that the commit index should
+    /// advance.
     is_commit_expected: bool,
 }
 
-/// For how long each stage has had entries waiting, and has passed none.
+/// How long each stage has had entries waiting without making progress.
 #[derive(Default)]
 struct Waits {
     last: Positions,
@@ -150,7 +153,7 @@ impl Watchdog {
         self.peers.is_delivering(node, 2 * SLOW_TIME)
     }
 
-    /// The stall that this node is in.
+    /// The current stall, if any.
     fn stall(&self) -> Option<Stall> {
         self.waits().stall()
     }
@@ -205,7 +208,8 @@ impl Watchdog {
         }
     }
 
-    /// Leadership moves only if the follower's links carry large packets, and the leader's do not.
+    /// Replaces a leader that is behind an MTU black hole. Leadership moves only if the follower's links carry large
+    /// packets, and the leader's do not.
     async fn replace_leader_in_black_hole(&self) {
         loop {
             self.peers.forward_failed.notified().await;
@@ -223,7 +227,7 @@ impl Watchdog {
         }
     }
 
-    /// Asks a follower to take over, or notes that one has.
+    /// Asks a follower to take over, or records that this node was already deposed.
     async fn seek_successor(&self, status: &RaftStatus, reason: &str) {
         let term = status.term;
         let members = self.consensus.members();
@@ -234,7 +238,8 @@ impl Watchdog {
         let responders = |follows: bool| {
             responses.iter().filter(move |(_, response)| *response == Some(follows)).map(|(node, _)| *node)
         };
-        // Then a voter of the quorum that elected this node has voted again. Votes never go back.
+        // Too many voters reject this node, so a member of the quorum that elected it has cast a later vote. Votes
+        // never go back, so this node is deposed.
         if !members.joint && members.voters.len() - responders(false).count() < quorum {
             return self.consensus.note_deposed(term);
         }

@@ -48,9 +48,9 @@ pub(super) type Result<T, E = RPCError<TypeConfig>> = std::result::Result<T, E>;
 
 /// How long an append with entries may make no progress. The follower must sync them, and TCP may have to send them again.
 const ENTRIES_TIMEOUT: Duration = Duration::from_secs(3);
-/// After an append with entries a learner is sent none for this many times as long as the append took, so that a node which
-/// joins takes only a share of the leader's time from writers. Only learners are slowed down, since no write waits for them;
-/// a voter that lags may be the one whose acknowledgement is needed.
+/// After an append with entries, replication to a learner pauses for this multiple of the append's duration, so that a
+/// joining node takes only a fraction of the leader's time away from writers. Only learners are slowed down, since no
+/// write waits for them; a voter that lags may be the one whose acknowledgement is needed.
 const LEARNER_PAUSE_FACTOR: u32 = 6;
 /// The longest pause between two appends to a learner. If an append itself takes longer than this, no pause follows it.
 const LEARNER_PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -121,12 +121,13 @@ pub struct PeerConnection<D> {
     pub(super) append_lane: Lane,
     /// This node's log, if appends are [paced](super::pacing) by it.
     pub(super) log: Option<Log>,
-    /// The pool's connections. After a failed call the pool is asked again, since it may have replaced one.
+    /// Connections cached from the pool. A connection is evicted after a failed call, since the pool may have replaced
+    /// it.
     links: BTreeMap<Lane, Link>,
     /// The number of the last snapshot transfer.
     transfer: u64,
     pub(super) append_state: Arc<AppendState>,
-    /// Until this moment appends are sent one at a time, since the node's binary does not know streams of appends.
+    /// Until this moment appends are sent one at a time, since the node's binary does not support append streams.
     pub(super) unary_until: Option<Instant>,
     /// Set when a snapshot was sent, until entries follow it. While it exists the log after the snapshot is kept.
     pub(super) install: Option<InstallGuard>,
@@ -179,7 +180,7 @@ impl AppendState {
         let last = append.last_log_id();
         let committed = append.leader_commit.map_or(0, |committed| committed.index);
         let mut request = wire::append(append);
-        // The order matters: what the leader says of its own state must be newer than the pulse that it echoes.
+        // The order matters: the leader state in the request must be newer than the pulse that it echoes.
         request.echo = *lock(&self.pulse);
         wire::set_lead(&mut request, peers.freshness().lead());
         peers.followers().announce(committed);

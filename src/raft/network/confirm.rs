@@ -25,7 +25,7 @@ use crate::{
     wire,
 };
 
-/// The shortest time between two attempts to open a stream to a member. Its binary may be too old for one.
+/// The shortest time between two attempts to open a stream to a member. Its binary may be too old to support streams.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A pool of open streams over which a leader has its leadership confirmed.
@@ -36,7 +36,8 @@ pub struct ConfirmStreams {
 
 #[derive(Default)]
 struct Pool {
-    /// Streams without a request in flight. One whose response did not come, or was not waited for, never returns here.
+    /// Streams without a request in flight. A stream whose request timed out or was cancelled is dropped instead of
+    /// being returned here.
     idle: Vec<MemberStream>,
     /// When a stream to each member was last attempted.
     last_open_attempt: BTreeMap<NodeId, Instant>,
@@ -57,7 +58,7 @@ impl ConfirmStreams {
         Arc::new(Self { peers, pool: Mutex::default() })
     }
 
-    /// Like [`Peers::confirm_leadership`], which it calls while there is no stream.
+    /// Like [`Peers::confirm_leadership`], which it falls back to while no stream is open.
     pub async fn ask(self: &Arc<Self>, node: NodeId, term: u64, timeout: Duration) -> Option<bool> {
         let peers = &self.peers;
         if let Some(mut stream) = self.take(node) {
@@ -107,7 +108,8 @@ impl ConfirmStreams {
 }
 
 impl MemberStream {
-    /// `None` if the stream has ended, or its response is not for this request.
+    /// Sends a request and returns whether the member still follows this leader; `None` if the stream has ended, or its
+    /// response is not for this request.
     async fn ask(&mut self, request: FollowsRequest) -> Option<bool> {
         self.requests.try_send(request).ok()?;
         wire::open_follows(&request, &self.responses.message().await.ok()??).ok()

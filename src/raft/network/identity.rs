@@ -16,8 +16,8 @@ pub const CLUSTER: HeaderName = HeaderName::from_static("x-meshstore-cluster");
 pub const FROM: HeaderName = HeaderName::from_static("x-meshstore-from");
 /// The caller's data directory, in hex.
 pub const FROM_DIRECTORY: HeaderName = HeaderName::from_static("x-meshstore-from-directory");
-/// The number of the caller's process. It differs for two processes with copies of one data directory. Older binaries do not
-/// send it.
+/// The random id of the caller's process. It differs for two processes with copies of one data directory. Older
+/// binaries do not send it.
 pub const FROM_PROCESS: HeaderName = HeaderName::from_static("x-meshstore-from-process");
 /// The node id that the caller expects of the receiver.
 pub const TO: HeaderName = HeaderName::from_static("x-meshstore-to");
@@ -54,12 +54,12 @@ impl Identity {
         self.0.directory
     }
 
-    /// The number of the process that runs with this identity; 0 if none does.
+    /// The random id of the process that runs with this identity; 0 if none does.
     pub fn process(&self) -> u64 {
         self.0.process.get().copied().unwrap_or_default()
     }
 
-    /// Makes the number of this process known to all clones. Only the first call has an effect.
+    /// Sets the random id of this process, for all clones. Only the first call has an effect.
     pub fn run_as(&self, process: u64) {
         let _ = self.0.process.set(process);
     }
@@ -79,12 +79,13 @@ impl Identity {
         }
     }
 
-    /// Makes the cluster known to all clones, once it is on disk.
+    /// Sets the cluster id for all clones. Call it once the id is on disk.
     pub fn join(&self, cluster: u128) {
         self.0.cluster.send_replace(Some(cluster));
     }
 
-    /// The headers that identify this node to node `to`. `directory` is the data directory that it expects there, if it knows it.
+    /// The headers that identify this node to node `to`. `directory` is the data directory id that `to` is expected to
+    /// have, if known.
     pub fn introduce(&self, to: NodeId, directory: Option<u128>) -> Introduction {
         let mut headers = vec![
             (FROM, HeaderValue::from(self.node())),
@@ -98,7 +99,7 @@ impl Identity {
     }
 }
 
-/// The headers by which a node introduces itself to another one, for every call. Cheap to clone.
+/// The identity headers that a node adds to every call to a peer. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Introduction(Arc<[(HeaderName, HeaderValue)]>);
 

@@ -4,9 +4,9 @@
 //! would wait behind it, so followers would elect another leader, and connections would be closed. A [`Link`] hands the bodies of
 //! requests to HTTP/2 piece by piece, no faster than they arrive.
 //!
-//! It learns what has arrived by *probes*: small requests between the pieces, which every release serves without its disk. Their
-//! responses size the [window](super::window), and show that a large request makes progress. So no timeout has to assume a
-//! transfer rate.
+//! The link measures delivery with *probes*: small requests between the pieces, which every release serves without disk
+//! I/O. Their responses size the [window](super::window), and show that a large request makes progress. So no timeout
+//! has to assume a transfer rate.
 
 use std::{
     io,
@@ -43,7 +43,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Data up to this size may exceed the window by as much again, so that a small call need not wait for the end of a large one.
 const SMALL_BYTES: usize = 1 << 10;
 
-/// A connection to another node, on which requests keep to a congestion window. Cheap to clone.
+/// A connection to another node, on which requests are limited by a congestion window. Cheap to clone.
 #[derive(Clone)]
 pub struct Link {
     pub(super) channel: Channel,
@@ -62,7 +62,7 @@ struct FlowState {
     window: Window,
     /// When a probe was last acknowledged.
     delivered_at: Option<Instant>,
-    /// Probes that HTTP/2 does not have yet. Data waits for them, or it would overtake them.
+    /// Probes that are not handed to HTTP/2 yet. Data waits for them, or it would overtake them.
     unsent_probes: usize,
     waiting: Vec<Waker>,
 }
@@ -94,7 +94,8 @@ impl Link {
         self.flow.as_ref()?.state().delivered_at
     }
 
-    /// Waits for `response`. Returns `None` once `limit` has passed since `started`, and since data last arrived.
+    /// Waits for `response`. Returns `None` once `limit` has passed without progress, counted from `started` or from
+    /// the last delivery, whichever is later.
     pub(super) async fn timeout<T>(
         &self,
         started: Instant,
@@ -135,7 +136,7 @@ impl Flow {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the state, and lets the requests that wait look at it again.
+    /// Changes the state, and wakes the waiting requests.
     fn update(&self, change: impl FnOnce(&mut FlowState)) {
         let mut state = self.state();
         change(&mut state);

@@ -1,9 +1,9 @@
 //! Tracks the current address of each member, and which process is that member.
 //!
-//! A data directory can be copied, and then two processes claim to be the same node. Nothing on disk could tell them apart,
-//! since it would be copied, too. So the member's recorded address decides: the node is the process that responds there. Each
-//! process has a random number, which it sends with every call. When a process calls for the first time, the member's address
-//! is asked for the number of the process there; a caller with another number is refused.
+//! A data directory can be copied, and then two processes claim to be the same node. Nothing on disk could tell them
+//! apart, since it would be copied, too. So the member's recorded address decides: the node is the process that
+//! responds there. Each process has a random id, which it sends with every call. When a process calls for the first
+//! time, the receiver queries the process id at the member's address, and refuses the caller if the ids differ.
 //!
 //! If nobody responds there the caller is admitted: it may be starting, or only some members may reach it. That is safe, since a
 //! candidate is judged by its log, and a leader was elected.
@@ -57,7 +57,7 @@ struct KnownProcess {
     /// The member's address at that time.
     address: String,
     process: u64,
-    /// Until when this is valid; `None`: as long as the address stays the same.
+    /// When this entry expires; if `None`, it is valid as long as the address stays the same.
     until: Option<Instant>,
     /// Remembered so that each refused process is logged only once.
     last_refused_process: u64,
@@ -111,8 +111,8 @@ impl Peers {
     /// Errors: another process is that member. The message says what to do.
     pub async fn find_process(self: &Arc<Self>, node: NodeId, directory: u128, process: u64) -> Result<(), String> {
         let peers = Arc::clone(self);
-        // In a task of its own, which goes on if the caller gives up. Otherwise a caller that gives up early would never get
-        // a response.
+        // Runs in its own task, which continues if the caller gives up. Otherwise a caller with a short timeout would
+        // never be verified.
         let probe = tokio::spawn(async move {
             let probe_lock = Arc::clone(lock(&peers.address_book.probe_locks).entry(node).or_default());
             let _guard = probe_lock.lock().await;
@@ -158,8 +158,8 @@ impl Peers {
     }
 }
 
-/// The number of the process that runs at an address with this node's data directory; 0 if its binary is older and has none.
-/// `None` if nobody responds there, or another node does.
+/// The random id of the process that runs at an address with this node's data directory; 0 if its binary is older and
+/// has none. `None` if nobody responds there, or another node does.
 pub async fn process_at(net: &Arc<dyn Net>, address: &str, node: NodeId, directory: u128) -> Option<u64> {
     let channel = net::channel(net, address, &ChannelOptions::default()).ok()?;
     let response = tokio::time::timeout(IDENTIFY_TIMEOUT, PeerClient::new(channel).identify(IdentifyRequest {})).await;
@@ -169,7 +169,7 @@ pub async fn process_at(net: &Arc<dyn Net>, address: &str, node: NodeId, directo
 
 #[cfg(test)]
 mod tests {
-    //! Processes with one data directory, and members that are elsewhere than the log says.
+    //! Processes with one data directory, and members whose address differs from the one in the log.
 
     use meshstore_platform::{Environment, net::RealNet};
 

@@ -1,11 +1,12 @@
 //! Coalesces appends to a follower while entries follow each other quickly.
 //!
-//! For each entry openraft sends each follower two appends: one with the entry, and one that says that it is committed. In a
-//! *burst* two things wait, for a few milliseconds at most:
+//! For each entry openraft sends each follower two appends: one with the entry, and one that says that it is committed.
+//! During a *burst* of entries both may be delayed, by a few milliseconds at most:
 //!
 //! * A new commit index waits for the next entry, and travels with it.
-//! * Entries wait for more if the follower's last response came after its entries were committed. A quorum is quicker without
-//!   that follower, and it syncs once for all of them. Once one of its responses is needed, it gets each entry at once again.
+//! * Entries are held back and batched if the follower's last response came after its entries were committed. The
+//!   quorum does not depend on that follower, and batching lets it sync once for several entries. Once one of its
+//!   responses is needed for a commit, it gets each entry immediately again.
 //!
 //! A wait that has saved no append ends the burst. So a caller who writes and then reads from a follower is rarely held up.
 
@@ -20,11 +21,12 @@ use crate::log::Log;
 
 /// The longest wait, and the longest time between two entries of a burst, while appends are small.
 const SHORT_DELAY: Duration = Duration::from_millis(2);
-/// The same while appends are large. Entries of many callers come further apart, since they take time to fill and to apply.
+/// The counterpart of `SHORT_DELAY` for large appends. Entries that batch many callers' writes come further apart,
+/// since they take time to fill and to apply.
 const LONG_DELAY: Duration = Duration::from_millis(6);
-/// Appends are large from this average size on.
+/// The average size from which appends count as large, in bytes.
 const LARGE_BYTES: u64 = 4 << 10;
-/// This many quick entries in a row begin a burst.
+/// A burst begins after this many consecutive entries, each within the maximum delay of the previous one.
 const BURST_ENTRIES: u32 = 8;
 
 /// Decides when the next append to one follower is made.
@@ -36,7 +38,7 @@ pub(super) struct Pacing {
     /// The last index that was sent, and when.
     sent: u64,
     sent_at: Instant,
-    /// Quick entries in a row, up to [`BURST_ENTRIES`].
+    /// Consecutive entries that came within the maximum delay, up to [`BURST_ENTRIES`].
     streak: u32,
     /// A moving average of the size of appends.
     average_bytes: u64,
@@ -69,7 +71,7 @@ impl Pacing {
         }
         let sent = self.sent;
         let until = self.sent_at + self.max_delay();
-        // Entries that are there already never wait, so a follower catches up at full speed.
+        // Entries that are already in the log are never delayed, so a follower catches up at full speed.
         let is_behind = *self.appended.borrow() > sent;
         // The response to the last append comes during this wait. If that were missed, all followers could be waiting at once.
         let has_saved = if is_behind || timeout_at(until, self.is_needed.wait_for(|needed| *needed)).await.is_ok() {
@@ -101,7 +103,7 @@ mod tests {
     }
 
     impl Leader {
-        /// After so many small entries that came `interval` apart. The follower is not needed.
+        /// A leader that has sent `entries` small entries, `interval` apart. The follower is not needed.
         async fn after(entries: u32, interval: Duration) -> Self {
             Self::after_entries_of(1, entries, interval).await
         }
@@ -118,7 +120,8 @@ mod tests {
             Self { pacing, log, is_needed }
         }
 
-        /// How much simulated time passes until the next append is due, if a response and so many entries come while it waits.
+        /// How much simulated time passes until the next append is due, if a response and `entries` entries arrive
+        /// while it waits.
         async fn wait(&mut self, entries: u64, is_needed: bool) -> Duration {
             let began = Instant::now();
             self.is_needed.send_replace(false);

@@ -48,7 +48,7 @@ const MAX_FAILING_TIME: Duration = Duration::from_secs(5);
 /// A client of another node's `Peer` service that identifies the caller.
 pub type Client = PeerClient<InterceptedService<Channel, Introduction>>;
 
-/// A [`Client`] whose requests keep to the congestion window of a link.
+/// A [`Client`] whose requests are limited by the congestion window of a link.
 pub(super) type LinkClient = PeerClient<InterceptedService<Link, Introduction>>;
 
 /// What a connection is for.
@@ -80,7 +80,7 @@ pub struct Peers {
     pub(super) snapshots: Attempts,
     /// Notified when a call that was forwarded by or to this node has failed.
     pub(crate) forward_failed: Notify,
-    /// The number of the last call.
+    /// The last call id that was issued.
     calls: AtomicU64,
     /// How many [`InstallGuard`]s there are.
     snapshot_installs: AtomicUsize,
@@ -151,7 +151,7 @@ impl Peers {
         self.snapshot_installs.load(Ordering::SeqCst) > 0
     }
 
-    /// A number for a call, which its response has to repeat. Unique within this process; the first is 1.
+    /// Returns a new call id, which the response has to echo. Unique within this process; the first is 1.
     pub fn next_call(&self) -> u64 {
         self.calls.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -173,8 +173,8 @@ impl Peers {
         self.members.load_full()
     }
 
-    /// A node's current entry, if its address differs from the one in `before`. openraft keeps its connection to a node when
-    /// the address changes, so the adapter asks this before each call.
+    /// A node's current entry, if its address differs from the one in `before`. openraft keeps its connection to a node
+    /// when the address changes, so the adapter checks this before each call.
     pub(super) fn member_if_moved(&self, node: NodeId, before: &Member) -> Option<Member> {
         let members = self.members.load();
         members
@@ -251,7 +251,7 @@ impl Peers {
         delivered_at.is_some_and(|at| at.elapsed() <= within) && !self.followers.is_failing(node)
     }
 
-    /// Notes that a call has timed out or failed, and gives up the connection if all calls have failed for some time.
+    /// Notes that a call has timed out or failed, and drops the connection if all calls have failed for some time.
     ///
     /// Keep-alives do not find every useless connection: one whose flow control was damaged acks pings, but carries no data.
     pub fn note_failure(&self, node: NodeId, lane: Lane) {
@@ -344,7 +344,7 @@ impl Peers {
 /// The pause between attempts to connect with new certificates.
 const SUCCESSOR_RETRY: Duration = Duration::from_secs(2);
 
-/// Hands a channel back after a node has responded on it.
+/// Returns a receiver that yields the channel once the node has responded on it.
 fn when_reachable(channel: Channel) -> oneshot::Receiver<Channel> {
     let (sender, receiver) = oneshot::channel();
     tokio::spawn(async move {
@@ -364,8 +364,8 @@ fn options(lane: Lane) -> ChannelOptions {
     match lane {
         Lane::Liveness | Lane::Log | Lane::Forward => {
             ChannelOptions {
-                // A node that is cut off is noticed by Raft within an election timeout; its connection
-                // should not outlive the cut by much, since TCP itself waits ever longer between attempts.
+                // Raft detects a partitioned node within an election timeout. The connection should fail soon after,
+                // since TCP's retransmission backoff keeps growing.
                 keep_alive_interval: Duration::from_secs(1),
                 keep_alive_timeout: Duration::from_secs(2),
                 ..defaults

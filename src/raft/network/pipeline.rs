@@ -1,7 +1,7 @@
 //! Pipelined replication: keeps several appends to one follower in flight, in a stream that preserves their order.
 //!
-//! With one at a time, a batch of entries would wait until the previous batch is on the follower's disk. Responses come in the
-//! order of the requests, and repeat the number of the call.
+//! With one at a time, a batch of entries would wait until the previous batch is on the follower's disk. Responses come
+//! in the order of the requests, and echo the call id.
 //!
 //! An append is split if it is larger than what the link carries in a round trip. So on a slow link entries are committed steadily,
 //! and little is sent again after a failure.
@@ -40,7 +40,8 @@ use crate::{
 const MAX_IN_FLIGHT: u32 = 4;
 /// Smaller appends are never split.
 const MIN_SPLIT_BYTES: usize = 64 << 10;
-/// How long a node that does not know the stream is sent one append at a time. It may be upgraded in the meantime.
+/// How long a node that does not support append streams is sent one append at a time. It may be upgraded in the
+/// meantime.
 const UNARY_FALLBACK: Duration = Duration::from_secs(60);
 
 /// A response for openraft.
@@ -153,7 +154,8 @@ fn replicated_log<D>(connection: &PeerConnection<D>) -> Option<Log> {
     connection.log.clone().filter(|_| connection.append_lane == Lane::Log)
 }
 
-/// Gives up as soon as the entry after `matched` must be purged. The disk may be full before an unacknowledged append times out.
+/// Runs `work`, but fails as soon as the entry after `matched` must be purged. The disk may be full before an
+/// unacknowledged append times out.
 async fn unless_overdue<T>(
     log: Option<Log>,
     matched: Option<LogId>,
@@ -232,7 +234,7 @@ async fn open<'s, D>(
 struct Incoming<'s, D> {
     connection: &'s mut PeerConnection<D>,
     link: Link,
-    /// The entry before the oldest that the follower has not acknowledged.
+    /// The last entry before those that the follower has yet to acknowledge.
     matched: Option<LogId>,
     in_flight: InFlight,
     /// Whether the follower's last response has helped to commit its entries.
@@ -240,7 +242,7 @@ struct Incoming<'s, D> {
     responses: Streaming<AppendResponse>,
     last_response_at: Instant,
     ttl: Duration,
-    /// When this is dropped nothing more is sent. It is closed when the request has ended.
+    /// Dropping this ends the request stream. Conversely, it is closed once the request stream has ended.
     open: oneshot::Sender<Infallible>,
 }
 
@@ -253,7 +255,7 @@ impl<D> Incoming<'_, D> {
             let has_sent_all = self.open.is_closed();
             let oldest = self.in_flight.lock().front().map(|oldest| oldest.sent);
             let limit = append_limit(self.ttl, oldest.map_or(0, |sent| sent.bytes));
-            // The time for an append starts when the previous one is acknowledged.
+            // An append's timeout starts when the previous one is acknowledged.
             let started = oldest.map_or_else(Instant::now, |sent| sent.at.max(self.last_response_at));
             return match self.link.timeout(started, limit, self.responses.message()).await {
                 Some(Ok(Some(response))) => Some(self.on_response(&response)),

@@ -26,7 +26,7 @@ impl Peers {
 
     /// Forwards a write: asks the leader to propose a transaction for this node, and waits until it is applied there.
     ///
-    /// Errors: those of the leader; `Unknown` if there is no response, or none that can be read.
+    /// Errors: any error that the leader returns; `Unknown` if there is no response, or it cannot be decoded.
     pub async fn write(
         &self,
         leader: NodeId,

@@ -32,7 +32,7 @@ use crate::{
 
 /// Snapshot data that can be sent.
 pub trait SnapshotSource: Send + 'static {
-    /// Its bytes, from the beginning. What they are read from is kept until the reader is dropped.
+    /// Its bytes, from the beginning. The underlying files are kept until the reader is dropped.
     ///
     /// Errors: it cannot be read; this node is broken.
     fn reader(self) -> Result<Box<dyn SnapshotReader>, Fault>;
@@ -55,11 +55,11 @@ const READ_AHEAD_CHUNKS: usize = 4;
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum bytes in a message to a peer. Progress is measured per message, so one must cross a slow link within [`STALL_TIMEOUT`].
 const MESSAGE_BYTES: usize = 128 << 10;
-/// A receiver that takes nothing for this long times out.
+/// The transfer times out if the receiver accepts no data for this long.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// After the last byte the receiver verifies, syncs and installs the snapshot. For this it gets the timeout of one chunk, plus
-/// the time that the snapshot takes at this speed, in bytes per millisecond: the speed for small, compressed records on a busy
-/// disk. (A machine that is gone is noticed much sooner, by the connection's keep-alive.)
+/// The assumed install speed, in bytes per millisecond: that of small, compressed records on a busy disk. After the
+/// last byte the receiver verifies, syncs and installs the snapshot, for which it gets the timeout of one chunk plus
+/// the snapshot's size divided by this speed. (A dead machine is detected much sooner, by the connection's keep-alive.)
 const INSTALL_BYTES_PER_MS: u64 = 1 << 10;
 
 /// A snapshot that is being sent.
@@ -188,8 +188,8 @@ impl Drop for ChunkReceiver {
     }
 }
 
-/// The messages of a snapshot that a peer has asked for. After a failure the stream ends with an error, so it never looks
-/// complete.
+/// The messages of a snapshot that a peer has requested. After a failure the stream ends with an error, so it never
+/// looks complete.
 pub fn served(
     head: Bytes,
     reader: Box<dyn SnapshotReader>,
@@ -250,7 +250,7 @@ fn chunks(
                     return None;
                 }
                 Err(error) => {
-                    // Full or closed both mean that the failure is known already.
+                    // If the channel is full or closed, the transfer has already failed or ended.
                     let _ = failed.try_send(error);
                     std::future::pending::<()>().await;
                 }

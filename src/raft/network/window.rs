@@ -22,10 +22,10 @@ const LATE_PROBES: u32 = 3;
 /// How many probes are sent for each window of data.
 const PROBES_PER_WINDOW: usize = 4;
 
-/// All times are counted from an epoch that the links of a node share.
+/// A link's congestion window. All times are counted from an epoch that the links of a node share.
 pub(super) struct Window {
     bytes: usize,
-    /// Positions in the data of the link: how much was sent, how much of it before the last probe, and how much is no longer in
+    /// Cumulative byte counts: `sent` in total, `probed` up to the last probe, and `settled` for those no longer in
     /// flight.
     sent: u64,
     probed: u64,
@@ -42,7 +42,7 @@ pub(super) struct Probe {
     /// The data that was in flight when the probe was sent.
     from: u64,
     to: u64,
-    /// Since when the link has had this data to carry.
+    /// When the link began to carry this data.
     since: Duration,
     sent_at: Duration,
 }

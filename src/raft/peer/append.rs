@@ -38,8 +38,9 @@ impl<C: Consensus> PeerParts<C> {
         Ok((request, meta))
     }
 
-    /// A node whose disk is almost full takes no entries. It lags, and catches up when there is space, instead of being
-    /// stopped by a write that fails. It still takes heartbeats, and serves stale reads with the age that its data has.
+    /// A node whose disk is almost full rejects entries. It lags, and catches up when there is space, instead of being
+    /// stopped by a write that fails. It still accepts heartbeats, and serves stale reads that report the age of its
+    /// data.
     fn check_disk_space(&self, request: &Append) -> Result<(), Status> {
         let Self { space, identity, .. } = self;
         let full = !request.entries.is_empty() && space.level() == Level::Full;
@@ -69,7 +70,7 @@ impl<C: Consensus> PeerParts<C> {
         AppendResponse { sum: wire::appended_sum(&response), ..response }
     }
 
-    /// Whether this node still follows the leader that asks.
+    /// The response to a leadership confirmation: whether this node still follows the requesting leader.
     pub(super) fn follows_response(&self, request: &FollowsRequest) -> FollowsResponse {
         let follows = self.standing.follows(request.term, request.leader);
         FollowsResponse { follows, crc32c: wire::follows_sum(request, follows) }

@@ -1,12 +1,12 @@
-//! The gate of the peer listener: checks the caller's identity, and whether the call is meant for this node.
+//! Middleware for the peer listener that checks the caller's identity, and whether the call is meant for this node.
 //!
-//! It is in front of all services of that listener. So no handler is reached by an outsider, by a node that dialled a wrong
-//! address, or by one whose data directory is not the one that the cluster knows. There are exceptions for nodes that belong
-//! to no cluster yet: `Identify` is open to everybody, `Adopt` does not have to name the cluster of this node, and
-//! nor does `Join` if the caller belongs to none.
+//! It is in front of all services of that listener. So no handler is reached by an outsider, by a node that dialled a
+//! wrong address, or by one whose data directory is not the one that the cluster knows. There are exceptions for nodes
+//! that belong to no cluster yet: `Identify` is open to everybody, `Adopt` does not have to name this node's cluster,
+//! and neither does `Join` if the caller belongs to no cluster.
 //!
-//! A process with a copy of a data directory makes the same claims as the original. So each process has a number, and of two
-//! processes the members admit the one that they reach at the node's address. They check once per process.
+//! A process with a copy of a data directory makes the same claims as the original. So each process has a random id,
+//! and the members admit only the process that they reach at the node's recorded address. They check once per process.
 
 use std::{
     fmt,
@@ -27,7 +27,7 @@ use crate::{
     types::NodeId,
 };
 
-/// The verified calling peer. An extension of every request that got through.
+/// The verified calling peer. Added as an extension to every request that passes the identity check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// Its node id.
@@ -50,7 +50,8 @@ const CALLS_OPEN_TO_ANY_PROCESS: [&str; 5] = [
     "/meshstore.v1.Peer/StateHash",
 ];
 
-/// Puts the gate in front of a service. For the whole peer listener: `Server::builder().layer(..)`.
+/// The tower layer that checks the caller's identity. Apply it to the whole peer listener with
+/// `Server::builder().layer(..)`.
 #[derive(Clone)]
 pub struct IdentityLayer {
     identity: Identity,
@@ -58,12 +59,12 @@ pub struct IdentityLayer {
 }
 
 impl IdentityLayer {
-    /// The gate of this node. `node_info` tells which directories the cluster knows.
+    /// Creates the layer for this node. `node_info` provides the members' data directory ids.
     pub fn new(identity: Identity, node_info: Arc<dyn NodeInfo>) -> Self {
         Self { identity, node_info }
     }
 
-    /// The caller of a request.
+    /// Verifies and returns the caller of a request; `None` for `Identify`, which is open to any caller.
     ///
     /// Errors: `INVALID_ARGUMENT` if it is a client at the wrong port; `PERMISSION_DENIED` if it does not identify itself, or its
     /// certificate is for another node; `FAILED_PRECONDITION` if one of the two nodes is not the one that the other expects.
@@ -97,8 +98,8 @@ impl IdentityLayer {
             Some(directory) => directory == own_directory,
             None => false,
         };
-        // The handler of `Adopt` checks the cluster, which is in the request. A node that joins takes the cluster that it
-        // finds.
+        // The handler of `Adopt` checks the cluster, which is in the request. A joining node accepts whichever cluster
+        // it finds.
         let cluster_matches = any_cluster || (own_cluster.is_some() && claim.cluster == own_cluster);
         if claim.to == own_node && directory_matches && cluster_matches {
             return Ok(());
@@ -149,7 +150,7 @@ pub(super) fn check_member(node_info: &dyn NodeInfo, Caller { node, directory }:
     }
 }
 
-/// The node that the caller's certificate names; `None` if the listener asks for no certificates.
+/// The node that the caller's certificate names; `None` if the listener does not use TLS.
 fn certified_node(proof: &Proof) -> Result<Option<NodeId>, Status> {
     let name = match proof {
         Proof::Plain => return Ok(None),
@@ -187,7 +188,7 @@ impl fmt::Display for NodeLabel {
     }
 }
 
-/// What a request says of its caller and of the node that it is meant for.
+/// The identities that a request's headers claim for the caller and for the intended receiver.
 struct Claim {
     cluster: Option<u128>,
     from: Caller,
@@ -233,14 +234,14 @@ impl<S> Layer<S> for IdentityLayer {
     type Service = CheckIdentity<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        CheckIdentity { gate: self.clone(), inner }
+        CheckIdentity { identity_layer: self.clone(), inner }
     }
 }
 
-/// A service behind the gate.
+/// A service wrapped in the identity check.
 #[derive(Clone)]
 pub struct CheckIdentity<S> {
-    gate: IdentityLayer,
+    identity_layer: IdentityLayer,
     inner: S,
 }
 
@@ -262,14 +263,14 @@ where
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let proof = request.extensions().get::<Connection>().map_or(&Proof::Plain, |connection| &connection.proof);
-        let (caller, process) = match self.gate.check(request.uri().path(), request.headers(), proof) {
+        let (caller, process) = match self.identity_layer.check(request.uri().path(), request.headers(), proof) {
             Ok(Some(caller)) => caller,
             Ok(None) => return Either::Left(self.inner.call(request)),
             Err(status) => return Either::Right(Box::pin(ready(Ok(refusal(request.uri().path(), status))))),
         };
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(process);
-        let node_info = &self.gate.node_info;
+        let node_info = &self.identity_layer.node_info;
         if CALLS_OPEN_TO_ANY_PROCESS.contains(&request.uri().path()) || node_info.is_process_of(caller, process) {
             return Either::Left(self.inner.call(request));
         }
@@ -293,7 +294,7 @@ fn refusal<R: Default>(path: &str, status: Status) -> Response<R> {
 
 #[cfg(test)]
 mod tests {
-    //! Callers of every kind, right and wrong.
+    //! Tests with valid and invalid callers of every kind.
 
     use std::{collections::BTreeMap, convert::Infallible};
 
@@ -449,7 +450,7 @@ mod tests {
             let status = call(Some(CLUSTER_ID), path, removed.clone()).await.unwrap_err();
             assert!(status.message().contains("node 7 was removed from this cluster"), "{status}");
         }
-        // A node of no cluster may ask to join, and nothing else; one of another may not even ask.
+        // A node without a cluster may call only `Join`; a node of another cluster may not even call that.
         let new = claim_headers(9, 0xD9, None, 2, Some(0xD2));
         assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Join", new.clone()).await.is_ok());
         assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Append", new).await.is_err());

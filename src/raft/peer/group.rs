@@ -76,8 +76,8 @@ where
         &self.receiver
     }
 
-    /// openraft gets the snapshot between two empty appends, such as its sender might have sent. Both say that the snapshot's last
-    /// entry is committed, and each completes when all that came before it is on disk.
+    /// Installs the snapshot between two empty appends, like heartbeats from its sender. Both appends mark the
+    /// snapshot's last entry as committed, and each completes only when everything before it is on disk.
     ///
     /// * The first makes openraft skip the snapshot if the log has that entry, instead of installing it over newer entries.
     /// * It also empties openraft's queue. If the snapshot waited there, apply could overtake it and look for entries that openraft
@@ -130,9 +130,9 @@ where
     }
 }
 
-/// Removes a commit index of a later term than the append's own. A leader of release 0.1.2 or older sends one if it is elected again
-/// while the stream of its earlier term makes an append. The entries that this node has from the earlier term may have been
-/// replaced since, and must not be treated as committed.
+/// Removes a commit index of a later term than the append's own. A leader of release 0.1.2 or older sends one if it is
+/// re-elected while the replication stream of its earlier term is building an append. The entries that this node has
+/// from the earlier term may have been replaced since, and must not be treated as committed.
 fn without_later_commit(append: Append) -> Append {
     let term = StoredVote::from(append.vote).term;
     let leader_commit = append.leader_commit.filter(|committed| position_of(*committed).term <= term);

@@ -1,7 +1,8 @@
 //! The gRPC service that the other nodes of the cluster call. The calling side is [`crate::network`].
 //!
-//! Every call has passed the gate ([`check`]) when it gets here. A handler decodes the request, hands it to openraft, and
-//! encodes the response. A node whose Raft has stopped returns `UNAVAILABLE`, after which the caller retries.
+//! Every call has passed the identity check ([`check`]) when it gets here. A handler decodes the request, hands it to
+//! openraft, and encodes the response. A node whose Raft has stopped returns `UNAVAILABLE`, after which the caller
+//! retries.
 
 mod append;
 pub mod check;
@@ -67,13 +68,13 @@ pub struct Addresses {
     pub console_url: Option<String>,
 }
 
-/// What the service needs of Raft. Implemented for openraft ([`Group`]), for a node without a cluster ([`Unformed`]), and by
-/// tests.
+/// The Raft operations that the service depends on. Implemented for openraft ([`Group`]), for a node without a cluster
+/// ([`Unformed`]), and by tests.
 pub trait Consensus: Send + Sync + 'static {
     /// What snapshots are received into.
     type Receiver: SnapshotReceiver;
 
-    /// Appends entries, or takes note of a heartbeat.
+    /// Appends entries, or handles a heartbeat.
     fn append(&self, request: Append) -> impl Future<Output = Result<Appended, Fatal<TypeConfig>>> + Send;
     /// Appends a stream of requests in order, several at a time. The responses end after the first request that is not
     /// accepted.
@@ -123,7 +124,7 @@ pub struct PeerParts<C> {
     pub directory: Arc<dyn Adopt>,
     /// The leader's read index.
     pub reads: Arc<dyn ReadIndexSource>,
-    /// Snapshots for peers that ask.
+    /// Snapshots for peers that fetch one.
     pub snapshots: Arc<dyn SnapshotProvider>,
     /// The age of this node's data.
     pub freshness: Arc<Freshness>,
@@ -155,7 +156,7 @@ impl<C: Consensus> PeerService<C> {
         }
     }
 
-    /// For a listener that has an [`IdentityLayer`].
+    /// Wraps the service in a gRPC server. The listener must have an [`IdentityLayer`].
     pub fn into_server(self) -> PeerServer<Self> {
         PeerServer::new(self).max_decoding_message_size(limits::PEER_DECODE_BYTES)
     }
@@ -261,7 +262,7 @@ impl<C: Consensus> Peer for PeerService<C> {
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let Frame { envelope, call } = request.into_inner();
         let request = wire::open_transfer(&envelope).map_err(malformed)?;
-        // Only a leader that is stalled names no entry that its successor must have.
+        // A transfer request without a last log id comes only from a stalled leader.
         if request.last_log_id().is_none() && !self.parts.standing.is_fit_to_lead() {
             let node = self.parts.identity.node();
             return Err(Status::unavailable(format!("node {node} is slow to sync or apply its log, too")));
@@ -286,7 +287,7 @@ impl<C: Consensus> Peer for PeerService<C> {
 
     async fn write(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let Frame { envelope, call } = request.into_inner();
-        // The caller would drop a transaction that is refused as invalid.
+        // Not reported as an invalid argument, since the caller would then drop the transaction instead of retrying.
         let damaged = |error| Status::unavailable(format!("the transaction was damaged in transit: {error}"));
         self.parts.scribe.write(wire::open_write(&envelope).map_err(damaged)?).await?;
         Ok(Response::new(Frame { envelope: wire::written(), call }))

@@ -15,7 +15,7 @@ use crate::{
     wire::SnapshotMeta,
 };
 
-/// What a node knows of its own state and of the others.
+/// A node's view of its own state and of the other members.
 pub trait NodeInfo: Send + Sync + 'static {
     /// Whether its log, its vote and its state are all empty, as in a new directory.
     fn is_empty(&self) -> bool;
@@ -25,7 +25,7 @@ pub trait NodeInfo: Send + Sync + 'static {
     fn last_log_index(&self) -> u64 {
         0
     }
-    /// Whether its vote is still the one for this leader. Then it has elected no other.
+    /// Whether its current vote is still for this leader, which means that it has not voted for another since.
     fn follows(&self, _term: u64, _leader: NodeId) -> bool {
         false
     }
@@ -117,7 +117,7 @@ pub trait Admission: Send + Sync + 'static {
 pub trait ProposalSink: Send + Sync + 'static {
     /// Proposes a transaction, and waits until it is applied.
     ///
-    /// Errors: `Unavailable` if this node does not lead; those of a write.
+    /// Errors: `Unavailable` if this node is not the leader; any error of a write.
     fn write(&self, transaction: Transaction) -> BoxFuture<'_, Result<(), Error>>;
 }
 

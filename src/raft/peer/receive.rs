@@ -56,9 +56,9 @@ const ANY_SENDER: NodeId = 0;
 /// A sender that sends nothing for this long times out.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Receives one snapshot. `permit` is released when the snapshot is complete, or when everything of it is removed.
+/// Receives one snapshot. `permit` is released when the snapshot is complete, or when its partial data is removed.
 ///
-/// Errors: the status to return to the sender. Nothing of the snapshot is left then.
+/// Errors: the status to return to the sender. The partial snapshot is discarded.
 pub(super) async fn receive<R: SnapshotReceiver>(
     request: Request<Streaming<SnapshotChunk>>,
     receiver: &R,
@@ -86,9 +86,9 @@ pub(super) async fn receive<R: SnapshotReceiver>(
     Ok((head, received?))
 }
 
-/// Receives one snapshot that this node asked for.
+/// Receives one snapshot that this node requested.
 ///
-/// Errors: what is wrong with it, or with the disk here.
+/// Errors: the snapshot is incomplete or damaged, or cannot be written to the local disk.
 pub async fn into_sink<S: SnapshotSink>(
     mut stream: Streaming<SnapshotChunk>,
     open: fn(&[u8]) -> Result<SnapshotHead, DecodeError>,
@@ -230,7 +230,7 @@ where
                 Err(fault) => {
                     drop(sink);
                     self.pieces.close();
-                    // Fails if nobody waits for the response, as below.
+                    // This send and the one below fail only if nobody is waiting for the result.
                     let _ = outcome.send(Err(fault));
                 }
             },

@@ -1,5 +1,5 @@
-//! A node's peer side for tests: the real service on a real socket, around a Raft that only notes what it
-//! is asked.
+//! A node's peer side for tests: the real service on a real socket, around a Raft that only records the requests that
+//! it gets.
 
 use std::{
     collections::BTreeMap,
@@ -26,14 +26,14 @@ use crate::wire::SnapshotHead;
 /// The description of a snapshot, and its bytes.
 pub type FakeSnapshot = (SnapshotMeta, Vec<u8>);
 
-/// A Raft that notes what it is asked. Its log has the entries up to index 2, and all that it is sent.
+/// A Raft that records the requests that it gets. Its log has the entries up to index 2, and all that it is sent.
 #[derive(Clone)]
 pub struct Fake {
     pub seen: Arc<Mutex<Vec<String>>>,
     pub stopped: Arc<AtomicBool>,
     pub installed: Arc<Mutex<Vec<FakeSnapshot>>>,
     pub receiver: FakeReceiver,
-    /// How many appends of streams were taken, and up to which of them responses are released.
+    /// How many streamed appends were received, and how many of them may be responded to.
     pub taken: watch::Sender<usize>,
     pub released: watch::Sender<usize>,
     /// Whether the listener is closed.
@@ -185,7 +185,7 @@ impl Drop for FakeSink {
     }
 }
 
-/// What a node knows, as the test says.
+/// A fake `NodeInfo`, whose fields the test sets.
 #[derive(Default)]
 pub struct FakeStanding {
     pub filled: AtomicBool,

@@ -52,7 +52,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 let installed = executor::run_blocking(executor, "snapshot-install", install).await;
                 installed.map_err(|fault| self.report_fault(fault))
             }
-            // If a state machine has lost its state, openraft reinstalls its own snapshot. Ours already starts from those files.
+            // If a state machine has lost its state, openraft reinstalls its own snapshot. This state machine already
+            // starts from that snapshot's files.
             SnapshotData::Outgoing(_) if meta.last_log_id <= self.core().applied => Ok(()),
             SnapshotData::Outgoing(_) => Err(self.report_fault(Fault::bug("the state is behind its own files"))),
         }
@@ -75,7 +76,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
                 return Ok(snapshot);
             }
             if self.core().applied.is_none() {
-                // Without entries no flush would ever come. openraft asks for this only if the log was purged.
+                // Without entries no flush would ever come. openraft requests a snapshot here only if the log was
+                // purged.
                 let reason = "the state is empty, but the log does not begin at its start: the storage was lost, or \
                               belongs to another node";
                 return Err(self.report_fault(Fault::new(reason)));

@@ -1,8 +1,8 @@
 //! The state machine behind openraft: committed entries are applied to the core, and snapshots are lists of files.
 //!
 //! [`Machine`] is the only place where replicated state changes. It owns the core's [`State`] behind a lock (the *apply
-//! lock*), which everybody else may hold for a moment only. After each entry, and before any response is sent, it publishes its
-//! [`Progress`]. So a client that has its response finds the revision of its write readable.
+//! lock*), which all other code may hold only briefly. After each entry, and before any response is sent, it publishes
+//! its [`Progress`]. So once a client has its response, the revision of its write is readable.
 
 mod adapter;
 pub(crate) mod progress;
@@ -59,13 +59,13 @@ pub type SnapshotMeta = RaftSnapshotMeta<CommittedLeaderId, Membership>;
 
 /// How often to check whether storage accepts writes again.
 const BACKPRESSURE_POLL: Duration = Duration::from_millis(2);
-/// How long a task that waits for the apply lock may hold up the other tasks of its thread.
+/// How long a task that waits for the apply lock may block the other tasks on its thread.
 const SHORT_WAIT: Duration = Duration::from_millis(10);
 
 /// Observes applied entries. Its methods run within apply, so they must be quick.
 pub trait Observer: Send + Sync + 'static {
-    /// The commits of one entry, in order. Called under the apply lock, before readers can see them. Of a commit that is
-    /// too large for memory they have only the outline that [`BoundedApplied`] describes.
+    /// The commits of one entry, in order. Called under the apply lock, before readers can see them. A commit that is
+    /// too large for memory is represented only by the outline that [`BoundedApplied`] describes.
     fn committed(&self, position: Position, commits: &[Commit]);
 
     /// Takes ownership of the commits of one entry. Called once readers can see `revision`.
@@ -76,15 +76,16 @@ pub trait Observer: Send + Sync + 'static {
         self.applied(revision, commits);
     }
 
-    /// Whether large commits must have the changes of a scope.
+    /// Whether a scope can be watched, so that large commits must retain its changes.
     fn is_watchable(&self, _scope: ScopeId) -> bool {
         false
     }
 
-    /// The state comes from files (at a start, or from a snapshot), so there are no commits that led to it.
+    /// Called when the state was loaded from files (at startup, or from a snapshot), so that the commits which led to
+    /// it are not observed.
     fn skipped(&self, _meta: &Meta) {}
 
-    /// This node leads in this term, or did a moment ago.
+    /// Called when this node has become the leader in this term. It may have lost leadership again since.
     fn leads(&self, _term: u64) {}
 
     /// For tests: whether storage is to lose a record that this entry has just written, as broken hardware might.
@@ -92,7 +93,7 @@ pub trait Observer: Send + Sync + 'static {
         false
     }
 
-    /// For tests: whether the next entry is to wait, as it does while storage cannot keep up.
+    /// For tests: whether the next entry should be delayed, as it does while storage cannot keep up.
     fn holds_up_apply(&self) -> bool {
         false
     }
@@ -195,7 +196,7 @@ impl Machine {
         &self.inner.store
     }
 
-    /// How long it took to apply each entry, without the time that it waited.
+    /// How long it took to apply each entry, excluding the time that it was queued.
     pub fn applies(&self) -> &Histogram {
         &self.inner.applies
     }
@@ -215,8 +216,8 @@ impl Machine {
         self.inner.publisher.progress()
     }
 
-    /// A watch that changes only for some entries, after [`Machine::progress`] shows them: the first of a term, one that
-    /// brings the next expiry forward, and one at which the state's hash is checked. For jobs that most entries do not concern.
+    /// A watch for jobs that ignore most entries. It fires, after [`Machine::progress`] is updated, only for the first
+    /// entry of a term, an entry that brings the next expiry forward, and an entry at which the state hash is checked.
     pub fn milestones(&self) -> watch::Receiver<()> {
         self.inner.publisher.milestones()
     }
@@ -237,7 +238,7 @@ impl Machine {
         self.core().membership.membership().nodes().map(|(id, _)| *id).collect()
     }
 
-    /// Freezes the memtable if storage finds it due and something was applied since the last time.
+    /// Freezes the memtable if a flush is due and something was applied since the last freeze.
     pub fn freeze_if_due(&self) {
         if self.inner.store.freeze_due() {
             self.freeze(&mut self.core());
@@ -270,8 +271,8 @@ impl Machine {
         core.try_lock_for(SHORT_WAIT).unwrap_or_else(|| blocking_on_node_thread(|| core.lock()))
     }
 
-    /// Stops applying entries. openraft's worker may go on for a while when Raft has stopped; entries that it cannot apply
-    /// then are still in the log. Waits for a snapshot that is being installed.
+    /// Stops applying entries. openraft's worker may keep running for a while after Raft has stopped; entries that it
+    /// cannot apply then are still in the log. Waits for a snapshot that is being installed.
     pub fn stop_applying(&self) {
         let _install_guard = self.install_lock();
         self.core().stopped = true;
@@ -320,7 +321,8 @@ impl Machine {
                 let is_watchable = |scope| observer.as_ref().is_some_and(|observer| observer.is_watchable(scope));
                 let bytes = store.entry_memory_bytes();
                 let bound = MemoryBound { bytes, space: store.spill_space(), is_watchable: &is_watchable };
-                // The entry does not say how much expires, and a lease may hold as many keys as a large deletion removes.
+                // The entry does not say how many records expire, and a lease may hold as many keys as a large deletion
+                // removes.
                 let is_expiry_due = core.state.next_expiry_ms(&base)?.is_some_and(|at_ms| at_ms <= batch.log_time_ms);
                 let may_take_long = is_expiry_due || batch.proposals.iter().any(is_large_deletion);
                 let run = || apply(&mut core.state, &mut base, batch, &results, &bound, log_id.index);
@@ -469,9 +471,9 @@ impl Machine {
     }
 }
 
-/// Checks that this binary can read what may follow these commits: that it knows each feature level which they record.
+/// Checks that this binary supports each feature level that these commits activate, so that it can read later entries.
 ///
-/// Errors: it is too old.
+/// Errors: the binary is too old.
 fn check_features(commits: &[Commit]) -> Result<(), Fault> {
     let reached = commits.iter().flat_map(|commit| &commit.changes).filter_map(|change| match change {
         meshstore_core::Change::Record { key, .. } => features::level_at(key),

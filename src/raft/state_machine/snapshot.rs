@@ -29,7 +29,7 @@ pub struct Pieces(meshstore_store::SnapshotReader);
 impl Pieces {
     /// Reads these files.
     ///
-    /// Errors: one cannot be read.
+    /// Errors: a file cannot be read.
     pub fn of(files: &meshstore_store::Snapshot) -> Result<Self, Fault> {
         files.reader().map(Self)
     }

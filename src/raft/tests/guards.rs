@@ -25,7 +25,7 @@ use crate::{
 
 /// The node under test.
 const OWN: u64 = 2;
-/// Anything that takes longer never happens.
+/// The timeout for everything that the tests wait for.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A replica with a running Raft, which stands for no election.
@@ -182,7 +182,8 @@ fn apply_does_not_overtake_a_snapshot_that_waits_for_its_turn() {
     node.lag.begin();
     let sent = node.send(node.entries(4, 0..3, at(2)));
     node.join(sent);
-    // This one waits for apply, and all that follows waits for it: entries, a new leader who finds them one by one, its snapshot.
+    // This snapshot waits for apply, and blocks all that follows: entries, a new leader that probes them one by one,
+    // and that leader's snapshot.
     let first = node.send_snapshot(4, 6);
     let _queued = [node.entries(4, 7..10, None), node.entries(6, 8..8, None), node.entries(6, 9..9, None)]
         .map(|append| node.send(append));

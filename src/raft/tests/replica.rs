@@ -194,7 +194,7 @@ impl Replica {
         self.finish(async move { log.save_vote(vote).await })?
     }
 
-    /// Asks to purge up to this position. The log keeps what storage has not flushed yet.
+    /// Requests a purge up to this position. The log keeps what storage has not flushed yet.
     pub fn purge(&mut self, up_to: Position) -> Result<(), Fault> {
         let mut log = LogStore::new(self.log.clone());
         self.finish(async move { log.purge(log_id_of(up_to)).await })?.map_err(as_fault)?;

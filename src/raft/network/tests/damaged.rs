@@ -26,7 +26,8 @@ const MAX_TIMEOUTS: usize = 30;
 enum Damage {
     /// One bit of this byte is flipped in the first block of headers, whose length is then reported.
     Header { at: usize, length: watch::Sender<usize> },
-    /// The node seems to grant each stream a window of no bytes. Its real one is a power of two, so a flipped bit does that.
+    /// The node seems to grant each stream a window of zero bytes. The real window is a power of two, so one flipped
+    /// bit can cause this.
     NoWindow,
     /// The last frame of the first request loses its flag `END_STREAM`.
     NoEnd,
@@ -114,11 +115,11 @@ async fn relay(mut client: TcpStream, mut server: TcpStream, damage: Option<Dama
         }
         None => {}
     }
-    // Either end may break it off.
+    // Either end may abort the connection.
     let _ = copy_bidirectional(&mut client, &mut server).await;
 }
 
-/// Wherever the first headers of a connection are damaged, later calls must not suffer, although both ends keep headers in
+/// Later calls must succeed whichever byte of a connection's first headers is damaged, although both ends keep HPACK
 /// tables.
 #[tokio::test]
 async fn a_connection_with_damaged_header_tables_is_discarded() {

@@ -39,11 +39,11 @@ use crate::{
     wire::{Append, Installed, Snapshot, SnapshotMeta, Transfer},
 };
 
-/// Chunks to send, or what goes wrong.
+/// One step of a scripted snapshot: a chunk to send, or a failure.
 enum Script {
     Chunk(Bytes),
     Fault,
-    /// Waits until something comes out, or the other end is gone.
+    /// Blocks until the channel yields an item or is closed.
     Wait(mpsc::Receiver<()>),
 }
 
@@ -127,7 +127,7 @@ async fn every_call_arrives_and_gets_a_response() {
     let ballot = VoteRequest { vote: vote(), last_log_id: at(4), leadership_transfer_from: Some(vote()) };
     let voted = peer.vote(ballot.clone(), option()).await.unwrap();
     assert!(voted.vote_granted && voted.last_log_id == at(4));
-    // The default of the trait would have granted it without asking.
+    // The trait's default method would have granted the pre-vote without contacting the node.
     assert!(!peer.pre_vote(ballot.clone(), option()).await.unwrap().vote_granted);
     let transfer = Transfer::new(vote(), 2, at(4));
     assert!(peer.transfer_leader(transfer.clone(), option()).await.unwrap().is_err());
@@ -239,7 +239,7 @@ async fn appends_to_a_learner_pause_after_entries_and_those_to_a_voter_do_not() 
     }
 }
 
-/// openraft keeps the connection that it has, so that one has to follow the new address.
+/// openraft keeps its existing connection, so that connection has to switch to the new address.
 #[tokio::test]
 async fn a_member_that_moved_is_reached_at_its_new_address() {
     let node = FakeNode::second().await;
@@ -258,7 +258,7 @@ async fn a_member_that_moved_is_reached_at_its_new_address() {
 
 #[tokio::test]
 async fn a_node_that_never_responds_times_out() {
-    // The listener takes connections (the kernel does), and nobody serves them.
+    // The kernel accepts connections for the listener, but nothing serves them.
     let (_listener, address) = bind().await;
     let member = Member { peer_address: address, client_address: String::new(), directory: 0xD2 };
     let mut peer = factory(first()).new_client(2, &member).await;
@@ -366,7 +366,7 @@ async fn a_stream_that_breaks_in_the_middle_leaves_nothing_behind() {
     });
     bytes.wait_for(|bytes| *bytes == 4).await.unwrap();
 
-    // Meanwhile no other gets in.
+    // Meanwhile a second snapshot is refused.
     let error = send(&node, vec![chunk("END")], option()).await.unwrap_err();
     assert!(error.to_string().contains("another snapshot is being received"), "{error}");
     assert_eq!(*node.raft.receiver.open.borrow(), 1);
@@ -401,7 +401,7 @@ async fn a_receiver_that_hangs_times_out() {
     let short = RPCOption::new(Duration::from_millis(100));
     let error = send(&node, vec![chunk("some"), chunk("END")], short).await.unwrap_err();
     assert!(matches!(error, StreamingError::Timeout(_)), "{error}");
-    // All of it was sent, so if the hanging ends before the reset has come, it may even be installed.
+    // The whole snapshot was sent, so it may even be installed if the receiver unblocks before the reset arrives.
     drop(release);
     node.raft.receiver.open.subscribe().wait_for(|open| *open == 0).await.unwrap();
 }

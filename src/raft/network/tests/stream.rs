@@ -147,7 +147,7 @@ async fn no_stream_is_opened_before_the_first_append() {
     assert_eq!(none.count().await, 0);
 }
 
-/// Appends that are given one by one, and a receiver that is closed when they are dropped.
+/// An input stream that the test feeds one append at a time, and a receiver that is closed when the stream is dropped.
 fn manual_input() -> (mpsc::UnboundedSender<Append>, stream::BoxStream<'static, Append>, oneshot::Receiver<()>) {
     let (sender, mut appends) = mpsc::unbounded_channel();
     let (until, dropped) = oneshot::channel();

@@ -1,4 +1,4 @@
-//! A link that is thin, and has a queue of any length before it.
+//! A low-bandwidth link with an unbounded queue in front of it.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -15,7 +15,7 @@ const PACKET_BYTES: usize = 4 << 10;
 /// 1.6 Mbit/s at most.
 const TIME_PER_PACKET: Duration = Duration::from_millis(20);
 
-/// Carries one connection to a node. Notes the most bytes that were queued.
+/// Relays one connection to a node, and records the peak number of queued bytes.
 async fn relay(listener: TcpListener, to: String, longest_queue: &AtomicUsize) {
     let (mut from_leader, mut to_leader) = listener.accept().await.unwrap().0.into_split();
     let (mut from_node, mut to_node) = TcpStream::connect(to).await.unwrap().into_split();

@@ -28,7 +28,7 @@ pub enum Action {
     Truncate(u64),
     /// Commits the entry that is this far before the last one.
     Commit(u64),
-    /// Asks to purge entries up to this far before the committed one.
+    /// Requests a purge of the entries up to this far before the committed one.
     Purge(u64),
     /// Storage has flushed everything that is committed, and durable in the log.
     RaiseFloor,
@@ -48,7 +48,7 @@ pub enum Action {
     Reopen,
     /// Kills the process, with or without a power cut, and reopens the log.
     Crash(Loss),
-    /// Kills the process at this change of the disk from now, and again at that change during recovery.
+    /// Kills the process after the first number of disk changes, and again after the second number during recovery.
     Kill(u64, u64, Loss),
 }
 

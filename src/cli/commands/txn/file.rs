@@ -17,7 +17,7 @@ use crate::{failure::Failure, input};
 struct File {
     #[serde(default)]
     require: Vec<Requirement>,
-    /// The lease to which writes are attached, except log entries.
+    /// The lease to which writes are attached, except log entries and documents.
     lease: Option<u64>,
     change: Vec<Step>,
 }

@@ -16,7 +16,7 @@ use crate::{failure::Failure, input, session::Session};
 const EXAMPLE: &str = "\
 FILE is YAML or JSON. `require` lists conditions, and `change` the changes to make if all of them hold. Either all \
 changes are made, at one revision, or none. With `lease: ID` \
-what is written, except log entries, is deleted when that lease ends.
+what is written, except log entries and documents, is deleted when that lease ends.
 
   require:
     - { state: leader, mod_revision: 12 } # or exists: true, or version: 3

@@ -1,11 +1,12 @@
-//! The age of a write, for everything that is deleted by age.
+//! Computes the age of a write, for all jobs that delete by age.
 //!
-//! A write is as old as its timestamp says. But a leader whose clock was ahead has left timestamps in the future, and these would
-//! outlive their limit by as much as the clock was wrong. So when a job meets such a timestamp, the leader stores a *mark*: a
-//! revision, and the log time by which it existed. Log time never runs fast, so every write up to that revision is at least as old
-//! as the mark. A mark can therefore never make anything expire early, whichever clock was wrong, and it survives restarts.
+//! A write's age normally follows from its timestamp. But a leader whose clock was ahead leaves timestamps in the
+//! future, and those writes would outlive their age limit by the clock error. So when a job finds such a timestamp, the
+//! leader stores a *mark*: a revision, and a log time at which that revision already existed. Log time never runs fast,
+//! so every write up to that revision is at least as old as the mark. A mark can therefore never make anything expire
+//! early, whichever clock was wrong, and it survives restarts.
 //!
-//! The marks are one record that nothing else reads, so they need no feature level.
+//! All marks are stored in one record that nothing else reads, so they need no feature level.
 
 use std::sync::{
     Arc,
@@ -39,12 +40,12 @@ struct Mark {
     log_time_ms: u64,
 }
 
-/// Shared by the jobs that delete by age: it gives them [`Ages`], and is the sweep that stores the marks which they need. The
-/// default has no log time, and relies on timestamps alone.
+/// Shared by the jobs that delete by age. It provides their [`Ages`], and is also the sweep that stores the marks they
+/// need. The default value has no source of log time, and relies on timestamps alone.
 #[derive(Clone, Default)]
 pub struct AgeMarks {
     log_time_ms: Option<Arc<dyn Fn() -> u64 + Send + Sync>>,
-    /// The highest revision that was seen with a timestamp in the future, and without a mark.
+    /// The highest revision seen that has a timestamp in the future and no mark.
     unmarked_revision: Arc<AtomicU64>,
 }
 
@@ -63,7 +64,7 @@ impl AgeMarks {
         Self { log_time_ms: Some(Arc::new(log_time_ms)), unmarked_revision: Arc::default() }
     }
 
-    /// The ages at `now_ms`, in milliseconds since 1970. With 0 the time is not known, and nothing has an age.
+    /// The ages at `now_ms`, in milliseconds since 1970. 0 means that the time is unknown, and nothing has an age.
     pub fn ages(&self, view: &View, now_ms: u64) -> Result<Ages> {
         let Some(log_time_ms) = self.log_time_ms.as_ref().filter(|_| now_ms > 0) else { return Ok(Ages::at(now_ms)) };
         let unmarked_revision = Arc::clone(&self.unmarked_revision);
@@ -85,19 +86,19 @@ impl Sweep for AgeMarks {
             return Ok(Step::Rest(PAUSE_MS));
         }
         marks.push(new);
-        thin_out(&mut marks);
+        evict_cheapest_mark(&mut marks);
         let numbers = marks.iter().flat_map(|mark| [mark.revision, mark.log_time_ms]);
         let value: Vec<u8> = numbers.flat_map(u64::to_be_bytes).collect();
         let guard = Compare::written_at(key(), view.record(&key())?.map_or(0, |record| record.mod_revision));
         Ok(Step::Propose(vec![guard], Transaction::blind(vec![Operation::Put { key: key(), put: Put::value(value) }])))
     }
 
-    /// A job that still lacks a mark asks for it again.
+    /// Nothing to reset: a job that still lacks a mark requests it again.
     fn begin_anew(&mut self) {}
 }
 
 impl Ages {
-    /// Ages by timestamps alone.
+    /// Computes ages from timestamps alone, without marks.
     pub fn at(now_ms: u64) -> Self {
         Self { now_ms, ..Self::default() }
     }
@@ -112,8 +113,8 @@ impl Ages {
         stamp_ms > self.now_ms.saturating_add(FUTURE_TOLERANCE_MS)
     }
 
-    /// The time from which the age of a write counts: its timestamp, unless a mark shows that it is older. A write from the future
-    /// that has no mark counts from now, and gets one.
+    /// The time from which the age of a write counts: its timestamp, unless a mark shows that it is older. For a future
+    /// timestamp without a mark, returns the current time and requests a mark.
     pub fn written_at_ms(&self, revision: u64, stamp_ms: u64) -> u64 {
         let covering = self.marks.iter().filter(|mark| mark.revision >= revision);
         match covering.map(|mark| self.log_time_ms.saturating_sub(mark.log_time_ms)).max() {
@@ -149,7 +150,7 @@ fn read(view: &View) -> Result<Vec<Mark>> {
 }
 
 /// If there are too many marks, drops the one whose loss delays deletions least, relative to the age of its writes.
-fn thin_out(marks: &mut Vec<Mark>) {
+fn evict_cheapest_mark(marks: &mut Vec<Mark>) {
     let Some(now_ms) = marks.last().filter(|_| marks.len() > MAX_MARKS).map(|last| last.log_time_ms) else { return };
     let cost = |neighbours: &[Mark]| {
         let [before, _, after] = neighbours else { return u128::MAX };
@@ -170,7 +171,7 @@ mod tests {
         let mut marks = Vec::new();
         for second in 1..=86_400 {
             marks.push(Mark { revision: second, log_time_ms: second * 1_000 });
-            thin_out(&mut marks);
+            evict_cheapest_mark(&mut marks);
         }
         assert_eq!(marks.len(), MAX_MARKS);
         let ages = Ages { log_time_ms: 86_400_000, marks, ..Ages::at(1 << 40) };

@@ -1,9 +1,10 @@
 //! Scheduled backups of the cluster: when the next one is due, and which node is making it.
 //!
-//! The leader makes them, since only a leader can propose, and so knows whether its claim still holds. It reads the *ledger*, a
-//! record of the last backup, the last failure and the last test restore, to see what is due. Before it starts, it takes the
-//! *claim*, a record that expires in log time unless it is renewed. So two nodes never work at the same time, and after a change
-//! of leader the new one continues from the ledger, at the latest when the old claim has expired.
+//! The leader makes the backups, since only it can propose, and so learn whether its claim still holds. It reads the
+//! *ledger*, a record of the last backup, the last failure and the last test restore, to see what is due. Before it
+//! starts, it takes the *claim*, a record that expires in log time unless it is renewed. So two nodes never work at the
+//! same time, and after a change of leader the new one continues from the ledger, at the latest when the old claim has
+//! expired.
 
 use meshstore_api::{
     Result,
@@ -208,12 +209,13 @@ fn put_claim(node: u64) -> Operation {
     Operation::Put { key: claim_key(), put }
 }
 
-/// Guards that the claim is still the one taken at revision `token`.
+/// A guard that fails unless the claim is still the one taken at revision `token`.
 fn claim_guard(token: u64) -> Compare {
     Compare::Number { key: claim_key(), field: NumberField::CreateRevision, relation: Relation::Equal, to: token }
 }
 
-/// Takes the claim for a node. The revision of the write becomes the claim's token. `None`: another node holds it.
+/// Takes the claim for a node. The revision of the write becomes the claim's token. Returns `None` if the claim is
+/// already held.
 pub fn claim(view: &View, node: u64) -> Result<Option<Write>> {
     let free = view.record(&claim_key())?.is_none();
     let guard = Compare::Exists { key: claim_key(), exists: false };

@@ -57,8 +57,8 @@ pub(super) fn check_size(field: &str, bytes: usize) -> Result<()> {
     check_length(field, bytes, limits::VALUE_BYTES)
 }
 
-/// The error for a write that does not fit. `bounds`: the limits, each with its unit; 0 means unlimited. `remedy`: what the caller
-/// can do.
+/// The error for a write that exceeds a capacity limit. `bounds` are the limits, each with its unit; 0 means unlimited.
+/// `remedy` says what the caller can do.
 pub(super) fn full(container: &str, bounds: [(u64, &str); 2], remedy: &str) -> Error {
     let bounds = bounds.iter().filter(|(max, _)| *max > 0).map(|(max, unit)| format!("{max} {unit}"));
     let bounds = bounds.collect::<Vec<_>>().join(" and ");
@@ -66,7 +66,7 @@ pub(super) fn full(container: &str, bounds: [(u64, &str); 2], remedy: &str) -> E
     Error::ResourceExhausted { reason, retry_after_ms: FULL_RETRY_AFTER_MS }
 }
 
-/// Checks the lifetime of a grant; 0: until it is revoked. Errors: `InvalidArgument`.
+/// Checks the lifetime of a grant; 0 means until it is revoked. Errors: `InvalidArgument`.
 pub(super) fn check_ttl(ttl_ms: u64) -> Result<()> {
     if ttl_ms > limits::LEASE_TTL_MAX_MS || (1..limits::LEASE_TTL_MIN_MS).contains(&ttl_ms) {
         let rule = format!("must be 0, or {} to {}", limits::LEASE_TTL_MIN_MS, limits::LEASE_TTL_MAX_MS);

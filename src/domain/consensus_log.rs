@@ -1,15 +1,16 @@
 //! The consensus log: logs that a mesh engine keeps for its own consensus groups, and entries that an application appends to the
 //! Raft log of this cluster.
 //!
-//! The key of a group's entry is `escaped group | index | term`, so a range of indexes is one contiguous range of keys, ordered
-//! by index, then term. A second entry with the same term and index is refused. Gaps are allowed, ranges include both ends, and
-//! deleting nothing is no error. If an index has entries of several terms, it is read as the one of the highest term, which is
-//! the one that Raft would keep.
+//! The key of a group's entry is `escaped group | index | term`, so a range of indexes is one contiguous range of keys,
+//! ordered by index, then term. A second entry with the same term and index is refused. Gaps are allowed, ranges
+//! include both ends, and deleting nothing is no error. If an index has entries of several terms, a read returns the
+//! entry with the highest term, which is the one that Raft would keep.
 //!
-//! An application's entry in the Raft log is an ordinary transaction, since apply knows nothing else. It writes the record of the
-//! group with the empty name, which no real group can have. Every such entry stays in the Raft log until the log is purged; the
-//! record holds only the last one. One Raft entry may carry several transactions, so the position of such an entry also has an
-//! ordinal. Callers cannot choose term and index, since these are known only when Raft appends the entry; the response names them.
+//! An application's entry in the Raft log is an ordinary transaction, since the state machine has no separate entry
+//! type for it. It writes the record of the group with the empty name, which no real group can have. Every such entry
+//! stays in the Raft log until the log is purged; the record holds only the last one. One Raft entry may carry several
+//! transactions, so the position of such an entry also has an ordinal. Callers cannot choose term and index, since
+//! these are known only when Raft appends the entry; the response names them.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -38,7 +39,8 @@ use super::{
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::CONSENSUS_LOG, keyspace::NO_SCOPE);
 
-/// Appends an entry to a group's log; refused if it has one with this term and index. Errors: `InvalidArgument`.
+/// Appends an entry to a group's log; refused if the log already has an entry with this term and index. Errors:
+/// `InvalidArgument`.
 pub fn append(group: &str, entry: LogEntry) -> Result<Write> {
     let LogEntry { term, index, entry_json } = entry;
     let key = entry_key(group, index, term)?;
@@ -113,7 +115,7 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View) -> Result<Page<StoredEntry>> {
         self.pager.read(view, records(view, SCOPE), |position, (key, record): (Key, Record)| {
             let size = position.len() + record.value.len();
@@ -187,7 +189,8 @@ fn key(prefix: &[u8], index: u64, term: Option<u64>) -> Key {
     SCOPE.key(&[prefix, &index.to_be_bytes(), &term.unwrap_or_default().to_be_bytes()].concat())
 }
 
-/// The user part of the keys where these entries begin and end. `None`: the range reaches the end of the scope.
+/// The start and end of the key range for these indexes, without the scope prefix. An end of `None` means the end of
+/// the scope.
 fn bounds(prefix: &[u8], indexes: IndexRange) -> (Vec<u8>, Option<Vec<u8>>) {
     let at = |index: u64| [prefix, &index.to_be_bytes()].concat();
     let end = match indexes.end().checked_add(1) {

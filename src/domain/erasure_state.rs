@@ -1,7 +1,7 @@
 //! The replicated state of an [erasure](crate::erasure), which the layers read: its record, and the floor of each scope.
 //!
-//! Where the history of a scope is erased, its [`floor`] makes reads of earlier revisions fail. They would otherwise report that
-//! nothing was there.
+//! If the history of a scope is erased, its [`floor`] makes reads at earlier revisions fail. Such reads would otherwise
+//! report that the data did not exist.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -24,7 +24,7 @@ const FLOOR_PREFIX: &[u8] = b"floor/";
 const MESH_PREFIX: &[u8] = b"mesh/";
 const NODE_PREFIX: &[u8] = b"node/";
 
-/// What an erasure is doing. Frozen: new variants go into a successor.
+/// The stage of an erasure. Frozen: new variants need a successor type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     /// Rewrites documents that still store what a migration has removed.
@@ -33,15 +33,16 @@ pub enum Stage {
     Histories,
     /// Drops the older versions that namespaces keep.
     Versions,
-    /// Drops what deleted records have left in other scopes, such as their expiries, or their keys in cursors.
+    /// Drops traces that deleted records have left in other scopes, such as their expiry entries, or their keys in
+    /// cursors.
     Orphans,
     /// Compacts the history of the topology.
     Topology,
     /// Deletes the contents of large messages that are gone.
     Messages,
-    /// Deletes the audit trail, if that was asked for.
+    /// Deletes the audit trail, if that was requested.
     Audit,
-    /// Makes sessions forget their outcomes, which may hold keys and values.
+    /// Clears the outcomes cached in sessions, which may contain keys and values.
     Sessions,
     /// The state is clean, and each node rewrites its files.
     Files,
@@ -82,7 +83,7 @@ impl Stage {
 pub struct Order {
     /// The principal that requested it.
     pub by: String,
-    /// The targets that keep their history: those of histories, or `topology`.
+    /// The targets that keep their history. Each is a history target or `topology`.
     pub keep: Vec<String>,
     /// Whether the audit trail is deleted, too.
     pub audit: bool,
@@ -104,7 +105,7 @@ struct StoredErasure {
     /// The scopes of [`Order::keep`].
     kept_scopes: Vec<ScopeId>,
     stage: Stage,
-    /// `None`: it began with the write of this record.
+    /// `None` if the erasure began with the write of this record.
     begun: Option<Begun>,
     /// History up to this revision is dropped. It is set after [`Stage::Documents`], whose writes create history, too.
     until: u64,
@@ -148,7 +149,7 @@ impl Erasure {
         self.stored.begun.unwrap_or(Begun { revision: self.record.mod_revision, at_ms: self.record.updated_at_ms })
     }
 
-    /// What it is doing.
+    /// Its current stage.
     pub fn stage(&self) -> Stage {
         self.stored.stage
     }
@@ -184,14 +185,14 @@ impl Erasure {
         Compare::written_at(SCOPE.key(LAST), self.record.mod_revision)
     }
 
-    /// Whether a node has rewritten its files for it.
+    /// Whether a node has rewritten its files for this erasure.
     pub fn is_done_on(&self, view: &View, node: u64) -> Result<bool> {
         let rewritten = read_revision(view, &node_key(node))?;
         Ok(self.clean_revision().is_some_and(|clean| rewritten >= clean))
     }
 }
 
-/// Records that a node has no file from before a revision, unless a later one is already recorded.
+/// Records that a node has no file from before a revision, unless a later revision is already recorded.
 pub fn note_rewritten(node: u64, revision: u64) -> Transaction {
     let is_noted =
         Compare::Value { key: node_key(node), relation: Relation::GreaterOrEqual, to: encode_revision(revision) };
@@ -215,7 +216,8 @@ fn floor_key(scope: ScopeId) -> Key {
     SCOPE.key(&[FLOOR_PREFIX, &scope.prefix()].concat())
 }
 
-/// Holds the revision of the last change of a mesh, if the compacted history may have lost it.
+/// The key that stores the revision of a mesh's last change, in case compaction has removed that change from the
+/// history.
 pub(crate) fn last_change_key(mesh_id: &str) -> Key {
     SCOPE.key(&[MESH_PREFIX, mesh_id.as_bytes()].concat())
 }
@@ -236,12 +238,12 @@ pub(crate) fn read_revision(view: &View, key: &Key) -> Result<u64> {
 
 /// The result of one step of a stage. A stage advances only past data that it has seen to be clean, so a lost proposal is retried.
 pub(crate) enum Progress {
-    /// This has to be written.
+    /// These guards and operations must be proposed.
     Write(Vec<Compare>, Vec<Operation>),
     /// Nothing to write, but there is more to scan.
     More,
-    /// Something else has to end first.
+    /// The stage is waiting for something else to finish.
     Wait,
-    /// Nothing is left.
+    /// The stage is complete.
     Done,
 }

@@ -1,6 +1,7 @@
-//! Deletions beyond the usual limits of a transaction: of a range, or of all that a lease holds.
+//! Deletions beyond the usual limits of a transaction: of a range, or of everything attached to a lease.
 //!
-//! Such a deletion is one revision. Every node spills it to a temporary file meanwhile, and applies nothing else.
+//! Such a deletion takes one revision. While a node applies it, the node spills it to a temporary file and applies
+//! nothing else.
 
 use meshstore_api::{
     Error, Result, limits,

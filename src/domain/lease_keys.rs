@@ -27,15 +27,15 @@ use crate::{
     },
 };
 
-/// Shows a lease and what is attached to it. `now_ms`: log time. Errors: `InvalidArgument`, `NotFound`. On a follower log time
-/// may be behind, so the remaining time is never too short.
+/// Returns a lease and its attached keys. `now_ms` is the current log time. Errors: `InvalidArgument`, `NotFound`. Log
+/// time may lag on a follower, so the remaining time can be overstated, but never understated.
 pub fn show(view: &View, id: u64, now_ms: u64) -> Result<(Lease, Vec<AttachedKey>)> {
     check_id("id", id)?;
     Ok((find(view, id, now_ms)?.ok_or_else(|| missing(id))?, describe_keys(view, id, keys(view, id)?)?))
 }
 
-/// Extends `write` to update the counters of the leases that it attaches records to. Errors: `NotFound` for a lease; `Refused`
-/// if a lease would hold too much.
+/// Extends `write` to update the counters of the leases that it attaches records to. Errors: `NotFound` for a lease;
+/// `Refused` if a lease would exceed its capacity.
 pub fn update_counters(view: &View, mut write: Write) -> Result<Write> {
     let mut operations = Vec::new();
     for (lease, count) in std::mem::take(&mut write.attached.0) {
@@ -72,8 +72,9 @@ fn recount_for_writes(view: &View, lease: u64, writes: &[Operation]) -> Result<C
     check_and_set_counter(view, lease, referrers, added_count)
 }
 
-/// Sets the counter to what is attached now, and `added_count`. If another write attaches something to this lease in between, the
-/// guard fails and the call is decided again. So a decision that depends on what is attached is safe, too.
+/// Sets the counter to the number of attached keys plus `added_count`. If another write attaches something to this
+/// lease in between, the guard fails and the call is retried. So the guard also protects any decision that depends on
+/// the attached keys.
 pub(crate) fn recount(view: &View, lease: u64, added_count: usize) -> Result<CounterUpdate> {
     check_and_set_counter(view, lease, keys(view, lease)?, added_count)
 }

@@ -1,16 +1,17 @@
 //! Domain logic above the core: a layer turns one domain call into one transaction, and stored records back into domain values.
 //!
-//! Layers are pure functions. In mesh storage a write is made from its arguments alone, without reading or waiting. Elsewhere it
-//! is decided on a [`View`](meshstore_core::View), a snapshot of one revision, and guarded by what it saw there. A read is a
-//! function of a view; the server decides which node serves the view and how fresh it must be. No layer depends on tonic,
-//! openraft or tokio.
+//! Layers are pure functions. In mesh storage a write is built from its arguments alone, without reading or waiting.
+//! Elsewhere it is prepared against a [`View`](meshstore_core::View), a snapshot of one revision, and guarded by what
+//! it read there. A read is a function of a view; the server decides which node serves the view and how fresh it must
+//! be. No layer depends on tonic, openraft or tokio.
 //!
 //! Concurrency control is optimistic. A *guard* is a precondition on what the layer read: if it fails at apply, nothing is
 //! written, and the server runs the layer again on a newer view. A *compare* is the caller's own condition: if it fails, that
 //! is the result of the call.
 //!
-//! The log holds the transaction that a layer made of a call, never the call itself. So any release may change a layer's rules:
-//! replaying old log entries still gives what was decided then. JSON that is stored is checked and then kept byte for byte.
+//! The log holds the transaction that a layer built from a call, never the call itself. So any release may change a
+//! layer's rules: replaying old log entries still gives what was decided then. JSON that is stored is checked and then
+//! kept byte for byte.
 
 pub mod ages;
 pub mod audit;

@@ -1,10 +1,10 @@
-//! Pagination: the pages of an ordered range, all of one revision.
+//! Pagination over an ordered range. All pages of a list are read at the same revision.
 //!
-//! A cursor contains the revision of the list and the position where the page ended. So nothing is held open between two calls,
-//! and later pages do not show writes made in between. If a list is left alone for long, its revision may no longer be readable
-//! (`ViewTooOld`). To callers a cursor is opaque: base64 of a sealed envelope. It also contains a hash of the query, since the
-//! position of another list would silently give wrong results. It is not secret and grants nothing: even with a forged cursor
-//! only the range of the query is read.
+//! A cursor contains the revision of the list and the position where the page ended. So nothing is held open between
+//! two calls, and later pages do not show writes made in between. If the caller waits too long between pages, its
+//! revision may no longer be readable (`ViewTooOld`). To callers a cursor is opaque: base64 of a sealed envelope. It
+//! also contains a hash of the query, since the position of another list would silently give wrong results. It is not
+//! secret and grants nothing: even with a forged cursor only the range of the query is read.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -22,13 +22,13 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// How many records are read at once. While a page is built, at most this many values of the largest size are in memory besides
-/// it.
+/// How many records are read at once. This bounds the memory needed besides the page itself, even for values of the
+/// maximum size.
 const READ_BATCH: usize = 32;
 /// The first batch is smaller, since the size of the items is not known yet.
 const FIRST_BATCH: usize = 8;
 
-/// The page size for a requested `limit`; 0: the default. Errors: `InvalidArgument`.
+/// The page size for a requested `limit`; 0 selects the default. Errors: `InvalidArgument`.
 pub fn page_limit(limit: u32) -> Result<usize> {
     match limit as usize {
         0 => Ok(limits::PAGE_DEFAULT),
@@ -39,14 +39,14 @@ pub fn page_limit(limit: u32) -> Result<usize> {
     }
 }
 
-/// Positions `start..end`. `None`: up to the last one.
+/// The positions `start..end`. An `end` of `None` is unbounded.
 #[derive(Debug)]
 pub(super) struct Range {
     pub(super) start: Vec<u8>,
     pub(super) end: Option<Bytes>,
 }
 
-/// Reads one page of a range, from the cursor of the previous page on.
+/// Reads one page of a range, continuing after the cursor of the previous page.
 #[derive(Debug)]
 pub(super) struct Pager {
     range: Range,
@@ -100,8 +100,8 @@ impl Pager {
         self.after.as_ref().map(|cursor| cursor.revision)
     }
 
-    /// Reads the page. `fetch` returns up to `limit` sources with positions in `start..end`, in order. `item` turns each into an
-    /// item and its size in bytes.
+    /// Reads the page. `fetch` returns up to `limit` raw entries with positions in `start..end`, in order. `item`
+    /// converts each to an item and its size in bytes.
     pub(super) fn read<S, T>(
         &self,
         view: &View,
@@ -111,7 +111,7 @@ impl Pager {
         self.read_filtered(view, fetch, |position, source| item(position, source).map(Some))
     }
 
-    /// Like [`read`](Self::read), but `item` may leave sources out.
+    /// Like [`read`](Self::read), but `item` may skip an entry by returning `None`.
     pub(super) fn read_filtered<S, T>(
         &self,
         view: &View,
@@ -131,7 +131,7 @@ impl Pager {
             if self.range.end.as_ref().is_some_and(|end| start.as_slice() >= end.as_ref()) {
                 return Ok(self.page(view, items, None));
             }
-            // One more than fits on the page, to find out whether there is another page.
+            // Fetch one more item than fits on the page, to detect whether there is another page.
             let batch_size = if has_skipped_items { max_batch } else { (self.limit - items.len() + 1).min(max_batch) };
             let chunk = fetch(&start, self.range.end.as_deref(), batch_size)?;
             let is_last_batch = chunk.len() < batch_size;
@@ -179,7 +179,7 @@ impl Cursor {
         URL_SAFE_NO_PAD.encode(codec::encode(Kind::Cursor, self))
     }
 
-    /// Checks that the cursor has the revision of a view. Errors: `InvalidArgument`.
+    /// Checks that the view is at the cursor's revision. Errors: `InvalidArgument`.
     pub(super) fn check_revision(&self, view: &View) -> Result<()> {
         if self.revision == view.revision() {
             return Ok(());

@@ -5,10 +5,11 @@
 //! etcd the lock belongs to the lowest key of the queue. Apply would then have to search for it, past the tombstones of earlier
 //! holders, for each fenced write.) A token that was lost never becomes valid again, so no delayed attempt can be executed later.
 //!
-//! Callers who have to wait get a slot in the queue: a record after the lock's, whose key contains the revision that made it, so
-//! the order is fair. When the lock becomes free, the first in the queue takes it, by a transaction that creates the lock's record
-//! and deletes the slot. Nobody can overtake it, since everybody reads the queue first and is guarded on it. Lock and slot
-//! reference their lease, so a client that disappears loses both.
+//! Callers that have to wait get a slot in the queue: a record that sorts after the lock's record, and whose key
+//! contains the revision that created it, so the order is fair. When the lock becomes free, the first waiter acquires
+//! it with a transaction that creates the lock's record and deletes the slot. Nobody can jump the queue, since every
+//! acquisition reads the queue first and is guarded by it. Lock and slot reference their lease, so a client that
+//! disappears loses both.
 //!
 //! In each queue a lease has either one slot or the lock, never more, because the keys attached to the lease are guarded during
 //! the decision ([`lease_keys::recount`]). So acquiring is idempotent. That is how a client continues to wait after a lost response
@@ -53,7 +54,7 @@ const MAX_COUNTED_WAITERS: usize = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredLock {
     lease: u64,
-    /// The principal that asked for it.
+    /// The principal that requested it.
     principal: String,
     value: Bytes,
 }
@@ -76,9 +77,9 @@ pub struct Claim {
 pub enum ClaimStatus {
     /// The lease holds the lock already, with this token.
     Holds(u64),
-    /// The lease gets the lock by the write that was decided. The token will be the revision of that write.
+    /// The prepared write acquires the lock for the lease. The token will be the revision of that write.
     Takes,
-    /// Another lease holds the lock or comes first.
+    /// Another lease holds the lock or is ahead in the queue.
     Waits,
 }
 
@@ -130,7 +131,7 @@ fn find_waiter(view: &View, name: &str, lease: u64) -> Result<Option<Key>> {
     Ok(lease::keys(view, lease)?.into_iter().find(is_waiter))
 }
 
-/// Decides on a claim: takes the lock, takes a slot in its queue, or finds that there is nothing to do but wait.
+/// Evaluates a claim: acquires the lock, joins its queue, or returns no write if there is nothing to change.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the lease; `Refused` if too many keys are attached to the lease.
 pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Write>, ClaimStatus)> {
@@ -177,7 +178,7 @@ pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Wr
     })
 }
 
-/// Whether a waiting claim should be decided again, because it is its turn, or its lease is gone.
+/// Whether a waiting claim should be evaluated again, because its turn has come or its lease has ended.
 pub fn is_due(view: &View, Claim { name, lease, .. }: &Claim) -> Result<bool> {
     let key = lock_key(name);
     match view.record(&key)? {
@@ -190,8 +191,9 @@ pub fn is_due(view: &View, Claim { name, lease, .. }: &Claim) -> Result<bool> {
     }
 }
 
-/// Releases a lock, and leaves its queue. `end_lease`: ends the lease instead, with everything attached to it. This breaks another
-/// client's lock: the holder learns of it at its next keep-alive, and none of its calls in flight can bring the lock back.
+/// Releases a lock, or leaves its queue. With `end_lease`, revokes the lease instead, with everything attached to it.
+/// That is how another client's lock is broken: the holder finds out at its next keep-alive, and none of its in-flight
+/// calls can bring the lock back.
 ///
 /// Errors: `InvalidArgument`; `NotFound` if the lease neither holds the lock nor waits for it.
 pub fn release(view: &View, name: &str, lease: u64, end_lease: bool) -> Result<Write> {
@@ -235,8 +237,8 @@ pub fn holder(view: &View, name: &str) -> Result<Option<Holder>> {
     Ok(Some(Holder { token: record.create_revision, lease, principal, value, since_ms: record.created_at_ms }))
 }
 
-/// The guard of a write that carries a fence. It is a guard and not a compare: a compare that does not hold would be the outcome
-/// of the call, which its session remembers, but here nothing has happened.
+/// The guard for a fenced write. It is a guard rather than a compare because a failed compare would be the call's
+/// outcome, which its session caches, whereas a write with a stale token is not executed at all.
 pub fn guard(Fence { lock, token }: &Fence) -> Compare {
     if let Some(node_id) = fenced_node(lock) {
         return presence::guard(node_id, *token);

@@ -18,8 +18,8 @@ use crate::{
 impl Meaning {
     /// Translates the outcome of the transaction. `session` is the session of the call, if it was made in one.
     ///
-    /// Errors: the layer's own error for compares that did not hold; `Conflict`, `Refused` or `SessionExpired` as the store
-    /// returned. After an error nothing was changed.
+    /// Errors: the layer's own error for compares that did not hold; `Conflict`, `Refused` or `SessionExpired` as
+    /// reported by the store. After an error nothing was changed.
     pub fn translate(self, outcome: Outcome, session: Option<u64>) -> Result<WriteResult> {
         match outcome {
             Outcome::Applied { revision, succeeded, .. } | Outcome::AppliedEarlier { revision, succeeded } => {

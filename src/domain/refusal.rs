@@ -1,8 +1,8 @@
 //! Translates the core's refusals into error messages for callers.
 //!
-//! The core knows only keys and the numbers of scopes, and a [`Refusal`] displays those: that is for logs. Callers get the names
-//! that they gave, and the value of the limit that they hit. Layers that know more, such as the name of an index, report before
-//! this module is asked (see [`Meaning`](crate::Meaning)).
+//! The core knows only keys and scope numbers, so that is what a [`Refusal`] displays, which is suitable only for logs.
+//! Callers get the names that they used, and the value of the limit that they hit. Layers that know more, such as the
+//! name of an index, build their own error first, and this module is the fallback (see [`Meaning`](crate::Meaning)).
 
 use meshstore_api::model::{Key, Refusal, key::unescape, keyspace};
 use meshstore_core::constants::{ANSWER_BYTES, DELETES, REPLACED_BYTES, SESSIONS};
@@ -60,7 +60,7 @@ pub fn describe(refusal: &Refusal) -> String {
     }
 }
 
-/// What users call the record with this key. Reads nothing.
+/// The user-facing name of the record with this key. It is derived from the key alone, without a read.
 pub(crate) fn describe_key(key: &Key) -> String {
     let bytes = key.user_bytes();
     let name = String::from_utf8_lossy(&bytes);

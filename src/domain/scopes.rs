@@ -1,8 +1,9 @@
 //! Assigns the numbers of new scopes.
 //!
-//! The core accepts a new scope only if its number is greater than all earlier ones. So all layers take their numbers from one
-//! record. Everybody who creates or drops scopes is guarded on it, so concurrent creations are decided one after the other.
-//! The leader serializes such writes ([`Write::changes_scopes`]), since otherwise all but one of the concurrent ones would fail.
+//! The core accepts a new scope only if its number is greater than all earlier ones. So all layers take their numbers
+//! from one record. Every write that creates or drops scopes is guarded by that record, so concurrent creations take
+//! effect one after the other. The leader serializes such writes ([`Write::changes_scopes`]), since otherwise all but
+//! one of the concurrent ones would fail.
 
 use meshstore_api::{
     Error, Result,
@@ -70,7 +71,7 @@ impl Scopes {
         self.stored.live = self.stored.live.saturating_sub(1);
     }
 
-    /// Guards that the numbering has not changed since it was read.
+    /// A guard that fails if the numbering has changed since it was read.
     pub(super) fn guard(&self) -> Compare {
         Compare::written_at(key(), self.revision)
     }

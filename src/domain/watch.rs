@@ -1,8 +1,8 @@
 //! Translates committed transactions into the change events of a watch (change stream).
 //!
-//! A [`Subscription`] turns the changed records of a commit into changes of values, documents and so on, in the order of the
-//! records. It also reads the initial snapshot in parts. The scopes in which a namespace or collection is stored may change under
-//! its name, so the subscription follows the record that says where they are.
+//! A [`Subscription`] turns the changed records of a commit into changes of values, documents and so on, in the order
+//! of the records. It also reads the initial snapshot in parts. The name of a namespace or collection may come to refer
+//! to other scopes, so the subscription also watches its definition.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -52,8 +52,8 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Subscribes to `target`. `previous`: also reports the state before each change. `actor`: who watches documents. Errors:
-    /// `InvalidArgument`.
+    /// Subscribes to `target`. With `previous`, events also include the state before each change. `actor` is the
+    /// watcher, and matters only for documents. Errors: `InvalidArgument`.
     pub fn open(actor: &Actor, target: Target, previous: bool) -> Result<Self> {
         // The `Debug` output is unambiguous: it shows every field and quotes the caller's strings. The actor matters only for
         // documents.
@@ -117,7 +117,7 @@ impl Subscription {
         }
     }
 
-    /// The scope of the records that say where the target is stored, if that can change.
+    /// The scope of the definitions that determine where the target is stored, if that can change.
     pub fn definition_scope(&self) -> Option<ScopeId> {
         match &self.source {
             Source::Values(values) => Some(values.definition_scope()),
@@ -202,7 +202,7 @@ impl Subscription {
                     rest = Some(key.as_bytes().clone());
                     return Ok(false);
                 }
-                // Of the other changes in the commit, only these matter for this one.
+                // Build a reduced commit with only the other changes that are needed to translate this one.
                 let mut context = Commit { revision: outline.revision, changes: Vec::new() };
                 if let Source::Values(values) = &self.source
                     && let Some(counterpart) = values.counterpart(key)
@@ -257,7 +257,7 @@ impl Subscription {
                 mailbox.decode_change(view, key, old.as_ref(), new.as_ref(), self.include_previous)?
             }
             Source::History => {
-                // An entry is written again only to be compacted, which changes no topology.
+                // An entry is overwritten only by compaction, which does not change the topology.
                 let added = new.as_ref().filter(|_| old.is_none());
                 let entry = added.map(|record| history::entry(view, key, record)).transpose()?;
                 entry.map(Change::Topology)
@@ -278,7 +278,7 @@ impl Subscription {
         }
     }
 
-    /// Reads a part of the current content, beginning at a position; an empty one is the beginning.
+    /// Reads a part of the current content, beginning at a position; an empty position starts from the beginning.
     pub fn part(&self, view: &View, from: &[u8]) -> Result<Part> {
         match &self.source {
             Source::Values(values) => values.part(view, &self.filter, from),

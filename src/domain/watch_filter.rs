@@ -1,4 +1,4 @@
-//! What the watches of all layers share: the selection of keys, and the pages of the initial snapshot.
+//! The code shared by the watches of all layers: key filters, and the pages of the initial snapshot.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -93,6 +93,6 @@ impl Filter {
 pub struct Part {
     /// The records, as changes.
     pub changes: Vec<Change>,
-    /// Where the next part begins; `None`: this was the last.
+    /// Where the next part begins; `None` if this is the last part.
     pub next: Option<Vec<u8>>,
 }

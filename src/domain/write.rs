@@ -1,4 +1,4 @@
-//! What a layer turns a call into: a transaction, its guards, and how to interpret its outcome.
+//! The write that a layer builds from a call: a transaction, its guards, and how to interpret its outcome.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use meshstore_api::{
     },
 };
 
-/// One domain call as one transaction, with what its outcome means.
+/// One domain call as one transaction, together with the rules for interpreting its outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Write {
     /// The transaction to propose.
     pub transaction: Transaction,
-    /// What the decision relied on. If a guard does not hold when the transaction is applied, nothing is changed and the call is
-    /// decided again.
+    /// Preconditions on the state that the layer read. If a guard does not hold when the transaction is applied,
+    /// nothing is changed and the call is retried on a newer view.
     pub guards: Vec<Compare>,
     /// How to translate the outcome for the caller.
     pub meaning: Meaning,
@@ -33,7 +33,7 @@ pub struct Write {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attachments(pub(crate) BTreeMap<u64, usize>);
 
-/// What a write does to one collection, for the audit trail.
+/// The effect of a write on one collection, for the audit trail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AffectedCollection {
     /// `service.collection`.
@@ -44,10 +44,11 @@ pub struct AffectedCollection {
     pub allowed_by: &'static str,
 }
 
-/// What the outcome of a transaction means to the caller who asked for it.
+/// How to translate the outcome of a transaction into the caller's result or error.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meaning {
-    /// The error if a compare did not hold. `None`: that is no error, and [`WriteResult::succeeded`] is false.
+    /// The error if a compare did not hold. With `None` a failed compare is not an error, and
+    /// [`WriteResult::succeeded`] is false.
     pub(crate) failed_compare_error: Option<Error>,
     /// The error if a scope has no capacity for the write.
     pub(crate) scope_full_error: Option<Error>,
@@ -71,30 +72,30 @@ pub(crate) struct UniqueIndex {
 }
 
 impl Write {
-    /// These operations, unconditionally.
+    /// A write that applies these operations unconditionally.
     pub fn always(operations: Vec<Operation>) -> Self {
         Self { transaction: Transaction::blind(operations), ..Self::default() }
     }
 
-    /// These operations if all compares hold; the result says whether they did.
+    /// A write that applies these operations if all compares hold. Its result says whether they did.
     pub fn compared(compares: Vec<Compare>, operations: Vec<Operation>) -> Self {
         let transaction = Transaction { compares, then: operations, otherwise: vec![] };
         Self { transaction, ..Self::default() }
     }
 
-    /// These operations, if all `guards` hold when they are applied. Otherwise the call is decided again.
+    /// A write that applies these operations if all `guards` hold at that time. Otherwise the call is retried.
     pub fn guarded(guards: Vec<Compare>, operations: Vec<Operation>) -> Self {
         Self { guards, ..Self::always(operations) }
     }
 
-    /// These operations if the key has no record; otherwise nothing happens and the result is `present`.
+    /// A write that applies these operations if the key has no record, and otherwise fails with `present`.
     pub fn if_missing(key: Key, operations: Vec<Operation>, present: Error) -> Self {
         let compares = vec![Compare::Exists { key, exists: false }];
         let transaction = Transaction { compares, then: operations, otherwise: vec![] };
         Self { transaction, meaning: Meaning::on_failed_compare(present), ..Self::default() }
     }
 
-    /// These operations if the key has a record; otherwise nothing happens and the result is `missing`.
+    /// A write that applies these operations if the key has a record, and otherwise fails with `missing`.
     pub fn if_exists(key: Key, operations: Vec<Operation>, missing: Error) -> Self {
         let compares = vec![Compare::Exists { key, exists: true }];
         let transaction = Transaction { compares, then: operations, otherwise: vec![] };

@@ -1,4 +1,5 @@
-//! Deletes the trail up to an [erasure](crate::erasure), as retention would. The seals stay, so the rest can be verified.
+//! Deletes the audit trail up to the start of an [erasure](crate::erasure), as retention would. The seals stay, so the
+//! rest can be verified.
 
 use meshstore_api::{
     Result,
@@ -16,19 +17,19 @@ use crate::{
     erasure_state::{Erasure, Progress},
 };
 
-/// Nodes record reads about a second late. So what is recorded up to this long after the erasure began is deleted too.
+/// Nodes audit reads about a second late, so records written up to this long after the erasure began are deleted too.
 const RECORDING_DELAY_MS: u64 = 3_000;
 
 pub(crate) fn step(view: &View, erasure: &Erasure, ages: &Ages) -> Result<Progress> {
     let begun = erasure.begun();
-    let has_ended = ages.age_ms(begun.revision, begun.at_ms) > RECORDING_DELAY_MS;
-    // In either direction, since a clock may have been corrected after the erasure began.
+    let delay_has_passed = ages.age_ms(begun.revision, begun.at_ms) > RECORDING_DELAY_MS;
+    // The difference is absolute, since a clock may have been set back after the erasure began.
     let is_later = |record: &Record| {
         record.mod_revision > begun.revision && record.created_at_ms.abs_diff(begun.at_ms) > RECORDING_DELAY_MS
     };
     let oldest = view.records(RECORDS, &[], None, 1)?.pop();
     if oldest.is_none_or(|(_, oldest)| is_later(&oldest)) {
-        return Ok(if has_ended { Progress::Done } else { Progress::Wait });
+        return Ok(if delay_has_passed { Progress::Done } else { Progress::Wait });
     }
     let keep_nothing = Rules { on: true, reads: Reads::Off, keep_ms: 0, keep_bytes: 0 };
     Ok(match Seals::new(keep_nothing).drop_oldest(view, &Ages::at(u64::MAX), 0)? {

@@ -1,7 +1,8 @@
 //! Lists the audit trail page by page, in the order in which it was written.
 //!
-//! There are no indexes, since each would slow down every change. Sealed ranges that are deleted or from other times are skipped, and
-//! everything else is read. If few entries match, a page ends early, so that the work of a call is limited.
+//! There are no indexes, since each would slow down every change. Sealed ranges that are deleted or outside the
+//! requested time range are skipped, and everything else is scanned. If few entries match, a page ends early, which
+//! bounds the work per call.
 
 use meshstore_api::{
     Error, Result, limits,
@@ -73,8 +74,8 @@ impl List {
         self.after.as_ref().map(|cursor| cursor.revision)
     }
 
-    /// Reads the page. It may be shorter than requested, even empty, without being the last. Errors: `InvalidArgument` for a
-    /// cursor that this store did not make.
+    /// Reads the page. It may be shorter than requested, even empty, without being the last. Errors: `InvalidArgument`
+    /// for a cursor that this store did not issue.
     pub fn read(&self, view: &View) -> Result<Page<Audited>> {
         let mut after = Vec::new();
         if let Some(cursor) = &self.after {
@@ -167,7 +168,7 @@ impl List {
         }
     }
 
-    /// Skips sealed ranges that cannot match because of their time. Returns where to continue.
+    /// Skips sealed ranges outside the filter's time range. Returns the key at which to continue.
     fn skip_sealed_ranges(&self, view: &View, mut start: Vec<u8>) -> Result<Vec<u8>> {
         if self.filter.since_ms.is_none() && self.filter.until_ms.is_none() {
             return Ok(start);
@@ -177,7 +178,7 @@ impl List {
             let seals = view.records(SEALS, &start, None, batch_size)?;
             let ended = seals.len() < batch_size;
             for (key, record) in seals {
-                // A damaged seal says nothing about times.
+                // The time range of a damaged seal is unknown, so its records cannot be skipped.
                 let Some(seal) = StoredSeal::decode(&record) else { return Ok(start) };
                 let (first_ms, last_ms) = seal.times();
                 if self.filter.overlaps(first_ms, last_ms) {
@@ -192,7 +193,7 @@ impl List {
         }
     }
 
-    /// Moves `end` back over sealed ranges that cannot match because of their time, but not beyond `start`.
+    /// Moves `end` back over sealed ranges outside the filter's time range, but not beyond `start`.
     fn skip_sealed_ranges_backward(&self, view: &View, start: &[u8], mut end: Vec<u8>) -> Result<Vec<u8>> {
         let mut covering = None;
         if self.filter.until_ms.is_some() {

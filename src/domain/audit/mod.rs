@@ -3,14 +3,14 @@
 //! *A change and its audit record are written in the same transaction* ([`Write::audited`]). So no failure can leave
 //! one without the other, and a retried request is recorded once. The state machine derives the record's key from the
 //! revision, so concurrent writers do not conflict. Calls that change nothing (reads, rejected requests) are buffered
-//! by the server, and stored many to a record ([`record_batch`]).
+//! by the server, and stored in batches ([`record_batch`]).
 //!
 //! [`seal`] protects the records against tampering and deletes old ones, [`verify`] checks the trail against its seals, and
 //! [`list`] shows it.
 //!
-//! The trail contains names, ids and filters, but no documents. A filter may contain personal data. So long ones are truncated, and
-//! only cluster administrators may read the trail. Operations are recorded as text, so that an older release can read records of
-//! operations that it does not know.
+//! The trail contains names, ids and filters, but no documents. A filter may contain personal data, so long filters are
+//! truncated, and only cluster administrators may read the trail. Operations are recorded as text, so that an older
+//! release can read records of operations that it does not know.
 
 pub(crate) mod erase;
 pub mod list;
@@ -99,7 +99,7 @@ fn entries_per_collection(entry: &Entry, first: &AffectedCollection, others: &[A
     std::iter::once(primary).chain(others.iter().map(other)).collect()
 }
 
-/// Removes the result of the audit record, which is the last one, from an outcome.
+/// Removes the result of writing the audit record from an outcome. It is the last result.
 pub fn strip_result(mut outcome: Outcome) -> Outcome {
     if let Outcome::Applied { results, .. } = &mut outcome {
         results.pop_if(|last| matches!(last, OperationResult::Put { key, .. } if key.scope() == RECORDS));
@@ -122,8 +122,8 @@ pub fn record_batch(node: u64, number: u128, entries: &[Entry]) -> Transaction {
     Transaction { compares, then: vec![], otherwise: operations }
 }
 
-/// The entries of a record, with defaults filled in. For a damaged record it returns an entry that says so: [`verify`] reports
-/// it, and the node need not stop.
+/// The entries of a record, with defaults filled in. For a damaged record it returns one "unreadable" entry: [`verify`]
+/// reports the damage, so the node need not stop.
 fn entries(key: &Key, record: &Record) -> Vec<Entry> {
     let stored = codec::decode(Kind::AuditRecord, &record.value);
     let unreadable = || Entry { operation: "unreadable".into(), ..Entry::default() };

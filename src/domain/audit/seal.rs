@@ -1,16 +1,16 @@
 //! Seals: the hash chain that makes the audit trail tamper-evident; and retention, the deletion of old records.
 //!
-//! A seal covers all records since the previous one. It hashes them together with the previous seal's hash, so whoever changes a
-//! record would have to replace all later seals. It also contains a short checksum of each record, to tell which one was changed.
-//! A seal is stored under the key of the last record that it covers. Keys grow with the revision, so no record is ever added to a
-//! sealed range. Seals are made in the background. If each record continued the chain itself, all writers would have to wait for
-//! each other.
+//! A seal covers all records since the previous one. It hashes them together with the previous seal's hash, so whoever
+//! changes a record would have to replace all later seals. It also contains a short checksum of each record, to
+//! identify which one was changed. A seal is stored under the key of the last record that it covers. Keys grow with the
+//! revision, so no record is ever added to a sealed range. Seals are made in the background. If each record continued
+//! the chain itself, all writers would have to wait for each other.
 //!
-//! Records that are too old or too many are deleted by whole sealed ranges. The seals stay, without the checksums, so that the
-//! rest can still be verified from the first seal on.
+//! Once the trail exceeds its age or size limit, the oldest records are deleted, a whole sealed range at a time. The
+//! seals stay, without the checksums, so that the rest can still be verified from the first seal on.
 //!
-//! Two marks store which seal is the last, and which range was deleted last. Every step is guarded by the mark that it moves, so
-//! a new leader continues where the last one stopped.
+//! Two marks point to the latest seal and to the most recently deleted range. Every step is guarded by the mark that it
+//! moves, so a new leader continues where the last one stopped.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -41,7 +41,7 @@ const MAX_RECORDS: usize = 1_000;
 const MAX_RECORD_BYTES: usize = 4 << 20;
 /// How many records are read at once.
 const READ_BATCH: usize = 100;
-/// How long new records are gathered before they are sealed, and how often old ones are looked for, in milliseconds.
+/// How long new records accumulate before they are sealed, and the interval between retention checks, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
 /// How many old ranges are deleted at most before new records are sealed again.
 const DELETIONS_PER_SEAL: u32 = 100;
@@ -66,7 +66,7 @@ pub(super) struct StoredSeal {
     pub(super) content: Hash,
     /// The hash of all fields above and of this seal's key.
     hash: Hash,
-    /// Checksums of the records; empty once these are deleted.
+    /// Checksums of the records; empty once the records are deleted.
     pub(super) records: Vec<Checksum>,
     pub(super) dropped: bool,
 }
@@ -149,7 +149,7 @@ impl StoredSeal {
     }
 }
 
-/// The content of a mark, and the guard that it has not changed.
+/// Reads a mark. Also returns a guard that fails if the mark has changed.
 fn read_mark(view: &View, name: &[u8]) -> Result<(Bytes, Compare)> {
     let key = MARKS.key(name);
     let record = view.record(&key)?;
@@ -162,7 +162,7 @@ pub(super) fn last(view: &View) -> Result<Bytes> {
     Ok(read_mark(view, SEALED)?.0)
 }
 
-/// The position before which the retention has deleted all records. A forged mark could hide records, so it counts only if
+/// The position before which retention has deleted all records. A forged mark could hide records, so it counts only if
 /// the seal that it names is marked as deleted.
 pub(super) fn first_retained(view: &View) -> Result<Vec<u8>> {
     let (dropped, _) = read_mark(view, DROPPED)?;
@@ -201,7 +201,7 @@ impl Seals {
         Self::with_marks(rules, AgeMarks::default())
     }
 
-    /// A sweep that also deletes ranges whose timestamps are in the future.
+    /// Creates a sweep that uses `age_marks`, so that it also deletes ranges whose timestamps are in the future.
     pub fn with_marks(rules: Rules, age_marks: AgeMarks) -> Self {
         Self { rules, sealed_revision: None, pause_next: false, deletions_first: 0, age_marks }
     }
@@ -257,7 +257,8 @@ impl Seals {
         let (dropped, guard) = read_mark(view, DROPPED)?;
         let Some((key, record)) = view.records(SEALS, &successor(&dropped), None, 1)?.pop() else { return Ok(None) };
         let Some(seal) = StoredSeal::decode(&record) else { return Ok(None) };
-        // The age is that of the seal, whose time is the leader's. The entries have the times of their nodes.
+        // Use the seal's timestamp, which comes from the leader's clock. Entries are stamped by the nodes that recorded
+        // them.
         let sealed_at_ms = ages.written_at_ms(record.create_revision, record.created_at_ms);
         let is_expired = sealed_at_ms.saturating_add(self.rules.keep_ms) <= ages.now_ms();
         if !is_expired && trail_bytes <= self.rules.keep_bytes {

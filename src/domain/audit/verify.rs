@@ -25,7 +25,7 @@ const READ_BATCH: usize = 10;
 const SEALS_PER_PART: u64 = 1_000;
 /// A part also ends after this many entries.
 const MAX_EXAMINED: u64 = 20_000;
-/// How many unexpected records are looked for in the range of a seal.
+/// Max unexpected records that are read from the range of a seal.
 const MAX_UNEXPECTED: usize = 1_000;
 /// How many unsealed records are read at once.
 const UNSEALED_BATCH: usize = 100;
@@ -37,7 +37,8 @@ pub struct Part {
     known_seal: String,
 }
 
-/// Requests the part after `cursor`; empty: the first. `known_seal`: the hash of a seal to look for; empty: none.
+/// Requests the part after `cursor`, or the first part if `cursor` is empty. `known_seal`, unless it is empty, is the
+/// hash of a seal to search for.
 ///
 /// Errors: `InvalidArgument`.
 pub fn part(cursor: &str, known_seal: &str) -> Result<Part> {
@@ -85,7 +86,7 @@ impl Part {
         self.after.as_ref().map(|cursor| cursor.revision)
     }
 
-    /// Verifies the part. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Verifies the part. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn verify(&self, view: &View) -> Result<AuditVerification> {
         let mut previous = PreviousSeal::default();
         if let Some(cursor) = &self.after {

@@ -23,22 +23,22 @@ use crate::{
 /// Finds the next write that removes traces of deleted data from a keyspace, or [`Progress::Done`].
 type Cleanup = fn(&View, &Erasure) -> Result<Progress>;
 
-/// What an erasure has to do about a keyspace, apart from compacting its history and rewriting the files.
+/// What an erasure must do for a keyspace, apart from compacting its history and rewriting the files.
 #[derive(Clone, Copy)]
 enum Strategy {
     /// Nothing: it holds only numbers, hashes, and the settings of the cluster.
     NoUserData,
     /// Nothing: it holds only live data, which is removed by the transaction that deletes it.
-    WithItsData,
+    DeletedWithData,
     /// A dedicated stage drops its copies.
     InStage(#[expect(dead_code, reason = "it tells the reader where to look")] Stage),
     /// This function runs in [`Stage::Orphans`].
-    By(Cleanup),
+    RunCleanup(Cleanup),
     /// It keeps traces on purpose, which `docs/guides/erasure.md` lists under "What it does not reach".
-    NotReached,
+    Exempt,
 }
 
-fn declaration(keyspace: Keyspace) -> Option<Strategy> {
+fn strategy_for(keyspace: Keyspace) -> Option<Strategy> {
     Some(match keyspace {
         keyspace::STATE_CHECKS
         | keyspace::SCOPE_NUMBERS
@@ -82,7 +82,7 @@ fn declaration(keyspace: Keyspace) -> Option<Strategy> {
         | keyspace::ENTRIES
         | keyspace::UNIQUE
         | keyspace::QUEUE_LENGTHS
-        | keyspace::KEYS => Strategy::WithItsData,
+        | keyspace::KEYS => Strategy::DeletedWithData,
 
         keyspace::DOCUMENTS => Strategy::InStage(Stage::Documents),
         keyspace::CHANGES | keyspace::REPLACEMENTS => Strategy::InStage(Stage::Histories),
@@ -93,16 +93,16 @@ fn declaration(keyspace: Keyspace) -> Option<Strategy> {
         keyspace::AUDIT => Strategy::InStage(Stage::Audit),
         keyspace::RESULTS => Strategy::InStage(Stage::Sessions),
 
-        keyspace::QUEUE_BACKFILL => Strategy::By(mailbox::backfill::erase_cursor),
-        keyspace::DISCARDED_MAIL => Strategy::By(mailbox::discarded::erase_unused),
-        keyspace::MAIL_MOVES => Strategy::By(mailbox::moves::finish_for_erasure),
-        keyspace::NAMESPACE_INDEXES => Strategy::By(backfill::erase_cursors::<Namespace>),
-        keyspace::COLLECTION_INDEXES => Strategy::By(backfill::erase_cursors::<Collection>),
-        keyspace::MIGRATIONS => Strategy::By(migration::erase_cursors),
-        keyspace::DOCUMENT_RETENTION => Strategy::By(retention::erase_examples),
-        keyspace::GROWTH => Strategy::By(growth::erase_dropped),
+        keyspace::QUEUE_BACKFILL => Strategy::RunCleanup(mailbox::backfill::erase_cursor),
+        keyspace::DISCARDED_MAIL => Strategy::RunCleanup(mailbox::discarded::erase_unused),
+        keyspace::MAIL_MOVES => Strategy::RunCleanup(mailbox::moves::finish_for_erasure),
+        keyspace::NAMESPACE_INDEXES => Strategy::RunCleanup(backfill::erase_cursors::<Namespace>),
+        keyspace::COLLECTION_INDEXES => Strategy::RunCleanup(backfill::erase_cursors::<Collection>),
+        keyspace::MIGRATIONS => Strategy::RunCleanup(migration::erase_cursors),
+        keyspace::DOCUMENT_RETENTION => Strategy::RunCleanup(retention::erase_examples),
+        keyspace::GROWTH => Strategy::RunCleanup(growth::erase_dropped),
 
-        keyspace::DEDUP_KEYS | keyspace::REQUESTS => Strategy::NotReached,
+        keyspace::DEDUP_KEYS | keyspace::REQUESTS => Strategy::Exempt,
         _ => return None,
     })
 }
@@ -118,7 +118,7 @@ impl Cleanups {
     pub(super) fn step(&mut self, view: &View, erasure: &Erasure) -> Result<Progress> {
         for keyspace in self.next..=Keyspace::MAX {
             self.next = keyspace;
-            if let Some(Strategy::By(cleanup)) = declaration(keyspace) {
+            if let Some(Strategy::RunCleanup(cleanup)) = strategy_for(keyspace) {
                 match cleanup(view, erasure)? {
                     Progress::Done => {}
                     progress => return Ok(progress),
@@ -141,10 +141,10 @@ mod tests {
         let mut count = 0;
         for (name, number) in constants.filter(|(name, _)| !["FIRST_RECORD", "LAST_RECORD"].contains(name)) {
             let number = Keyspace::from_str_radix(number.trim_start_matches("0x").trim_end_matches(';'), 16).unwrap();
-            undeclared.extend(declaration(number).is_none().then_some(name));
+            undeclared.extend(strategy_for(number).is_none().then_some(name));
             count += 1;
         }
         assert!(undeclared.is_empty(), "declare in src/domain/erasure/keyspaces.rs how {undeclared:?} are erased");
-        assert_eq!((0..=Keyspace::MAX).filter_map(declaration).count(), count);
+        assert_eq!((0..=Keyspace::MAX).filter_map(strategy_for).count(), count);
     }
 }

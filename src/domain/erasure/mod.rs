@@ -1,9 +1,9 @@
 //! Erasure: removes every copy of what was deleted or overwritten before it began.
 //!
-//! One record stores the progress of the last erasure, so it continues under any leader. It passes through [stages](Stage). In
-//! the first ones the leader's sweep [`Erase`] drops old versions from the replicated state. In the last one each node rewrites its
-//! own files, and records its completion; one that is down does so when it is back. `keyspaces.rs` says for each keyspace what
-//! erases it.
+//! One record stores the progress of the latest erasure, so it continues under any leader. An erasure passes through
+//! [stages](Stage). In the early stages the leader's sweep [`Erase`] drops old versions from the replicated state. In
+//! the last stage each node rewrites its own files and records that it has finished; a node that is down does so when
+//! it returns. `keyspaces.rs` declares how each keyspace is erased.
 
 mod keyspaces;
 mod orphans;
@@ -22,7 +22,7 @@ use crate::{
     history, topology,
 };
 
-/// Begins an erasure, in place of the last one. Errors: `InvalidArgument` or `NotFound` for a target to keep.
+/// Begins an erasure, replacing the previous one. Errors: `InvalidArgument` or `NotFound` for a target in `order.keep`.
 pub fn begin(view: &View, order: Order) -> Result<Write> {
     if order.keep.len() > limits::PAGE_DEFAULT {
         let rule = format!("at most {} targets", limits::PAGE_DEFAULT);

@@ -1,4 +1,5 @@
-//! Drops the expiries and referrers that the records of dropped scopes have left in other scopes. They hold those records' keys.
+//! Drops the expiry and referrer entries that the records of dropped scopes have left in other scopes. These entries
+//! contain the keys of the dropped records.
 
 use bytes::Bytes;
 use meshstore_api::{

@@ -1,4 +1,4 @@
-//! The leader's sweep that takes an erasure through the stages that concern records.
+//! The leader's sweep that drives an erasure through the stages that change replicated records.
 
 use meshstore_api::{Result, model::transaction::Transaction};
 use meshstore_core::{
@@ -24,7 +24,7 @@ const WAIT_MS: u64 = 200;
 /// Drops the old versions that the last erasure covers.
 #[derive(Default)]
 pub struct Erase {
-    /// The start revision of the stage that the positions below belong to.
+    /// The revision at which the current stage began. The scan positions below are reset when it changes.
     stage_revision: u64,
     documents: OutdatedDocuments,
     versions: OlderVersions,
@@ -67,7 +67,7 @@ impl Sweep for Erase {
 }
 
 impl Erase {
-    /// A sweep that also completes an erasure whose timestamp is in the future.
+    /// Creates a sweep that uses `marks`, so that it also completes an erasure whose timestamp is in the future.
     pub fn with_marks(marks: AgeMarks) -> Self {
         Self { marks, ..Self::default() }
     }

@@ -9,16 +9,16 @@ use meshstore_core::{View, sweep::SweepContext, view::Version};
 use super::{Erasure, Progress, put_floor};
 use crate::kv::namespace;
 
-/// How many keys a step looks at.
+/// Max keys that a step examines.
 const STEP_KEYS: usize = 128;
 /// A step ends once it has read this many bytes of versions.
 const STEP_BYTES: usize = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct OlderVersions {
-    /// The scopes that are left, the next one last; `None` before the first step.
+    /// The remaining scopes, processed from the end; `None` before the first step.
     scopes: Option<Vec<ScopeId>>,
-    /// In the next scope, all keys up to this one are clean.
+    /// In the current scope, all keys up to this one are clean.
     after: Option<Key>,
 }
 

@@ -23,8 +23,8 @@ use crate::{
 /// The size of a change in a response, excluding its principal and records, in bytes.
 const OVERHEAD_BYTES: usize = 256;
 
-/// A page of the changes of a key. They never change, so a cursor names only the revision at which to continue. Errors: those of
-/// [`show`](super::show); `InvalidArgument` for the key or the page.
+/// A page of the changes of a key. Past changes are immutable, so a cursor holds only the revision at which to
+/// continue. Errors: those of [`show`](super::show); `InvalidArgument` for the key or the page.
 pub fn changes(
     view: &View,
     actor: &Actor,
@@ -75,7 +75,8 @@ pub(super) fn subscribe(view: &View, actor: &Actor, target: &HistoryTarget) -> R
     Ok(subscription)
 }
 
-/// `None` if watchers of the target did not see the change: the store rewrote a document, or the target had another name then.
+/// Converts a recorded change to the event that a watcher saw. Returns `None` if watchers of the target did not see the
+/// change: the store rewrote a document, or the target had another name at the time.
 fn translate(view: &View, subscription: &mut Subscription, recorded: KeptChange) -> Result<Option<PastChange>> {
     let new = recorded.new_record(view)?;
     let KeptChange { key, revision, at_ms, principal, old, .. } = recorded;

@@ -1,4 +1,5 @@
-//! For an [erasure](crate::erasure): compacts all histories, and waits until [`Trim`](super::Trim) has dropped their changes.
+//! The history stage of an [erasure](crate::erasure): compacts all histories, and waits until [`Trim`](super::Trim) has
+//! dropped their changes.
 
 use meshstore_api::{Result, limits, model::ScopeId};
 use meshstore_core::{

@@ -1,8 +1,9 @@
 //! Turns the [histories](meshstore_core::history) of namespaces, collections and tables on and off, and compacts them.
 //!
-//! A history belongs to the scopes of its target, and ends when they are dropped. To read the past by name, one must also know
-//! which scopes the name stood for then, and in which shape documents were. So the *definitions* of all namespaces, or of all
-//! collections, keep a history for as far back as one of them does.
+//! A history belongs to the scopes of its target, and ends when they are dropped. A historical read by name also needs
+//! to know which scopes the name referred to at the time, and which shape the documents had. So the *definitions* of
+//! all namespaces have a history too, which reaches as far back as the oldest history of any namespace. The same holds
+//! for collections.
 
 mod changes;
 mod erase;
@@ -103,13 +104,14 @@ pub(crate) fn scopes_of(view: &View, target: &HistoryTarget) -> Result<Vec<Scope
     Ok(Location::find(view, &actor, target, Permission::Read)?.scopes())
 }
 
-/// The history of a namespace's values, since their scope came to belong to that name.
+/// The history of a namespace's values, starting when their scope was assigned to that name.
 pub fn of_namespace(view: &View, name: &str) -> Result<Option<History>> {
     let Some(values) = raw::scope(view, name)? else { return Ok(None) };
     since_last_swap(view, values, &raw::record_key(name), |old| raw::scope_in(view, name, &old))
 }
 
-/// The history of a scope, since a definition began to point to it. `scope_in` reads the earlier records of that definition.
+/// The history of a scope, starting when `definition` began to point to it. `scope_in` extracts the scope from an
+/// earlier version of that definition.
 fn since_last_swap(
     view: &View,
     scope: ScopeId,
@@ -143,7 +145,7 @@ fn holds_definitions(scope: ScopeId) -> bool {
     matches!(scope.keyspace, keyspace::NAMESPACES | keyspace::COLLECTIONS)
 }
 
-/// Makes a write restart the histories of one target's scopes; for `start`, see [`history::begin`].
+/// Extends `write` to restart the histories of one target's scopes; for `start`, see [`history::begin`].
 pub fn begin_in(
     write: &mut Write,
     view: &View,
@@ -173,7 +175,7 @@ pub fn compact_in(write: &mut Write, view: &View, scopes: &[ScopeId], revision: 
     Ok(())
 }
 
-/// The histories that these scopes have. The write is guarded by them.
+/// Returns the existing histories of these scopes, and adds a guard for each scope's history to `write`.
 fn guarded_histories(write: &mut Write, view: &View, scopes: &[ScopeId]) -> Result<Vec<History>> {
     let mut histories = Vec::new();
     for scope in scopes {
@@ -235,7 +237,8 @@ pub fn show(view: &View, actor: &Actor, target: &HistoryTarget) -> Result<Histor
     Location::find(view, actor, target, Permission::Read)?.history(view, actor, target)
 }
 
-/// A revision that shows a target as it was at a time. Errors: those of [`show`]; `InvalidArgument` if its history begins later.
+/// The revision that shows a target as it was at `at_ms`. Errors: those of [`show`]; `InvalidArgument` if its history
+/// begins later.
 pub fn revision_at(view: &View, actor: &Actor, target: &HistoryTarget, at_ms: u64) -> Result<u64> {
     let location = Location::find(view, actor, target, Permission::Read)?;
     let retained = show(view, actor, target)?;
@@ -243,7 +246,7 @@ pub fn revision_at(view: &View, actor: &Actor, target: &HistoryTarget, at_ms: u6
         let rule = format!("is before the history of {target} begins; see `meshstore history show {target}`");
         return Err(Error::invalid("at_ms", at_ms.to_string(), rule));
     };
-    // Attributes or the definition may have changed again sooner than the keys.
+    // After `at_ms`, the attributes or the definition may have changed before any key did.
     for scope in location.attributes.into_iter().chain(definitions_of(location.records)) {
         if let Some(history) = History::of(view, scope)? {
             let before_start = history.start.revision.saturating_sub(1);
@@ -256,7 +259,7 @@ pub fn revision_at(view: &View, actor: &Actor, target: &HistoryTarget, at_ms: u6
 /// The histories from which a watch of these scopes can continue after a revision; `None` if one is missing, or too short.
 pub fn covering(view: &View, scopes: &[ScopeId], revision: u64) -> Result<Option<Vec<History>>> {
     let mut histories = Vec::new();
-    // Grants are watched only to notice that one ends, which is checked on the current state.
+    // Grants are watched only to detect a revocation, and that is checked against the current state.
     for scope in scopes.iter().filter(|scope| scope.keyspace != keyspace::GRANTS) {
         match History::of(view, *scope)? {
             Some(history) if history.covers(view, revision)? => histories.push(history),

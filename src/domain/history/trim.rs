@@ -1,4 +1,4 @@
-//! The leader's sweep that drops changes: those before the start of their history, and those beyond its limits.
+//! The leader's sweep that drops recorded changes that precede the start of their history or exceed its limits.
 
 use std::collections::BTreeMap;
 
@@ -29,9 +29,9 @@ const IDLE_PAUSE_MS: u64 = 1_000;
 pub struct Trim {
     /// The key of the next history.
     next: Vec<u8>,
-    /// Whether this pass has left something for the next.
+    /// Whether this pass has left work for the next pass.
     has_backlog: bool,
-    /// For each history, a revision before which it has no changes. Searching from there passes few tombstones.
+    /// For each history, a revision before which it has no changes. Searching from there skips over few tombstones.
     first_revisions: BTreeMap<ScopeId, u64>,
     marks: AgeMarks,
 }
@@ -68,7 +68,7 @@ impl Sweep for Trim {
 }
 
 impl Trim {
-    /// A sweep that also drops changes whose timestamps are in the future.
+    /// Creates a sweep that uses `marks`, so that it also drops changes whose timestamps are in the future.
     pub fn with_marks(marks: AgeMarks) -> Self {
         Self { marks, ..Self::default() }
     }
@@ -93,7 +93,8 @@ impl Trim {
         let mut operations = vec![Operation::DropChanges { scope, from, until }];
         if until > history.start.revision {
             let mut compacted = history.compacted(view, until)?;
-            // Compaction never moves the time back, so a start time in the future would refuse all reads by time until then.
+            // Compaction never moves the start time back, so a start time in the future would make all reads by time
+            // fail until then.
             if ages.now_ms() > 0 && ages.is_future(compacted.start.at_ms) {
                 compacted.start.at_ms = ages.written_at_ms(until, last.at_ms);
             }

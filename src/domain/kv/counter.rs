@@ -24,7 +24,7 @@ use crate::{
     query::number::{Number, Spelling},
 };
 
-/// Longest sum, as JSON. A session must be able to remember it.
+/// Maximum length of a sum as JSON. It must fit in the outcome that a session caches.
 const MAX_SUM_BYTES: usize = 1_024;
 
 /// A request to add to a number.
@@ -36,7 +36,7 @@ pub struct Increment<'a> {
     pub key: &'a str,
     /// The number to add, as JSON.
     pub by: &'a str,
-    /// The time to live if the value is created, in milliseconds; 0: none.
+    /// The time to live if the value is created, in milliseconds; 0 means no expiry.
     pub ttl_ms: u64,
 }
 
@@ -81,7 +81,7 @@ pub fn increment(view: &View, principal: &str, request: &Increment<'_>) -> Resul
     Ok(Write::guarded(guards, operations).if_full(namespace.full()))
 }
 
-/// The sum that an [`increment`] has written, as JSON; `None` if its outcome no longer has it.
+/// The sum that an [`increment`] has written, as JSON; `None` if the outcome no longer contains it.
 pub fn sum(outcome: &Outcome) -> Option<String> {
     let Outcome::Applied { results, .. } = outcome else { return None };
     let (_, record) = results.iter().find_map(|result| match result {

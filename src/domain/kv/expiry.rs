@@ -34,8 +34,8 @@ pub(super) fn check_ttl(ttl_ms: u64) -> Result<u64> {
     check::check_range("ttl_ms", ttl_ms, 1..=limits::TTL_MAX_MS).map(|()| ttl_ms)
 }
 
-/// The keys that exist, each with the milliseconds until it expires; 0 if it never does. `now_ms`: log time. Errors:
-/// `InvalidArgument`.
+/// The keys that exist, each with the milliseconds until it expires; 0 if it never does. `now_ms` is the current log
+/// time. Errors: `InvalidArgument`.
 pub fn remaining(view: &View, namespace: &str, keys: Vec<String>, now_ms: u64) -> Result<Vec<(String, u64)>> {
     check::check_count("keys", keys.len(), limits::KEYS)?;
     keys.iter().try_for_each(|key| check_key(key))?;

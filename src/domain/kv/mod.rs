@@ -5,9 +5,10 @@
 //! The core enforces the limits of a namespace and keeps older versions. Attributes have records of their own, which reference
 //! the values and are deleted with them. So a value without attributes can be written without reading the previous one.
 //!
-//! Every write is decided on a view and guarded by what it read there: the namespace, and whatever its conditions ask for
-//! ([`mod@write`]). That way a refusal can name the key, its version or the limit, and a write that lost a race is decided again.
-//! [`read`] has the reads; [`query`] finds values by their content, with the help of [`index`].
+//! Every write is prepared against a view and guarded by what it read there: the namespace, and the records that its
+//! conditions refer to ([`mod@write`]). That way an error can name the key, its version or the limit, and a write that
+//! lost a race is prepared again. [`read`] has the reads; [`query`] finds values by their content, with the help of
+//! [`index`].
 //!
 //! A write creates the namespace that it names, and a read treats a missing one as empty. Overwriting replaces the value and
 //! merges the attributes. Deleting a missing key is not an error, but reading it is. Keys are ordered by their bytes.
@@ -95,7 +96,7 @@ fn text(view: &View, record: &Record) -> Result<Option<Bytes>> {
     Ok(matches!(format, Format::Json).then_some(data))
 }
 
-/// Adds the attributes to an entry. `None`: the value has no record of attributes.
+/// Adds the attributes to an entry. `attributes` is `None` if the value has no attributes record.
 fn with_attributes(view: &View, mut entry: Entry, attributes: Option<&Record>) -> Result<Entry> {
     let metadata = &mut entry.metadata;
     metadata.attributes = Some(attributes.map_or(Ok("{}".into()), |record| decode_attributes(view, record))?);
@@ -141,12 +142,12 @@ fn missing(namespace: &str, key: &str) -> Error {
     Error::NotFound { kind: kind::VALUE, name: display_name(namespace, key) }
 }
 
-/// Guards that a record has not changed since it was read.
+/// A guard that fails if the record has changed since it was read.
 fn unchanged(key: &Key, record: Option<&Record>) -> Compare {
     Compare::written_at(key.clone(), record.map_or(0, |record| record.mod_revision))
 }
 
-/// Whether a condition holds of a record.
+/// Whether a condition holds for a record.
 fn holds(condition: Condition, record: Option<&Record>) -> bool {
     match condition {
         Condition::Exists => record.is_some(),

@@ -38,7 +38,7 @@ use crate::{
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::NAMESPACES, NO_SCOPE);
-/// The limit for older versions of a value, which is also the core's.
+/// Max older versions kept per value. The core has the same limit.
 const MAX_HISTORY: u32 = 64;
 /// How many namespaces are read at once.
 const READ_BATCH: usize = 64;
@@ -64,7 +64,7 @@ struct StoredNamespace {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct IndexedNamespace {
     namespace: StoredNamespace,
-    /// The revision since which everything but the indexes is unchanged; 0: since this record was last written.
+    /// The revision of the last change to anything but the indexes; 0 means this record's own `mod_revision`.
     since: u64,
     indexes: Vec<Definition>,
 }
@@ -103,9 +103,9 @@ pub fn check_name(name: &str) -> Result<&str> {
     Ok(name)
 }
 
-/// What a principal may do without a grant: write `principal://ID` and `principal://ID/namespace/*`. `ID` is its full name, such as
-/// `person/ada`, or its bare name. A bare name belongs to a service, or to a person if it contains `@`, so that no namespace
-/// has two owners.
+/// The rules that a principal has without a grant: it may write `principal://ID` and `principal://ID/namespace/*`. `ID`
+/// is its full name, such as `person/ada`, or its bare name. A bare name belongs to a service, or to a person if it
+/// contains `@`, so that no namespace has two owners.
 pub fn own_rules(principal: &Principal) -> Vec<Rule> {
     let bare_name = match principal {
         Principal::Service(name) if !name.contains('@') && !["service", "person"].contains(&name.as_str()) => {
@@ -215,7 +215,8 @@ impl Namespace {
         self.attributes().key(key.as_bytes())
     }
 
-    /// The revision since which it has had its settings, scopes and name. Older versions of values may be missing from before it.
+    /// The revision since which its settings, scopes and name are unchanged. Versions of values from before that
+    /// revision may be missing.
     pub(super) fn history_start(&self) -> u64 {
         if self.since > 0 { self.since } else { self.record.as_ref().map_or(0, |record| record.mod_revision) }
     }
@@ -240,7 +241,7 @@ impl Namespace {
         self.stored.settings.history as usize
     }
 
-    /// Guards that the namespace has not changed since it was read.
+    /// A guard that fails if the namespace has changed since it was read.
     pub(crate) fn guard(&self) -> Compare {
         super::unchanged(&record_key(&self.name), self.record.as_ref())
     }
@@ -508,7 +509,8 @@ pub(crate) fn names_of(view: &View, mut scopes: BTreeSet<ScopeId>) -> Result<BTr
     Ok(names)
 }
 
-/// A namespace and its position in the list; no record: the default one before it is first written.
+/// A namespace's position in the list, its key and its record. The default namespace has no record until it is first
+/// written.
 type PositionedRecord = (Bytes, (Key, Option<Record>));
 
 /// A request for a page of namespaces.
@@ -536,7 +538,7 @@ impl List {
     }
 
     /// Reads the page; see [`show`] for its items. Errors: `InvalidArgument` for a cursor that this store did not
-    /// make.
+    /// issue.
     pub fn read(&self, view: &View) -> Result<Page<(kv::Namespace, Option<ScopeId>)>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| records(view, start, end, limit);
         self.pager.read_filtered(view, fetch, |_, (key, record)| {
@@ -581,7 +583,7 @@ fn range(glob: &Glob) -> Range {
     Range { end: prefix_end(&start), start }
 }
 
-/// Up to `limit` namespaces from `start` to before `end`. The default one has no record before it is first written.
+/// Up to `limit` namespaces in the range `start..end`. The default namespace has no record until it is first written.
 fn records(view: &View, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<PositionedRecord>> {
     let name = DEFAULT_NAMESPACE.as_bytes();
     let default = SCOPE.key(DEFAULT_NAMESPACE.as_bytes());

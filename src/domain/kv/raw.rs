@@ -48,7 +48,7 @@ impl Raw {
         !self.0.namespace.has_record()
     }
 
-    /// The operation that writes a value. `lease`: 0 for none.
+    /// The operation that writes a value. A `lease` of 0 means no lease.
     pub fn put(&self, key: &[u8], value: Bytes, principal: &str, lease: u64) -> Operation {
         let value = Value::Bytes(value);
         let entries = index::entries(&self.0.namespace, &value);
@@ -57,8 +57,8 @@ impl Raw {
         Operation::Put { key: self.scope().key(key), put }
     }
 
-    /// The write of these operations. It also creates the namespace if that is new, and updates the leases' counters. Errors:
-    /// `NotFound` for a lease; `Refused` if one would hold too much.
+    /// Builds a write from these operations. It also creates the namespace if that is new, and updates the leases'
+    /// counters. Errors: `NotFound` for a lease; `Refused` if a lease would exceed its capacity.
     pub fn write(&self, view: &View, mut guards: Vec<Compare>, operations: Vec<Operation>) -> Result<Write> {
         let references = operations.iter().flat_map(|operation| match operation {
             Operation::Put { put, .. } => put.references.as_slice(),

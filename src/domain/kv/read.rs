@@ -27,8 +27,8 @@ use crate::{
     list::{Pager, Range, successor},
 };
 
-/// Reads a value: the newest version, or with `as_of` the one that was current at that revision. `attributes`: also reads the
-/// attributes.
+/// Reads a value: the newest version, or with `as_of` the one that was current at that revision. If `attributes` is
+/// set, also reads the attributes.
 ///
 /// Errors: `InvalidArgument`, also if the history does not reach back to the revision; `NotFound`.
 pub fn get_entry(view: &View, namespace: &str, key: &str, attributes: bool, as_of: Option<u64>) -> Result<Entry> {
@@ -83,8 +83,8 @@ fn attributes_as_of(
         return Ok(Some(all.swap_remove(position)));
     }
     check_not_erased(view, key, revision)?;
-    // No version from then is stored. The value had no attributes then if its attributes are known from their first version on,
-    // or if nothing can be missing from the history.
+    // No version from that revision is stored. The value had no attributes at the time if the stored versions of its
+    // attributes go back to the first one, or if the history is known to be complete.
     let value_exists = view
         .record(&namespace.value_key_of(key))?
         .is_some_and(|current| current.create_revision == value.create_revision);
@@ -146,8 +146,9 @@ fn as_of_revision(view: &View, namespace: &Namespace, key: &Key, revision: u64) 
     Ok(None)
 }
 
-/// The stored versions of a value, newest first, from before revision `before` if given. If they do not fit into one response, also
-/// returns where to continue. Errors: `InvalidArgument`; `NotFound` if there is no version at all.
+/// The stored versions of a value, newest first, from before revision `before` if given. If they do not fit into one
+/// response, also returns the revision at which to continue. Errors: `InvalidArgument`; `NotFound` if there is no
+/// version at all.
 pub fn history(
     view: &View,
     namespace: &str,
@@ -195,8 +196,8 @@ pub fn has(view: &View, namespace: &str, key: &str) -> Result<bool> {
     Ok(view.record(&namespace.value_key(key))?.is_some())
 }
 
-/// Reads several values. Also returns the keys that have none. Errors: `InvalidArgument`, also if the values are too large for
-/// one response.
+/// Reads several values. Also returns the keys that do not exist. Errors: `InvalidArgument`, also if the values are too
+/// large for one response.
 pub fn get_many(
     view: &View,
     namespace: &str,
@@ -288,7 +289,7 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View) -> Result<Page<String>> {
         let empty = Page { items: vec![], next_cursor: String::new(), revision: view.revision() };
         let Some(namespace) = Namespace::find(view, &self.namespace)? else { return Ok(empty) };

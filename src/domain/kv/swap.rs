@@ -1,8 +1,8 @@
 //! Swaps the names of two namespaces in one transaction, for example to replace a namespace with a restored one.
 //!
-//! The record of a namespace holds its scopes, settings and indexes. So only the two records are exchanged, and no value is
-//! written. Concurrent writes to either namespace fail their guards and are decided again. Watchers of a name are told that they
-//! missed changes, and compare what they know with the new content ([`watch`](super::watch)).
+//! The record of a namespace holds its scopes, settings and indexes. So only the two records are exchanged, and no
+//! value is written. Concurrent writes to either namespace fail their guards and are retried. Watchers of either name
+//! are notified that they missed changes, and must resync with the new content ([`watch`](super::watch)).
 
 use meshstore_api::{Error, Result};
 use meshstore_core::View;

@@ -47,7 +47,7 @@ impl WatchedNamespace {
         Ok(Self { name: name.into(), record_key: record_key(name), include_attributes, current: None })
     }
 
-    /// The scope of the records that say where values are stored.
+    /// The scope of the namespace definitions.
     pub(crate) fn definition_scope(&self) -> ScopeId {
         NAMESPACES
     }
@@ -65,13 +65,13 @@ impl WatchedNamespace {
         content_scopes.map(|scope| filter.interest(scope)).chain([Interest::Key(self.record_key.clone())]).collect()
     }
 
-    /// Takes the namespace's state from a view.
+    /// Loads the namespace's definition from a view.
     pub(crate) fn resolve(&mut self, view: &View) -> Result<()> {
         self.current = Namespace::find(view, &self.name)?;
         Ok(())
     }
 
-    /// If a transaction changes the namespace's record, takes the state from before it and returns true.
+    /// If a transaction changes the namespace's record, loads the definition from before that change and returns true.
     pub(crate) fn resolve_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
         for change in &commit.changes {
             if let meshstore_core::Change::Record { key, old, .. } = change

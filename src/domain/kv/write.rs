@@ -22,7 +22,8 @@ use super::{
 };
 use crate::{Write, check, json, lease::Attachments};
 
-/// The keys of a batch that are refused: the error of each, by its position. Frozen: sessions keep it for retries.
+/// The refused keys of a batch: the error of each, indexed by position in the batch. Frozen: sessions cache it for
+/// retries.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Refusals(BTreeMap<usize, String>);
 
@@ -38,7 +39,7 @@ impl Refusals {
     }
 }
 
-/// The decision on a request to write values.
+/// A prepared request to write values.
 #[derive(Clone, Debug)]
 pub struct Sets {
     /// The write; `None` if no value can be written.
@@ -83,7 +84,7 @@ pub fn set_expiring(
             }
             Err(error @ Error::InvalidArgument { .. }) if per_key => keys.push((name, Some(error.to_string()))),
             Err(error @ (Error::AlreadyExists { .. } | Error::ConditionFailed(_))) if per_key => {
-                // The refusal must still be right when the other values are written.
+                // Guard the key, so that the refusal still holds when the other values are written.
                 let key = namespace.value_key(&name);
                 guards.push(unchanged(&key, view.record(&key)?.as_ref()));
                 keys.push((name, Some(error.to_string())));
@@ -184,7 +185,7 @@ struct PreparedAttributes {
     /// Whether the value has attributes already.
     had_attributes: bool,
     bytes: usize,
-    /// Guards that the previous attributes have not changed since they were read.
+    /// A guard that fails if the attributes have changed since they were read.
     guard: Compare,
     operation: Operation,
 }
@@ -214,7 +215,8 @@ fn prepare_attributes(
 }
 
 impl Sets {
-    /// For a call that was executed: no write, only the keys, by which its outcome is interpreted.
+    /// For retrying a call that was already executed: holds no write, only the keys needed to interpret the earlier
+    /// outcome.
     pub fn executed_before(keys: Vec<String>, per_key: bool) -> Self {
         let keys = last_of_each(keys, String::as_str).into_iter().map(|key| (key, None)).collect();
         Self { write: None, keys, per_key }
@@ -226,7 +228,7 @@ impl Sets {
         Refusals::of(&self.keys)
     }
 
-    /// Replaces the keys that are refused, if they are known.
+    /// Replaces the per-key errors with `refusals`, if given.
     #[doc(hidden)]
     #[must_use]
     pub fn with_refusals(mut self, refusals: Option<Refusals>) -> Self {
@@ -236,8 +238,8 @@ impl Sets {
         self
     }
 
-    /// The result for each key. `outcome` is that of the write. For a repeated call it may be the outcome of the first attempt,
-    /// which has precedence over what was found this time.
+    /// The result for each key, given the `outcome` of the write. For a retry this may be the outcome of the first
+    /// attempt, which takes precedence over what this attempt found.
     pub fn results(self, outcome: Option<&Outcome>) -> Vec<SetResult> {
         let Self { keys, per_key, .. } = self;
         let result = |key, version, error: String| SetResult { key, version, error };
@@ -266,7 +268,7 @@ impl Sets {
     }
 }
 
-/// The decision on a request to delete values.
+/// A prepared request to delete values.
 #[derive(Clone, Debug)]
 pub struct Deletes {
     /// The write; `None` if there is nothing to do.
@@ -296,8 +298,8 @@ pub fn delete(view: &View, namespace: &str, deletions: Vec<Deletion>, per_key: b
             checked => checked.map(|()| None)?,
         };
         if let Some(found) = &found {
-            // A refused deletion becomes a no-op, so that results keep the order of the keys. A repeated call relies on that. No
-            // value has an empty key.
+            // A refused deletion becomes a no-op, so that results keep the order of the keys. Retries rely on that. The
+            // no-op deletes the empty key, which no value has.
             let key = found.value_key(if refused.is_none() { &name } else { "" });
             operations.push(Operation::Delete { key });
         }
@@ -334,7 +336,8 @@ fn distinct(mut deletions: Vec<Deletion>) -> Vec<Deletion> {
 }
 
 impl Deletes {
-    /// For a call that was executed: no write, only the keys, by which its outcome is interpreted.
+    /// For retrying a call that was already executed: holds no write, only the keys needed to interpret the earlier
+    /// outcome.
     pub fn executed_before(deletions: Vec<Deletion>) -> Self {
         let keys = distinct(deletions).into_iter().map(|Deletion { key, condition }| {
             let holds_for_missing_key = matches!(
@@ -354,7 +357,7 @@ impl Deletes {
         Refusals::of(&self.keys)
     }
 
-    /// Replaces the keys that are refused, if they are known.
+    /// Replaces the per-key errors with `refusals`, if given.
     #[doc(hidden)]
     #[must_use]
     pub fn with_refusals(mut self, refusals: Option<Refusals>) -> Self {
@@ -364,8 +367,8 @@ impl Deletes {
         self
     }
 
-    /// The result for each key. `outcome` may be that of an earlier attempt: what that one deleted is reported as deleted,
-    /// whatever was found this time.
+    /// The result for each key. `outcome` may be that of an earlier attempt: keys that it deleted are reported as
+    /// deleted, whatever this attempt found.
     pub fn results(self, outcome: Option<&Outcome>) -> Vec<DeleteResult> {
         let results = match outcome {
             Some(Outcome::Applied { results, .. }) => results.as_slice(),

@@ -6,11 +6,11 @@
 //! lease of the native API below the core's limits, even with the largest attributes and all indexes that a namespace may have.
 //! The compiler checks that below. A lease that is also used through etcd's API can exceed them: see [`mod@super::weight`].
 //!
-//! **Counting.** A counter beside each lease holds an upper bound of how many keys are attached. A write that attaches more adds to
-//! it blindly, guarded by the limit. Detaching does not lower the counter, since a blind write does not know what it
-//! overwrites. When the counter says that the lease is full, the attached keys are counted and the counter is set to the result,
-//! guarded against concurrent changes. Inside an interactive transaction the keys are always counted, because a blind addition
-//! cannot wait for the commit.
+//! **Counting.** Each lease has a counter that holds an upper bound on the number of attached keys. A write that
+//! attaches more keys increments it blindly, guarded by the limit. Detaching does not lower the counter, since a blind
+//! write does not know what it overwrites. When the counter says that the lease is full, the attached keys are counted
+//! and the counter is set to the result, guarded against concurrent changes. Inside an interactive transaction the keys
+//! are always counted, because a blind increment cannot be deferred until the commit.
 
 use meshstore_api::{
     Error, Result, limits,
@@ -34,7 +34,8 @@ pub(crate) const MAX_REFERRERS: usize = 8 * limits::LEASE_KEYS;
 const _: () = assert!(2 * limits::LEASE_KEYS + 4 + limits::SUBSCRIPTIONS <= constants::DELETES);
 /// Overhead of each value: three copies of its key, principals, envelopes, and what the core adds for a record.
 const OVERHEAD_BYTES: usize = 3 * limits::KEY_BYTES + 1_024;
-/// Size of its entries in all indexes of its namespace, which may also be created later. Escaping can double the bytes of a text.
+/// Size of a value's entries in all indexes of its namespace, which may also be created later. Escaping can double the
+/// bytes of a text.
 const ENTRIES_BYTES: usize = limits::INDEXES * (limits::INDEX_FIELDS * (2 * INDEXED_LENGTH + 8) + 64);
 const _: () = assert!(
     limits::LEASE_KEYS * (limits::LEASED_VALUE_BYTES + limits::ATTRIBUTES_BYTES + OVERHEAD_BYTES + ENTRIES_BYTES)
@@ -59,8 +60,8 @@ impl Attachments {
         self.0.keys().copied()
     }
 
-    /// Attaches a record that is about to be put to a lease. Errors: `InvalidArgument` if its value, `field` of `bytes` bytes, is
-    /// too large for that.
+    /// Attaches the record that `put` writes to a lease. `bytes` is the size of its value. Errors: `InvalidArgument`
+    /// naming `field` if the value is too large to be attached.
     pub(crate) fn attach(&mut self, lease: u64, field: &str, bytes: usize, put: &mut Put) -> Result<()> {
         let max = limits::LEASED_VALUE_BYTES;
         if bytes > max {
@@ -81,8 +82,8 @@ impl Attachments {
 }
 
 impl Write {
-    /// Attaches all records that are put to a lease, so that they are deleted with it. 0: no lease. Errors: `InvalidArgument` if
-    /// a value is too large to be attached.
+    /// Attaches every record that this write puts to `lease`, so that it is deleted with the lease. 0 means no lease.
+    /// Errors: `InvalidArgument` if a value is too large to be attached.
     pub fn attached_to(mut self, lease: u64) -> Result<Self> {
         if lease == 0 {
             return Ok(self);

@@ -1,14 +1,15 @@
 //! Leases: records with a time to live (TTL). When one expires or is revoked, all records attached to it are deleted.
 //!
-//! A record is attached to a lease by a cascading reference. So the core deletes all attached records in the same transaction as
-//! the lease, whether it expires or is revoked, and apply needs no code for leases. Keeping a lease alive overwrites its record
-//! with a new expiry; the record keeps its identity, so the references stay valid. A `Put` replaces all of a record, references
-//! included: writing a key again without naming a lease detaches it.
+//! A record is attached to a lease by a cascading reference. So the core deletes all attached records in the same
+//! transaction as the lease, whether it expires or is revoked, and the state machine needs no lease-specific code.
+//! Keeping a lease alive overwrites its record with a new expiry; the record keeps its identity, so the references stay
+//! valid. A `Put` replaces all of a record, references included: writing a key again without naming a lease detaches
+//! it.
 //!
 //! How much may be attached is limited and counted; [`attachments`] says why.
 //!
-//! Lease ids are random. Revisions would be shorter, but a caller may choose the id, and could choose a revision that is still to
-//! come.
+//! Lease ids are random. Revisions would be shorter, but a caller may choose the id, and could choose a future
+//! revision.
 
 pub(crate) mod attachments;
 pub(crate) mod weight;
@@ -109,8 +110,8 @@ pub fn generate_id(random: u128) -> u64 {
     (u64::try_from(random & u128::from(MAX_GENERATED_ID)).unwrap_or(MAX_GENERATED_ID)).max(1)
 }
 
-/// Grants a lease. `is_explicit_id`: the caller chose the id. Errors: `InvalidArgument`; `AlreadyExists` if an id that the caller
-/// chose is taken; `Conflict` if a generated one is.
+/// Grants a lease. `is_explicit_id` says whether the caller chose the id. Errors: `InvalidArgument`; `AlreadyExists` if
+/// an id that the caller chose is taken; `Conflict` if a generated one is.
 pub fn create(view: &View, principal: &str, id: u64, is_explicit_id: bool, ttl_ms: u64) -> Result<Write> {
     let bounds = limits::LEASE_TTL_MIN_MS..=limits::LEASE_TTL_MAX_MS;
     if !bounds.contains(&ttl_ms) {
@@ -150,8 +151,8 @@ pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Renewals)> {
         let key = key(id);
         let Some(record) = view.record(&key)? else {
             response.missing.push(id);
-            // The lease may have been granted just now and not be in this view yet. The guard then fails, and the call is decided
-            // again.
+            // The lease may have been granted just now and not be in this view yet. The guard then fails, and the call
+            // is retried.
             missing_guards.push(Compare::Exists { key, exists: false });
             continue;
         };
@@ -159,7 +160,7 @@ pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Renewals)> {
         response.kept.push((id, stored.ttl_ms));
         // The guard compares the lease's create revision, so another keep-alive in between does no harm.
         guards.push(unchanged(&key, &record));
-        // The lease of a presence references it, and ends with it.
+        // Keep the references: a presence's lease references that presence, so that it is deleted with it.
         operations.push(put(key, &stored, record.references));
     }
     if response.kept.is_empty() {
@@ -182,7 +183,8 @@ pub fn revoke(view: &View, id: u64) -> Result<Write> {
     Ok(Write::guarded(guards, raise_limits.into_iter().chain([Operation::Delete { key }]).collect()))
 }
 
-/// Guards that the lease is still the same one. If it has ended, somebody else may have been granted a new one with the same id.
+/// A guard that fails unless this is still the same lease. After it has ended, a new lease may be granted with the same
+/// id.
 fn unchanged(key: &Key, record: &Record) -> Compare {
     let field = NumberField::CreateRevision;
     let relation = Relation::Equal;
@@ -194,7 +196,7 @@ pub fn find_foreign(view: &View, principal: &str, write: &Write) -> Result<Optio
     Ok(affected_owners(view, write)?.into_iter().find(|(_, owner)| owner != principal))
 }
 
-/// The owner of each lease that a write affects, by its id.
+/// Maps the id of each lease that a write affects to its owner.
 pub fn affected_owners(view: &View, write: &Write) -> Result<BTreeMap<u64, String>> {
     let mut touched: BTreeSet<u64> = write.attached.leases().collect();
     for operation in &write.transaction.then {
@@ -252,7 +254,7 @@ fn to_lease(view: &View, id: u64, record: &Record, now_ms: u64) -> Result<Lease>
     })
 }
 
-/// A lease; `None` if it does not exist. `now_ms`: log time.
+/// A lease; `None` if it does not exist. `now_ms` is the current log time.
 pub fn find(view: &View, id: u64, now_ms: u64) -> Result<Option<Lease>> {
     view.record(&key(id))?.map(|record| to_lease(view, id, &record, now_ms)).transpose()
 }
@@ -275,8 +277,8 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. `now_ms`: log time; `owner`: only leases of this principal. Errors: `InvalidArgument` for a cursor that this
-    /// store did not make.
+    /// Reads the page. `now_ms` is the current log time. If `owner` is given, only that principal's leases are listed.
+    /// Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View, now_ms: u64, owner: Option<&str>) -> Result<Page<Lease>> {
         self.pager.read_filtered(view, records(view, SCOPE), |_, (key, record): (Key, Record)| {
             let size = record.value.len() + 64;

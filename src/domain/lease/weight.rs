@@ -27,7 +27,7 @@ struct Capacity {
 }
 
 const LARGE: Capacity = Capacity { keys: limits::ETCD_LEASE_KEYS, unit_bytes: limits::ETCD_LEASE_UNIT_BYTES };
-/// While a member of the cluster does not support [large deletions](large_deletion).
+/// The capacity while some member of the cluster does not support [large deletions](large_deletion).
 const SMALL: Capacity = Capacity { keys: 2_000, unit_bytes: 16 << 10 };
 
 const _: () = assert!(SMALL.fits(constants::DELETES, constants::REPLACED_BYTES));
@@ -49,8 +49,9 @@ impl Capacity {
     }
 }
 
-/// The total weight of the values that only etcd's API can attach, because of their size. The native API adds it when it recounts a
-/// lease, since it would otherwise count each of them as one key.
+/// The total weight of the attached values that are too large for the native API, and so were attached through etcd's
+/// API. The native API adds this when it recounts a lease, since it would otherwise count each of these values as one
+/// key.
 pub(crate) fn oversized_weight(view: &View, keys: &[Key]) -> Result<usize> {
     let mut total = 0;
     let largest = limits::LEASED_VALUE_BYTES + limits::KEY_BYTES;
@@ -62,7 +63,8 @@ pub(crate) fn oversized_weight(view: &View, keys: &[Key]) -> Result<usize> {
     Ok(total)
 }
 
-/// Adds the weight of what `writes` attach to a lease to its counter. Errors: `NotFound`; `Refused` if it would hold too much.
+/// Adds the weight of what `writes` attach to a lease to its counter. Errors: `NotFound`; `Refused` if the lease would
+/// exceed its capacity.
 pub(crate) fn count_by_weight(view: &View, lease: u64, writes: &[Operation]) -> Result<CounterUpdate> {
     check_exists(view, lease)?;
     let reference = reference(lease);

@@ -12,8 +12,8 @@
 //! * the messages to one receiver are a work queue ([`mailbox`]);
 //! * a transaction combines changes of any of the tables, by the same rules ([`transaction`]).
 //!
-//! A write is made from its arguments alone, and the core decides the rest. Only one that stores messages is completed on a view, by
-//! [`mailbox::enqueue`].
+//! A write is built from its arguments alone, and the core decides the rest. Only a write that stores messages needs a
+//! view, on which [`mailbox::enqueue`] completes it.
 
 pub mod config;
 pub mod large;

@@ -1,4 +1,4 @@
-//! What state, node state, routes and configuration have in common: each is a table with one value for each key.
+//! The code shared by state, node state, routes and configuration: each is a table with one value per key.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -100,7 +100,7 @@ impl<T> List<T> {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View) -> Result<Page<T>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
             let records = view.records(self.scope, start, end, limit)?;

@@ -28,7 +28,7 @@ pub fn write(transaction: Transaction) -> Result<Write> {
     let Transaction { preconditions, unchanged, changes } = transaction;
     check_count("preconditions", preconditions.len() + unchanged.len(), limits::COMPARES)?;
     check_count("changes", changes.len(), limits::CHANGES)?;
-    // In longer lists the core does not look at each record.
+    // For lists longer than `UNCHANGED_KEYS` the core does not check each record, so they do not count here.
     let examined = unchanged.iter().map(|(_, listed)| listed.count).filter(|count| *count <= UNCHANGED_KEYS);
     let listed: u64 = examined.sum();
     if listed > MAX_LISTED_RECORDS {
@@ -86,7 +86,7 @@ fn compare(record: &RecordId, condition: Condition) -> Result<Compare> {
     })
 }
 
-/// Compares a list with what the caller has read: as many records, none written since.
+/// The compare that a list is as the caller read it: it has the same number of records, and none was written since.
 fn list_unchanged(extent: &Extent, Listed { count, since_revision: since }: Listed) -> Result<Compare> {
     let (start, end) = match extent {
         Extent::State(prefix) => state::TABLE.extent(prefix)?,

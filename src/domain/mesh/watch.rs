@@ -130,8 +130,8 @@ impl WatchedMailbox {
         MESSAGES.decode_change(view, key, versions).map(Some)
     }
 
-    /// Reads a part of the selected messages, in the order of their ids, beginning at one. No index has that order: a few are
-    /// found in the index and sorted, many by going through all messages.
+    /// Reads a part of the selected messages in id order, starting at the id `from`. No index has that order, so a
+    /// small selection is read from an index and sorted, and a large one is found by scanning all messages.
     pub(crate) fn part(&self, view: &View, all_keys: &Filter, from: &[u8]) -> Result<Part> {
         let to_change = |key: &Key, record: &Record| self.decode_change(view, key, None, Some(record), false);
         let Range { start, end } = index::range(&self.0);

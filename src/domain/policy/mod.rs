@@ -1,8 +1,9 @@
 //! Role-based access control (RBAC): roles, grants, and the rules that follow from them for a principal.
 //!
-//! Both are records. Apply refuses a proposal if they have changed since it was decided (`Guards::security_revision`), and grants
-//! end by the core's expiry. Some roles always exist and are not records, so nobody can lock everybody out by changing them.
-//! `person/admin`, the first person that `meshstore security init` creates, may do everything.
+//! Roles and grants are records. Apply refuses a proposal if they have changed since it was authorised
+//! (`Guards::security_revision`), and the core's expiry ends grants that have a TTL. The built-in roles are not
+//! records, so nobody can lock everybody out by changing them. `person/admin`, the first person that
+//! `meshstore security init` creates, may do everything.
 //!
 //! Rules name resources, never contents, and a list needs permission for everything that it could show. Otherwise the content of
 //! a page would depend on the caller, and no guard could express what a write relied on. Rules are stored as text, so that the
@@ -45,7 +46,7 @@ use super::{
 const SCOPE: ScopeId = ScopeId::new(keyspace::SECURITY, NO_SCOPE);
 /// Prefix of the keys of roles.
 const ROLE_PREFIX: &[u8] = b"r";
-/// Prefix of the keys of grants. The grantee follows (escaped), then what was granted.
+/// Prefix of the keys of grants. It is followed by the escaped grantee, then by the granted rule or role.
 const GRANT_PREFIX: &[u8] = b"g";
 
 /// Max roles. They are listed in a single response.
@@ -61,7 +62,7 @@ const NAME_BYTES: usize = 128;
 /// Longest reason of a grant, in bytes.
 const REASON_BYTES: usize = 1_024;
 
-/// Roles that always exist.
+/// The built-in roles.
 const SYSTEM_ROLES: [(&str, &str, Permission); 3] = [
     ("admin", "everything, the cluster, roles and grants too", Permission::Admin),
     ("reader", "sees all that is stored", Permission::Read),
@@ -137,7 +138,7 @@ pub fn role(view: &View, name: &str) -> Result<Option<Role>> {
     view.record(&key)?.map(|record| decode_role(view, &key, &record)).transpose()
 }
 
-/// All roles: first those that always exist, then the others by name.
+/// All roles: first the built-in ones, then the others ordered by name.
 pub fn roles(view: &View) -> Result<Vec<Role>> {
     let records = view.records(SCOPE, ROLE_PREFIX, prefix_end(ROLE_PREFIX).as_deref(), MAX_ROLES)?;
     let custom = records.iter().map(|(key, record)| decode_role(view, key, record));
@@ -146,7 +147,7 @@ pub fn roles(view: &View) -> Result<Vec<Role>> {
 
 /// Creates a role or replaces its rules. That takes effect at once for everybody who has the role.
 ///
-/// Errors: `InvalidArgument`; `Refused` for a role that always exists, or if there are too many.
+/// Errors: `InvalidArgument`; `Refused` for a built-in role, or if there are too many.
 pub fn put_role(view: &View, role: &Role) -> Result<Write> {
     let put = store_role(view, role)?;
     check::check_nonempty_count("rules", role.rules.len(), ROLE_BYTES)?;
@@ -166,7 +167,7 @@ pub fn edit_role(view: &View, role: &Role, mask: &UpdateMask) -> Result<Write> {
     Ok(Write { guards, ..put_role(view, &mask.merge(role, stored)?)? })
 }
 
-/// The operation of [`put_role`], also for a role without rules.
+/// The operation that [`put_role`] proposes. Unlike that function, it accepts a role without rules.
 pub fn store_role(view: &View, role: &Role) -> Result<Operation> {
     let Role { name, description, rules, .. } = role;
     check_role_name(name)?;
@@ -181,7 +182,7 @@ pub fn store_role(view: &View, role: &Role) -> Result<Operation> {
     Ok(Operation::Put { key, put: Put::value(codec::encode(Kind::Role, &stored)) })
 }
 
-/// Deletes a role and all grants of it. Errors: `InvalidArgument`; `NotFound`; `Refused` for a role that always exists.
+/// Deletes a role and all grants of it. Errors: `InvalidArgument`; `NotFound`; `Refused` for a built-in role.
 pub fn delete_role(name: &str) -> Result<Write> {
     check_role_name(name)?;
     let key = role_key(name);
@@ -201,7 +202,8 @@ fn check_role_name(name: &str) -> Result<()> {
     }
 }
 
-/// Grants a rule or a role, replacing an earlier grant of the same. `None`: there is nothing to change.
+/// Grants a rule or a role, replacing an earlier grant of it to the same grantee. Returns `None` if there is nothing to
+/// change.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for a role; `Refused` if the grantee has too many grants.
 pub fn grant(view: &View, grant: &PolicyGrant) -> Result<Option<Write>> {
@@ -228,8 +230,8 @@ pub fn grant(view: &View, grant: &PolicyGrant) -> Result<Option<Write>> {
     Ok(Some(Write::always(vec![Operation::Put { key, put }])))
 }
 
-/// Checks that there is capacity for another grant to somebody. The limit for each granting principal keeps those with few
-/// permissions from using up the capacity of others. Errors: `Refused`.
+/// Checks that the grantee can receive another grant. The per-grantor limit keeps a principal with few permissions from
+/// using up the grantee's whole allowance. Errors: `Refused`.
 fn check_grant_count(view: &View, PolicyGrant { to, granted_by, .. }: &PolicyGrant) -> Result<()> {
     let existing = grants_to(view, to)?;
     let from_grantor = existing.iter().filter(|grant| grant.granted_by == *granted_by).count();
@@ -263,7 +265,7 @@ pub fn revoke(to: &str, granted: &Granted) -> Result<Write> {
 #[derive(Debug)]
 pub struct Grants(Pager);
 
-/// Requests a page of grants. `to`: only those of this grantee; empty: all. Errors: `InvalidArgument`.
+/// Requests a page of the grants to the grantee `to`, or of all grants if `to` is empty. Errors: `InvalidArgument`.
 pub fn grants(to: &str, page: &PageRequest) -> Result<Grants> {
     let start = match to {
         "" => GRANT_PREFIX.to_vec(),
@@ -292,8 +294,8 @@ impl Grants {
     }
 }
 
-/// Whether a principal may do everything without any grant. This holds for nodes, for the first admin, and for everybody on a node
-/// that runs without TLS, since it does not know its callers.
+/// Whether a principal may do everything without any grant. This holds for nodes, for the first admin, and for
+/// everybody on a node that runs without TLS, since such a node cannot identify its callers.
 pub fn is_operator(principal: &Principal) -> bool {
     match principal {
         Principal::Anonymous | Principal::Node(_) => true,
@@ -302,7 +304,7 @@ pub fn is_operator(principal: &Principal) -> bool {
     }
 }
 
-/// Guards that roles, grants and quotas have not changed.
+/// A guard that fails if any role, grant or quota has changed since the view.
 pub fn unchanged(view: &View) -> Compare {
     Compare::unchanged_since(SCOPE, view.revision())
 }
@@ -325,7 +327,7 @@ pub fn effective_rules(view: &View, principal: &Principal) -> Result<Vec<Effecti
     Ok(effective)
 }
 
-/// The [`effective_rules`] of a caller, and those of the roles that it has by its groups.
+/// The [`effective_rules`] of a caller, plus the rules of the roles that it has through its groups.
 pub fn rules_with_roles(view: &View, principal: &Principal, roles: &Roles) -> Result<Vec<EffectiveRule>> {
     let mut effective = effective_rules(view, principal)?;
     for name in roles {

@@ -1,4 +1,5 @@
-//! Users: services that can log in with a password. And whether a cluster without TLS requires that for etcd's keys.
+//! Users, which are services that can log in with a password, and the setting that makes a cluster without TLS require
+//! a login for etcd's keys.
 
 use meshstore_api::{
     Error, Result,
@@ -17,7 +18,7 @@ use super::SCOPE;
 
 /// The user who cannot be locked out of a cluster without TLS.
 pub const ROOT: &str = "root";
-/// Why a caller who has not logged in is refused.
+/// The error message for a caller who has not logged in.
 pub const LOGIN_REQUIRED: &str =
     "etcd's authentication is enabled, and this call could reach its keys; log in with `meshstore etcd login`";
 
@@ -32,7 +33,7 @@ pub struct User {
     pub password: Option<PasswordVerifier>,
 }
 
-/// What is stored of a password.
+/// The stored form of a password.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PasswordVerifier {
     /// The salt of its hash.
@@ -81,7 +82,8 @@ pub fn delete(name: &str) -> Operation {
     Operation::Delete { key: user_key(name) }
 }
 
-/// Whether callers without TLS must log in for what [reaches etcd's keys](meshstore_api::model::policy::Rule::reaches_etcd_keys).
+/// Whether callers without TLS must log in for any call that [reaches etcd's
+/// keys](meshstore_api::model::policy::Rule::reaches_etcd_keys).
 pub fn is_login_required(view: &View) -> Result<bool> {
     Ok(view.record(&login_key())?.is_some())
 }

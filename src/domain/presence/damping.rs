@@ -1,5 +1,5 @@
-//! Flap damping, as routers do it: each time that a link goes down adds to a penalty, which decays exponentially. A link with a high
-//! penalty stays down in the graph until the penalty is low again. Going down is never delayed.
+//! Flap damping, as in routers: each time a link goes down, its penalty increases, and then decays exponentially. A
+//! link with a high penalty stays down in the graph until the penalty is low again. Going down is never delayed.
 //!
 //! The penalties are stored separately from the link reports, so the flaps of a damped link wake no watcher.
 
@@ -76,8 +76,8 @@ impl Flaps {
         Ok(Self { by_peer: stored.clone(), stored, mod_revision: record.mod_revision })
     }
 
-    /// Records a report, and returns the link state to publish in the graph. `published`: the state that the graph has now.
-    /// `now_ms`: log time.
+    /// Records a report, and returns the link state to publish in the graph. `published` is the state that the graph
+    /// has now. `now_ms` is the current log time.
     pub(super) fn filter(&mut self, peer: &str, published: Option<&Link>, reported: Link, now_ms: u64) -> Link {
         let was_damped = self.by_peer.get(peer).is_some_and(|flap| flap.is_damped);
         let withheld = self.by_peer.get(peer).and_then(|flap| flap.withheld).map(Link::from);
@@ -113,7 +113,7 @@ impl Flaps {
         self.by_peer != self.stored
     }
 
-    /// Guards a write by the stored flaps, and adds the changes to it.
+    /// Extends `write` to store the changed flaps, with a guard that the stored ones have not changed.
     pub(super) fn add_to(self, write: &mut Write, node_id: &str) {
         let key = SCOPE.key(node_id.as_bytes());
         write.guards.push(Compare::written_at(key.clone(), self.mod_revision));

@@ -1,4 +1,4 @@
-//! Running engines: processes that join again by themselves, and the services that they advertise.
+//! Running engines: processes that rejoin automatically, and the services that they advertise.
 
 use meshstore_api::{
     Error, Result, limits,
@@ -27,7 +27,8 @@ use crate::{
 
 /// The records of running engines, by the ids of their nodes.
 pub const SCOPE: ScopeId = ENGINES;
-/// By how much a process must have started after another to be its successor, in milliseconds. It covers the skew between leaders.
+/// How much later than another process a process must have started to count as its successor, in milliseconds. This
+/// covers the clock skew between leaders.
 const START_TOLERANCE_MS: u64 = 2_000;
 
 /// Frozen.
@@ -70,7 +71,7 @@ impl StoredEngine {
         self.services.iter().any(|service| service.ready && service.name == name)
     }
 
-    /// Stores it with these services. Errors: `InvalidArgument`.
+    /// The operation that stores the engine with these services. Errors: `InvalidArgument`.
     fn put(mut self, node_id: &str, services: &[Service]) -> Result<Operation> {
         service::check(services)?;
         let convert = |Service { name, port, tags, ready, .. }| StoredService { name, port, tags, ready };
@@ -83,7 +84,7 @@ impl StoredEngine {
 /// A request of a running engine to become present.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// The presence.
+    /// The join request.
     pub join: Join,
     /// The process.
     pub process: Process,
@@ -102,7 +103,7 @@ pub struct Start {
 }
 
 impl Start {
-    /// Like [`join`](super::join). Errors: those of `join`; `Fenced` if the process has a successor.
+    /// Like [`join`](super::join). Errors: those of `join`; `Fenced` if the process has been superseded by a newer one.
     pub fn decide(&self, view: &View, principal: &str, lease_id: u64, wall_ms: u64) -> Result<(Write, Node)> {
         if self.process.instance == 0 {
             return Err(Error::invalid("instance", "0", "must be a random number that identifies the process"));
@@ -116,7 +117,7 @@ impl Start {
         let node = &stored.value;
         let last = LastPresence::read(view, &node.id)?;
         if let Some(last) = &last
-            && self.is_succeeded_by(last, super::find(view, &node.id)?.is_some(), wall_ms)
+            && self.is_superseded_by(last, super::find(view, &node.id)?.is_some(), wall_ms)
         {
             let token = self.previous_token;
             return Err(Error::Fenced { lock: presence::fence(&node.id, token).lock, token, newest: last.token() });
@@ -133,10 +134,11 @@ impl Start {
         Ok((write, stored.value))
     }
 
-    /// A successor counts even while it is absent, since it may be about to join again. One that started while this process was
-    /// still trying to join can be recognised only by its start time, so it counts only while it is present, and not if that
-    /// time is in the future.
-    fn is_succeeded_by(&self, last: &LastPresence, is_present: bool, wall_ms: u64) -> bool {
+    /// Whether the process that had the `last` presence supersedes this one. A successor counts even while it is
+    /// absent, since it may be about to rejoin. But a successor that started while this process was still trying to
+    /// join can be recognised only by its start time, so it counts only while it is present, and only if that time is
+    /// not in the future.
+    fn is_superseded_by(&self, last: &LastPresence, is_present: bool, wall_ms: u64) -> bool {
         let Process { instance, started_at_ms } = last.process();
         if instance == self.process.instance {
             return false;
@@ -185,12 +187,13 @@ pub fn advertise(view: &View, reporter: &Reporter, services: &[Service]) -> Resu
     Ok(Write::guarded(vec![super::guard(&node.id, presence.token)], vec![engine.put(&node.id, services)?]))
 }
 
-/// When the record of each running engine was last written. With it, a client that tracks the services reads only what has changed.
+/// The revision at which each running engine's record was last written. It lets a client that tracks services read only
+/// what has changed.
 #[derive(Debug, Default)]
 pub struct EngineChanges {
     revision: u64,
-    /// The keys of the records, with the revisions that wrote them, sorted by revision. A transaction writes at most one, so a
-    /// page can end after any.
+    /// The keys of the records, with the revisions that wrote them, sorted by revision. A transaction writes at most
+    /// one such record, so a page can end after any key.
     keys: Vec<(u64, Key)>,
 }
 
@@ -211,8 +214,8 @@ impl EngineChanges {
         self.revision
     }
 
-    /// The services of the nodes of a mesh that have changed them after a revision, as many as fit into a page. No record may have
-    /// changed between the view and [`revision`](Self::revision). Errors: `InvalidArgument`.
+    /// The services of each node of a mesh whose engine record was written after `after_revision`, as many as fit into
+    /// a page. No record may have changed between the view and [`revision`](Self::revision). Errors: `InvalidArgument`.
     pub fn services_after(&self, view: &View, mesh_id: &str, after_revision: u64) -> Result<ChangedServices> {
         item::check_id("mesh_id", mesh_id, ItemKind::Mesh)?;
         let mut changed = ChangedServices { nodes: Vec::new(), until_revision: view.revision() };
@@ -233,7 +236,7 @@ impl EngineChanges {
     }
 }
 
-/// The mailbox for which `name` stands in the mesh of a sender. `mesh` is empty if names are addresses.
+/// Resolves `name` to a mailbox in the sender's mesh. If `mesh` is empty, the name is already an address.
 pub fn mailbox_of(view: &View, mesh: &str, sender: &str, name: &str) -> Result<String> {
     address::resolve(view, mesh, sender, name)
 }
@@ -244,7 +247,7 @@ pub fn has_handler(view: &View, address: &str) -> Result<bool> {
     Ok(StoredEngine::read(view, &node.value.id)?.is_some_and(|engine| engine.has_handler))
 }
 
-/// The reference that makes a record be deleted when the engine of a node ends.
+/// A reference that causes a record to be deleted when the node's engine ends.
 pub fn reference(node_id: &str) -> Reference {
     super::cascade(SCOPE.key(node_id.as_bytes()))
 }

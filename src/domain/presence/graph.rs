@@ -1,5 +1,5 @@
-//! The graph of a mesh: its nodes and routes, with presence and link reports. Reads it, computes paths in it, and translates changed
-//! records for its watchers.
+//! The graph of a mesh: its nodes and routes, with presence and link reports. This module reads it, computes paths in
+//! it, and translates changed records for its watchers.
 //!
 //! A watch translates each record by itself, without a view, so that all watchers of a mesh can share one encoded message. The
 //! record of a route does not name its mesh. So the changes of all routes are sent, and [`Graph::apply`] drops those of other meshes.
@@ -37,7 +37,7 @@ struct Section {
     prefix: &'static str,
 }
 
-/// In the order of the items' keys, in which a watch must send them.
+/// The sections, ordered by the keys of their items, which is the order in which a watch must send them.
 const SECTIONS: [Section; 4] = [
     Section { scope: links::SCOPE, label: LINKS_KEY_PREFIX, prefix: "node_" },
     Section { scope: item::SCOPE, label: "", prefix: "node_" },
@@ -51,7 +51,7 @@ pub fn read(view: &View, mesh_id: &str) -> Result<Graph> {
     let mut graph = Graph { mesh_id: mesh_id.into(), revision: view.revision(), ..Graph::default() };
     let mut position = Some(Vec::new());
     while let Some(from) = position {
-        // The graph itself drops the routes of other meshes, without a read for each.
+        // `Graph::apply` drops the routes of other meshes, which saves a read per route.
         let Part { changes, next } = watched.part_with_all_routes(view, &from)?;
         for change in changes {
             if let Change::Graph(change) = change {
@@ -166,7 +166,8 @@ impl WatchedGraph {
         Ok(Part { changes: in_mesh, next })
     }
 
-    /// A position is the number of a section, and a key in its scope.
+    /// Like `part`, but includes the routes of all meshes. A position is a section number followed by a key in that
+    /// section's scope.
     fn part_with_all_routes(&self, view: &View, from: &[u8]) -> Result<Part> {
         let (number, start) = from.split_first().unwrap_or((&0, &[]));
         let Some(section) = SECTIONS.get(usize::from(*number)) else { return Ok(Part::default()) };

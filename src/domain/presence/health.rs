@@ -71,7 +71,7 @@ impl Observer {
         Ok(match last.end() {
             Some(End::Left) => (NodeState::Left, last.updated_at_ms),
             Some(End::Failed) => (NodeState::Failed, last.updated_at_ms),
-            // The leader is about to record it.
+            // The presence has ended, and the leader is about to record the failure.
             None => (NodeState::Failed, self.wall_ms),
         })
     }

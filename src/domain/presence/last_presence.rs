@@ -1,7 +1,8 @@
-//! The last presence of each node: which process had it, and how and when it has ended.
+//! The last presence of each node: which process had it, and how and when it ended.
 //!
-//! A join writes the record, and revoking the lease marks it as left. An expiry runs no code, so the leader's [upkeep](super::upkeep)
-//! marks the others as failed. It also deletes the records of removed nodes: a reference would make the removal of a mesh larger.
+//! A join writes the record, and revoking the lease marks it as left. No code runs when a lease expires, so the
+//! leader's [upkeep](super::upkeep) marks the remaining ended presences as failed. Upkeep also deletes the records of
+//! removed nodes, since a cascading reference would enlarge the transaction that removes a mesh.
 
 use meshstore_api::{
     Result,
@@ -19,7 +20,7 @@ use crate::{Write, lease, topology::address};
 
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::LAST_PRESENCES, keyspace::NO_SCOPE);
 
-/// Identifies a process across its presences. Frozen. It is all zeros for one that never joins again by itself.
+/// Identifies a process across its presences. Frozen. It is all zeros for a process that never rejoins automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
     /// A random number.
@@ -39,9 +40,10 @@ pub(super) enum End {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct StoredLastPresence {
     process: Process,
-    /// A rename ends the presence, which is then no failure. This is a hash, so that it needs no erasure.
+    /// The hash of the node's address, to recognise a presence that a rename has ended, which is not a failure. Unlike
+    /// the address, a hash needs no erasure.
     address_hash: u64,
-    /// 0: the revision of the record.
+    /// The presence's fencing token; 0 means the revision of this record.
     token: u64,
     end: Option<End>,
 }
@@ -82,7 +84,7 @@ impl LastPresence {
         self.stored.address_hash == xxh3_64(address.as_bytes())
     }
 
-    /// Guards that a node still has this record, or still has none.
+    /// A guard that the node still has this record, or still has none.
     pub(super) fn guard(last: Option<&Self>, node_id: &str) -> Compare {
         Compare::written_at(SCOPE.key(node_id.as_bytes()), last.map_or(0, |last| last.mod_revision))
     }
@@ -107,7 +109,8 @@ pub(super) fn adopt(view: &View, node_id: &str) -> Result<Operation> {
     Ok(begin(node_id, &address::stored(view, node_id)?.unwrap_or_default(), Process::default()))
 }
 
-/// Revokes a lease, and records that the node has left if it is that of a presence. Errors: those of [`lease::revoke`].
+/// Revokes a lease. If it is the lease of a presence, also records that the node has left. Errors: those of
+/// [`lease::revoke`].
 pub fn revoke(view: &View, lease_id: u64) -> Result<Write> {
     let mut write = lease::revoke(view, lease_id)?;
     let references = view.record(&lease::reference(lease_id).key)?.map(|record| record.references).unwrap_or_default();

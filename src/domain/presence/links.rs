@@ -3,9 +3,9 @@
 //! All reports of a node are one record. So a node's presence ends with a fixed number of deletions, and a call that reports several
 //! links is one change for watchers.
 //!
-//! Engines report periodically, and measurements never repeat exactly. Each stored report is sent to every engine that follows the
-//! paths, so one that differs little from the stored one is dropped. It is compared with the stored report and not with
-//! the last one, so a slow drift is stored once it adds up.
+//! Engines report periodically, and measurements never repeat exactly. Each stored report is sent to every engine that
+//! watches the paths, so a report that differs little from the stored one is dropped. Reports are compared with the
+//! stored one, not with the last one received, so a slow drift is stored once it adds up.
 
 use std::collections::BTreeMap;
 
@@ -32,15 +32,15 @@ use crate::{
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::LINK_REPORTS, keyspace::NO_SCOPE);
 /// A change of latency is not stored if it is at most the stored latency divided by this.
 const LATENCY_TOLERANCE_DIVISOR: u32 = 10;
-/// It may always differ by this many microseconds, since a tenth of a very short latency is noise.
+/// The minimum tolerance for latency changes, in microseconds, since a tenth of a very short latency is noise.
 const LATENCY_TOLERANCE_US: u32 = 100;
-/// A loss may differ by this much without being stored.
+/// A change of the loss rate up to this much is not stored.
 const LOSS_TOLERANCE: f64 = 0.01;
 
 /// The link reports of a node. Frozen (kind `LinkReports`, version 1).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct StoredReports {
-    /// For watches, which see the record without its node.
+    /// Stored here for watches, which decode the record without reading its node.
     mesh_id: String,
     /// By the name of the peer.
     links: BTreeMap<String, StoredLink>,
@@ -95,7 +95,7 @@ pub fn report(view: &View, reporter: &Reporter, reported: &Links) -> Result<Repo
     decide(view, reporter, reported, None)
 }
 
-/// Like [`report`], and damps links that flap if the feature level allows it. `now_ms`: log time.
+/// Like [`report`], and damps links that flap if the feature level allows it. `now_ms` is the current log time.
 pub fn report_damped(view: &View, reporter: &Reporter, reported: &Links, now_ms: u64) -> Result<Reported> {
     decide(view, reporter, reported, view.has_reached(features::SERVICES)?.then_some(now_ms))
 }

@@ -1,7 +1,8 @@
-//! All meshes as they are observed at one revision, in memory: what the leader routes mail and resolves services by.
+//! An in-memory snapshot of the observed state of all meshes at one revision. The leader uses it to route mail and
+//! resolve services.
 //!
-//! An engine therefore needs no copy of the graph to forward mail. With a copy in each, every join in a mesh of `n` engines would be
-//! sent `n` times.
+//! An engine therefore needs no copy of the graph to forward mail. If each had a copy, every join in a mesh of `n`
+//! engines would be sent `n` times.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -57,15 +58,15 @@ pub struct Mesh {
     /// Its name.
     pub name: String,
     pub(super) graph: Graph,
-    /// By the ids of their nodes.
+    /// The running engines, by node id.
     pub(super) engines: BTreeMap<String, StoredEngine>,
     hops: OnceLock<HopTable>,
-    /// By the name of the node.
+    /// Cached routing tables, by the name of the source node.
     routes: Mutex<HashMap<String, Arc<RoutingTable>>>,
 }
 
 impl Meshes {
-    /// Reads them in one pass.
+    /// Reads all meshes in one pass.
     pub fn read(view: &View) -> Result<Self> {
         let mut meshes = Self { revision: view.revision(), by_id: BTreeMap::new() };
         let mut mesh_ids = HashMap::new();
@@ -118,7 +119,8 @@ impl Meshes {
         self.revision
     }
 
-    /// For how long they may be used although the state has changed, in milliseconds. It bounds the share of time spent reading them.
+    /// How long this snapshot may still be used after the state has changed, in milliseconds. This bounds the share of
+    /// time spent rereading it.
     pub fn max_lag_ms(&self) -> u64 {
         self.iter().map(|mesh| mesh.graph.nodes.len() as u64).sum::<u64>().saturating_sub(FEW_NODES) / 4
     }
@@ -133,7 +135,8 @@ impl Meshes {
         self.by_id.values()
     }
 
-    /// Where a message goes from a node. The meshes may be older than the view, so the view decides which nodes exist.
+    /// The next hop from a node towards a destination. This snapshot may be older than the view, so the view decides
+    /// which nodes exist.
     pub(super) fn next_hop(&self, view: &View, from: &Node, destination: &str) -> Result<NextHop> {
         let Some(destination_id) = node_in_mesh(view, &from.mesh_id, destination)? else {
             return Ok(NextHop::NoSuchNode);
@@ -160,7 +163,7 @@ impl Meshes {
             return Err(Error::invalid("service", service, "needs a mesh: send the message from an engine"));
         }
         let sender = read::node_at(view, sender)?.map(|node| node.value);
-        // An engine keeps sending the name under which it has joined.
+        // After its mesh is renamed, an engine keeps sending the name under which it joined.
         let mesh = self.iter().find(|mesh| mesh.name == mesh_name).or_else(|| self.get(&sender.as_ref()?.mesh_id));
         let nearest = mesh.map(|mesh| mesh.nearest_handlers(sender.as_ref(), service)).unwrap_or_default();
         let chosen = hash.checked_rem(nearest.len() as u64).and_then(|position| nearest.get(position as usize));
@@ -178,7 +181,8 @@ fn node_in_mesh(view: &View, mesh_id: &str, name: &str) -> Result<Option<String>
     Ok(read::node_at(view, name)?.map(|node| node.value).filter(|node| node.mesh_id == mesh_id).map(|node| node.id))
 }
 
-/// Routes messages of a node. `meshes` is called only if there are any. Errors: `InvalidArgument`; `NotFound` for the node.
+/// Routes messages of a node. `meshes` is called only if there is a message to route. Errors: `InvalidArgument`;
+/// `NotFound` for the node.
 pub fn route(view: &View, request: &Route, now: Now, meshes: impl Fn() -> Result<Arc<Meshes>>) -> Result<Write> {
     let node = super::node_at(view, "mailbox", request.claims.mailbox())?.value;
     let cached_meshes = OnceLock::new();

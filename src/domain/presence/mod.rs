@@ -1,5 +1,5 @@
-//! Presence: which nodes of a mesh are up. With the link reports ([`links`]) it is what is observed, apart from the topology, which
-//! is configured. [`graph`] shows both together.
+//! Presence: which nodes of a mesh are up. Presence and the link reports ([`links`]) are the observed state, as opposed
+//! to the topology, which is configured. [`graph`] combines the two.
 //!
 //! ```text
 //! node of the topology <-- presence <--> lease <-- node state, and whatever else is attached
@@ -56,7 +56,7 @@ use crate::{
 /// The value of a presence. Frozen (kind `Presence`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredPresence {
-    /// For watches, which see the record without its node.
+    /// Stored here for watches, which decode the record without reading its node.
     mesh_id: String,
     node_name: String,
     lease: u64,
@@ -95,7 +95,7 @@ pub struct Join {
 pub struct Reporter {
     /// Its address.
     pub node: String,
-    /// The token with which it must be present; 0: any.
+    /// The token with which it must be present; 0 accepts any token.
     pub token: u64,
 }
 
@@ -150,7 +150,7 @@ fn find(view: &View, node_id: &str) -> Result<Option<PresenceInfo>> {
     Ok(Some(stored.into_info(node_id.into(), &record)))
 }
 
-/// The node with the address in `field`. Errors: `InvalidArgument`; `NotFound`.
+/// The node with this address. `field` names the address in errors. Errors: `InvalidArgument`; `NotFound`.
 fn node_at(view: &View, field: &str, address: &str) -> Result<Stored<Node>> {
     check_name(field, address, limits::ID_BYTES)?;
     read::node_at(view, address)?.ok_or_else(|| item::missing(ItemKind::Node, address))
@@ -183,7 +183,7 @@ struct Joiner<'a> {
     principal: &'a str,
     lease_id: u64,
     process: Process,
-    /// What it stores with its presence.
+    /// The operations that store further records together with the presence.
     records: Vec<Operation>,
 }
 
@@ -211,7 +211,7 @@ fn replace(view: &View, node: &Stored<Node>, request: &Join, joiner: Joiner<'_>)
     if let Some(state_json) = &request.state_json {
         check_length("state_json", state_json.len(), limits::LEASED_VALUE_BYTES)?;
         let mut state = node_state::save(&request.node, state_json.clone())?;
-        // The lease needs no counter yet: without one, the next write that attaches something counts what is there.
+        // The lease needs no counter yet: without one, the next write that attaches something counts the attached keys.
         add_reference(&mut state, lease::reference(lease_id));
         write = write.with(state);
     }
@@ -241,7 +241,7 @@ fn add_reference(write: &mut Write, reference: Reference) {
     }
 }
 
-/// Guards that a node is present with this token; for 0, that it is not present.
+/// A guard that a node is present with this token, or that it is absent if the token is 0.
 pub(crate) fn guard(node_id: &str, token: u64) -> Compare {
     Compare::written_at(key(node_id), token)
 }

@@ -1,9 +1,9 @@
-//! Removing many nodes that are present.
+//! Splits up a topology change that would end too many presences for one transaction.
 //!
-//! A transaction may delete only so many records, and deleting a presence cascades to its lease and everything attached to
-//! that. A change of the topology that fits while its nodes are down must not become impossible once they are up; above all not
-//! the rollback of a change that nobody has confirmed. So if it is too large, presences are ended first, in transactions of
-//! their own.
+//! A transaction may delete only so many records, and deleting a presence cascades to its lease and everything attached
+//! to that. A change of the topology that fits while its nodes are down must not become impossible once they are up.
+//! This matters most for the rollback of an unconfirmed change. So if a change is too large, presences are ended first,
+//! in transactions of their own.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +15,11 @@ use meshstore_core::{View, constants};
 
 use crate::{Write, topology::item};
 
-/// Maximum number of records that a transaction is planned to delete. The rest is for the identities of storage nodes, and for
-/// what is attached between the decision and its apply.
+/// Maximum number of records that a transaction is planned to delete. The headroom is for the identity records of
+/// storage nodes, and for keys that are attached between preparing the write and applying it.
 const MAX_RECORDS: usize = constants::DELETES - 96;
-/// Maximum bytes of values that it is planned to delete. The rest is for keys, index entries, and the items of the topology.
+/// Maximum bytes of values that a transaction is planned to delete. The headroom is for keys, index entries, and the
+/// items of the topology.
 const MAX_BYTES: usize = constants::REPLACED_BYTES / 2;
 
 /// The size of a deletion.
@@ -38,8 +39,8 @@ impl Size {
     }
 }
 
-/// The write that must precede a change of the topology, because the change would end more presences than one transaction can. It
-/// ends some of them; decide the change again afterwards. `None` if the change fits.
+/// The write that must precede a change of the topology, because the change would end more presences than one
+/// transaction can. It ends some of them; prepare the change again afterwards. `None` if the change fits.
 pub fn end_before(view: &View, change: &Write) -> Result<Option<Write>> {
     let mut total = Size::default();
     let mut batch = Size::default();

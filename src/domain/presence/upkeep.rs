@@ -39,12 +39,13 @@ const ROUTED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_ROUTED);
 /// The interval at which the scopes are polled while any node is present, in milliseconds.
 const BUSY_PAUSE_MS: u64 = 250;
 const IDLE_PAUSE_MS: u64 = 1_000;
-/// Maximum number of nodes whose last presence one transaction changes. It fails if any of them joins meanwhile.
+/// Maximum number of nodes whose last presence one transaction changes. The transaction fails if any of these nodes
+/// joins meanwhile.
 const BATCH_NODES: usize = 256;
 
 type Decide = Box<dyn Fn(&View, &Meshes) -> Result<Write> + Send>;
 
-/// A reconciliation task. It is due when a node becomes leader, and stays due until it decides on an empty write.
+/// A reconciliation task. It is due when a node becomes leader, and stays due until it returns an empty write.
 struct Task {
     /// `None` if nothing makes it due again.
     inputs: Option<Inputs>,
@@ -115,7 +116,7 @@ fn task(
 impl Sweep for Upkeep {
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
         let account = |scope: &ScopeId| (context.account)(*scope);
-        // Read before the view is opened, so that the view shows every change that they count.
+        // Read the accounts before opening the view, so that the view includes every change that they reflect.
         self.tasks.iter_mut().for_each(|task| task.observe(account));
         if self.tasks.iter().any(|task| task.is_due) {
             let view = (context.view)()?;
@@ -228,7 +229,7 @@ fn recall(view: &View, meshes: &Meshes) -> Result<Write> {
     })
 }
 
-/// The sweep that ends the damping of links. Its function returns the log time.
+/// The sweep that ends the damping of links. The wrapped function returns the current log time.
 pub struct ReuseLinks<F>(pub F);
 
 impl<F: Fn() -> u64 + Send> Sweep for ReuseLinks<F> {

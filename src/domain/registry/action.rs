@@ -26,10 +26,11 @@ pub(super) const MAX_REVIEWERS: usize = 100;
 /// Members that only a new version can change.
 const VERSIONED_MEMBERS: [&str; 8] = ["id", "uuid", "version", "kind", "apiVersion", "status", "schema", "dataset"];
 
-/// Executes an action on a contract, and returns the resulting contract. `None`: nothing had to be changed.
+/// Executes an action on a contract, and returns the resulting contract. The write is `None` if nothing had to be
+/// changed.
 ///
-/// Errors: `NotFound`; `InvalidArgument`; `Refused` for a status that the contract cannot get; `PermissionDenied` if the caller
-/// is not a reviewer.
+/// Errors: `NotFound`; `InvalidArgument`; `Refused` for a status transition that is not allowed; `PermissionDenied` if
+/// the caller is not a reviewer.
 pub fn apply(view: &View, stamp: &Stamp, id: &str, action: &ContractAction) -> Result<(Option<Write>, Contract)> {
     let (written, (changed, contract)) = UnitOfWork::run(view, |work| {
         let mut contract: Contract = work.existing(Repository::Contracts, id)?;
@@ -131,11 +132,11 @@ fn set_metadata(contract: &mut Contract, members: &Value) -> Result<()> {
         }
     }
     contract.document = Odcs::from_document(take(&mut contract.document))?.document;
-    contract::read_document(contract);
+    contract::copy_header_from_document(contract);
     Ok(())
 }
 
-/// Makes an earlier version the next one. Returns false if the contract has that content already.
+/// Creates a new version with the content of an earlier one. Returns false if the contract has that content already.
 fn roll_back(
     work: &mut UnitOfWork<'_>,
     stamp: &Stamp,

@@ -21,7 +21,7 @@ fn id(contract: &str, schema: &str) -> String {
     format!("{}#{schema}", contract.replace('~', "~0").replace('#', "~1"))
 }
 
-/// The entry of a schema. `is_personal`: the contract as a whole is marked as containing personal data.
+/// The entry of a schema. `is_personal` is set if the contract as a whole is marked as containing personal data.
 fn entry(contract: &Contract, schema: &Value, is_personal: bool) -> SchemaEntry {
     let fields = list(schema, "properties");
     let is_key = |field: &&Value| field.get("primaryKey") == Some(&Value::Bool(true));
@@ -70,7 +70,7 @@ pub(super) fn ids(contract: &Contract) -> BTreeSet<String> {
         .collect()
 }
 
-/// Rebuilds the entries of a contract, regardless of which exist. Returns how many it has. Errors: `NotFound`.
+/// Rebuilds the entries of a contract, regardless of which exist. Returns the number of entries. Errors: `NotFound`.
 pub fn rebuild(view: &View, contract: &str) -> Result<(Option<Write>, u64)> {
     let existing = read::catalog_entry_ids(view, contract)?;
     UnitOfWork::run(view, |work| {

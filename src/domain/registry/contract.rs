@@ -42,7 +42,7 @@ pub(super) fn set(document: &mut Value, name: &str, value: impl Into<Value>) {
 }
 
 /// Copies name, version and owner from the document.
-pub(super) fn read_document(contract: &mut Contract) {
+pub(super) fn copy_header_from_document(contract: &mut Contract) {
     let document = layout::to_v3(&contract.document);
     let member = |name: &str| text(&document, name).to_owned();
     contract.name = member("name");
@@ -61,8 +61,8 @@ pub(super) fn set_status(contract: &mut Contract, status: ContractStatus) {
     set(&mut contract.document, "status", status.name());
 }
 
-/// Whether the contract has the same content as a document, which may leave out the status. `any_version`: ignores the
-/// version.
+/// Whether the contract has the same content as a document, which may leave out the status. With `any_version`, the
+/// version is ignored.
 pub(super) fn has_content(contract: &Contract, document: &Value, any_version: bool) -> bool {
     let mut document = document.clone();
     if document.get("status").is_none() || status(&document) == Some(contract.status) {
@@ -97,7 +97,7 @@ pub(super) fn check_accepts_version(contract: &Contract) -> Result<()> {
     Ok(())
 }
 
-/// Checks a change of the status. Errors: `Refused`, listing the possible ones.
+/// Checks a change of the status. Errors: `Refused`, listing the allowed transitions.
 pub(super) fn check_transition(contract: &Contract, status: ContractStatus) -> Result<()> {
     if contract.status == status || contract.status.next().contains(&status) {
         return Ok(());
@@ -123,7 +123,7 @@ pub(super) struct NewVersion<'n> {
     pub(super) changes: Vec<Change>,
 }
 
-/// Writes a contract and a new version of it. `old_entries`: the ids of its present catalog entries.
+/// Writes a contract and a new version of it. `old_entries` are the ids of its current catalog entries.
 pub(super) fn write_version(
     work: &mut UnitOfWork<'_>,
     stamp: &Stamp,
@@ -133,7 +133,7 @@ pub(super) fn write_version(
 ) -> Result<()> {
     let NewVersion { document, bump, notes, is_breaking, changes } = next;
     contract.document = document;
-    read_document(contract);
+    copy_header_from_document(contract);
     touch(contract, stamp);
     let version = ContractVersion {
         contract_id: contract.id.clone(),
@@ -170,7 +170,7 @@ pub(super) fn write(work: &mut UnitOfWork<'_>, contract: &Contract, old_entries:
     let occupies_name =
         settings.unique_names && !contract.name.is_empty() && contract.status != ContractStatus::Retired;
     let name = occupies_name.then(|| contract.name.clone());
-    // This finds out who has the name. If two calls take it at the same time, the unique index refuses one of them.
+    // Look up which contract has the name. If two calls take it concurrently, the unique index refuses one of them.
     let other = name.as_ref().map_or(Ok(None), |name| read::find_by_name(work.view(), name))?;
     let other = other.filter(|other| *other != contract.id);
     if let Some(other) = other
@@ -186,11 +186,12 @@ pub(super) fn write(work: &mut UnitOfWork<'_>, contract: &Contract, old_entries:
     catalog::update_entries(work, contract, old_entries).map(drop)
 }
 
-/// Creates a contract, or makes the pushed one its next version. `None`: nothing has changed, or it was a dry run.
+/// Creates a contract, or makes the pushed one its next version. The write is `None` if nothing has changed, or for a
+/// dry run.
 ///
-/// Errors: `AlreadyExists` or `NotFound` according to the mode; `AlreadyExists` for a version that exists, or the name of another
-/// contract; `Refused` for breaking changes, for a status that the contract cannot get, and for a contract that is under review
-/// or retired.
+/// Errors: `AlreadyExists` or `NotFound` according to the mode; `AlreadyExists` for a version that exists, or the name
+/// of another contract; `Refused` for breaking changes, for a status transition that is not allowed, and for a contract
+/// that is under review or retired.
 pub fn push_version(view: &View, stamp: &Stamp, contract: &Odcs, options: &Push) -> Result<(Option<Write>, Pushed)> {
     check::check_length("notes", options.notes.len(), TEXT_BYTES)?;
     let (write, pushed) = UnitOfWork::run(view, |work| {

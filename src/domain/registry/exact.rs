@@ -28,7 +28,7 @@ const NEVER: usize = usize::MAX;
 
 /// Parses input from a caller. Errors: `InvalidArgument` naming `field`, with the location in it.
 pub fn parsed<T: DeserializeOwned>(field: &str, text: &str) -> Result<T> {
-    // On an error the original text is parsed, so that the message fits it.
+    // On an error, parse the original text instead, so that the message describes what the caller sent.
     json::parsed(field, &with_placeholders(text)).or_else(|_| json::parsed(field, text))
 }
 
@@ -60,12 +60,12 @@ pub(super) fn normalize_numbers(value: &Value) -> Value {
     })
 }
 
-/// Rounds all numbers in a value to 64 bits, for code limited to those.
+/// Rounds all numbers in a value to 64 bits, for code that cannot handle arbitrary precision.
 pub(super) fn round_numbers(value: &Value) -> Value {
     map_numbers(value, &|digits| digits.parse().map_or(Value::Null, Value::Number))
 }
 
-/// Replaces the numbers that would be rounded in members that may contain any JSON.
+/// In members that may contain any JSON, replaces the numbers that would be rounded with placeholders.
 fn with_placeholders(text: &str) -> String {
     let mut output = String::with_capacity(text.len());
     let mut rest = text;

@@ -1,10 +1,11 @@
 //! The contract registry, a schema registry: data contracts in the format of the Open Data Contract Standard (ODCS), their
 //! versions, and what teams record about them.
 //!
-//! The registry has no storage of its own. It stores documents in collections of the service `registry`, through the same
-//! functions as the calls of the data broker. So lists, totals, unique names and full-text search exist only once, and the
-//! registry's content can be queried like any other documents. Each call is one transaction over several collections, so a
-//! contract, its version, the catalog of its schemas and the search index always agree ([`store::UnitOfWork`]).
+//! The registry has no storage of its own. It stores documents in collections of the service `registry`, through the
+//! same functions as the calls of the data broker. So lists, totals, unique names and full-text search are implemented
+//! only once, and the registry's content can be queried like any other documents. Each call is one transaction over
+//! several collections, so a contract, its version, the catalog of its schemas and the search index always agree
+//! ([`store::UnitOfWork`]).
 //!
 //! There are few calls, and they take JSON (`model::registry`), because a contract is a document whose members a standard
 //! defines. The typed repositories in `meshstore_client::repositories` are built on them.

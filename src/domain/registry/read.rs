@@ -110,7 +110,8 @@ fn find(view: &View, repository: Repository, query: &DocumentQuery) -> Result<Ve
 
 /// The id of the contract that occupies a name.
 pub(super) fn find_by_name(view: &View, name: &str) -> Result<Option<String>> {
-    // The index contains only contracts with such a name, and is used only if the filter demands one.
+    // The index is partial: it contains only contracts that have a unique name, and is used only if the filter requires
+    // one.
     let filter = json!({ UNIQUE_NAME: { "$exists": true }, "$and": [{ UNIQUE_NAME: name }] }).to_string();
     let query = DocumentQuery { filter, include: vec!["id".into()], ..DocumentQuery::default() };
     let found = find(view, Repository::Contracts, &query)?;
@@ -170,8 +171,8 @@ fn list_of<T: Serialize + DeserializeOwned>(
     Ok(Items { items, total })
 }
 
-/// Reads a part of a list and its total length, newest items first (comments: oldest first). Contracts come without their
-/// schemas, versions without the contract. `filter`: the filter of the repository, as JSON.
+/// Reads a part of a list and its total length, newest items first (comments: oldest first). Contracts come without
+/// their schemas, versions without the contract. `filter` is the repository's filter, as JSON.
 ///
 /// Errors: `InvalidArgument`.
 pub fn list_items(view: &View, repository: Repository, filter: &str, part: Part) -> Result<Items> {

@@ -1,4 +1,5 @@
-//! Reviews of contracts by one of several reviewers, and approvals by all of several people.
+//! Reviews of contracts, which any one of the reviewers decides, and approval requests, which need all approvers to
+//! agree.
 //!
 //! The authors of a contract cannot overrule a rejection. A rejected contract becomes active only if a non-author or the
 //! rejector approves it. This holds for every way of activating it. Authors are those who made the current version or submitted
@@ -59,7 +60,7 @@ pub(super) fn describe_review_options(contract: &Contract) -> String {
     }
 }
 
-/// Whether a principal submitted the contract for the present review.
+/// Whether a principal submitted the contract for the current review.
 pub(super) fn is_submitter(contract: &Contract, principal: &str) -> bool {
     let submitted_by = contract.review.as_ref().map(|review| review.submitted_by.as_str());
     contract.status == ContractStatus::PendingReview && submitted_by == Some(principal)

@@ -22,13 +22,13 @@ use crate::{
 const SETTINGS: &str = "settings";
 /// The document in the same collection with the defaults for contracts.
 const DEFAULTS: &str = "defaults";
-/// The member by which lists are sorted: the revision on which the write was decided.
+/// The member by which lists are sorted: the revision of the view on which the write was prepared.
 pub(super) const ORDER: &str = "_order";
 /// The member with the name that no other contract may have.
 pub(super) const UNIQUE_NAME: &str = "_unique_name";
 
-/// The member with a contract as it was written, if it has the layout of an older standard. Then `document` contains its
-/// conversion to the current layout, by which indexes find it.
+/// The member that holds a contract as it was written, if it has the layout of an older standard. `document` then holds
+/// its conversion to the current layout, which is what the indexes cover.
 const ORIGINAL: &str = "_written";
 
 /// An item with the members that the registry adds in storage.
@@ -86,7 +86,7 @@ fn indexes(repository: Repository) -> Vec<IndexSpec> {
     }
 }
 
-/// Creates missing collections and indexes. `None`: nothing is missing.
+/// Creates missing collections and indexes. Returns `None` if nothing is missing.
 pub fn prepare(view: &View) -> Result<Option<Write>> {
     let actor = Actor::internal(SERVICE);
     let mut batch = CollectionBatch::new(view, &actor)?;
@@ -165,7 +165,7 @@ impl<'v> UnitOfWork<'v> {
         self.save(repository.name(), id, &StoredItem { item, order, unique_name: None })
     }
 
-    /// Writes an item and moves it to the top of lists. `unique_name`: a name that no other item may have.
+    /// Writes an item and moves it to the top of lists. `unique_name` is a name that no other item may have.
     pub(super) fn put_first<T: Serialize>(
         &mut self,
         repository: Repository,

@@ -1,5 +1,5 @@
-//! Runs layers on the real core: `messages` the cleanup that the message layer leaves to the leader, `presence` the stored
-//! bytes of presence and confirmations, `topology` conflicting changes of a mesh.
+//! Runs layers on the real core. `messages` tests the cleanup that the message layer leaves to the leader, `presence`
+//! the stored bytes of presence and confirmations, and `topology` conflicting changes of a mesh.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs, reason = "a test")]
 

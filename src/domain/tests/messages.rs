@@ -275,12 +275,12 @@ fn messages_are_trimmed_in_arrival_order_regardless_of_timestamps() {
     fill(&mut store, "t", [90, 10, 70, 30, 50]);
     sweep(&mut store, &mut trim);
     assert_eq!(timestamps(&store, "t"), [10, 30, 50, 70]);
-    // The sweep remembers the order of these four. Storing one again makes it the newest, and deleting one makes room.
+    // The sweep caches the order of these four. Storing one again makes it the newest, and deleting one frees a slot.
     fill(&mut store, "t", [10, 0, -1]);
     write(&mut store, message::delete("t70").unwrap()).unwrap();
     sweep(&mut store, &mut trim);
     assert_eq!(timestamps(&store, "t"), [-1, 0, 10, 50]);
-    // More must be deleted than it remembers.
+    // More messages must be deleted than the sweep has cached.
     fill(&mut store, "t", [8, 7, 6]);
     sweep(&mut store, &mut trim);
     assert_eq!(timestamps(&store, "t"), [-1, 6, 7, 8]);
@@ -410,7 +410,7 @@ fn a_message_with_a_future_timestamp_expires_by_log_time() {
     const YEAR_MS: u64 = 365 * 86_400_000;
     let mut store = Store::new();
     let log_time_ms = Arc::new(AtomicU64::new(0));
-    // Each time by a new leader, which remembers nothing.
+    // Each sweep runs as a new leader, which has nothing cached.
     let sweep_after = |store: &mut Store, ms: u64| {
         store.wall_ms += ms;
         let now_ms = log_time_ms.fetch_add(ms, Relaxed) + ms;
@@ -427,7 +427,7 @@ fn a_message_with_a_future_timestamp_expires_by_log_time() {
     assert_eq!(sweep_after(&mut store, 30_000), 0, "one mark is enough");
     fill(&mut store, "t", [3]);
 
-    // A clock that is behind takes all timestamps for the future. Its mark shortens no life.
+    // To a clock that is behind, all timestamps are in the future. Its mark must not make any message expire early.
     store.wall_ms -= YEAR_MS;
     assert_eq!(sweep_after(&mut store, 0), 1);
     store.wall_ms += YEAR_MS;

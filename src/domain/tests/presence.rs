@@ -1,4 +1,5 @@
-//! The stored bytes of presence, link reports, failures and waiting changes; and decisions that are overtaken before their apply.
+//! Tests the stored bytes of presence, link reports, failures and pending changes, and writes that lose a race before
+//! they are applied.
 
 use meshstore_api::model::{
     Key, Outcome, ScopeId, keyspace,
@@ -151,15 +152,15 @@ fn the_head_keeps_its_old_format_until_a_change_passes_a_pending_one() {
 #[test]
 fn a_write_that_loses_a_race_changes_nothing() {
     let mut lab = Lab::new();
-    // It would leave the lease of the faster join alive.
+    // If the slower join were applied, it would leave the lease of the faster one alive.
     let slower_join = lab.join(1);
     lab.commit(lab.join(2));
     assert_eq!(lab.propose(slower_join), Outcome::Raced);
-    // It would count as a report of the successor.
+    // If this stale report were applied, it would count as a report of the successor.
     let report = lab.report(Link::up());
     lab.commit(lab.join(3));
     assert_eq!(lab.propose(report), Outcome::Raced);
-    // It would overwrite the other report with what it had read.
+    // If this report were applied, it would overwrite the concurrent one with stale data.
     let report = lab.report(Link::up());
     lab.commit(lab.report(Link::down()));
     assert_eq!(lab.propose(report), Outcome::Raced);

@@ -1,6 +1,6 @@
-//! Conflicting changes of a mesh, each decided on a view that may be some revisions old. In whatever order they are applied, none
-//! may leave a route to a missing node, a reference to a missing region, or a duplicate name. This must hold even without the
-//! layer's guards, by the references and unique entries of the core alone.
+//! Conflicting changes of a mesh, each prepared on a view that may be some revisions old. In whatever order they are
+//! applied, none may leave a route to a missing node, a reference to a missing region, or a duplicate name. This must
+//! hold even without the layer's guards, by the references and unique entries of the core alone.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,7 @@ impl Ids for Numbered {
     }
 }
 
-/// A change with numbers in place of nodes and regions; they count everything that ever existed.
+/// A change that refers to nodes and regions by their index among all that ever existed.
 #[derive(Clone, Debug)]
 enum Intent {
     Join { name: u8, region: Option<usize> },

@@ -1,8 +1,8 @@
 //! The address of a node: the name of its mailbox, state, presence and grants, which is unique among all meshes.
 //!
-//! It is the node's name, unless another node has that as its address; then it is `MESH/NAME`. It is chosen when the node is created
-//! or renamed, and is kept as the key of its unique entry. So a node keeps its address when another node with the same name is
-//! removed, and never inherits a mailbox.
+//! It is the node's name, unless another node already has that name as its address; then it is `MESH/NAME`. The address
+//! is chosen when the node is created or renamed, and is stored as the key of its unique index entry. So a node keeps
+//! its address when another node with the same name is removed, and never inherits a mailbox.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub(super) struct AddressChange {
     pub(super) before: Option<String>,
     /// `None` for a node that is removed.
     pub(super) after: Option<String>,
-    /// The node, if only the name of its mesh changes, so that it is not among the edits.
+    /// Set if only the node's mesh is renamed, in which case the node itself is not among the edits.
     pub(super) unedited: Option<Node>,
 }
 
@@ -76,7 +76,8 @@ pub(crate) fn stored(view: &View, node_id: &str) -> Result<Option<String>> {
     Ok(entry.map(|entry| String::from_utf8_lossy(&entry.key).into_owned()))
 }
 
-/// The addresses of the nodes that edits affect, by their ids. Errors: `Refused` if no address is left for one.
+/// Assigns addresses to the nodes that the edits affect. Returns the changes by node id. Errors: `Refused` if no
+/// address is available for a node.
 pub(super) fn assign(view: &View, draft: &Draft<'_>, edits: &[Edit]) -> Result<BTreeMap<String, AddressChange>> {
     let mut affected = BTreeMap::new();
     let mut unaddressed = BTreeMap::new();

@@ -1,8 +1,8 @@
 //! Which revision of the topology each node of a mesh has applied.
 //!
-//! Reports are blind writes to a record of their own, so they neither wait for changes of the topology nor delay them. A report
-//! that a revision could *not* be applied replaces that record, and keeps its content. So the node's next report ends the
-//! failure, and a node never has more than one record to be deleted with it.
+//! Reports are blind writes to a record of their own, so they neither wait for changes of the topology nor delay them.
+//! A report that a revision could *not* be applied replaces that record, and carries over the last applied revision. So
+//! the node's next report clears the failure, and a node never has more than one record to be deleted with it.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -36,7 +36,7 @@ struct AppliedRevision {
 struct FailedRevision {
     revision: u64,
     reason: String,
-    /// The revision that it had applied before; 0: none.
+    /// The revision that it had applied before; 0 if there was none.
     applied_revision: u64,
     /// When it reported that, in milliseconds since 1970.
     applied_at_ms: u64,
@@ -100,7 +100,7 @@ pub fn progress(view: &View, selector: &Selector) -> Result<Vec<Applied>> {
     Ok(reports(view, selector)?.into_iter().map(|report| report.applied).collect())
 }
 
-/// Like [`progress`], with what the nodes could not apply.
+/// Like [`progress`], but also returns the failures that the nodes have reported.
 pub fn reports(view: &View, selector: &Selector) -> Result<Vec<Report>> {
     let draft = Draft::open_anyway(view)?;
     let mesh = draft.mesh(&selector.mesh_id)?;

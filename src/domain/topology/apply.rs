@@ -19,8 +19,8 @@ use super::{
     history,
 };
 
-/// Makes a mesh match its specification. `keep`: whether nodes and routes that it does not mention stay. Errors:
-/// `InvalidArgument` with the location in the specification, like `nodes[3].port`.
+/// Makes a mesh match its specification. `keep` says whether to keep the nodes and routes that the specification does
+/// not mention. Errors: `InvalidArgument` with the location in the specification, like `nodes[3].port`.
 pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, keep: KeepExisting) -> Result<()> {
     let Spec { mesh, mesh_change, regions, nodes, routes } = spec;
     let mesh_id = match draft.find_by_name(ItemKind::Mesh, &mesh)? {
@@ -93,8 +93,8 @@ fn put_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, spec: NodeS
     draft.put(Item::Node(node))
 }
 
-/// Whether a node that was drained manually has had this status since a specification last set one. A specification with such a
-/// status is older than the drain, and must not undo it.
+/// Whether a manually drained node has had `status` at any time since a specification last set its status. A
+/// specification with such a status predates the drain, and must not undo it.
 fn predates_drain(view: &View, node_id: &str, status: Status) -> Result<bool> {
     let status_in = |item: &Option<Item>| match item {
         Some(Item::Node(node)) if node.id == node_id => Some(node.status),

@@ -1,7 +1,8 @@
-//! For an [erasure](crate::erasure): compacts the history of the topology, so that no removed or replaced item remains in it.
+//! The topology stage of an [erasure](crate::erasure): compacts the history of the topology, so that no removed or
+//! replaced item remains in it.
 //!
-//! Of each item that exists, its last edit stays, as if it had created the item. So the history still leads from nothing to the
-//! present topology, and a watcher can begin at revision 0.
+//! For each existing item only its last edit is kept, rewritten as if it had created the item. So replaying the history
+//! from the start still yields the current topology, and a watcher can begin at revision 0.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ const STEP_BYTES: usize = 1 << 20;
 pub(crate) struct Compaction {
     /// `None` before the first step.
     summary: Option<HistorySummary>,
-    /// The entries before this position are compact.
+    /// The entries before this position are already compacted.
     from: Vec<u8>,
 }
 
@@ -90,7 +91,8 @@ pub(crate) fn obstacle(view: &View, until: u64) -> Result<Option<String>> {
     Ok(pending.map(|(revision, _)| format!("the change of revision {revision} waits for its confirmation")))
 }
 
-/// The last change of a mesh may be a removal, whose entry is deleted. Its nodes must still apply that to count as converged.
+/// The operation that stores the revision of a mesh's last change, if that is needed. The change may be a removal,
+/// whose history entry compaction deletes, but the mesh's nodes must still apply that revision to count as converged.
 fn record_last_change(view: &View, mesh_id: &str, floor: u64) -> Result<Option<Operation>> {
     let last = match history::last_change_of(view, mesh_id) {
         Err(Error::NotFound { .. }) => return Ok(None),

@@ -1,9 +1,9 @@
 //! Changes that are rolled back unless somebody confirms them (like `commit confirmed` on routers), and rollback in general.
 //!
-//! A change that waits for a confirmation leaves a timer, a record that expires in log time. So the deadline survives a
-//! change of leader. If the record has expired and the head still names the change, the leader proposes the rollback
-//! ([`overdue`]). Nothing of this is kept in memory, so any leader can do it. Each mesh can have such a change, and its rollback
-//! undoes only its own edits.
+//! A change that awaits confirmation creates a timer, a record that expires in log time, so the deadline survives a
+//! change of leader. If the timer has expired and the head record still lists the change, the leader proposes the
+//! rollback ([`overdue`]). No state is kept in memory, so any leader can do that. Each mesh can have one such pending
+//! change, and its rollback undoes only its own edits.
 
 use meshstore_api::{
     Error, Result,
@@ -22,12 +22,12 @@ use super::{
 };
 use crate::Write;
 
-/// The longest time that a confirmation may take, in milliseconds: a day.
+/// The longest confirmation timeout, in milliseconds: one day.
 pub const CONFIRM_MAX_MS: u64 = 86_400_000;
-/// The shortest time that a confirmation may take, in milliseconds.
+/// The shortest confirmation timeout, in milliseconds.
 pub const CONFIRM_MIN_MS: u64 = 1_000;
-/// How many nodes that could not apply a change are named when its confirmation is refused.
-const NAMED_FAILURES: usize = 3;
+/// Max failed nodes that the error lists when a confirmation is refused.
+const MAX_LISTED_FAILURES: usize = 3;
 
 /// Checks the time allowed for a confirmation. Errors: `InvalidArgument`.
 pub fn check_time(confirm_ms: u64) -> Result<()> {
@@ -45,7 +45,7 @@ pub fn pending(view: &View) -> Result<Option<(u64, Pending)>> {
 
 /// Like [`pending`], but prefers the change of this mesh.
 pub fn pending_for(view: &View, mesh_id: &str) -> Result<Option<(u64, Pending)>> {
-    // The oldest is the result unless another one is of this mesh.
+    // The oldest change is the fallback, so only the others need to be checked.
     for waiting in HeadState::read(view)?.waiting.into_iter().skip(1) {
         if Footprint::of_change(view, waiting.revision)?.meshes.contains(mesh_id) {
             return Ok(Some((waiting.revision, waiting.pending)));
@@ -54,8 +54,8 @@ pub fn pending_for(view: &View, mesh_id: &str) -> Result<Option<(u64, Pending)>>
     pending(view)
 }
 
-/// Confirms the change at `revision`; 0: the only one that waits. Errors: `Refused` if that change does not wait, or if it is too
-/// late.
+/// Confirms the change at `revision`; 0 selects the only pending change. Errors: `Refused` if that change is not
+/// pending, or if its deadline has passed.
 pub fn confirm(view: &View, revision: u64, note: Note) -> Result<Write> {
     let waiting = find_waiting(view, revision)?;
     if view.record(&waiting.timer_key())?.is_none() {
@@ -67,8 +67,8 @@ pub fn confirm(view: &View, revision: u64, note: Note) -> Result<Write> {
     Ok(write)
 }
 
-/// Checks that no node of its mesh has reported that it could not apply the change at `revision`, or a later revision; 0: the only
-/// change that waits. Errors: `Refused`.
+/// Checks that no node of the change's mesh has reported a failure to apply `revision` or a later revision. A
+/// `revision` of 0 selects the only pending change. Errors: `Refused`.
 pub fn check_no_failures(view: &View, revision: u64) -> Result<()> {
     let revision = find_waiting(view, revision)?.revision;
     let mut failures = Vec::new();
@@ -81,23 +81,23 @@ pub fn check_no_failures(view: &View, revision: u64) -> Result<()> {
         return Ok(());
     }
     let described = failures.iter().map(|failure| format!("{} ({})", failure.node_name, failure.reason));
-    let mut nodes = described.take(NAMED_FAILURES).collect::<Vec<_>>().join(", ");
-    if failures.len() > NAMED_FAILURES {
-        nodes = format!("{nodes} and {} more", failures.len() - NAMED_FAILURES);
+    let mut nodes = described.take(MAX_LISTED_FAILURES).collect::<Vec<_>>().join(", ");
+    if failures.len() > MAX_LISTED_FAILURES {
+        nodes = format!("{nodes} and {} more", failures.len() - MAX_LISTED_FAILURES);
     }
     Err(Error::Refused(format!(
         "the change at revision {revision} could not be applied by {nodes}: reject it, or confirm it despite the failures"
     )))
 }
 
-/// Undoes the change at `revision`, which waits for a confirmation; 0: the only one that waits. Errors: `Refused` if that change
-/// does not wait.
+/// Undoes the pending change at `revision`; 0 selects the only pending change. Errors: `Refused` if that change is not
+/// pending.
 pub fn reject(view: &View, revision: u64, note: Note) -> Result<Option<Write>> {
     undo(view, &find_waiting(view, revision)?, note)
 }
 
-/// Restores the topology of an earlier revision; `None` if nothing differs and no change waits. All changes that wait for a
-/// confirmation end with this, whatever the revision. Errors: `InvalidArgument` for a future revision.
+/// Restores the topology of an earlier revision; `None` if nothing differs and no change is pending. This ends all
+/// changes that await confirmation, whatever the revision. Errors: `InvalidArgument` for a future revision.
 pub fn rollback(view: &View, revision: u64, note: Note) -> Result<Option<Write>> {
     let mut draft = Draft::open_anyway(view)?;
     history::revert_to(&mut draft, view, revision)?;
@@ -128,7 +128,8 @@ fn too_late_message(revision: u64) -> String {
     format!("the change at revision {revision} was not confirmed in time")
 }
 
-/// The change at `revision`; 0: the only one that waits. Errors: `Refused`, which says why it does not wait.
+/// The pending change at `revision`; 0 selects the only pending change. Errors: `Refused`, which says why the change is
+/// not pending.
 fn find_waiting(view: &View, revision: u64) -> Result<Waiting> {
     let waiting = HeadState::read(view)?.waiting;
     if let Some(found) = waiting.iter().find(|change| change.revision == revision) {
@@ -139,17 +140,17 @@ fn find_waiting(view: &View, revision: u64) -> Result<Waiting> {
         ([only], 0) => return Ok(only.clone()),
         ([], 0) => "no change of the topology is waiting to be confirmed".into(),
         (_, 0) => format!("the changes at revisions {revisions} are waiting to be confirmed: name one"),
-        ([], _) => describe_end(view, revision)?,
+        ([], _) => describe_resolution(view, revision)?,
         ([_], _) => format!(
             "the change that is waiting to be confirmed is the one at revision {revisions}, not {revision}: {}",
-            describe_end(view, revision)?
+            describe_resolution(view, revision)?
         ),
-        (_, _) => format!("{}; those at revisions {revisions} are waiting", describe_end(view, revision)?),
+        (_, _) => format!("{}; those at revisions {revisions} are waiting", describe_resolution(view, revision)?),
     }))
 }
 
 /// Explains why the change at a revision is not waiting for a confirmation.
-fn describe_end(view: &View, revision: u64) -> Result<String> {
+fn describe_resolution(view: &View, revision: u64) -> Result<String> {
     if history::erased_up_to(view, revision.saturating_sub(1))?.is_some() {
         return Ok(format!("nothing waits at revision {revision}, whose past was erased"));
     }

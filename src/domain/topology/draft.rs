@@ -1,9 +1,10 @@
 //! A change of the topology that is being prepared. Reads see what was written before in the same draft.
 //!
-//! Every change writes the record `head` and is guarded by its revision. So changes take effect one after the other, each decided
-//! on the result of the one before. If another change was faster, the call is decided again. There is one head for all meshes,
-//! because changes are rare and small, and a total order keeps history, rollback and confirmation simple. The core also enforces
-//! unique names and addresses, one route for each pair of nodes, and references, so that no other code can violate them.
+//! Every change writes the record `head` and is guarded by its revision. So changes take effect one after the other,
+//! each prepared on the result of the previous one. If another change commits first, the call is retried. There is one
+//! head for all meshes, because changes are rare and small, and a total order keeps history, rollback and confirmation
+//! simple. The core also enforces unique names and addresses, one route for each pair of nodes, and references, so that
+//! no other code can violate them.
 
 use std::collections::BTreeMap;
 
@@ -52,19 +53,19 @@ struct Head {
     pending: Option<Pending>,
 }
 
-/// A change that waits for a confirmation. If one does that did not write the head, the head is a list of these instead of a
-/// [`Head`]. Frozen (kind `PendingChanges`, version 1).
+/// A change that awaits confirmation. If any such change is older than the last write of the head, the head record
+/// stores a list of these instead of a [`Head`]. Frozen (kind `PendingChanges`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Waiting {
-    /// The revision of the change. It is stored as 0 by the change itself, which cannot know it.
+    /// The revision of the change. The change itself stores 0 here, since it cannot know its revision in advance.
     pub(super) revision: u64,
-    /// The number of the record that expires when its time is over.
+    /// The number of the timer record, which expires at the confirmation deadline.
     timer: u32,
     pub(super) pending: Pending,
 }
 
 impl Waiting {
-    /// The key of the record that expires when the time for the confirmation is over.
+    /// The key of the timer record, which expires at the confirmation deadline.
     pub(super) fn timer_key(&self) -> Key {
         match self.timer {
             0 => SCOPE.key(b"pending"),
@@ -72,7 +73,7 @@ impl Waiting {
         }
     }
 
-    /// The error for a change that this one holds up.
+    /// The error for a change that this one blocks.
     pub(super) fn refusal(&self) -> Error {
         Error::Refused(format!(
             "a change of the topology by {:?} at revision {} is waiting to be confirmed: confirm it, or wait until it \
@@ -81,7 +82,7 @@ impl Waiting {
         ))
     }
 
-    /// Whether a change of this kind ends the waiting.
+    /// Whether a change with this cause confirms or undoes the pending change.
     fn is_ended_by(&self, cause: &Cause) -> bool {
         match cause {
             Cause::Rollback(_) => true,
@@ -120,7 +121,7 @@ impl HeadState {
         Ok(Self { waiting, revision: record.mod_revision })
     }
 
-    /// Guards that no other change was made since.
+    /// A guard that fails if another change was made since the head was read.
     fn guard(&self) -> Compare {
         Compare::written_at(head_key(), self.revision)
     }
@@ -130,7 +131,7 @@ fn is_list(head: &[u8]) -> bool {
     codec::kind(head) == Some(Kind::PendingChanges as u8)
 }
 
-/// The operation that stores the head, in the form that every release reads wherever that is possible.
+/// The operation that stores the head, in the format that every release reads if possible.
 fn put_head(waiting: &[Waiting]) -> Operation {
     let value = match waiting {
         [] => codec::encode(Kind::TopologyHead, &Head::default()),
@@ -172,13 +173,13 @@ pub(super) fn corrupt(view: &View, key: &Key, error: &dyn std::fmt::Display) -> 
 pub struct Draft<'v> {
     pub(super) view: &'v View,
     state: HeadState,
-    /// Changed items by id; `None`: deleted.
+    /// Changed items by id; `None` marks a deleted item.
     overlay: BTreeMap<String, Option<Item>>,
     /// The ids of changed items by name.
     names: BTreeMap<ScopedName, String>,
 }
 
-/// What no two items have in common.
+/// An item's name together with the scope in which it must be unique.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ScopedName {
     kind: ItemKind,
@@ -204,8 +205,8 @@ impl<'v> Draft<'v> {
         }
     }
 
-    /// Begins a change even if others wait for a confirmation; [`finish`](Self::finish) refuses it if one of them holds it up. Also
-    /// used for reading.
+    /// Begins a change even if others wait for a confirmation; [`finish`](Self::finish) refuses it if one of them
+    /// blocks it. Also used for reading.
     pub fn open_anyway(view: &'v View) -> Result<Self> {
         Ok(Self { view, state: HeadState::read(view)?, overlay: BTreeMap::new(), names: BTreeMap::new() })
     }
@@ -231,7 +232,7 @@ impl<'v> Draft<'v> {
         item::read(self.view, id)
     }
 
-    /// An item as the draft has it.
+    /// An item, including the draft's changes.
     pub(super) fn item(&self, id: &str) -> Result<Option<Item>> {
         match self.overlay.get(id) {
             Some(item) => Ok(item.clone()),
@@ -441,12 +442,13 @@ impl<'v> Draft<'v> {
         Ok(edits)
     }
 
-    /// Checks that no change that waits for a confirmation holds up this one. Errors: `Refused`.
+    /// Checks that no change that awaits confirmation blocks this one. Errors: `Refused`.
     pub fn check_not_held(&self) -> Result<()> {
         if self.state.waiting.is_empty() {
             return Ok(());
         }
-        // Items that were set to what they are count, too: "nothing to change" would be untrue once they are rolled back.
+        // Items that were set to their current value count, too: "nothing to change" would become untrue if the pending
+        // change were rolled back.
         let mut touched = Vec::new();
         for (id, after) in &self.overlay {
             touched.push(Edit { before: self.item_in_view(id)?, after: after.clone() });
@@ -460,7 +462,8 @@ impl<'v> Draft<'v> {
         Ok(())
     }
 
-    /// Checks that no two nodes of a mesh have the same name. Only a rollback can get that far. Errors: `Refused`.
+    /// Checks that no two nodes of a mesh have the same name. Only a rollback can cause such a clash, since it bypasses
+    /// the checks of `put`. Errors: `Refused`.
     fn check_node_names(&self, edits: &[Edit]) -> Result<()> {
         for edit in edits {
             let Some(Item::Node(node)) = &edit.after else { continue };
@@ -472,8 +475,9 @@ impl<'v> Draft<'v> {
         Ok(())
     }
 
-    /// The transaction that makes the change, with its history entry; `None` if nothing changes, and no waiting for a confirmation
-    /// ends. Errors: `Refused` if a change that waits holds it up, or if it deletes too much; `InvalidArgument` if it is too large.
+    /// The transaction that makes the change, with its history entry; `None` if nothing changes and no pending change
+    /// is confirmed or undone. Errors: `Refused` if a pending change blocks it, or if it deletes too much;
+    /// `InvalidArgument` if it is too large.
     pub fn finish(self, note: Note, cause: Cause) -> Result<Option<Write>> {
         if matches!(cause, Cause::Edit | Cause::Apply | Cause::ApplyUnconfirmed(_)) {
             self.check_not_held()?;
@@ -510,7 +514,7 @@ impl<'v> Draft<'v> {
     }
 }
 
-/// The lowest number of a timer that no change uses. Errors: `Refused` if too many changes wait.
+/// The lowest timer number that no pending change uses. Errors: `Refused` if too many changes are pending.
 fn free_timer(waiting: &[Waiting]) -> Result<u32> {
     let max = limits::PENDING_CHANGES;
     let free = (0..).take(max).find(|number| waiting.iter().all(|change| change.timer != *number));
@@ -584,8 +588,8 @@ fn operations(edits: &[Edit], addresses: &BTreeMap<String, AddressChange>) -> Ve
     for edit in edits.iter().rev().filter(|edit| edit.after.is_none()) {
         operations.extend(edit.before.as_ref().map(|item| Operation::Delete { key: item::key(item.id()) }));
     }
-    // A process is present under an address, so a renamed node must join again. The deletion is blind, since a node may join between
-    // this decision and its apply.
+    // A process is present under an address, so a renamed node must join again. The deletion is blind, since a node may
+    // join before this write is applied.
     for AddressChange { id, before, after, .. } in addresses.values() {
         if before.is_some() && after.is_some() && before != after {
             operations.push(Operation::Delete { key: PRESENCES.key(id.as_bytes()) });

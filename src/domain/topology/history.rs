@@ -22,7 +22,7 @@ use crate::{
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY_CHANGES, keyspace::NO_SCOPE);
-/// The size of edits at which a change continues in another entry. An entry may exceed it by one edit.
+/// The total size of edits at which a change is split into another entry. An entry may exceed it by one edit.
 const ENTRY_BYTES: usize = 128 << 10;
 /// How many entries are read at once.
 const READ_BATCH: usize = 64;
@@ -106,7 +106,7 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make, or an erased revision.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue, or an erased revision.
     pub fn read(&self, view: &View) -> Result<Page<HistoryEntry>> {
         check_not_erased(view, "since_revision", self.since)?;
         self.pager.read(view, records(view, SCOPE), |_, (key, record)| {
@@ -184,7 +184,8 @@ pub fn diff(view: &View, from: u64, to: u64) -> Result<Vec<Edit>> {
     Ok(edits)
 }
 
-/// If an erasure has [compacted](super::compaction) the history beyond a revision: the oldest one that it still has, apart from 0.
+/// If an erasure has [compacted](super::compaction) the history past `revision`, the oldest revision that is still
+/// available. Revision 0 is always available.
 pub(crate) fn erased_up_to(view: &View, revision: u64) -> Result<Option<u64>> {
     Ok(Some(erasure_state::floor(view, SCOPE)?).filter(|floor| (1..*floor).contains(&revision)))
 }
@@ -249,7 +250,8 @@ pub(super) struct Resolution {
 pub(super) fn resolution(view: &View, revision: u64) -> Result<Option<Resolution>> {
     let earlier = view.records_back(SCOPE, &[], Some(&revision.to_be_bytes()), 1)?;
     let previous = earlier.first().map(|(key, record)| entry(view, key, record)).transpose()?;
-    // The change was decided on a revision from the previous change on, and its rollback names that revision.
+    // The change was prepared at some revision between the previous change and itself, and its rollback names that
+    // revision.
     let decided_on = previous.map_or(0, |previous| previous.revision)..revision;
     let resolves_change = |cause: &Cause| match cause {
         Cause::Confirm(target) => *target == revision,

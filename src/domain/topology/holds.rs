@@ -1,7 +1,9 @@
-//! A change that waits for a confirmation blocks the changes that its rollback would undo, or that would prevent it.
+//! A change that awaits confirmation blocks other changes that its rollback would undo, or that would prevent that
+//! rollback.
 //!
-//! That is every change of its own mesh. Other meshes share only regions and the set of names with it. So they can be changed,
-//! as long as they leave alone the regions that it has changed or needs back, and the names that it has taken or freed.
+//! That includes every change of its own mesh. Other meshes share only regions and the set of names with it. So they
+//! can be changed, as long as they do not touch the regions that the pending change has modified or that its rollback
+//! needs, or the names that it has taken or freed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +69,7 @@ impl Footprint {
         Ok(footprint)
     }
 
-    /// Whether one of the two changes could not be undone without regard to the other.
+    /// Whether the two changes conflict, so that one could not be undone independently of the other.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         !self.meshes.is_disjoint(&other.meshes)
             || !self.names.is_disjoint(&other.names)

@@ -79,7 +79,7 @@ pub(super) fn unique_names(kind: ItemKind) -> Option<u32> {
     }
 }
 
-/// The ends of a route as the key of its unique entry.
+/// The key of a route's unique index entry, built from its endpoints.
 pub(super) fn ends(source: &str, target: &str) -> Vec<u8> {
     compound_key(source, target)
 }
@@ -136,7 +136,7 @@ pub(crate) fn ids_under(view: &View, index: u32, name: &str, batch_size: usize) 
     }
 }
 
-/// Encodes an item as a record. `address`: that of a node, where it is known.
+/// Encodes an item as a record. For a node, `address` is its address, if that is known.
 pub(super) fn put(item: &Item, address: Option<&str>) -> Put {
     let unique_key = || address.map_or_else(|| unique_key(item), Vec::from);
     let unique = |scope| Entry { scope, key: unique_key().into(), payload: Bytes::new(), unique: true };

@@ -1,8 +1,8 @@
 //! Records what must happen to the mail of nodes that a change renames, removes or restores.
 //!
-//! A mailbox can be too large for the transaction of the change. So that only stores a *move*, under its own revision. The messages
-//! up to that revision are the node's, and the mailbox layer takes care of them afterwards. A qualified address that a node
-//! leaves is marked as *vacated*, so that its name keeps standing for it.
+//! A mailbox can be too large to move within the change's transaction. So that transaction only stores a *move*, keyed
+//! by its revision. The messages up to that revision belong to the node, and the mailbox layer moves them afterwards. A
+//! qualified address that a node leaves is marked as *vacated*, so that the node's name still resolves to that address.
 
 use std::collections::BTreeSet;
 
@@ -23,17 +23,17 @@ use serde::{Deserialize, Serialize};
 use super::address::AddressChange;
 
 pub(crate) const SCOPE: ScopeId = ScopeId::new(keyspace::MAIL_MOVES, keyspace::NO_SCOPE);
-/// What the keys of vacated addresses begin with. Those of moves are revisions, and so come first.
+/// The key prefix of vacated addresses. The keys of moves begin with a revision, and so sort before it.
 const VACATED: &[u8] = b"\xFF";
 
 /// What happens to the mail of a node. Frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MailMove {
-    /// It goes to the node's new address.
+    /// The mail moves to the node's new address.
     Rename { from: String, to: String },
-    /// It becomes dead letters, since the node is removed.
+    /// The mail is dead-lettered, since the node is removed.
     Abandon { address: String, node_id: String },
-    /// These dead letters are ready again, since a rollback has restored the node.
+    /// The mail that was dead-lettered by the node's removal is requeued, since a rollback has restored the node.
     Restore { address: String, node_id: String },
 }
 
@@ -81,7 +81,7 @@ pub(super) fn is_vacated(view: &View, address: &str) -> Result<bool> {
     Ok(view.record(&vacated_key(address))?.is_some())
 }
 
-/// The operations that forget up to `limit` vacated addresses.
+/// The operations that delete the records of up to `limit` vacated addresses.
 pub(crate) fn forget_vacated(view: &View, limit: usize) -> Result<Vec<Operation>> {
     let vacated = view.records(SCOPE, VACATED, None, limit)?;
     Ok(vacated.into_iter().map(|(key, _)| Operation::Delete { key }).collect())

@@ -75,7 +75,7 @@ pub(crate) fn node_at(view: &View, address: &str) -> Result<Option<Stored<Node>>
 #[derive(Debug)]
 pub struct List {
     pager: Pager,
-    /// The index to read; `None`: the items themselves.
+    /// The index to scan; `None` scans the item records directly.
     index: Option<u32>,
 }
 
@@ -99,7 +99,7 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View) -> Result<Page<Stored<Item>>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| match self.index {
             None => {

@@ -86,14 +86,14 @@ pub fn commit_error(view: &View, principal: &str, guards: &[Compare], refusal: &
     Ok(full_error.unwrap_or_else(|| Meaning { hidden, ..Meaning::default() }.refusal_error(refusal)))
 }
 
-/// The namespaces and collections that a transaction has used, as far as its client may know them.
+/// The namespaces and collections that a transaction has used, limited to those that its client may see.
 #[derive(Default)]
 struct Names {
     /// Namespaces, by the scopes of their values and attributes.
     namespaces: BTreeMap<ScopeId, Namespace>,
     /// The collections that the client may read, by the scopes of their documents.
     collections: BTreeMap<ScopeId, Collection>,
-    /// The names of these, and of collections that have been dropped.
+    /// The names of the collections that the client may read, including dropped ones.
     collection_names: BTreeSet<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The conditions on which the commit of a transaction depends because of its writes.
+//! The guards that a transaction's writes add to its commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ const COMPARE_BYTES: usize = 32;
 /// Conditions on committed records, merged by key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GuardSet {
-    /// For each record the revision of its last write; 0: it must not exist.
+    /// The expected `mod_revision` of each record; 0 means that it must not exist.
     pub(super) records: BTreeMap<Key, u64>,
     /// For each record whether it must exist.
     pub(super) exists: BTreeMap<Key, bool>,

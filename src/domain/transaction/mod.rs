@@ -1,23 +1,23 @@
 //! Interactive transactions with optimistic concurrency control (OCC): writes are buffered between calls, and the read set is
 //! validated at the commit.
 //!
-//! The ordinary layers decide its calls, on a view that shows its own writes ([`TransactionView`]). What they would propose is kept
-//! here instead ([`Pending`]). Three kinds of things are checked at the commit:
+//! The ordinary layers handle a transaction's calls, on a view that includes its own writes ([`TransactionView`]). The
+//! writes that they would propose are buffered here instead ([`Pending`]). The commit validates three things:
 //!
 //! * what was *read*, if the transaction is serializable. Reads are recorded below all layers, so this does not depend on what a
 //!   layer does to serve a call;
-//! * what a *write was decided on*, at any isolation: the guards and compares that its layer gave it. Those that concern the
-//!   transaction's own writes are evaluated when the write is made; what remains is the condition on the committed records below
-//!   them;
+//! * what each *write depended on*, at any isolation level: the guards and compares that its layer gave it. Conditions
+//!   on the transaction's own writes are evaluated when the write is staged; what remains is the condition on the
+//!   underlying committed records;
 //! * what the *response* to a write revealed: "deleted" says that the record existed.
 //!
-//! The commit is one ordinary transaction of the core, guarded by all of these. So nothing is locked and nobody waits. Of two
-//! transactions that conflict the second to commit is aborted, and its client is told which record conflicted.
+//! The commit is one ordinary transaction of the core, guarded by all of these. So nothing is locked and nobody waits.
+//! Of two transactions that conflict the second to commit is aborted, and its client learns which record conflicted.
 //!
-//! Limits: pending writes are combined and laid over views key by key, so operations that have no single key or no known result
-//! are refused (dropping a scope, deleting a range, adding to a number). The sizes of scopes are taken from the newest state, not
-//! from the transaction's revision, so that a write over a limit is refused at once. What such a refusal, or the size of a
-//! namespace, reveals is not checked at the commit.
+//! Limits: pending writes are combined and overlaid on views key by key, so operations that have no single key or no
+//! known result are refused (dropping a scope, deleting a range, adding to a number). The sizes of scopes are taken
+//! from the newest state, not from the transaction's revision, so that a write over a limit is refused at once. What
+//! such a refusal, or the size of a namespace, reveals is not checked at the commit.
 
 mod conflict;
 mod guards;
@@ -81,7 +81,7 @@ struct SessionOutcomes {
 /// The outcome of a write, kept for retries.
 #[derive(Clone, Debug)]
 struct CachedOutcome {
-    /// Tells a retry from another request with the same sequence number.
+    /// Distinguishes a retry from a different request with the same sequence number.
     request_hash: Option<u64>,
     outcome: Outcome,
 }
@@ -135,15 +135,15 @@ impl Transaction {
 
     /// Rebases the pending writes on the view that the next call sees.
     ///
-    /// Errors: `TransactionAborted` if others have changed what the writes depend on; `Refused` if the view is older (a later
-    /// page of a list), and the writes do not fit its state.
+    /// Errors: `TransactionAborted` if others have changed what the writes depend on; `Refused` if the view is older (a
+    /// later page of a list), and the writes cannot be applied to its state.
     pub fn rebase(&mut self, committed: &CommittedState<'_>, revision: u64) -> Result<()> {
         if revision == self.base_revision {
             return Ok(());
         }
         self.check_definitions(committed, revision)?;
         if self.pending.is_empty() {
-            // Discards what is remembered of the sizes of scopes, so that they are read again.
+            // Discards the cached sizes of scopes, so that they are read again.
             self.pending = Arc::default();
         } else {
             match self.pending.laid_over(committed)? {
@@ -160,8 +160,9 @@ impl Transaction {
         Ok(())
     }
 
-    /// Checks that namespaces, collections and other records that give records their meaning are as they were when writes were
-    /// decided. If they are not, records read from now on could not be combined with the pending ones.
+    /// Checks that the definitions that the writes depend on (namespaces, collections, scope numbers, the topology)
+    /// have not changed since the writes were staged. Otherwise records read from now on could not be combined with the
+    /// pending ones.
     fn check_definitions(&self, committed: &CommittedState<'_>, revision: u64) -> Result<()> {
         let is_definition = |key: &Key| {
             matches!(
@@ -195,8 +196,8 @@ impl Transaction {
         self.reads.absorb(reads);
     }
 
-    /// The outcome of a write that is repeated; `None` if it is new. An attempt that arrives after the client has seen the response
-    /// is not executed, as with writes outside of transactions.
+    /// The outcome of a retried write; `None` if the write is new. An attempt that arrives after the client has seen
+    /// the response is not executed, as with writes outside of transactions.
     pub fn earlier_outcome(&mut self, attempt: Option<Attempt>) -> Option<Outcome> {
         let Attempt { session, sequence, answered_below, request, .. } = attempt?;
         if !self.sessions.contains_key(&session) && self.sessions.len() >= MAX_SESSIONS {
@@ -217,7 +218,7 @@ impl Transaction {
         Some(outcome.clone())
     }
 
-    /// Adds the result of a write that has just been staged to its outcome, and remembers that for retries.
+    /// Adds the result of a write that has just been staged to its outcome, and caches the outcome for retries.
     #[doc(hidden)]
     pub fn keep_result(&mut self, attempt: Attempt, result: &CallResult, outcome: &mut Outcome) {
         if let Outcome::Applied { results, .. } = outcome {
@@ -243,12 +244,12 @@ impl Transaction {
         self.guards.add(compare).map_err(|key| self.conflict_on(&key))
     }
 
-    /// Adds a write, as a layer has decided it on the transaction's view. The outcome is what the core would return, except that
-    /// the versions of written records are 0: they are known at the commit. Reading them now would count as a read, and make
-    /// blind writes conflict.
+    /// Stages a write that a layer has prepared on the transaction's view. The outcome is what the core would return,
+    /// except that the versions of written records are 0: they are known only at the commit. Reading them now would
+    /// count as a read, and make blind writes conflict.
     ///
-    /// Errors: `Refused` if the transaction would be too large, or the write cannot wait for a commit; `TransactionAborted` if
-    /// others have changed what the write depends on. After an error nothing is added.
+    /// Errors: `Refused` if the transaction would be too large, or the write cannot be deferred until the commit;
+    /// `TransactionAborted` if others have changed what the write depends on. After an error nothing is added.
     pub fn stage(
         &mut self,
         committed: &CommittedState<'_>,
@@ -322,8 +323,8 @@ impl Transaction {
                 self.record_compare_reads(committed, compares)?;
                 Outcome::Applied { revision, succeeded: false, results: vec![] }
             }
-            // Guards on a whole scope are evaluated against the newest state, even if the transaction reads an older one. So the
-            // layer would only decide the same again.
+            // Guards on a whole scope are evaluated against the newest state, even if the transaction reads an older
+            // one. So the layer would only prepare the same write again.
             StageOutcome::Raced if self.is_serializable() => {
                 return Err(self.aborted("others have changed data that a write depends on"));
             }
@@ -349,7 +350,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Records what a refusal has revealed: a record, or that there is none.
+    /// Adds to the read set what a refusal has revealed: that a record exists, or that it does not.
     fn record_refusal_reads(&mut self, committed: &CommittedState<'_>, refusal: &Refusal) -> Result<()> {
         let (Refusal::UniqueTaken { owner: revealed, .. }
         | Refusal::MissingReference { missing: revealed, .. }
@@ -377,8 +378,8 @@ impl Transaction {
         (guards, core::Transaction::blind(self.pending.operations()))
     }
 
-    /// Translates a compare on the transaction's view into one on the committed records below its own writes. `None`: nothing
-    /// remains to be checked at the commit.
+    /// Translates a compare on the transaction's view into one on the underlying committed records. Returns `None` if
+    /// nothing remains to be checked at the commit.
     fn committed_guard(&self, committed: &CommittedState<'_>, compare: &Compare) -> Result<Option<Compare>> {
         Ok(match compare {
             Compare::Number { key, .. } if self.pending.writes(key) => {
@@ -403,7 +404,7 @@ impl Transaction {
     ) -> Result<()> {
         for operation in operations {
             let Operation::Delete { key } = operation else { continue };
-            // If a compare of this write asks whether the record exists, the response reveals nothing more.
+            // If a compare of this write already checks whether the record exists, the response reveals nothing more.
             if !self.pending.writes(key) && !new_guards.exists.contains_key(key) {
                 let exists = committed.source.get(key.as_bytes())?.is_some();
                 new_guards.add(Compare::Exists { key: key.clone(), exists }).map_err(|key| self.conflict_on(&key))?;
@@ -493,7 +494,7 @@ fn unsupported_range_guard() -> Error {
     )
 }
 
-/// The revision of the last write of a committed record; 0: there is none.
+/// The revision of the last write of a committed record; 0 if the record does not exist.
 fn committed_revision(committed: &CommittedState<'_>, key: &Key) -> Result<u64> {
     let Some(bytes) = committed.source.get(key.as_bytes())? else { return Ok(0) };
     let record = stored::decode(key.as_bytes(), &bytes).map_err(|fault| committed.source.fault(fault))?;

@@ -1,6 +1,6 @@
-//! Reads within a write. An operation may read single records, for example to return a changed document. Within an interactive
-//! transaction these reads are served at once from its view, before or after the write as their position says, and the commit
-//! does not contain them.
+//! Reads within a write. An operation may read single records, for example to return a changed document. Within an
+//! interactive transaction these reads are served at once from its view, before or after the write depending on their
+//! position, and the commit does not contain them.
 //!
 //! The guards that check whether other transactions have changed a scope are evaluated here, too.
 

@@ -1,4 +1,4 @@
-//! Tells the index builder how namespaces are stored; see [`search::backfill`](crate::search::backfill).
+//! Adapts namespaces to the generic index builder; see [`search::backfill`](crate::search::backfill).
 
 use bytes::Bytes;
 use meshstore_api::{

@@ -1,18 +1,20 @@
 //! Secondary indexes on fields of the values of a namespace.
 //!
-//! **An index consists of** its definition in the record of the namespace, a scope of the core with the entries of all values,
-//! made from their fields by [`order::key`], and a record of its build progress. The core removes a value's entries together
-//! with the value. Every write of a value puts entries into all indexes, including unfinished ones. It reads the namespace's
-//! record anyway and is guarded by it, and creating an index changes that record, so no write can miss an index. [`build::Build`]
-//! adds entries for the values that were there before. Queries use an index only once it is complete.
+//! **An index consists of** its definition in the record of the namespace, a scope of the core with the entries of all
+//! values, made from their fields by [`order::key`], and a record of its build progress. The core removes a value's
+//! entries together with the value. Every write of a value puts entries into all indexes, including unfinished ones. A
+//! write reads the namespace's record anyway and is guarded by it, and creating an index changes that record, so no
+//! write can miss an index. [`build::Build`] adds entries for the values that were there before. Queries use an index
+//! only once it is complete.
 //!
 //! **Invariants.** Each value has exactly one entry, even if it lacks all fields of the index. The entry depends on the value
 //! alone. So an index contains every value and can sort them all, and entries can be rebuilt at any time. Long fields are truncated
 //! ([`order::INDEXED_LENGTH`]) rather than refused, since a write must not fail because somebody indexes a field. A value with
 //! a truncated field also has the entry [`TRUNCATED_MARK`], and an index with such an entry is not used for sorting.
 //!
-//! *Why definitions are stored in the namespace, and progress is not*: the definitions cost a write no extra read there. Progress
-//! changes while values are being written, and would make the guard of every such write fail.
+//! *Why definitions are stored in the namespace, and progress is not*: a write reads the namespace's record anyway, so
+//! it gets the definitions without an extra read. Progress changes while values are being written, and would make the
+//! guard of every such write fail.
 //!
 //! Dropping an index drops its scope at once. Values keep the names of its entries until they are written again; the core ignores
 //! them. Entries do not count towards the limits of a namespace. Clearing a namespace gives its indexes new, empty scopes.
@@ -95,8 +97,8 @@ impl Definition {
         Operation::Put { key: self.progress_key(), put: Put::value(codec::encode(Kind::NamespaceIndex, &progress)) }
     }
 
-    /// Creates a scope for the entries. `is_complete`: the index is complete already, as the namespace is empty. Errors: `Refused`
-    /// if there are too many scopes.
+    /// Creates a scope for the entries. `is_complete` is set if the namespace is empty, so that there is nothing to
+    /// build. Errors: `Refused` if there are too many scopes.
     pub(super) fn create(&mut self, namespace: &str, scopes: &mut Scopes, is_complete: bool) -> Result<[Operation; 2]> {
         self.scope = scopes.create()?;
         let scope = Operation::SetScope { scope: self.entries_scope(), settings: ScopeSettings::default() };
@@ -170,9 +172,9 @@ pub(super) fn describe_all(view: &View, namespace: &Namespace) -> Result<Vec<Ind
 
 /// The indexes of a namespace, as the query planner sees them.
 pub(super) struct SearchIndexes {
-    /// The complete ones.
+    /// The indexes that are fully built.
     pub(super) ready: Vec<SearchIndex>,
-    /// The names of those that are still being built.
+    /// The names of the indexes that are still being built.
     pub(super) building: Vec<String>,
 }
 

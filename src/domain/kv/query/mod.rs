@@ -1,8 +1,8 @@
 //! Queries over the values of a namespace.
 //!
-//! [`crate::query`] defines what a filter means, and [`crate::search`] plans and executes the query. This module tells them how
-//! the values of a namespace are stored. Values of different types are ordered as in [`order`]; values that lack the sort field
-//! come last in both directions.
+//! [`crate::query`] defines what a filter means, and [`crate::search`] plans and executes the query. This module
+//! describes to them how the values of a namespace are stored. Values of different types are ordered as in [`order`];
+//! values that lack the sort field come last in both directions.
 
 #[cfg(test)]
 mod tests;
@@ -98,7 +98,8 @@ fn parse_sort(sort: &[SortField]) -> Result<Vec<By>> {
         }
         order.push(by);
     }
-    // Keys are unique, so further sort fields have no effect. Ascending by key is the order of equal values anyway.
+    // Keys are unique, so further sort fields have no effect. Ties are broken by ascending key anyway, so that field
+    // can be dropped too.
     if let Some(position) = order.iter().position(|by| by.field == Field::Key) {
         let descending = order.get(position).is_some_and(|by| by.descending);
         order.truncate(if descending { position + 1 } else { position });
@@ -116,8 +117,8 @@ impl Search {
         self.matcher.matches(document) && self.notation.matches(document)
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make;
-    /// `Refused` if sorting would take too much memory.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue; `Refused` if sorting would
+    /// take too much memory.
     pub fn read(&self, view: &View) -> Result<Found> {
         let namespace = Namespace::find(view, &self.namespace)?;
         let Some(namespace) = namespace else { return Ok(empty_page(Explanation::default())) };
@@ -168,8 +169,9 @@ pub fn count_matching(view: &View, namespace: &str, filter: &Filter, filter_json
     Executor::new(&values, view, &search.paging, Explanation::default()).count(&plan)
 }
 
-/// The conditions by which indexes may narrow a search. An index has one entry for all lists, and none for their elements. So a
-/// condition that compares like MongoDB counts only if there are no lists, or if their entry is read as well.
+/// The conditions that an index can use to narrow a search. An index stores all lists under one key, and does not index
+/// their elements. So a condition with MongoDB's semantics, which also matches list elements, is usable only if the
+/// field holds no lists, or if the index key for lists is scanned as well.
 fn conjuncts<'m>(view: &View, search: &'m Search, indexes: &[SearchIndex]) -> Result<Vec<Cow<'m, Test>>> {
     let Search { matcher, notation, .. } = search;
     const ANY_LIST: Value<'static> = Value::List(Cow::Borrowed("[]"));
@@ -191,7 +193,7 @@ fn conjuncts<'m>(view: &View, search: &'m Search, indexes: &[SearchIndex]) -> Re
             let Some((index, by)) = found else { return Ok(true) };
             Span::beginning(&order::component(value, by.descending, None).0).has_entries(view, index)
         };
-        // To an index a field inside a list is missing, or is the element with its number.
+        // An index treats a path through a list as missing, unless the path selects an element by its position.
         if is_nested && (path.iter().any(|segment| segment.element().is_some()) || may_have(None)?) {
             continue;
         }
@@ -213,7 +215,8 @@ fn empty_page(explanation: Explanation) -> Found {
     Found { entries: vec![], next_cursor: String::new(), explanation }
 }
 
-/// What filters must know of a stored value to find its data. Its encoding is that of [`StoredValue`](super::StoredValue).
+/// The layout of a stored value, which lets filters find its data without copying it. It has the same encoding as
+/// [`StoredValue`](super::StoredValue).
 #[derive(Deserialize)]
 struct ValueLayout {
     format: Format,
@@ -271,7 +274,7 @@ impl<'s> Values<'s> {
         Self { search, namespace, attributes: by_attributes || filters_by_attributes }
     }
 
-    /// Calls `visit` with a value in the form that filters take.
+    /// Calls `visit` with the value as the `Document` that filters evaluate.
     fn with_document<T>(
         &self,
         view: &View,

@@ -60,7 +60,7 @@ impl Assembly {
         Ok(Self { arrived: vec![None; *chunks as usize], announced, bytes: 0, buffer })
     }
 
-    /// What the client announced.
+    /// The header that the client sent.
     pub fn announced(&self) -> &UploadHeader {
         &self.announced
     }
@@ -111,7 +111,7 @@ impl Assembly {
         Ok(chunk)
     }
 
-    /// Completes the message. Errors: `InvalidArgument` if it is not what was announced.
+    /// Completes the message. Errors: `InvalidArgument` if the chunks do not match the header.
     pub fn end(self) -> Result<Assembled> {
         let Self { announced: UploadHeader { message, size, chunks, crc32c: expected }, arrived, bytes, buffer } = self;
         let missing: Vec<usize> =

@@ -86,7 +86,7 @@ impl UploadId {
     }
 }
 
-/// Begins an upload. Error of the outcome: `ResourceExhausted` if too many are open.
+/// Begins an upload. The write fails with `ResourceExhausted` if too many are open.
 pub fn begin(upload: UploadId, announced: &UploadHeader) -> Write {
     let UploadHeader { message, size, chunks, .. } = announced;
     let stored = Upload { message_id: message.id.clone(), size: *size, chunks: *chunks };
@@ -109,7 +109,7 @@ pub fn begin(upload: UploadId, announced: &UploadHeader) -> Write {
     }
 }
 
-/// Adds a chunk to an open upload. Error of the outcome: `Refused` if it is not open.
+/// Adds a chunk to an open upload. The write fails with `Refused` if the upload is not open.
 pub fn chunk(upload: UploadId, chunk: Chunk) -> Write {
     let key = upload.chunk_key(chunk.number);
     let bytes = i64::try_from(chunk.data.len()).unwrap_or(i64::MAX);
@@ -128,7 +128,7 @@ pub fn chunk(upload: UploadId, chunk: Chunk) -> Write {
     }
 }
 
-/// Stores the message of an upload, if all of its content has arrived. Error of the outcome: `Refused` if it has not.
+/// Stores the message of an upload, if all of its content has arrived. Otherwise the write fails with `Refused`.
 pub fn finish(upload: UploadId, message: Message, content: LargeContent) -> Result<Write> {
     let key = message::check(&message)?;
     let Message { from, to, timestamp, .. } = message;
@@ -150,7 +150,8 @@ pub fn finish(upload: UploadId, message: Message, content: LargeContent) -> Resu
     })
 }
 
-/// The index entry by which a message keeps its upload. Only one message has it at a time, which [`Reclaim`] relies on.
+/// The index entry that keeps a message's upload from being reclaimed. At most one message references an upload at a
+/// time, which [`Reclaim`] relies on.
 pub(super) fn reference(upload: &ExternalContent) -> Entry {
     index::plain_entry(INDEX_MESSAGE_UPLOAD, upload.id.into())
 }
@@ -174,8 +175,8 @@ pub enum Content {
     Upload(UploadId),
 }
 
-/// Reads a message without its content. `large` describes the content, and the second result says where it is stored. Errors:
-/// `InvalidArgument`, `NotFound`.
+/// Reads a message without its content. Its `large` field describes the content, and the second return value says where
+/// it is stored. Errors: `InvalidArgument`, `NotFound`.
 pub fn get(view: &View, id: &str) -> Result<(Stored<Message>, Content)> {
     let key = message::key(id)?;
     let record = message::TABLE.get(view, id)?;

@@ -24,7 +24,7 @@ const PAUSE_MS: u64 = 1_000;
 const UPLOADS_PER_STEP: usize = 100;
 /// How many chunks are read at once.
 const READ_BATCH: usize = 4;
-/// Limits for one transaction: chunks, and their size in bytes. The last chunk may exceed it.
+/// Limits for one transaction: chunks, and their size in bytes. The last chunk may exceed the size limit.
 const MAX_BATCH_CHUNKS: usize = 256;
 const MAX_BATCH_BYTES: usize = 8 << 20;
 
@@ -76,7 +76,7 @@ fn id(key: &Key) -> Option<UploadId> {
     <[u8; 16]>::try_from(key.user_bytes().as_ref()).ok().map(|bytes| UploadId(u128::from_be_bytes(bytes)))
 }
 
-/// Whether an upload is neither open nor referred to by a message. It then never will be.
+/// Whether an upload is neither open nor referred to by a message. Such an upload can never be used again.
 fn is_garbage(view: &View, upload: UploadId) -> Result<bool> {
     if super::is_open(view, upload)? {
         return Ok(false);
@@ -86,7 +86,7 @@ fn is_garbage(view: &View, upload: UploadId) -> Result<bool> {
     Ok(view.entries(INDEX_MESSAGE_UPLOAD, &start, prefix_end(&start).as_deref(), 1)?.is_empty())
 }
 
-/// Deletes the first chunks of an upload, and with the last ones its record.
+/// Deletes the next batch of an upload's chunks. The last batch also deletes the upload's record.
 fn delete(view: &View, upload: UploadId) -> Result<Step> {
     let prefix = upload.bytes();
     let mut start = prefix.to_vec();

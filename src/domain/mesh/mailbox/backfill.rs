@@ -1,7 +1,8 @@
 //! Gives queue entries to the messages that were stored before the cluster used mailboxes.
 //!
-//! The core orders queue entries by the revision that stored their message, so these get the positions that they would have had.
-//! Messages of one transaction are ordered by id. Each step saves where it has ended, so any leader can continue.
+//! The core orders queue entries by the revision that stored their message, so backfilled messages get the positions
+//! that they would have had. Messages of one transaction are ordered by id. Each step saves a cursor, so any leader can
+//! continue.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -34,7 +35,7 @@ pub fn is_done(view: &View) -> Result<bool> {
     Ok(view.record(&SCOPE.key(DONE))?.is_some())
 }
 
-/// The next step; `None` if there is none. The view must show that the feature level is reached.
+/// The next backfill step; `None` if the backfill is done. The view must show that the feature level is reached.
 pub fn step(view: &View) -> Result<Option<Write>> {
     if is_done(view)? {
         return Ok(None);
@@ -72,7 +73,7 @@ pub fn step(view: &View) -> Result<Option<Write>> {
     Ok(Some(Write::guarded(guards, operations)))
 }
 
-/// For an erasure: deletes the cursor, which is the id of a message. A backfill that is not done begins again.
+/// Erasure cleanup: deletes the backfill cursor, since it contains a message id. An unfinished backfill starts over.
 pub(crate) fn erase_cursor(view: &View, erasure: &Erasure) -> Result<Progress> {
     let key = SCOPE.key(NEXT);
     Ok(match view.record(&key)?.filter(|cursor| cursor.mod_revision <= erasure.until()) {

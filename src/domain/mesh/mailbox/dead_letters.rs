@@ -1,4 +1,4 @@
-//! Dead letters: messages that are no longer delivered. They stay in their mailbox until they are deleted or put back.
+//! Dead letters: messages that are no longer delivered. They stay in their mailbox until they are deleted or redriven.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,7 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View) -> Result<Page<DeadLetter>> {
         let Page { items, next_cursor, revision } = self.read_mail(view)?;
         Ok(Page { items: items.into_iter().map(|mail| mail.dead_letter).collect(), next_cursor, revision })
@@ -71,8 +71,9 @@ impl List {
     }
 }
 
-/// Puts dead letters back into the queue; without `ids`, as many of the oldest as fit into a transaction. Each operation of the
-/// write is one message. Errors: `InvalidArgument`; `NotFound` if an id is not that of a dead letter of this mailbox.
+/// Requeues the dead letters with these `ids`; if `ids` is empty, as many of the oldest as fit into a transaction. The
+/// write has one operation per message. Errors: `InvalidArgument`; `NotFound` if an id is not that of a dead letter of
+/// this mailbox.
 pub fn redrive(view: &View, mailbox: &str, ids: &[String]) -> Result<Write> {
     check_mailbox(mailbox)?;
     check_count("ids", ids.len(), limits::MAILBOX_BATCH)?;

@@ -1,4 +1,5 @@
-//! Counts the messages that no consumer will get, in the transactions that discard them.
+//! Counters of discarded messages, which no consumer will receive. They are updated by the transactions that discard
+//! the messages.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +37,7 @@ fn key(cause: Cause, mailbox: &str) -> Key {
     SCOPE.key(&[&[cause as u8], mailbox.as_bytes()].concat())
 }
 
-/// What one transaction discards.
+/// The counter increments of one transaction.
 #[derive(Debug, Default)]
 pub(in crate::mesh) struct Discards(BTreeMap<Key, i64>);
 
@@ -48,7 +49,7 @@ impl Discards {
         }
     }
 
-    /// Adds the changes of the counters to a write, if the cluster has counters yet.
+    /// Adds the counter updates to a write, unless the cluster has not reached the feature level for counters.
     pub(in crate::mesh) fn add_to(self, view: &View, write: &mut Write) -> Result<()> {
         if self.0.is_empty() || !view.has_reached(features::MAIL)? {
             return Ok(());
@@ -89,7 +90,8 @@ pub(super) fn totals(view: &View) -> Result<DiscardedMail> {
     read(view, ALL_MAILBOXES)
 }
 
-/// For an erasure: deletes the counters of empty mailboxes, since they may be all that is left of a name.
+/// Erasure cleanup: deletes the counters of empty mailboxes, since their keys may be the last trace of a mailbox's
+/// name.
 pub(crate) fn erase_unused(view: &View, erasure: &Erasure) -> Result<Progress> {
     let mut start = Vec::new();
     loop {

@@ -33,7 +33,8 @@ pub fn stores_messages(write: &Write) -> bool {
     write.transaction.then.iter().any(|operation| matches!(operation, Operation::Put { key, .. } if is_message(key)))
 }
 
-/// Gives each message that a write stores its position in the queue. It is ready, unless the write has chosen another state.
+/// Gives each message that a write stores its position in the queue. A message starts out ready, unless the write has
+/// chosen another state.
 ///
 /// Errors: `ResourceExhausted` if a mailbox is full and refuses senders.
 pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
@@ -42,7 +43,7 @@ pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
     }
     let level = features::key(features::ENGINES);
     if view.record(&level)?.is_none() {
-        // If the level is reached in the meantime, the backfill may have passed before this write is applied.
+        // If the level is reached in the meantime, the backfill may finish before this write is applied.
         write.guards.push(Compare::Exists { key: level, exists: false });
         return Ok(write);
     }
@@ -68,7 +69,7 @@ pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
     Ok(write)
 }
 
-/// The ordinal of the next message to a mailbox: 0, unless an open transaction has stored some already.
+/// The ordinal of the next message to a mailbox: 0, unless the open transaction has already stored messages there.
 fn first_ordinal(view: &View, arriving: &QueueEntry) -> Result<u32> {
     if !view.is_uncommitted() {
         return Ok(0);
@@ -87,7 +88,8 @@ fn first_ordinal(view: &View, arriving: &QueueEntry) -> Result<u32> {
     Ok(next)
 }
 
-/// How many messages a write takes out of each mailbox that has a capacity. Guards the write by these messages.
+/// Counts the messages that a write removes from each mailbox that has a capacity limit, and adds a guard for each of
+/// them.
 fn count_departures(view: &View, write: &mut Write, capacities: &BTreeMap<&str, u64>) -> Result<BTreeMap<String, u32>> {
     let mut departures = BTreeMap::new();
     if capacities.is_empty() {
@@ -107,8 +109,8 @@ fn count_departures(view: &View, write: &mut Write, capacities: &BTreeMap<&str, 
     Ok(departures)
 }
 
-/// Checks that a mailbox has capacity for what a write adds to it, and guards the write by that. Senders race only for the last
-/// slots.
+/// Checks that a mailbox has capacity for `growth` more messages, and adds a guard on its length. Concurrent senders
+/// conflict only when the mailbox is nearly full.
 fn check_capacity(view: &View, write: &mut Write, mailbox: &str, growth: u64, max: u64) -> Result<()> {
     if growth == 0 {
         return Ok(());

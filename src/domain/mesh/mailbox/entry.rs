@@ -1,4 +1,4 @@
-//! The queue entry of a message: its state, and what is known of its deliveries.
+//! The queue entry of a message: its state and its delivery metadata.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -55,7 +55,7 @@ pub(super) enum State {
 pub(super) struct Deliveries {
     /// How often the message was delivered.
     pub(super) count: u32,
-    /// For a claim: its token, its lease, and the call that took it; 0 for none.
+    /// The claim's token, its lease, and the id of the request that took it. Each is 0 if there is none.
     pub(super) token: u64,
     pub(super) lease: u64,
     pub(super) request_id: u64,
@@ -63,7 +63,8 @@ pub(super) struct Deliveries {
     pub(super) reason: String,
 }
 
-/// The reason of a message whose last consumer did not respond. Frozen, since it decides whether a message is delivered alone.
+/// The `reason` stored when a message's last consumer did not respond. Frozen, since it decides whether the message is
+/// delivered alone.
 pub(super) const LOST_CLAIM: &str = "its last claim ran out, or ended with its lease";
 
 impl Deliveries {
@@ -72,12 +73,12 @@ impl Deliveries {
         Self { count, ..Self::default() }
     }
 
-    /// The payload from before this claim, for a delivery that does not count.
+    /// The payload as it was before this claim. Used when a delivery must not be counted.
     pub(super) fn undone(&self) -> Self {
         Self { reason: self.reason.clone(), ..Self::counted(self.count.saturating_sub(1)) }
     }
 
-    /// Whether the next delivery may crash its consumer. A message that was nacked did not crash its last one.
+    /// Whether the next delivery may crash its consumer. A message that was nacked did not crash its last consumer.
     pub(super) fn may_be_poison(&self) -> bool {
         self.count == 0 || self.reason == LOST_CLAIM
     }
@@ -99,7 +100,7 @@ pub(super) struct QueueEntry {
     /// Orders the messages that one transaction has stored.
     pub(super) ordinal: u32,
     pub(super) deliveries: Deliveries,
-    /// Empty if the message has none, or is a dead letter.
+    /// Empty if the message has no ordering key, or is a dead letter.
     pub(super) ordering_key: String,
     /// The destination for which a parked message awaits a path. Not stored in any other state.
     pub(super) destination: String,
@@ -123,7 +124,7 @@ impl QueueEntry {
         self.order_entry().into_iter().chain([self.encode()])
     }
 
-    /// The entry among the messages with the same ordering key, if it has one.
+    /// The message's entry in the index by ordering key; `None` if it has no ordering key or is a dead letter.
     pub(super) fn order_entry(&self) -> Option<Entry> {
         (!self.ordering_key.is_empty() && self.state != State::Dead).then(|| {
             let mut key = index::names_key(&[&self.mailbox, &self.ordering_key]);
@@ -208,7 +209,7 @@ impl QueuedMessage {
         Ok(Self::read(view, key)?.filter(|message| message.entry.mailbox == mailbox))
     }
 
-    /// The message that an entry of an index names.
+    /// The message that an index entry points to.
     pub(super) fn at(view: &View, found: &IndexEntry) -> Result<Self> {
         let missing = || {
             view.fault(Fault::bug(format!(
@@ -228,8 +229,8 @@ impl QueuedMessage {
         (self.record.mod_revision, self.entry.ordinal)
     }
 
-    /// Guards that the message still has this queue entry. Its revision is guarded too, since a message that overwrites it may have
-    /// an equal entry. A claim needs no such guard: its token is random.
+    /// Adds a guard that the message still has this queue entry. Its revision is guarded too, since a message that
+    /// overwrites it may have an equal entry. A claimed message needs no revision guard, since its token is random.
     pub(super) fn guard(&self, write: &mut Write) {
         write.guards.push(Compare::HasEntry { key: self.key.clone(), entry: self.entry.encode() });
         if !matches!(self.entry.state, State::Claimed { .. }) {
@@ -237,12 +238,13 @@ impl QueuedMessage {
         }
     }
 
-    /// Extends `write` to change the state of the message, if it is still in this one.
+    /// Extends `write` to change the state of the message, guarded by its current state.
     pub(super) fn change_state(&self, write: &mut Write, state: State, deliveries: Deliveries) {
         self.reindex(write, &self.record.entries, &QueueEntry { state, deliveries, ..self.entry.clone() });
     }
 
-    /// Like [`change_state`](Self::change_state), with the entries that are not about the state taken from `others`.
+    /// Like [`change_state`](Self::change_state), but takes the index entries that are unrelated to the state from
+    /// `others`.
     pub(super) fn reindex(&self, write: &mut Write, others: &[Entry], next: &QueueEntry) {
         self.guard(write);
         write.transaction.then.push(Operation::Reindex { key: self.key.clone(), entries: with_state(others, next) });
@@ -255,16 +257,17 @@ impl QueuedMessage {
     }
 }
 
-/// The index entries of a message, with another state.
+/// A message's index entries, with its queue state replaced by `state`.
 pub(super) fn with_state(entries: &[Entry], state: &QueueEntry) -> Vec<Entry> {
     entries.iter().filter(|entry| !entry.is_ordered_by_arrival()).cloned().chain(state.entries()).collect()
 }
 
-/// How many bytes of index entries the messages of a batch may have. A write that changes their states repeats them, perhaps with
-/// longer names.
+/// Max total size of the index entries of the messages in a batch. A write that changes their states contains these
+/// entries again, possibly with longer names.
 const BATCH_ENTRY_BYTES: usize = 256 << 10;
 
-/// The messages in some states that arrived up to a revision and that `selects` accepts, as many as fit into a transaction.
+/// The messages in one of `states` that arrived at or before `revision` and that `selects` accepts, as many as fit into
+/// a transaction.
 pub(super) fn arrived_until(
     view: &View,
     mailbox: &str,
@@ -303,8 +306,8 @@ pub(super) fn full_range(mailbox: &str) -> Range {
     index::mailbox(mailbox)
 }
 
-/// The first position of a mailbox's entries whose keys continue with this number or a higher one: the revision in the index of
-/// ready messages, the end of the claim or delay in the others.
+/// The position of the first entry of a mailbox whose leading number is at least `number`. That number is the revision
+/// in the index of ready messages, and the deadline in the indexes of claimed and delayed messages.
 pub(super) fn position_at(mailbox: &str, number: u64) -> Vec<u8> {
     index::position_prefix(&[index::names_key(&[mailbox]).as_slice(), &number.to_be_bytes()].concat())
 }

@@ -1,4 +1,4 @@
-//! The rules of envelopes: what a sender may put into one, and what forwarding does to it.
+//! Message envelopes: validates what a sender may set, and updates them when a message is forwarded.
 
 use meshstore_api::{
     Error, Result, limits,
@@ -72,7 +72,7 @@ pub(super) fn forward(mut envelope: Envelope, sender: &str, added: &Envelope) ->
     Ok(envelope)
 }
 
-/// Adds the trace context of a request, unless the envelope has one, or no space for it.
+/// Adds the trace context of a request, unless the envelope already has one or would exceed the header limits.
 pub(super) fn add_trace(envelope: &mut Envelope, trace: &TraceContext) {
     if envelope.headers.contains_key(TRACEPARENT) {
         return;

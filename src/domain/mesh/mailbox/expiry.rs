@@ -1,6 +1,7 @@
-//! Messages that expire. A consumer never gets one that has expired, and [`Expire`] deletes those that nobody asks for.
+//! Message expiry. An expired message is never delivered: it is deleted by the receive that finds it, or else by
+//! [`Expire`].
 //!
-//! The core's expiry would be simpler, but it could neither count them nor unblock their successors.
+//! The core's TTL mechanism would be simpler, but it could neither count expired messages nor unblock their successors.
 
 use meshstore_api::{
     Result, limits,
@@ -29,10 +30,11 @@ use crate::{Write, list::successor, mesh::message::index};
 const EXPIRING: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_EXPIRY);
 /// The pause between two passes, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
-/// Keeps the notices of a batch within the size of a transaction, even with the longest names.
+/// The bytes reserved in a batch for each notice. This keeps a batch within the size of a transaction, even with the
+/// longest names.
 const NOTICE_WEIGHT: usize = 32 << 10;
 
-/// The index entry of a message that expires at this time; 0: never.
+/// The expiry index entry of a message; `None` if `expires_at_ms` is 0, which means never.
 pub(super) fn entry(expires_at_ms: u64) -> Option<Entry> {
     (expires_at_ms > 0).then(|| index::plain_entry(INDEX_MESSAGE_EXPIRY, expires_at_ms.to_be_bytes().into()))
 }
@@ -43,7 +45,7 @@ pub(super) fn is_due(record: &Record, wall_ms: u64) -> bool {
     record.entries.iter().any(|entry| entry.scope == INDEX_MESSAGE_EXPIRY && entry.key.as_ref() <= now.as_slice())
 }
 
-/// What the deletion of an expired message counts towards the bytes of a batch.
+/// How many bytes the deletion of an expired message counts towards the size limit of a batch.
 pub(super) fn weight(message: &QueuedMessage) -> usize {
     message.record.value.len()
         + if routing::is_routed(message) || has_ordering_key(message) { NOTICE_WEIGHT } else { 0 }
@@ -68,7 +70,7 @@ pub(super) fn discard(view: &View, write: &mut Write, expired: &[QueuedMessage],
     discards.add_to(view, write)
 }
 
-/// Deletes expired messages. Those that a consumer is working on stay.
+/// Deletes expired messages, except those that a consumer has claimed.
 #[derive(Debug, Default)]
 pub struct Expire {
     /// The first position that was not examined yet.
@@ -108,6 +110,7 @@ impl Sweep for Expire {
         Ok(if expired.is_empty() { Step::Next } else { Step::Propose(write.guards, write.transaction) })
     }
 
-    /// A step fails if a consumer has changed one of its messages. The next pass finds the others.
+    /// Keeps the scan position. A step fails if a consumer has changed one of its messages; the next pass finds the
+    /// rest of them.
     fn begin_anew(&mut self) {}
 }

@@ -12,13 +12,13 @@
 //!              ^------------------------+
 //! ```
 //!
-//! The core orders these indexes by the revision that stored the message, and counts them. A change of state is a `Reindex`,
-//! guarded by the entry that it replaces. So it keeps the message's position and version, and watchers do not see it. Whatever
-//! deletes or overwrites a message ends its claim, without knowing of queues.
+//! The core orders these indexes by the revision that stored the message, and counts them. A change of state is a
+//! `Reindex`, guarded by the entry that it replaces. So it keeps the message's position and version, and watchers do
+//! not see it. Whatever deletes or overwrites a message ends its claim, without having to be aware of queues.
 //!
-//! Nothing happens at the moment when a claim or a delay expires. From then on the claim is refused, and the next consumer that
-//! looks for messages [puts the message back](receive::requeue), or takes it. A message is *blocked* while an earlier one has its
-//! [ordering key](ordering), and *parked* while no [path](routing) leads to its destination.
+//! Claims and delays expire lazily. An expired claim is refused, and the next consumer that polls the mailbox [requeues
+//! the message](receive::requeue) or claims it. A message is *blocked* while an earlier one has its [ordering
+//! key](ordering), and *parked* while no [path](routing) leads to its destination.
 //!
 //! Queue entries need a feature level. Messages that were stored before it was reached get theirs from [`backfill`].
 
@@ -48,10 +48,11 @@ pub use ordering::Unblock;
 
 use crate::check::check_name;
 
-/// The most bytes of messages that one transaction moves to another state; the last may exceed it. Apply holds them in memory.
+/// Max total size of the messages whose state one transaction changes, since apply holds them in memory. The last
+/// message may exceed it.
 const BATCH_BYTES: usize = 8 << 20;
 
-/// The moment at which a call is decided.
+/// The time at which a call is evaluated, on both clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
     /// Log time, by which claims and delays expire.

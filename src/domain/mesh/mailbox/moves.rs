@@ -1,5 +1,6 @@
-//! Carries out the [moves](crate::topology::mail_moves) that changes of the topology have left: mail and durable subscriptions
-//! follow a renamed node, and the mail of a removed one becomes dead letters, unless it is only in transit there.
+//! Carries out the [moves](crate::topology::mail_moves) that topology changes have queued: mail and durable
+//! subscriptions follow a renamed node, and the mail of a removed node becomes dead letters, unless it is only in
+//! transit there.
 //!
 //! Moves are carried out one after the other. While a move affects a mailbox, its consumers help to finish the move instead of
 //! receiving. A message keeps its position, so it stays ahead of those that were sent to the new name.
@@ -29,7 +30,7 @@ use crate::{
     },
 };
 
-/// Whether a move of mail from or to this mailbox is not finished.
+/// Whether there is a pending move of mail from or to this mailbox.
 pub fn concern(view: &View, mailbox: &str) -> Result<bool> {
     let concerns = |pending: &PendingMove| match &pending.action {
         MailMove::Rename { from, to } => from == mailbox || to == mailbox,
@@ -57,7 +58,8 @@ pub fn step(view: &View) -> Result<Option<Write>> {
     Ok(Some(write).filter(|write| !write.transaction.then.is_empty()))
 }
 
-/// For an erasure: finishes the moves and forgets the vacated addresses, which name nodes that are gone.
+/// Erasure cleanup: finishes the pending moves, then deletes the records of vacated addresses, which name nodes that
+/// are gone.
 pub(crate) fn finish_for_erasure(view: &View, _: &Erasure) -> Result<Progress> {
     if let Some(write) = step(view)? {
         return Ok(Progress::Write(write.guards, write.transaction.then));
@@ -111,7 +113,8 @@ fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
     Ok(write)
 }
 
-/// The reason of the dead letters of a removed node. Frozen, since a rollback finds them by it.
+/// The dead-letter reason for the mail of a removed node. Frozen, since a rollback finds these messages by their
+/// reason.
 fn removal_reason(node_id: &str) -> String {
     format!("its receiver {node_id} was removed")
 }

@@ -1,12 +1,13 @@
 //! Ordering keys: of the messages with one key in a mailbox, only the earliest is delivered.
 //!
-//! Each such message has an entry in an index by mailbox, key and arrival, until it is deleted or dead-lettered. The first entry
-//! of a key is its *head*. Order rests on one rule: a consumer claims only heads. Nothing ever gets in front of a head, since a
-//! dead letter that is put back goes to the end.
+//! Each such message has an entry in an index by mailbox, key and arrival, until it is deleted or dead-lettered. The
+//! first entry of a key is its *head*. Order rests on one rule: a consumer claims only heads. Nothing ever gets in
+//! front of a head, since a redriven dead letter goes to the end of the queue.
 //!
-//! The rest is an optimisation. A message behind the head is *blocked*: it is not among the ready ones, so consumers need not
-//! step over it. Its sender blocks it if that is safe, and otherwise the first consumer that encounters it does. The write that
-//! removes a head unblocks its successor. Deletions that are unaware of queues cannot, so [`Unblock`] does it afterwards.
+//! Blocking is only an optimisation. A message that follows the head is *blocked*: it is not in the ready index, so
+//! consumers need not skip it. Its sender blocks it if that is safe, and otherwise the first consumer that encounters
+//! it does. The write that removes a head unblocks its successor. Deletions that are unaware of queues cannot, so
+//! [`Unblock`] does it afterwards.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +44,7 @@ const KEYS_PER_PAUSE_MS: u64 = 5;
 /// How many keys a step examines.
 const STEP_KEYS: u64 = 200;
 
-/// The positions of the messages with a key, in their order.
+/// The index range of the messages with an ordering key, in order of arrival.
 pub(super) fn with_key(mailbox: &str, ordering_key: &str) -> Range {
     index::with_prefix(&index::names_key(&[mailbox, ordering_key]))
 }
@@ -57,7 +58,7 @@ pub(super) fn last(view: &View, mailbox: &str, ordering_key: &str) -> Result<Opt
     Ok(view.entries_back(INDEX_MESSAGE_ORDER, &start, end.as_deref(), 1)?.pop())
 }
 
-/// The head of a message's key, if that is another message.
+/// The head of a message's ordering key; `None` if the message is the head itself, or has no ordering key.
 pub(super) fn head_before(view: &View, message: &QueuedMessage) -> Result<Option<IndexEntry>> {
     let QueueEntry { mailbox, ordering_key, .. } = &message.entry;
     if ordering_key.is_empty() {
@@ -67,7 +68,7 @@ pub(super) fn head_before(view: &View, message: &QueuedMessage) -> Result<Option
     Ok(head.filter(|head| head.record_key != message.key))
 }
 
-/// Extends `write` to block a message, if its head is still there.
+/// Extends `write` to block a message, with a guard that `head` is still queued.
 pub(super) fn block(view: &View, write: &mut Write, message: &QueuedMessage, head: &IndexEntry) -> Result<()> {
     let QueuedMessage { key, entry, .. } = QueuedMessage::at(view, head)?;
     write.guards.extend(entry.order_entry().map(|entry| Compare::HasEntry { key, entry }));
@@ -77,8 +78,8 @@ pub(super) fn block(view: &View, write: &mut Write, message: &QueuedMessage, hea
 
 /// Whether a message can arrive blocked. If so, guards the write by the state of its predecessor.
 ///
-/// It can if its predecessor is not claimed: whoever acknowledges that later will see the new message. An acknowledgement that is
-/// already in flight would not.
+/// That is safe if the predecessor is not claimed: whoever acknowledges the predecessor later will see the new message.
+/// An acknowledgement that is already in flight would not.
 pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arriving: &QueueEntry) -> Result<bool> {
     // An open transaction would depend on the predecessor until its commit.
     if view.is_uncommitted() {
@@ -94,8 +95,8 @@ pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arrivin
     Ok(true)
 }
 
-/// Extends `write` to unblock the next message of each key. `leaving`: the messages that the write deletes, overwrites,
-/// moves away or makes dead letters.
+/// Extends `write` to unblock the next message of each ordering key in `leaving`, the messages that the write deletes,
+/// overwrites, moves away or dead-letters.
 pub(super) fn unblock_successors(view: &View, write: &mut Write, leaving: &[QueuedMessage]) -> Result<()> {
     let keyed = || leaving.iter().filter(|message| !message.entry.ordering_key.is_empty());
     let leaving_keys: BTreeSet<&Key> = keyed().map(|message| &message.key).collect();

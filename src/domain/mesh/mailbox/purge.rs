@@ -15,13 +15,14 @@ use crate::{Write, mesh::message::not_overwritten};
 pub struct Purge {
     /// The mailbox.
     pub mailbox: String,
-    /// Messages that arrived later stay, so that a purge ends even if senders keep sending. 0: the current revision.
+    /// Messages that arrived later stay, so that a purge ends even if senders keep sending. 0 means the current
+    /// revision.
     pub until_revision: u64,
     /// Whether only dead letters are deleted.
     pub dead_letters_only: bool,
 }
 
-/// What a step of a purge has done. Frozen, since sessions keep it.
+/// The result of one step of a purge. Frozen, since sessions cache it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Purged {
     /// The number of deleted messages.

@@ -1,10 +1,10 @@
-//! Receiving: putting back the messages whose claim is over, and claiming the next ones.
+//! Receiving: requeues the messages whose claim has expired, and claims the next ones.
 //!
-//! A consumer takes turns between two lanes: the ready messages, and the delayed ones that are due. So neither can starve the other,
-//! however many messages keep coming back from a delay.
+//! A consumer alternates between two lanes: the ready messages, and the delayed ones that are due. So neither can
+//! starve the other, however many messages keep coming back from a delay.
 //!
-//! Guards keep two consumers from getting the same message. So that consumers do not race for the same ones all the time, the
-//! leader tells each which messages the others are about to change (`reserved`).
+//! Guards keep two consumers from getting the same message. To avoid constant contention for the same messages, the
+//! leader passes each call the messages that other calls are about to change (`reserved`).
 
 use std::collections::HashSet;
 
@@ -30,7 +30,7 @@ use crate::{Write, check::check_count, lease};
 /// The largest token. Numbers up to 2^53 - 1 are exact in every JSON parser.
 const MAX_TOKEN: u64 = (1 << 53) - 1;
 
-/// How many messages a call looks at if the first ones could not be delivered.
+/// How many messages a call examines if the first ones could not be delivered.
 const LOOKAHEAD: usize = 256;
 
 /// A change of the state of some messages.
@@ -40,14 +40,14 @@ pub struct Selection {
     pub write: Write,
     /// The keys of the messages.
     pub keys: Vec<Key>,
-    /// Those of them that the caller gets.
+    /// The messages that are delivered to the caller.
     pub claimed: Vec<ClaimedMessage>,
 }
 
 /// One call's attempt to claim messages.
 #[derive(Clone, Copy, Debug)]
 pub struct Claiming<'a> {
-    /// What the consumer has asked for.
+    /// The consumer's request.
     pub request: &'a Receive,
     /// The time.
     pub now: Now,
@@ -57,7 +57,7 @@ pub struct Claiming<'a> {
     pub reserved: &'a HashSet<Key>,
     /// The messages that this call deletes in the same transaction.
     pub acknowledged: &'a HashSet<Key>,
-    /// Whether it is the turn of the delayed messages.
+    /// Whether the lane of delayed messages goes first.
     pub delayed_first: bool,
 }
 
@@ -68,18 +68,18 @@ pub struct Claimed {
     pub write: Write,
     /// The keys of all messages that it changes.
     pub keys: Vec<Key>,
-    /// What the caller gets, in the order of arrival.
+    /// The messages delivered to the caller, in order of arrival.
     pub mail: Vec<ClaimedMail>,
     /// Whether it may have left messages that another call can claim now.
     pub leaves_more: bool,
 }
 
-/// What a look at all claims of a mailbox has found.
+/// The result of a scan of all claims in a mailbox.
 #[derive(Debug, Default)]
 pub struct ClaimSurvey {
-    /// The calls that have taken them.
+    /// The ids of the requests that hold claims, not counting claims whose lease has ended.
     pub request_ids: HashSet<u64>,
-    /// The leases that they end with.
+    /// The live leases that claims are attached to.
     pub leases: HashSet<u64>,
     /// The claims whose lease has ended.
     orphans: Vec<IndexEntry>,
@@ -119,7 +119,7 @@ pub fn has_ended(view: &View, lease: u64) -> Result<bool> {
     Ok(lease != 0 && !lease::exists(view, lease)?)
 }
 
-/// Looks at all claims of a mailbox.
+/// Scans all claims of a mailbox.
 pub fn survey(view: &View, mailbox: &str) -> Result<ClaimSurvey> {
     let mut survey = ClaimSurvey::default();
     for claim in all_claims(view, mailbox)? {
@@ -134,7 +134,7 @@ pub fn survey(view: &View, mailbox: &str) -> Result<ClaimSurvey> {
     Ok(survey)
 }
 
-/// The messages whose claims `selects`, as many as one call can have taken.
+/// The messages whose claims `selects` accepts, up to the number that one call can claim.
 pub(super) fn claimed_by(
     view: &View,
     mailbox: &str,
@@ -143,7 +143,8 @@ pub(super) fn claimed_by(
     entry::arrived_until(view, mailbox, &[INDEX_MESSAGE_CLAIMED], u64::MAX, selects)
 }
 
-/// The messages that an earlier attempt of a call has claimed, as far as the claims last. `now_ms`: log time.
+/// The messages that an earlier attempt of a call has claimed, if their claims have not expired. `now_ms` is the
+/// current log time.
 pub fn resume(view: &View, request: &Receive, now_ms: u64) -> Result<Vec<ClaimedMessage>> {
     Ok(resume_mail(view, request, now_ms)?.into_iter().map(|mail| mail.claimed).collect())
 }
@@ -184,8 +185,8 @@ pub(super) fn response_bytes(message: &QueuedMessage, content: &[u8], envelope: 
     message.record.value.len().max(content.len() + envelope_bytes)
 }
 
-/// Puts back the messages whose claim has run out at `now_ms` (log time), and the orphans that a survey of the same view has found.
-/// Those that were delivered too often become dead letters.
+/// Requeues the messages whose claim has expired by `now_ms` (log time), and those whose lease has ended according to
+/// `survey`, which must come from the same view. Messages that have reached their delivery limit become dead letters.
 pub fn requeue(
     view: &View,
     mailbox: &str,
@@ -205,7 +206,7 @@ pub fn requeue(
     let mut messages = Vec::new();
     let mut seen = HashSet::new();
     let mut bytes = 0;
-    // An orphan may also have run out.
+    // A claim whose lease has ended may also have expired, so skip duplicates.
     for found in
         candidates.iter().filter(|found| !reserved.contains(&found.record_key) && seen.insert(&found.record_key))
     {
@@ -228,7 +229,8 @@ pub fn requeue(
     Ok(selection)
 }
 
-/// Claims the first messages that are ready and not reserved. `now_ms`: log time. Errors: `NotFound` for the lease.
+/// Claims the first messages that are ready and not reserved. `now_ms` is the current log time. Errors: `NotFound` for
+/// the lease.
 pub fn claim(view: &View, request: &Receive, now_ms: u64, token: u64, reserved: &HashSet<Key>) -> Result<Selection> {
     let now = Now { log_time_ms: now_ms, wall_ms: 0 };
     let claiming = Claiming { request, now, token, reserved, acknowledged: &HashSet::new(), delayed_first: true };
@@ -247,7 +249,8 @@ impl Claiming<'_> {
         if !claimed.mail.is_empty() || claimed.keys.is_empty() || max_count >= LOOKAHEAD {
             return Ok(claimed);
         }
-        // More may have to be blocked or deleted, and one transaction for each would be slow.
+        // Nothing was deliverable. More messages may have to be blocked or deleted, and one transaction for each would
+        // be slow.
         self.claim_among(view, &self.candidates(view, &lengths, LOOKAHEAD)?, max_count)
     }
 
@@ -279,7 +282,7 @@ impl Claiming<'_> {
             }
             if let Some(head) = ordering::head_before(view, &message)? {
                 let is_leaving = |key| self.acknowledged.contains(key) || expired.iter().any(|stale| stale.key == *key);
-                // Behind a head that this transaction deletes, it is the next to be claimed.
+                // If this transaction deletes the head, the message is next in line and must not be blocked.
                 if !is_leaving(&head.record_key) {
                     ordering::block(view, &mut claimed.write, &message, &head)?;
                     bytes += message.record.value.len();
@@ -289,7 +292,8 @@ impl Claiming<'_> {
             }
             let earlier = &message.entry.deliveries;
             let count = earlier.count.saturating_add(1);
-            // A consumer that dies loses all its claims. If that made dead letters, a poison message would take others with it.
+            // A consumer that crashes loses all its claims. So a possible poison message gets its last delivery alone,
+            // or the rest of the batch could be dead-lettered with it.
             let is_delivered_alone = earlier.may_be_poison() && settings.max_deliveries.is_some_and(|max| count >= max);
             if is_delivered_alone && !deliveries.is_empty() {
                 break;
@@ -316,7 +320,7 @@ impl Claiming<'_> {
         Ok(claimed)
     }
 
-    /// Up to `max_count` messages that are not reserved, taken from both lanes in turn.
+    /// Up to `max_count` messages that are not reserved, taken alternately from the two lanes.
     fn candidates(&self, view: &View, lengths: &QueueLengths, max_count: usize) -> Result<Vec<IndexEntry>> {
         let Self { request, reserved, .. } = *self;
         let length = |index| usize::try_from(lengths.of(index)).unwrap_or(usize::MAX);
@@ -337,7 +341,7 @@ impl Claiming<'_> {
     }
 }
 
-/// The log time at which the next claim or delay of a mailbox runs out.
+/// The log time at which the next claim or delay of a mailbox expires.
 pub fn next_due_ms(view: &View, mailbox: &str) -> Result<Option<u64>> {
     let lengths = view.queue_lengths(mailbox.as_bytes())?;
     let mut times = Vec::new();

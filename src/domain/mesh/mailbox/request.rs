@@ -1,8 +1,9 @@
 //! Requests: messages whose sender waits for a reply.
 //!
-//! A request has a record of its own besides its message, which expires shortly after its timeout. The record keeps a repeated call
-//! from sending the request again, and receives the reply. So a reply needs neither a mailbox nor a deletion, and survives a change
-//! of the leader. Reply and timeout both overwrite the record, so only one of them happens.
+//! A request has a record of its own besides its message. The record expires shortly after its timeout. It keeps a
+//! retried call from sending the request again, and receives the reply. So a reply needs neither a mailbox nor a
+//! deletion, and survives a change of the leader. Reply and timeout both overwrite the record, so only one of them
+//! happens.
 
 use std::collections::BTreeMap;
 
@@ -85,7 +86,7 @@ impl Request {
         key(self.id)
     }
 
-    /// `None` if it was not sent, or its record has expired.
+    /// The state of the request; `None` if it was not sent, or its record has expired.
     pub fn state(&self, view: &View) -> Result<Option<RequestState>> {
         view.record(&self.key())?.map(|record| decode(view, &record)).transpose()
     }
@@ -103,7 +104,8 @@ impl Request {
         Ok(write)
     }
 
-    /// The write that deletes its message and refuses the reply; `None` unless it is pending.
+    /// The write that times the request out: it deletes the message, and any later reply is discarded. `None` unless
+    /// the request is pending.
     pub fn time_out(&self, view: &View) -> Result<Option<Write>> {
         let mut write = Write::default();
         if pending(view, &mut write, self.id)?.is_none() {
@@ -115,7 +117,8 @@ impl Request {
     }
 }
 
-/// Extends `write` to store the reply to a request, if that is pending. `now_ms`: log time. Errors: `InvalidArgument`.
+/// Extends `write` to store the reply to a request, if that is pending. `now_ms` is the current log time. Errors:
+/// `InvalidArgument`.
 pub(super) fn reply(view: &View, write: &mut Write, id: u128, reply: MessageRecord, now_ms: u64) -> Result<()> {
     let MessageRecord { from, body: Body::Inline(content), envelope, .. } = reply else {
         return Err(Error::invalid("content", "", "of a reply must have at most 1 MiB"));

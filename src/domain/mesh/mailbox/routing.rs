@@ -40,7 +40,7 @@ use crate::{
     topology::{ENGINES, read},
 };
 
-/// The most unclaimed messages that one transaction looks at or changes.
+/// Max unclaimed messages that one transaction examines or changes.
 const BATCH: usize = 256;
 /// How long a message waits if the next mailbox is full, in milliseconds.
 const FULL_DELAY_MS: u64 = 1_000;
@@ -251,7 +251,8 @@ pub(super) fn previous_hop(message: &QueuedMessage) -> Option<String> {
     second_name(&message.record.entries.iter().find(|entry| entry.scope == INDEX_MESSAGE_ROUTED)?.key)
 }
 
-/// Whether a message waits for a running engine to route it. Behind the first of an ordering key, it may never have been parked.
+/// Whether a message is waiting for a running engine to route it. A message that is blocked by its ordering key may
+/// never have been parked, and so have no routed entry.
 pub(super) fn awaits_routing(view: &View, message: &QueuedMessage) -> Result<bool> {
     let mailbox = &message.entry.mailbox;
     let Some(node) = read::node_at(view, mailbox)?.map(|node| node.value) else { return Ok(false) };
@@ -278,7 +279,7 @@ pub(super) fn notify(
 ) -> Result<()> {
     let Envelope { origin, destination, correlation_id, .. } =
         MessageRecord::read(view, &message.key, &message.record)?.envelope;
-    // A notice has no origin.
+    // Notices have no origin, so they never cause further notices.
     if origin.is_empty() || !arrivals.has_capacity(&origin, u64::MAX)? {
         return Ok(());
     }
@@ -299,9 +300,9 @@ pub(super) fn notify(
     Ok(())
 }
 
-/// Makes a batch of parked messages ready. `must_wait` is asked once for each mailbox and destination.
+/// Makes a batch of parked messages ready. `must_wait` is called once for each mailbox and destination.
 pub(crate) fn unpark(view: &View, must_wait: impl Fn(&str, &str) -> Result<bool>) -> Result<Write> {
-    let mut messages = Collected::default();
+    let mut messages = MessageBatch::default();
     let mut next = Some(Vec::new());
     while let Some(start) = next.take().filter(|_| messages.is_below_limits())
         && let Some(first) = view.entries(INDEX_MESSAGE_PARKED, &start, None, 1)?.pop()
@@ -321,13 +322,14 @@ pub(crate) fn unpark(view: &View, must_wait: impl Fn(&str, &str) -> Result<bool>
     Ok(write)
 }
 
-/// Returns a batch of the messages that are in transit at the nodes with these ids to their previous hops, if those are present.
+/// Returns a batch of the messages that are in transit at the nodes in `absent_ids` to their previous hops, provided
+/// that these hops are present.
 pub(crate) fn recall<'a>(
     view: &View,
     absent_ids: impl Iterator<Item = &'a String>,
     is_present: impl Fn(&str) -> Result<bool>,
 ) -> Result<Write> {
-    let mut messages = Collected::default();
+    let mut messages = MessageBatch::default();
     for node_id in absent_ids {
         let mut rest = index::with_prefix(&index::names_key(&[node_id]));
         while messages.is_below_limits()
@@ -346,7 +348,7 @@ pub(crate) fn recall<'a>(
     for message in &messages.messages {
         match previous_hop(message).filter(|_| message.entry.state != State::Dead) {
             Some(address) => return_to_previous_hop(view, &mut write, message, address)?,
-            // It stays, and is not found again.
+            // The message stays where it is. Dropping its routed entry keeps the next scan from finding it again.
             None => message.reindex(&mut write, &unrouted_entries(message), &message.entry),
         }
     }
@@ -354,8 +356,9 @@ pub(crate) fn recall<'a>(
     Ok(write)
 }
 
-/// Collects the messages in transit from one sender. Those with an ordering key are taken from the first on, so that they stay in order.
-fn collect_in_order(view: &View, group: Range, sender: &str, messages: &mut Collected) -> Result<()> {
+/// Collects the messages in transit from one sender. Messages with an ordering key are collected starting with the
+/// earliest, so that they stay in order.
+fn collect_in_order(view: &View, group: Range, sender: &str, messages: &mut MessageBatch) -> Result<()> {
     let mut ordering_keys = BTreeSet::new();
     index::scan(view, INDEX_MESSAGE_ROUTED, group, |found| {
         let message = QueuedMessage::at(view, &found)?;
@@ -390,13 +393,13 @@ pub(super) fn return_to_previous_hop(
 
 /// The messages for one transaction.
 #[derive(Default)]
-struct Collected {
+struct MessageBatch {
     messages: Vec<QueuedMessage>,
     bytes: usize,
 }
 
-impl Collected {
-    /// Returns whether there is capacity for another.
+impl MessageBatch {
+    /// Adds a message, and returns whether there is capacity for another.
     fn add(&mut self, message: QueuedMessage) -> bool {
         self.bytes += message.record.value.len();
         self.messages.push(message);

@@ -1,4 +1,5 @@
-//! The settings of mailboxes. A mailbox has its own, or else the common ones, which are stored under the empty name.
+//! Mailbox settings. A mailbox without settings of its own uses the common settings, which are stored under the empty
+//! name.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -63,7 +64,7 @@ pub fn configure(mailbox: &str, settings: &MailboxSettings) -> Result<Write> {
     Ok(Write::always(vec![Operation::Put { key, put: Put::value(encode(settings)) }]))
 }
 
-/// Like [`configure`], but the settings that the mask does not name stay as they apply now.
+/// Like [`configure`], but the settings that the mask does not name keep their current effective values.
 pub fn edit(view: &View, mailbox: &str, settings: &MailboxSettings, mask: &UpdateMask) -> Result<Write> {
     let mut write = configure(mailbox, &mask.merge(settings, effective(view, mailbox)?)?)?;
     for name in [mailbox, ""] {

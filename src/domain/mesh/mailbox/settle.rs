@@ -1,8 +1,8 @@
-//! What a consumer does with its claims: acknowledge, give back, extend. Each call takes effect for all of its claims or for none,
-//! except those of a consumer that prefetches, which skip the claims that are lost.
+//! Settling claims: ack, nack, release and extend. Each call takes effect for all of its claims or for none. The
+//! exception is the calls of a prefetching consumer, which skip lost claims.
 //!
-//! The leader refuses a claim that has expired in its log time. What keeps a message from being settled twice is the guard on its
-//! queue entry, which has the token.
+//! The leader refuses a claim that has expired according to its log time. The guard on the queue entry, which contains
+//! the claim's token, keeps a message from being settled twice.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -70,11 +70,12 @@ impl Claims {
         self.claims.len()
     }
 
-    /// Sorts the claims into held and lost ones. Guards the write by their leases. `now_ms`: log time.
+    /// Partitions the claims into held and lost ones, and adds guards that the leases of the held ones still exist.
+    /// `now_ms` is the current log time.
     ///
     /// Errors: `Refused` if the messages are too large together.
-    fn examine(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Examined> {
-        let mut examined = Examined { held: Vec::with_capacity(self.claims.len()), lost: Vec::new() };
+    fn examine(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<PartitionedClaims> {
+        let mut examined = PartitionedClaims { held: Vec::with_capacity(self.claims.len()), lost: Vec::new() };
         let mut live_leases = BTreeSet::from([0]);
         let mut bytes = 0;
         for (key, Claim { id, token }) in &self.claims {
@@ -91,7 +92,7 @@ impl Claims {
                 examined.lost.push(LostClaim { id: id.clone(), is_in_mailbox: true });
                 continue;
             }
-            // Apply would refuse it, too, but only after all messages were read here.
+            // Apply enforces this limit too, but failing here avoids reading all the messages first.
             bytes += message.record.value.len();
             if bytes > REPLACED_BYTES {
                 return Err(Error::Refused(refusal::describe(&Refusal::TooManyBytes)));
@@ -111,7 +112,7 @@ impl Claims {
 
     /// The claimed messages. Errors: `NotFound` if a claim is lost; those of [`examine`](Self::examine).
     fn messages(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Vec<QueuedMessage>> {
-        let Examined { held, lost } = self.examine(view, now_ms, write)?;
+        let PartitionedClaims { held, lost } = self.examine(view, now_ms, write)?;
         match lost.into_iter().next() {
             Some(LostClaim { id, .. }) => Err(Error::NotFound { kind: kind::CLAIM, name: id }),
             None => Ok(held),
@@ -119,7 +120,7 @@ impl Claims {
     }
 }
 
-struct Examined {
+struct PartitionedClaims {
     held: Vec<QueuedMessage>,
     lost: Vec<LostClaim>,
 }
@@ -146,7 +147,8 @@ pub fn changes(transaction: Transaction) -> Result<Write> {
     transaction::write(transaction)
 }
 
-/// Deletes claimed messages, sends others, and makes `changes`. `now_ms`: log time. Errors: `NotFound` if a claim is lost.
+/// Deletes claimed messages, sends others, and makes `changes`. `now_ms` is the current log time. Errors: `NotFound` if
+/// a claim is lost.
 pub fn ack(
     view: &View,
     claims: &Claims,
@@ -174,10 +176,11 @@ pub fn commit(
     Ok((write, receipts))
 }
 
-/// Deletes the messages whose claims are still held. `now_ms`: log time. Errors: `Refused` if they are too large together.
+/// Deletes the messages whose claims are still held. `now_ms` is the current log time. Errors: `Refused` if they are
+/// too large together.
 pub fn ack_held(view: &View, claims: &Claims, now_ms: u64) -> Result<Acknowledged> {
     let mut write = Write::default();
-    let Examined { held, lost } = claims.examine(view, now_ms, &mut write)?;
+    let PartitionedClaims { held, lost } = claims.examine(view, now_ms, &mut write)?;
     delete(view, &mut write, &held)?;
     let keys = held.into_iter().map(|message| message.key).collect();
     let lost = lost.into_iter().filter(|claim| claim.is_in_mailbox).map(|claim| claim.id).collect();
@@ -199,8 +202,8 @@ fn delete(view: &View, write: &mut Write, acknowledged: &[QueuedMessage]) -> Res
     ordering::unblock_successors(view, write, acknowledged)
 }
 
-/// Makes messages ready as if they had not been delivered: those whose claims are still held, and all that one call has taken.
-/// `now_ms`: log time. Errors: `Refused` if they are too large together.
+/// Requeues messages without counting their delivery: the messages in `claims` that are still held, and all messages
+/// claimed by the call `taken_by`. `now_ms` is the current log time. Errors: `Refused` if they are too large together.
 pub fn release(view: &View, claims: &Claims, taken_by: Option<Claimant>, now_ms: u64) -> Result<Write> {
     let mut write = Write::default();
     let mut messages = claims.held(view, now_ms, &mut write)?;
@@ -218,7 +221,7 @@ pub fn release(view: &View, claims: &Claims, taken_by: Option<Claimant>, now_ms:
     Ok(write)
 }
 
-/// Names all claims of one receive call.
+/// Identifies a receive call, and with it all of its claims.
 #[derive(Clone, Copy, Debug)]
 pub enum Claimant {
     /// By the id of the request, which its caller knows.
@@ -227,7 +230,8 @@ pub enum Claimant {
     Token(u64),
 }
 
-/// Gives claimed messages back. `now_ms`: log time. Errors: `InvalidArgument`; `NotFound` if a claim is lost.
+/// Negatively acknowledges claimed messages, which requeues, delays or dead-letters them. `now_ms` is the current log
+/// time. Errors: `InvalidArgument`; `NotFound` if a claim is lost.
 pub fn nack(view: &View, claims: &Claims, nack: &Nack, now_ms: u64) -> Result<Write> {
     let Nack { delay_ms, dead_letter, reason } = nack;
     check_range("delay_ms", *delay_ms, 0..=limits::DELAY_MAX_MS)?;
@@ -269,8 +273,8 @@ pub(super) fn release_claimed(
     ordering::unblock_successors(view, write, &dead_letters)
 }
 
-/// Extends claims to `claim_ms` after `now_ms` (log time); 0: the mailbox's setting. Errors: `InvalidArgument`; `NotFound` if a
-/// claim is lost.
+/// Extends claims to `claim_ms` after `now_ms` (log time). A `claim_ms` of 0 selects the mailbox's setting. Errors:
+/// `InvalidArgument`; `NotFound` if a claim is lost.
 pub fn extend(view: &View, claims: &Claims, claim_ms: u64, now_ms: u64) -> Result<Write> {
     let claim_ms = settings::claim_ms(&settings::effective(view, &claims.mailbox)?, claim_ms)?;
     let mut write = Write::default();

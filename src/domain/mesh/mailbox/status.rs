@@ -1,7 +1,7 @@
-//! How many messages mailboxes have, and how old these are.
+//! Mailbox statistics: message counts, and the age of the oldest message.
 //!
-//! The counts come from the lengths that the core keeps. Before the [backfill] is done these miss some messages, and each
-//! mailbox is scanned in full instead. Nothing can have been claimed by then.
+//! The counts come from the queue lengths that the core maintains. Until the [backfill] is done these miss some
+//! messages, so each mailbox is scanned in full instead. No message can be claimed before then.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -42,7 +42,7 @@ pub fn show(view: &View, mailbox: &str, now: Now) -> Result<(MailboxStatus, Mail
     Ok((status(view, mailbox, now)?, settings))
 }
 
-/// The status of a mailbox, and what it has discarded.
+/// The status of a mailbox, with its counters of discarded messages.
 pub fn report(view: &View, mailbox: &str, now: Now) -> Result<MailboxReport> {
     let mut report = MailboxReport::default();
     report.status = status(view, mailbox, now)?;
@@ -162,12 +162,12 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View, now: Now) -> Result<Page<MailboxStatus>> {
         self.read_with(view, |mailbox| status(view, mailbox, now))
     }
 
-    /// Like [`read`](Self::read), with what the mailboxes have discarded.
+    /// Like [`read`](Self::read), with the counters of discarded messages.
     #[doc(hidden)]
     pub fn read_reports(&self, view: &View, now: Now) -> Result<Page<MailboxReport>> {
         self.read_with(view, |mailbox| report(view, mailbox, now))
@@ -182,7 +182,7 @@ impl List {
     }
 }
 
-/// All mailboxes together; `None` before the backfill is done, when counting would read every message.
+/// The totals over all mailboxes; `None` before the backfill is done, when counting would read every message.
 pub fn totals(view: &View, now: Now) -> Result<Option<MailboxTotals>> {
     if !backfill::is_done(view)? {
         return Ok(None);
@@ -202,7 +202,7 @@ pub fn totals(view: &View, now: Now) -> Result<Option<MailboxTotals>> {
     Ok(Some(totals))
 }
 
-/// Like [`totals`], with what all mailboxes have discarded.
+/// Like [`totals`], with the counters of discarded messages.
 pub fn totals_report(view: &View, now: Now) -> Result<Option<TotalsReport>> {
     let Some(totals) = totals(view, now)? else { return Ok(None) };
     let mut report = TotalsReport::default();

@@ -20,14 +20,14 @@ use super::{index, record::MessageRecord};
 use crate::{Write, list::successor};
 
 const UNLISTED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_UNLISTED);
-/// The pause between two passes, in milliseconds. A message stays unlisted for at least this long, which is more than
-/// consumers lag in a burst: listing their mail would slow them down further.
+/// The pause between two passes, in milliseconds. A message stays unlisted for at least this long, which is longer than
+/// consumers lag during a burst: adding list entries to their mail would slow them down further.
 const PAUSE_MS: u64 = 10_000;
-/// Limits for one step: messages, and their size in bytes. The last message may exceed it.
+/// Limits for one step: messages, and their size in bytes. The last message may exceed the size limit.
 const STEP_MESSAGES: usize = 256;
 const STEP_BYTES: usize = 8 << 20;
 
-/// Scans the unlisted messages, and lists those that the previous pass could have seen.
+/// Scans the unlisted messages, and adds list entries to those that already existed at the end of the previous pass.
 #[derive(Debug, Default)]
 pub struct CompleteIndexes {
     /// The first position that was not examined yet.
@@ -61,18 +61,19 @@ impl Sweep for CompleteIndexes {
         Ok(if then.is_empty() { Step::Next } else { Step::Propose(guards, Transaction::blind(then)) })
     }
 
-    /// A step fails if a consumer takes one of its messages. A restart would race with the same consumer again, and never make
-    /// progress.
+    /// Keeps the scan position. A step fails if a consumer takes one of its messages. Starting over would race with the
+    /// same consumer again, and never make progress.
     fn begin_anew(&mut self) {}
 }
 
 impl CompleteIndexes {
-    /// Returns the size of the message.
+    /// Extends `write` to add list entries to a message, if it is old enough. Returns the size of the message.
     fn list_if_old(&self, view: &View, key: Key, write: &mut Write) -> Result<usize> {
         let record = super::indexed(view, &key)?;
         if record.mod_revision <= self.old_revision {
             let MessageRecord { from, to, timestamp, .. } = MessageRecord::decode(view, &key, &record)?;
-            // The state of the message is in the entries that are replaced.
+            // Reindexing replaces all entries, including the queue entry, so guard against a concurrent change of
+            // state.
             let state = record.entries.iter().filter(|entry| entry.is_queued());
             write.guards.extend(state.map(|entry| Compare::HasEntry { key: key.clone(), entry: entry.clone() }));
             write.guards.push(Compare::written_at(key.clone(), record.mod_revision));

@@ -43,7 +43,7 @@ pub struct Parties {
 }
 
 impl Parties {
-    /// Reads them from the index entries of a message, which is cheaper than decoding it.
+    /// Reads the parties from the index entries of a message, which is cheaper than decoding the message.
     pub(in crate::mesh) fn of(entries: &[Entry]) -> Option<Self> {
         let from = entries.iter().find_map(|entry| match entry.scope {
             INDEX_MESSAGE_FROM => first_name(&entry.key),
@@ -54,7 +54,7 @@ impl Parties {
     }
 }
 
-/// The receiver of a message, by its index entries.
+/// The receiver of a message, read from its index entries.
 pub(in crate::mesh) fn receiver_of(entries: &[Entry]) -> Option<String> {
     first_name(&entries.iter().find(|entry| matches!(entry.scope, INDEX_MESSAGE_TO | INDEX_MESSAGE_UNLISTED))?.key)
 }
@@ -76,7 +76,7 @@ pub(in crate::mesh) fn entries(from: &str, to: &str, timestamp: i64) -> Vec<Entr
     ]
 }
 
-/// The entry that stands for these four until the message is listed.
+/// The single entry that substitutes for the four list entries until the message is listed.
 pub(in crate::mesh) fn unlisted_entry(from: &str, to: &str, timestamp: i64) -> Entry {
     Entry { payload: names_key(&[from]).into(), ..plain_entry(INDEX_MESSAGE_UNLISTED, entry_key(&[to], timestamp)) }
 }
@@ -86,7 +86,8 @@ pub(in crate::mesh) fn plain_entry(index: u32, key: Vec<u8>) -> Entry {
     Entry { scope: index, key: key.into(), payload: Bytes::new(), unique: false }
 }
 
-/// Replaces the list entries among the entries of a message, listed or not, by the four for these parties and this time.
+/// Replaces a message's list entries, or its unlisted entry, with the four list entries for these parties and this
+/// timestamp.
 pub(in crate::mesh) fn relist(entries_before: &[Entry], from: &str, to: &str, timestamp: i64) -> Vec<Entry> {
     let is_for_lists = |entry: &Entry| {
         (INDEX_MESSAGE_TIME..=INDEX_MESSAGE_PAIR).contains(&entry.scope) || entry.scope == INDEX_MESSAGE_UNLISTED
@@ -145,7 +146,7 @@ pub(in crate::mesh) fn scan(
 /// The messages that a filter selects.
 pub(in crate::mesh) struct Selection {
     index: u32,
-    /// The unlisted ones, by the positions that they will have in the index.
+    /// The selected messages that are unlisted, keyed by the position that they will have in the index.
     unlisted: BTreeMap<Bytes, Key>,
 }
 

@@ -1,7 +1,7 @@
 //! Messages between the nodes of the mesh.
 //!
-//! A message is one record, whose key is its id. [`record`] has the forms of its value, and [`index`] the entries by which it is
-//! listed and watched.
+//! A message is one record, whose key is its id. [`record`] defines the encodings of its value, and [`index`] the
+//! entries by which it is listed and watched.
 
 mod deferred;
 pub(super) mod index;
@@ -127,7 +127,7 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View) -> Result<Page<Stored<Message>>> {
         let selection = Selection::open(view, &self.filter)?;
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| selection.read(view, start, end, limit);
@@ -140,7 +140,7 @@ impl List {
     }
 }
 
-/// The record of a message that an index names.
+/// The record of a message that an index entry points to.
 pub(super) fn indexed(view: &View, key: &Key) -> Result<Record> {
     let missing = || format!("an index of messages names {}, which is missing", redact::key(key.as_bytes()));
     view.record(key)?.ok_or_else(|| view.fault(Fault::bug(missing())))
@@ -180,7 +180,7 @@ pub fn check_replaced(view: &View, write: &mut Write, check: impl Fn(&Parties) -
     Ok(())
 }
 
-/// The guard that a message is the one stored at this revision, or is gone.
+/// A guard that holds if the message was not written after this revision, or no longer exists.
 pub(super) fn not_overwritten(key: Key, revision: u64) -> Compare {
     Compare::Number { key, field: NumberField::ModRevision, relation: Relation::LessOrEqual, to: revision }
 }

@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use super::index;
 
-/// What the copies of each publication share, as the value of a message without a receiver.
+/// The scope of publications. Each record holds the content and envelope that the copies share, encoded as a message
+/// without a receiver.
 pub(in crate::mesh) const PUBLICATIONS: ScopeId = ScopeId::new(keyspace::PUBLICATIONS, keyspace::NO_SCOPE);
 
 /// A message, apart from its id.
@@ -182,8 +183,9 @@ impl MessageRecord {
         Ok(Self { from, to, timestamp, body, envelope: envelope.map(Into::into).unwrap_or_default() })
     }
 
-    /// The message as users see it: in the mailbox to which it may have been moved, and with what its publication holds. The body
-    /// stays `Published` only for a deleted message, which a watcher may read after its publication is gone.
+    /// The message as users see it: its receiver is the mailbox that it is in now, after any moves, and a copy has the
+    /// content and envelope of its publication. The body stays `Published` only for a deleted message, which a watcher
+    /// may read after its publication is gone.
     pub(in crate::mesh) fn read(view: &View, key: &Key, record: &Record) -> Result<Self> {
         let mut message = Self::decode(view, key, record)?;
         if let Some(to) = index::receiver_of(&record.entries) {

@@ -1,9 +1,10 @@
 //! Retention of messages: how long and how many are kept. A mailbox may have a rule of its own; all others share a common one.
 //!
-//! A mailbox is a receiver. The [age](crate::ages) of a message is the time since it was last stored.
-//! If there are too many messages, the *oldest* are deleted: those with the lowest revision, and among the messages of
-//! one transaction those with the lowest id. A message's own timestamp is used for neither, since only its sender knows the unit.
-//! [`Trim`] applies the rules on the leader in the background, within about a second if there is little to scan.
+//! A mailbox holds the messages to one receiver. The [age](crate::ages) of a message is the time since it was last
+//! stored. If there are too many messages, the *oldest* are deleted: those with the lowest revision, and among the
+//! messages of one transaction those with the lowest id. A message's own timestamp is used for neither, since only its
+//! sender knows the unit. [`Trim`] applies the rules on the leader in the background, within about a second if there is
+//! little to scan.
 //!
 //! A rule is a part of a mailbox's [settings], and is stored in the same record.
 

@@ -1,8 +1,9 @@
 //! Finds the messages of a mailbox that arrived first.
 //!
-//! No index has the order of arrival, so a [`Search`] reads every record of the mailbox. A full mailbox would need one for each new
-//! message, so its result is kept as a [`Queue`]. The queue stays valid while the mailbox changes: whatever is stored later, also
-//! under the id of a queued message, is newer than all that is in it. An entry whose record has another revision by now is skipped.
+//! No index is in order of arrival, so a [`Search`] reads every record of the mailbox. A full mailbox would need a
+//! search for each new message, so the result is cached as a [`Queue`]. The queue stays valid while the mailbox
+//! changes: any message that is stored later, even under the id of a queued one, is newer than everything in the queue.
+//! An entry is skipped if its record's revision has changed.
 
 use std::collections::{BinaryHeap, VecDeque};
 
@@ -32,7 +33,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Looks for the first `limit` arrivals after this one.
+    /// Starts a search for the first `limit` arrivals after `after`.
     pub(super) fn new(after: Option<Arrival>, limit: usize) -> Self {
         Self { after, oldest: BinaryHeap::new(), limit }
     }

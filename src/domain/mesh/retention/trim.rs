@@ -10,9 +10,9 @@
 //! there is a pause, which is longer the more entries were read. So idle stores cause no work, and large ones use a small part of
 //! one core.
 //!
-//! A message that is stored later becomes too old later. So a mailbox's records are not read again for their age until the oldest
-//! that was seen is due, and if no rule limits a count, new messages start no pass before they can be due. What is remembered for
-//! that can only delay a deletion. It is forgotten when the clock is set back.
+//! A message that is stored later also expires later. So a mailbox's records are not checked for age again until the
+//! oldest one seen is due, and if no rule limits a count, new messages trigger no pass before they can be due. The
+//! timestamps cached for this purpose can only delay a deletion. They are discarded when the clock is set back.
 
 use std::{collections::BTreeMap, mem};
 
@@ -61,10 +61,11 @@ const RECORDS_PER_READ: usize = 100;
 /// Limits for one transaction: messages, and their size in bytes. The last message may exceed it.
 const MAX_BATCH_MESSAGES: usize = 500;
 const MAX_BATCH_BYTES: usize = 8 << 20;
-/// How long a write may take from getting its time to being applied, in milliseconds. A slower one may be deleted late.
+/// How long a write may take from being timestamped to being applied, in milliseconds. The message of a slower write
+/// may be deleted late.
 const IN_FLIGHT_MS: u64 = 5_000;
-/// For how many mailboxes the time of the oldest message is remembered.
-const MAX_REMEMBERED: usize = 200_000;
+/// Max mailboxes for which the time of the oldest message is cached.
+const MAX_CACHED_MAILBOXES: usize = 200_000;
 /// How many rules are read at once.
 const RULES_BATCH: usize = 500;
 
@@ -72,7 +73,7 @@ const RULES_BATCH: usize = 500;
 #[derive(Default)]
 pub struct Trim {
     pass: Option<Pass>,
-    /// The last changes when the last pass began.
+    /// The revisions of the latest changes, as of the start of the last pass.
     last_changes: Option<LastChanges>,
     /// When the next of the remaining messages becomes too old, by wall time.
     due_ms: Option<u64>,
@@ -80,9 +81,9 @@ pub struct Trim {
     unseen_due_ms: u64,
     /// The wall time of the last step.
     wall_ms: u64,
-    /// What the last pass has left of the queues, by mailbox.
+    /// The cached queues of oldest messages that the last pass left, by mailbox.
     queues: BTreeMap<String, Queue>,
-    /// By mailbox: a wall time before which none of its messages was stored.
+    /// For each mailbox, a lower bound on the wall time at which its messages were stored.
     oldest_ms: BTreeMap<String, u64>,
     marks: AgeMarks,
 }
@@ -109,12 +110,13 @@ struct Pass {
     mailbox: Option<Mailbox>,
     examined: u64,
     due_ms: Option<u64>,
-    /// The queues of the mailboxes that were not examined yet. Those of mailboxes that are gone end with the pass.
+    /// The cached queues of the mailboxes that were not examined yet. Queues of mailboxes that no longer exist are
+    /// dropped with the pass.
     earlier_queues: BTreeMap<String, Queue>,
     /// The queues for the next pass, and their total length.
     queues: BTreeMap<String, Queue>,
     queued: usize,
-    /// Likewise the times of the oldest messages: from the last pass, and for the next.
+    /// The times of the oldest messages, by mailbox: as cached by the last pass, and as collected for the next.
     earlier_oldest_ms: BTreeMap<String, u64>,
     oldest_ms: BTreeMap<String, u64>,
 }
@@ -125,11 +127,11 @@ struct Mailbox {
     /// The view from which it is read, and the ages when the view was opened.
     view: View,
     ages: Ages,
-    /// Guards that the rule has not changed.
+    /// Guards that fail if the rule has changed.
     guards: Vec<Compare>,
     retention: Retention,
     range: Range,
-    /// How many messages were counted that are not too old.
+    /// The number of unexpired messages counted so far.
     unexpired: u64,
     /// Whether messages may be too old, so that the records must be read.
     checks_age: bool,
@@ -154,7 +156,7 @@ struct Batch {
 }
 
 impl Trim {
-    /// A sweep that also deletes messages whose timestamps are in the future.
+    /// Creates a sweep that uses `marks`, so that it also deletes messages whose timestamps are in the future.
     pub fn with_marks(marks: AgeMarks) -> Self {
         Self { marks, ..Self::default() }
     }
@@ -186,11 +188,11 @@ impl Sweep for Trim {
         let last_change = |scope| (context.account)(scope).last_revision.min(view.revision());
         let last_changes =
             LastChanges { messages: last_change(message::TABLE.scope()), rules: last_change(TABLE.scope()) };
-        let are_changes_harmless = self.last_changes.is_some_and(|seen| {
+        let can_ignore_changes = self.last_changes.is_some_and(|seen| {
             seen.rules == last_changes.rules
                 && (seen.messages == last_changes.messages || self.unseen_due_ms > context.wall_ms)
         });
-        if are_changes_harmless && self.due_ms.is_none_or(|due_ms| due_ms > context.wall_ms) {
+        if can_ignore_changes && self.due_ms.is_none_or(|due_ms| due_ms > context.wall_ms) {
             return Ok(Step::Rest(PAUSE_MS));
         }
         let pass = Pass::begin(&view, self.marks.clone(), mem::take(&mut self.queues), mem::take(&mut self.oldest_ms))?;
@@ -244,7 +246,7 @@ impl Pass {
         }
     }
 
-    /// For how long every rule keeps a new message at least, in milliseconds. A limit on the count may drop one at once.
+    /// The minimum time for which any rule keeps a new message, in milliseconds. It is 0 if a rule limits the count.
     fn min_lifetime_ms(&self) -> u64 {
         let lifetime_ms = |Rule { retention, .. }: &Rule| match retention.max_count {
             Some(_) => 0,
@@ -273,12 +275,12 @@ impl Pass {
         self.examined += ENTRIES_PER_MAILBOX;
         mailbox.queue = self.earlier_queues.remove(&mailbox.name).unwrap_or_default();
         if let Some(oldest_ms) = self.earlier_oldest_ms.remove(&mailbox.name) {
-            mailbox.recall_oldest(oldest_ms);
+            mailbox.use_cached_oldest(oldest_ms);
         }
         Ok(true)
     }
 
-    /// Examines a part of the open mailbox, and closes it if that was the last.
+    /// Examines a part of the open mailbox, and closes it if nothing is left.
     fn advance(&mut self, context: &SweepContext<'_>, batch: &mut Batch) -> Result<()> {
         let Some(mailbox) = &mut self.mailbox else { return Ok(()) };
         let before = batch.operations.len();
@@ -296,7 +298,7 @@ impl Pass {
             self.due_ms = self.due_ms.into_iter().chain(due_ms).min();
             let Mailbox { name, queue, oldest_ms, .. } = mailbox;
             self.from = format!("{name}\0");
-            if let Some(oldest_ms) = oldest_ms.filter(|_| self.oldest_ms.len() < MAX_REMEMBERED) {
+            if let Some(oldest_ms) = oldest_ms.filter(|_| self.oldest_ms.len() < MAX_CACHED_MAILBOXES) {
                 self.oldest_ms.insert(name.clone(), oldest_ms);
             }
             self.save_queue(name, queue);
@@ -332,7 +334,8 @@ impl Pass {
 }
 
 impl Mailbox {
-    /// Opens a mailbox for examination. `common`: it has no rule of its own, and the common one applies.
+    /// Opens a mailbox for examination. `common` is set if `rule` is the common rule, because the mailbox has none of
+    /// its own.
     fn open(name: String, rule: &Rule, common: bool, view: View, ages: Ages) -> Self {
         let own_key = TABLE.scope().key(name.as_bytes());
         let common_key = TABLE.scope().key(b"");
@@ -364,15 +367,17 @@ impl Mailbox {
         self.retention.max_age_ms.map(|age_ms| stored_ms.saturating_add(age_ms))
     }
 
-    /// Takes over what an earlier pass knew: no message was stored before `oldest_ms`. If that is recent enough, none is too old.
-    fn recall_oldest(&mut self, oldest_ms: u64) {
+    /// Uses the result of an earlier pass: no message was stored before `oldest_ms`. If that is recent enough, the age
+    /// check is skipped.
+    fn use_cached_oldest(&mut self, oldest_ms: u64) {
         if self.expiry_ms(oldest_ms).is_some_and(|expiry_ms| expiry_ms > self.ages.now_ms()) {
             self.checks_age = false;
             self.oldest_ms = Some(oldest_ms);
         }
     }
 
-    /// Whether a message is too old. Then it was deleted while the mailbox was counted, although the view still shows it.
+    /// Whether a message is too old. Such a message is deleted during the counting phase, although the view still shows
+    /// it.
     fn has_expired(&self, record: &Record) -> bool {
         self.retention
             .max_age_ms
@@ -391,7 +396,8 @@ impl Mailbox {
         Ok((page, is_last_page))
     }
 
-    /// Counts some messages and finds those that are too old. Returns whether the mailbox is done with for this pass.
+    /// Counts the next page of messages, and adds the expired ones to `batch`. Returns whether this pass has finished
+    /// the mailbox.
     fn count_and_expire(&mut self, batch: &mut Batch, examined: &mut u64) -> Result<bool> {
         if !self.checks_age && self.retention.max_count.is_none() {
             return Ok(true);
@@ -424,8 +430,8 @@ impl Mailbox {
         Ok(is_last_page && excess == 0)
     }
 
-    /// Finds some of the oldest messages above the limit. Those that have changed in the view `newest` are left alone.
-    /// Returns whether the mailbox is done with for this pass.
+    /// Adds some of the oldest messages above the limit to `batch`, skipping any that have changed in the view
+    /// `newest`. Returns whether this pass has finished the mailbox.
     fn trim(&mut self, mut excess: u64, newest: &View, batch: &mut Batch, examined: &mut u64) -> Result<bool> {
         if self.queue.is_empty() && !self.refill(examined)? {
             return Ok(false);

@@ -27,7 +27,7 @@ pub(super) struct ConstraintChange<'d> {
     pub(super) is_tighter: bool,
 }
 
-/// The lower or upper limit of values. `is_exclusive`: the limit itself is not allowed.
+/// The lower or upper limit of values. If `is_exclusive` is set, the limit itself is not allowed.
 struct Bound<'d> {
     name: &'static str,
     value: &'d Value,
@@ -86,8 +86,8 @@ fn order(one: &Value, other: &Value) -> Option<Ordering> {
     }
 }
 
-/// Compares the rules that values must be multiples of a number. Multiples of 10 are also multiples of 5, and integers are
-/// multiples of 1.
+/// Compares the `multipleOf` rules of a field. Multiples of 10 are also multiples of 5, and integers are multiples of
+/// 1.
 fn multiple_of_change<'d>(before: &Field<'d>, after: &Field<'d>) -> Option<ConstraintChange<'d>> {
     let name = "multipleOf";
     let from = before.option(name);

@@ -11,7 +11,7 @@ use crate::registry::odcs::{list, text};
 /// Members that are compared elsewhere, as parts of a schema or field.
 const PARTS: [&str; 4] = ["name", "properties", "items", "map"];
 
-/// Everything that differs between the schemas of two contracts, except what `changes` has already.
+/// Everything that differs between the schemas of two contracts, except what `changes` already reports.
 pub(super) fn details(before: &Value, after: &Value, changes: &[Change]) -> Vec<Detail> {
     let mut found = Vec::new();
     for old in list(before, "schema") {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::registry::odcs::{list, text};
 
-/// A field with what the comparison needs.
+/// A field of a schema, with the context that the comparison needs.
 pub(super) struct Field<'d> {
     pub(super) path: String,
     /// The path of the field or schema that contains it.

@@ -1,9 +1,9 @@
 //! Schema evolution: compares two versions of a contract, and finds the changes that break backward or forward compatibility.
 //!
-//! A change breaks *backward* if valid data becomes invalid, or if readers of the data lose something that they relied on: a
-//! name, a type, a key, a value that was always present. It breaks *forward* if readers who know only the old contract cannot
-//! read what the new one allows. Stating for the first time what was left open before (a type, or the name of a column in the
-//! database) is no change.
+//! A change breaks *backward* if valid data becomes invalid, or if readers of the data lose something that they relied
+//! on: a name, a type, a key, a value that was always present. It breaks *forward* if readers who know only the old
+//! contract cannot read what the new one allows. Stating for the first time what was left open before (a type, or the
+//! name of a column in the database) does not count as a change.
 //!
 //! [`schema`] compares schemas, using the fields and their paths from [`field`], the rules for values from [`bounds`], and the
 //! types of databases from [`physical`]. [`verdict`] says in which direction each change breaks.

@@ -1,4 +1,4 @@
-//! Type names of databases, and which of them mean the same.
+//! Database type names and their synonyms.
 
 /// Different SQL names of the same type. The last one is used for comparisons.
 const SYNONYMS: [&[&str]; 12] = [

@@ -71,7 +71,7 @@ impl Comparison {
         }
     }
 
-    /// Compares the names in the database. Without a physical name, it is the name in the contract.
+    /// Compares the names in the database. If the new version has no physical name, its name in the contract is used.
     fn compare_physical_names(&mut self, path: &str, before: &Value, after: &Value) {
         let old = text(before, "physicalName");
         let new = text(after, "physicalName");
@@ -126,7 +126,7 @@ impl Comparison {
         }
     }
 
-    /// Compares primary keys and unique fields. `has_key`: the old schema stated its primary key.
+    /// Compares primary keys and unique fields. `has_key` is set if the old schema declared a primary key.
     fn compare_keys(&mut self, before: &Field<'_>, after: &Field<'_>, has_key: bool) {
         let new_key_breaks = if has_key { Breaks::BOTH } else { Breaks::NONE };
         for (property, breaks) in [("primaryKey", new_key_breaks), ("unique", Breaks::BACKWARD)] {
@@ -171,7 +171,7 @@ impl Comparison {
         }
     }
 
-    /// Compares the values that a field is restricted to; `None`: it is not restricted.
+    /// Compares the values that a field is restricted to; `None` means unrestricted.
     fn compare_allowed_values(&mut self, path: &str, before: Option<Vec<&Value>>, after: Option<Vec<&Value>>) {
         // Whether `one` allows a value that `other` does not.
         let allows_more = |one: &Option<Vec<&Value>>, other: &Option<Vec<&Value>>| match (one, other) {
@@ -197,8 +197,8 @@ impl Comparison {
     }
 }
 
-/// The fields that the other version lacks, by their names in the data. So a field that was renamed in the contract only can be
-/// recognised. If several fields have the same name in the data, the first one is used.
+/// Maps the physical id of each field that the other version lacks to its path. This is how a field that was renamed
+/// only in the contract is recognised. If several fields have the same physical id, the first one is used.
 fn only_in<'f>(
     fields: &'f BTreeMap<String, Field<'_>>,
     other: &BTreeMap<String, Field<'_>>,

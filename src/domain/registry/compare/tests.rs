@@ -1,4 +1,4 @@
-//! Tests which kind of change is found, and whom it breaks.
+//! Tests which kind of change is detected, and in which direction it breaks compatibility.
 
 use ChangeKind::*;
 use serde_json::json;

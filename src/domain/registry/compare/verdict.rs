@@ -61,7 +61,7 @@ impl Comparison {
         self.add_breaking(kind, field, from, to, breaks(kind));
     }
 
-    /// Adds a change that breaks the given directions, whatever is usual for its kind.
+    /// Adds a change that breaks the given directions, overriding the default for its kind.
     pub(super) fn add_breaking(
         &mut self,
         kind: ChangeKind,

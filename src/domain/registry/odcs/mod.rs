@@ -46,8 +46,8 @@ pub(super) fn list<'v>(value: &'v Value, name: &str) -> &'v [Value] {
 }
 
 impl Odcs {
-    /// Parses a contract. Errors: `InvalidArgument` if the text is not YAML or JSON, or violates the standard; it names all
-    /// locations.
+    /// Parses a contract. Errors: `InvalidArgument` if the text is not YAML or JSON, or violates the standard; the
+    /// error names the location of each violation.
     pub fn parse(text: &str) -> Result<Self> {
         let invalid = |rule: String| Error::invalid("contract", "", rule);
         if text.len() > limits::VALUE_BYTES {
@@ -81,7 +81,7 @@ fn parse_document(text: &str) -> std::result::Result<Value, String> {
     let json = yaml::json(text)?;
     let is_json = serde_json::from_str::<IgnoredAny>(text).is_ok();
     let mut document = placeholder::parse(if is_json { text } else { &json }).map_err(|error| error.to_string())?;
-    // YAML takes `version: 1.10` for a number.
+    // YAML parses `version: 1.10` as a number.
     if let Some(version) = document.get_mut("version").filter(|version| exact::number(version).is_some()) {
         *version = exact::display(version).into();
     }

@@ -75,7 +75,7 @@ fn version(document: &Value) -> Result<&str> {
     }
 }
 
-/// Validates a contract against the schema of its version. Returns a finding if it is valid only by a later version.
+/// Validates a contract against the schema of its version. Returns a finding if it is valid only under a later version.
 ///
 /// Errors: `InvalidArgument` with all locations.
 pub(super) fn check(document: &Value) -> Result<Option<Finding>> {
@@ -123,9 +123,9 @@ fn describe_all(errors: &[ValidationError<'_>], document: &Value) -> Vec<String>
     let path_of = |error: &ValidationError<'_>| error.instance_path().as_str().to_owned();
     let others: BTreeSet<String> =
         errors.iter().filter(|error| unknown_members(error).is_none()).map(path_of).collect();
-    // A mistake makes the validator also report the sibling members as unknown, and each part of a schema reports members that
-    // only other parts know. Such errors are left out.
-    let is_follow_up = |error: &&ValidationError<'_>| {
+    // A validation error makes the validator also report the sibling members as unknown, and each subschema reports the
+    // members that only other subschemas define. Such secondary errors are left out.
+    let is_secondary_error = |error: &&ValidationError<'_>| {
         let Some(count) = unknown_members(error) else { return false };
         let path = path_of(error);
         others.iter().any(|other| other.strip_prefix(&path).is_some_and(starts_at_segment))
@@ -135,7 +135,7 @@ fn describe_all(errors: &[ValidationError<'_>], document: &Value) -> Vec<String>
             })
     };
     let mut found = Vec::new();
-    for error in errors.iter().filter(|error| !is_follow_up(error)) {
+    for error in errors.iter().filter(|error| !is_secondary_error(error)) {
         for problem in describe(error, document) {
             if !found.contains(&problem) {
                 found.push(problem);
@@ -271,7 +271,7 @@ mod tests {
         assert_eq!(check(&fields("v3.2.0")), Ok(None));
         let message = error_message(&fields("v3.1.0"));
         assert!(message.contains("schema.t.a") && message.contains("say `apiVersion: v3.2.0`"), "{message}");
-        // Up to v3.0 `exclusiveMinimum` is a truth value, since v3.1 a limit.
+        // Up to v3.0 `exclusiveMinimum` is a boolean; since v3.1 it is a limit.
         let bounds = json!({"minimum": 1, "exclusiveMinimum": true});
         let field = json!({"name": "a", "logicalType": "integer", "logicalTypeOptions": bounds});
         let schema = json!([{"name": "t", "properties": [field]}]);

@@ -39,7 +39,7 @@ pub(in crate::mesh::mailbox) struct Arrivals<'v> {
     mailboxes: BTreeMap<String, PendingMailbox>,
 }
 
-/// A mailbox with what the write has added to it.
+/// The state of a mailbox, including the messages that the write has added so far.
 struct PendingMailbox {
     length: u64,
     ordering_keys: BTreeSet<String>,
@@ -66,7 +66,8 @@ impl<'v> Arrivals<'v> {
         Ok(self.mailbox(mailbox)?.length < capacity.min(max))
     }
 
-    /// Adds a message to a write. `envelope` is the one that applies, which a copy of a publication does not hold itself.
+    /// Adds a message to a write. `envelope` is passed separately, since a copy of a publication does not store its
+    /// own.
     pub(in crate::mesh::mailbox) fn add(
         &mut self,
         write: &mut Write,
@@ -88,7 +89,8 @@ impl<'v> Arrivals<'v> {
             entries.push(large::reference(upload));
         }
         entries.extend(expiry::entry(envelope.expires_at_ms));
-        // Without queues a message gets its entry from the backfill, so the usual one is left to `enqueue`.
+        // The default queue entry is left to `enqueue`, since before queues are enabled a message must get its entry
+        // from the backfill instead.
         if queued != QueueEntry::new(to.clone(), 0) {
             entries.extend(queued.entries());
         }
@@ -114,7 +116,8 @@ impl<'v> Arrivals<'v> {
         entry.ordering_key.clone_from(&envelope.ordering_key);
         let follows_in_same_write =
             !entry.ordering_key.is_empty() && !self.mailbox(to)?.ordering_keys.insert(entry.ordering_key.clone());
-        // A publication must not race with the consumers of its subscribers, so they block its copies themselves.
+        // A publication must not race with the consumers of its subscribers, so its copies arrive unblocked, and the
+        // consumers block them.
         let may_guard = !matches!(body, Body::Published(_));
         if delay_ms > 0 {
             entry.state = State::Delayed { until_ms: self.now_ms + delay_ms };

@@ -1,7 +1,7 @@
 //! Deduplication keys.
 //!
-//! A key is a record of its own that expires, so it outlives its message. It names the call that wrote it: a retry of that call
-//! finds the key, and must not take its own message for a duplicate.
+//! Each key is a separate record with a TTL, so it outlives its message. It stores the id of the call that wrote it,
+//! because a retry of that call finds the key, and must not mistake its own message for a duplicate.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ struct FirstUse {
 /// The deduplication keys of one call.
 pub(super) struct Deduplication {
     call_id: u128,
-    /// For each key so far, the id of the first message with it.
+    /// Maps each key seen so far to the id of the first message that used it.
     first_ids: BTreeMap<Key, String>,
 }
 
@@ -77,7 +77,7 @@ impl Deduplication {
     }
 }
 
-/// The record key of a deduplication key. A publication has an empty receiver in it, followed by its subject.
+/// The record key of a deduplication key. For a publication, the receiver is empty and is followed by the subject.
 fn key(mail: &Mail, to: &str) -> Key {
     let names = match mail.envelope.subject.as_str() {
         "" => index::names_key(&[to, &mail.message.from]),

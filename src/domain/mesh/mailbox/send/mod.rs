@@ -1,6 +1,7 @@
 //! Sending, forwarding and publishing: turns the mail of one call into a write.
 //!
-//! An [`Outbox`] checks the mail and chooses its ids once. Its write is made on a view, and made again if its guards fail.
+//! An [`Outbox`] checks the mail and chooses its ids once. Its write is prepared against a view, and prepared again if
+//! its guards fail.
 
 mod arrivals;
 mod dedup;
@@ -52,11 +53,12 @@ pub struct SendContext {
     pub call_id: u128,
     /// Milliseconds since 1970.
     pub wall_ms: u64,
-    /// The mesh in which receivers are names of nodes. Empty: they are addresses.
+    /// The mesh in which receivers are resolved as node names. If empty, receivers are addresses.
     pub mesh: String,
     /// The sender's tracing span.
     pub trace: Option<TraceContext>,
-    /// Whether the cluster has reached the feature level `MAIL`. Until then, plain messages are stored as every release does.
+    /// Whether the cluster has reached the feature level `MAIL`. Until then, plain messages are stored in the format
+    /// that every release reads.
     pub has_mail_level: bool,
 }
 
@@ -69,7 +71,7 @@ pub struct TraceContext {
     pub state: Option<String>,
 }
 
-/// A message for a service that needs a receiver.
+/// A request to choose the instance of a service that receives a message.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceLookup<'a> {
     /// The name of the mesh.
@@ -88,14 +90,15 @@ pub struct Outbox {
     /// The name of the request's field, for errors.
     field: &'static str,
     context: SendContext,
-    mail: Vec<Prepared>,
+    mail: Vec<PreparedMail>,
 }
 
 /// Mail with its id, timestamp and expiry.
 #[derive(Clone, Debug)]
-struct Prepared {
+struct PreparedMail {
     mail: Mail,
-    /// Unique. It is the id, unless the sender has chosen another or forwards a message under its own.
+    /// A unique id. It becomes the message id, unless the sender has chosen one, or a forwarded message keeps its
+    /// original id.
     generated_id: u128,
     has_chosen_id: bool,
 }
@@ -114,7 +117,7 @@ impl Outbox {
         check_length("mesh", context.mesh.len(), limits::ID_BYTES)?;
         let prepare = |(index, mail)| {
             let generated_id = context.call_id.wrapping_add(index as u128);
-            Prepared::new(mail, generated_id, context.wall_ms).map_err(|error| locate_error(field, index, error))
+            PreparedMail::new(mail, generated_id, context.wall_ms).map_err(|error| locate_error(field, index, error))
         };
         let mail = mail.into_iter().enumerate().map(prepare).collect::<Result<_>>()?;
         Ok(Self { field, context, mail })
@@ -125,7 +128,7 @@ impl Outbox {
         Self::of_plain("messages", messages, SendContext { call_id, wall_ms, ..SendContext::default() })
     }
 
-    /// Prepares the messages that go with an acknowledgement. Errors: `InvalidArgument`.
+    /// Prepares the messages that are sent together with an acknowledgement. Errors: `InvalidArgument`.
     pub fn of_ack(messages: Vec<OutgoingMessage>, call_id: u128, wall_ms: u64) -> Result<Self> {
         Self::of_plain("send", messages, SendContext { call_id, wall_ms, ..SendContext::default() })
     }
@@ -133,7 +136,7 @@ impl Outbox {
     /// Prepares the message of a request. Errors: `InvalidArgument`.
     pub(super) fn of_request(mail: Mail, context: SendContext) -> Result<Self> {
         check_length("mesh", context.mesh.len(), limits::ID_BYTES)?;
-        Ok(Self { field: "request", mail: vec![Prepared::new(mail, context.call_id, context.wall_ms)?], context })
+        Ok(Self { field: "request", mail: vec![PreparedMail::new(mail, context.call_id, context.wall_ms)?], context })
     }
 
     fn of_plain(field: &'static str, messages: Vec<OutgoingMessage>, context: SendContext) -> Result<Self> {
@@ -147,7 +150,7 @@ impl Outbox {
             return Ok(Cow::Borrowed(self));
         }
         let mut outbox = self.clone();
-        for Prepared { mail, .. } in outbox.mail.iter_mut().filter(|prepared| !prepared.mail.service.is_empty()) {
+        for PreparedMail { mail, .. } in outbox.mail.iter_mut().filter(|prepared| !prepared.mail.service.is_empty()) {
             let Mail { message, envelope, service, .. } = mail;
             let key = if envelope.ordering_key.is_empty() { &message.id } else { &envelope.ordering_key };
             let hash = xxh3_64(key.as_bytes());
@@ -156,7 +159,7 @@ impl Outbox {
         Ok(Cow::Owned(outbox))
     }
 
-    /// Notes that the cluster has reached the feature level `MAIL`.
+    /// Records that the cluster has reached the feature level `MAIL`.
     #[doc(hidden)]
     pub fn set_mail_level(&mut self) {
         self.context.has_mail_level = true;
@@ -176,7 +179,7 @@ impl Outbox {
     /// Whether there is a publication. If there is none and no message deduplicates, all attempts of the call have the same result.
     #[doc(hidden)]
     pub fn publishes(&self) -> bool {
-        self.mail.iter().any(Prepared::is_publication)
+        self.mail.iter().any(PreparedMail::is_publication)
     }
 
     /// The write that stores the plain messages that are not duplicates, and the outcome for each message.
@@ -185,11 +188,11 @@ impl Outbox {
         Ok((write, receipts.into_iter().map(Into::into).collect()))
     }
 
-    /// The outcome for the mail of an attempt whose result is unknown, as far as the state still shows it.
+    /// Reconstructs the receipts of an attempt whose outcome is unknown, as far as the current state allows.
     #[doc(hidden)]
     pub fn receipts(&self, view: &View) -> Result<Vec<MailReceipt>> {
         let mut deduplication = Deduplication::new(self.context.call_id);
-        let receipt = |Prepared { mail, .. }: &Prepared| {
+        let receipt = |PreparedMail { mail, .. }: &PreparedMail| {
             let to = address::resolve(view, &self.context.mesh, &mail.message.from, &mail.message.to)?;
             let earlier = deduplication.check(view, &mut Write::default(), mail, &to)?;
             Ok(earlier.unwrap_or_else(|| SentMessage { id: mail.message.id.clone(), duplicate: false }).into())
@@ -197,17 +200,18 @@ impl Outbox {
         self.mail.iter().map(receipt).collect()
     }
 
-    /// The write that stores the mail, and a receipt for each item. `acknowledged`: the messages that the same transaction
-    /// deletes. `now_ms`: log time.
+    /// The write that stores the mail, and a receipt for each item. `acknowledged` are the messages that the same
+    /// transaction deletes. `now_ms` is the current log time.
     ///
-    /// Errors: `InvalidArgument`; `AlreadyExists` for the id of a message between other parties; `Refused` for too many subscribers.
+    /// Errors: `InvalidArgument`; `AlreadyExists` if an id belongs to a message between other parties; `Refused` for
+    /// too many subscribers.
     pub(super) fn decide(
         &self,
         view: &View,
         acknowledged: &[QueuedMessage],
         now_ms: u64,
     ) -> Result<(Write, Vec<MailReceipt>)> {
-        let mut sending = Sending {
+        let mut sending = WriteBuilder {
             view,
             context: &self.context,
             acknowledged,
@@ -223,7 +227,7 @@ impl Outbox {
         for (index, prepared) in self.mail.iter().enumerate() {
             receipts.push(sending.add(prepared).map_err(|error| locate_error(self.field, index, error))?);
         }
-        let Sending { mut write, discards, .. } = sending;
+        let WriteBuilder { mut write, discards, .. } = sending;
         if self.publishes() {
             write.guards.extend(subscriptions::guards(view));
         } else if self.context.has_mail_level && !self.context.mesh.is_empty() && !self.mail.is_empty() {
@@ -235,7 +239,7 @@ impl Outbox {
     }
 }
 
-impl Prepared {
+impl PreparedMail {
     fn new(mut mail: Mail, generated_id: u128, wall_ms: u64) -> Result<Self> {
         if !mail.service.is_empty() {
             service::check_name(&mail.service)?;
@@ -293,7 +297,7 @@ fn check(mail: &Mail) -> Result<()> {
 }
 
 /// The state while a write is built from an outbox.
-struct Sending<'a> {
+struct WriteBuilder<'a> {
     view: &'a View,
     context: &'a SendContext,
     acknowledged: &'a [QueuedMessage],
@@ -309,9 +313,9 @@ struct Sending<'a> {
     copies: usize,
 }
 
-impl Sending<'_> {
-    fn add(&mut self, prepared: &Prepared) -> Result<MailReceipt> {
-        let Prepared { mail, has_chosen_id, .. } = prepared;
+impl WriteBuilder<'_> {
+    fn add(&mut self, prepared: &PreparedMail) -> Result<MailReceipt> {
+        let PreparedMail { mail, has_chosen_id, .. } = prepared;
         let Message { id, from, to, content, timestamp, .. } = &mail.message;
         let to = address::resolve(self.view, &self.context.mesh, from, to)?;
         // A duplicate may be on its way to another instance of the service.
@@ -325,7 +329,7 @@ impl Sending<'_> {
         let mut record =
             MessageRecord { from: from.clone(), to, timestamp: *timestamp, body, envelope: mail.envelope.clone() };
         if !mail.forwards.is_empty() {
-            self.continue_forwarded(mail, &mut record)?;
+            self.inherit_from_forwarded(mail, &mut record)?;
         }
         if let Some(trace) = self.context.trace.as_ref().filter(|_| self.context.has_mail_level) {
             envelope::add_trace(&mut record.envelope, trace);
@@ -353,7 +357,7 @@ impl Sending<'_> {
     }
 
     /// Gives a message the envelope and the content of the one that it forwards. Errors: `InvalidArgument`.
-    fn continue_forwarded(&mut self, mail: &Mail, record: &mut MessageRecord) -> Result<()> {
+    fn inherit_from_forwarded(&mut self, mail: &Mail, record: &mut MessageRecord) -> Result<()> {
         let invalid = |rule| Error::invalid("forwards", &mail.forwards, rule);
         let key = message::TABLE.scope().key(mail.forwards.as_bytes());
         let received = self.acknowledged.iter().find(|message| message.key == key);
@@ -386,10 +390,11 @@ impl Sending<'_> {
         Ok(())
     }
 
-    /// Stores a publication, and a copy for each subscriber that has capacity. Errors: `Refused` if there are too many.
+    /// Stores a publication, and a copy for each subscriber that has capacity. Errors: `Refused` if there are too many
+    /// copies.
     fn publish(
         &mut self,
-        Prepared { mail, generated_id, .. }: &Prepared,
+        PreparedMail { mail, generated_id, .. }: &PreparedMail,
         shared: MessageRecord,
     ) -> Result<MailReceipt> {
         let subject = &shared.envelope.subject;

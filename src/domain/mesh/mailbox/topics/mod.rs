@@ -1,11 +1,12 @@
-//! Topics: mailboxes subscribe to subjects, and each publication becomes ordinary mail for the subscribers of its revision.
+//! Topics: mailboxes subscribe to subjects, and each publication becomes ordinary mail for the mailboxes that are
+//! subscribed at its revision.
 //!
 //! A publication is one transaction. It stores content and envelope in one record, and for each subscriber a small message, its
 //! *copy*. The transaction is guarded by the subscriptions being unchanged, so nobody is missed or served twice. From then on a copy
 //! is a message like any other, and the subscribers do not affect each other.
 //!
-//! Copies may be deleted in many ways, so nothing counts them. Instead their ids begin with the publication's id, so
-//! [`ReclaimPublications`] can check with a prefix scan that none is left.
+//! Copies may be deleted in many ways, so there is no reference count. Instead their ids begin with the publication's
+//! id, so [`ReclaimPublications`] can check with a prefix scan that none is left.
 
 mod reclaim;
 pub(super) mod subject;

@@ -1,4 +1,5 @@
-//! Deletes the publications of which no copy is left. Copies are made only together with their publication, so none can appear.
+//! Deletes the publications that have no copies left. Copies are created only together with their publication, so no
+//! new one can appear later.
 
 use meshstore_api::{
     Result,
@@ -41,7 +42,7 @@ pub struct ReclaimPublications {
     is_in_pass: bool,
     /// The revision at which the previous pass ended. Later publications stay.
     old_revision: u64,
-    /// The last change of any message when the last pass began.
+    /// The revision of the last change to any message, as of the start of the last pass.
     last_change: u64,
     /// Whether that pass kept a publication only because it was recent.
     has_kept_recent: bool,
@@ -116,7 +117,8 @@ fn has_copies(view: &View, publication: &Key) -> Result<bool> {
     let Ok(id) = publication.user_bytes().as_ref().try_into() else { return Ok(false) };
     let mut start = super::id_text(u128::from_be_bytes(id)).into_bytes();
     let end = prefix_end(&start);
-    // The id of a copy may have been reused by a message with content of its own, as it does when the copy is forwarded.
+    // The id of a copy may have been reused by a message with content of its own, as happens when the copy is
+    // forwarded.
     while let Some((key, record)) = view.records(message::TABLE.scope(), &start, end.as_deref(), 1)?.pop() {
         if matches!(MessageRecord::decode(view, &key, &record)?.body, Body::Published(_)) {
             return Ok(true);

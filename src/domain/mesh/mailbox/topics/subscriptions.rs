@@ -48,14 +48,14 @@ struct StoredSubscription {
 }
 
 /// A subscription that was read.
-struct Found {
+struct LoadedSubscription {
     key: Key,
     subscription: Subscription,
     /// The revision since which the subscriber has had this mailbox.
     since: u64,
 }
 
-impl Found {
+impl LoadedSubscription {
     fn decode(view: &View, key: Key, record: &Record) -> Result<Self> {
         let damaged = || view.fault(Fault::new("a subscription is damaged"));
         let name = String::from_utf8(key.user_bytes().into()).map_err(|_| damaged())?;
@@ -101,7 +101,7 @@ fn put(subscription: &Subscription, moved_at: u64) -> Operation {
     Operation::Put { key: key(mailbox, subject), put }
 }
 
-/// Guards that no subscription has begun, ended or been given to another mailbox since a view.
+/// Guards that fail if any subscription was created, deleted or moved to another mailbox after the view's revision.
 pub(in crate::mesh::mailbox) fn guards(view: &View) -> [Compare; 2] {
     [SCOPE, mail_moves::SCOPE].map(|scope| Compare::unchanged_since(scope, view.revision()))
 }
@@ -112,7 +112,7 @@ pub fn check(subscription: &Subscription) -> Result<()> {
     subject::check_pattern("subject", &subscription.subject)
 }
 
-/// Creates or replaces a subscription. `total`: a lower bound of the number of all subscriptions in the view.
+/// Creates or replaces a subscription. `total` is a lower bound on the total number of subscriptions in the view.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the lease; `Refused` if there are too many.
 pub fn subscribe(view: &View, subscription: &Subscription, total: u64) -> Result<Write> {
@@ -155,7 +155,8 @@ fn keys_of(view: &View, mailbox: &str) -> Result<Vec<Key>> {
     Ok(entries.into_iter().map(|found| found.record_key).collect())
 }
 
-/// Extends `write` to move the durable subscriptions that a mailbox had at a revision to another one, or to end them.
+/// Extends `write` to move the durable subscriptions that a mailbox had at a revision to the mailbox `to`, or to delete
+/// them if `to` is `None`.
 pub(in crate::mesh::mailbox) fn transfer(
     view: &View,
     write: &mut Write,
@@ -165,7 +166,7 @@ pub(in crate::mesh::mailbox) fn transfer(
 ) -> Result<()> {
     for key in keys_of(view, from)? {
         let record = message::indexed(view, &key)?;
-        let Found { key, mut subscription, since } = Found::decode(view, key, &record)?;
+        let LoadedSubscription { key, mut subscription, since } = LoadedSubscription::decode(view, key, &record)?;
         if subscription.lease != 0 || since > revision {
             continue;
         }
@@ -179,14 +180,14 @@ pub(in crate::mesh::mailbox) fn transfer(
     Ok(())
 }
 
-/// The mailboxes that subscribe to a subject, each with the number of messages at which it misses publications. It may stop once it
-/// has found more than a publication may reach.
+/// The mailboxes that subscribe to a subject, each with the queue length at which it starts to miss publications. The
+/// search may stop early once it has found more subscribers than a publication may have.
 pub(in crate::mesh::mailbox) fn subscribers(view: &View, subject: &str) -> Result<BTreeMap<String, u64>> {
     let moves = mail_moves::pending(view)?;
     let mut subscribers = BTreeMap::new();
     for pattern in candidate_patterns(view, subject)? {
         for (key, record) in with_prefix(view, &format!("{pattern}{END_OF_PATTERN}"), limits::PUBLISHED_COPIES + 1)? {
-            let found = Found::decode(view, key, &record)?;
+            let found = LoadedSubscription::decode(view, key, &record)?;
             let max_pending = match found.subscription.max_pending {
                 0 => limits::SUBSCRIPTION_PENDING_DEFAULT,
                 max_pending => max_pending,
@@ -253,14 +254,14 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View) -> Result<Page<Subscription>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
             let entries = view.entries(INDEX_SUBSCRIPTION_MAILBOX, start, end, limit)?;
             Ok(entries.into_iter().map(|found| (found.position, found.record_key)).collect())
         };
         self.pager.read(view, fetch, |_, key: Key| {
-            let Found { key, subscription, .. } = Found::read(view, key)?;
+            let LoadedSubscription { key, subscription, .. } = LoadedSubscription::read(view, key)?;
             Ok((subscription, key.as_bytes().len()))
         })
     }

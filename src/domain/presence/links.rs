@@ -92,15 +92,26 @@ pub(super) fn read(view: &View, node_id: &str) -> Result<Reports> {
 /// Errors: `InvalidArgument`; `Fenced`; `NotFound` for the node or its presence, and if no peer is in the mesh; `Refused` if the node
 /// would have too many reports.
 pub fn report(view: &View, reporter: &Reporter, reported: &Links) -> Result<Reported> {
-    decide(view, reporter, reported, None)
+    decide(view, reporter, reported, Damping::Off)
 }
 
 /// Like [`report`], and damps links that flap if the feature level allows it. `now_ms` is the current log time.
 pub fn report_damped(view: &View, reporter: &Reporter, reported: &Links, now_ms: u64) -> Result<Reported> {
-    decide(view, reporter, reported, view.has_reached(features::SERVICES)?.then_some(now_ms))
+    let damping = if view.has_reached(features::SERVICES)? { Damping::On { now_ms } } else { Damping::Off };
+    decide(view, reporter, reported, damping)
 }
 
-fn decide(view: &View, reporter: &Reporter, reported: &Links, damp_at_ms: Option<u64>) -> Result<Reported> {
+/// Whether reports pass through flap damping.
+#[derive(Clone, Copy)]
+enum Damping {
+    Off,
+    /// `now_ms` is the current log time.
+    On {
+        now_ms: u64,
+    },
+}
+
+fn decide(view: &View, reporter: &Reporter, reported: &Links, damping: Damping) -> Result<Reported> {
     check(&reporter.node, reported)?;
     let node = reporter.check(view)?;
     if node.name != reporter.node {
@@ -121,7 +132,7 @@ fn decide(view: &View, reporter: &Reporter, reported: &Links, damp_at_ms: Option
     }
     let stored = read(view, &node.id)?;
     let mut write = Write::guarded(vec![super::guard(&node.id, presence.token)], Vec::new());
-    if let Some(now_ms) = damp_at_ms {
+    if let Damping::On { now_ms } = damping {
         let mut flaps = Flaps::read(view, &node.id)?;
         for (peer, link) in &mut known {
             *link = flaps.filter(peer, stored.links.get(peer), *link, now_ms);

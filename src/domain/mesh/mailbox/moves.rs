@@ -18,7 +18,7 @@ use super::{
     backfill,
     entry::{self, ALL_STATES, Deliveries, QueueEntry, QueuedMessage, State},
     ordering, routing,
-    topics::subscriptions,
+    topics::subscriptions::{self, Transfer},
 };
 use crate::{
     Write,
@@ -76,7 +76,7 @@ fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
     let mut write = Write::default();
     match &pending.action {
         MailMove::Rename { from, to } => {
-            subscriptions::transfer(view, &mut write, from, Some(to), pending.revision)?;
+            subscriptions::transfer(view, &mut write, from, Transfer::MoveTo(to), pending.revision)?;
             let messages = waiting(from, &ALL_STATES, &|_| true)?;
             for message in &messages {
                 move_to(view, &mut write, message, to)?;
@@ -84,7 +84,7 @@ fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
             ordering::unblock_successors(view, &mut write, &messages)?;
         }
         MailMove::Abandon { address, node_id } => {
-            subscriptions::transfer(view, &mut write, address, None, pending.revision)?;
+            subscriptions::transfer(view, &mut write, address, Transfer::Delete, pending.revision)?;
             let deliverable: Vec<u32> = ALL_STATES.into_iter().filter(|state| *state != INDEX_MESSAGE_DEAD).collect();
             let messages = waiting(address, &deliverable, &|_| true)?;
             for message in &messages {

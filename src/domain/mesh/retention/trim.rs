@@ -137,13 +137,21 @@ struct Mailbox {
     checks_age: bool,
     /// When the oldest message that is not too old was stored, or an earlier time.
     oldest_ms: Option<u64>,
-    /// `Some` after counting: how many of the oldest messages must still be deleted.
-    excess: Option<u64>,
+    phase: Phase,
     queue: Queue,
     /// The last arrival that was taken from the queue.
     last_dequeued: Option<Arrival>,
     /// The search that will refill the queue.
     search: Option<Search>,
+}
+
+/// How far the examination of a mailbox has progressed.
+#[derive(Clone, Copy)]
+enum Phase {
+    /// Counting the messages, and deleting the expired ones.
+    Counting,
+    /// Deleting the oldest messages, of which `excess` are still above the limit.
+    Trimming { excess: u64 },
 }
 
 /// Messages to delete in one transaction.
@@ -284,9 +292,9 @@ impl Pass {
     fn advance(&mut self, context: &SweepContext<'_>, batch: &mut Batch) -> Result<()> {
         let Some(mailbox) = &mut self.mailbox else { return Ok(()) };
         let before = batch.operations.len();
-        let is_done = match mailbox.excess {
-            None => mailbox.count_and_expire(batch, &mut self.examined)?,
-            Some(excess) => mailbox.trim(excess, &(context.view)()?, batch, &mut self.examined)?,
+        let is_done = match mailbox.phase {
+            Phase::Counting => mailbox.count_and_expire(batch, &mut self.examined)?,
+            Phase::Trimming { excess } => mailbox.trim(excess, &(context.view)()?, batch, &mut self.examined)?,
         };
         let messages = batch.operations.len() - before;
         if messages > 0 {
@@ -355,7 +363,7 @@ impl Mailbox {
             unexpired: 0,
             checks_age: rule.retention.max_age_ms.is_some(),
             oldest_ms: None,
-            excess: None,
+            phase: Phase::Counting,
             queue: Queue::new(),
             last_dequeued: None,
             search: None,
@@ -425,7 +433,7 @@ impl Mailbox {
         }
         let excess = self.retention.max_count.map_or(0, |count| self.unexpired.saturating_sub(count));
         if is_last_page && excess > 0 {
-            self.excess = Some(excess);
+            self.phase = Phase::Trimming { excess };
         }
         Ok(is_last_page && excess == 0)
     }
@@ -456,7 +464,7 @@ impl Mailbox {
                 break;
             }
         }
-        self.excess = Some(excess);
+        self.phase = Phase::Trimming { excess };
         Ok(excess == 0 || is_exhausted)
     }
 

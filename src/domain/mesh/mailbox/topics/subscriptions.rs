@@ -155,13 +155,20 @@ fn keys_of(view: &View, mailbox: &str) -> Result<Vec<Key>> {
     Ok(entries.into_iter().map(|found| found.record_key).collect())
 }
 
-/// Extends `write` to move the durable subscriptions that a mailbox had at a revision to the mailbox `to`, or to delete
-/// them if `to` is `None`.
+/// What happens to the durable subscriptions of a node that is renamed or removed.
+#[derive(Clone, Copy)]
+pub(in crate::mesh::mailbox) enum Transfer<'a> {
+    /// They move to this mailbox.
+    MoveTo(&'a str),
+    Delete,
+}
+
+/// Extends `write` to move or delete the durable subscriptions that the mailbox `from` had at a revision.
 pub(in crate::mesh::mailbox) fn transfer(
     view: &View,
     write: &mut Write,
     from: &str,
-    to: Option<&str>,
+    action: Transfer<'_>,
     revision: u64,
 ) -> Result<()> {
     for key in keys_of(view, from)? {
@@ -172,7 +179,7 @@ pub(in crate::mesh::mailbox) fn transfer(
         }
         write.guards.push(Compare::written_at(key.clone(), record.mod_revision));
         write.transaction.then.push(Operation::Delete { key });
-        if let Some(to) = to {
+        if let Transfer::MoveTo(to) = action {
             subscription.mailbox = to.into();
             write.transaction.then.push(put(&subscription, revision));
         }
